@@ -8,9 +8,10 @@ use ringwood_env::{Clock, Disk};
 
 use crate::budget::Consumer;
 use crate::compaction::files::TableFiles;
-use crate::compaction::job::{Compacted, Compaction};
+use crate::compaction::job::Compaction;
 use crate::compaction::output::Cuts;
 use crate::compaction::retain::Retention;
+use crate::compaction::separate::Separating;
 use crate::compaction::{CompactionKind, CompactionPlan, InProgress, ManualCompaction, Picker};
 use crate::cursor::{BlockRead, Cursor, ReadTier};
 use crate::error::{Error, Result};
@@ -24,9 +25,10 @@ use crate::manifest::{LEVELS, Version};
 use crate::plant::{Pause, Plant, is_planted, pause};
 use crate::range_tombstone::{RangeTombstones, Readers};
 use crate::rate::Urgency;
-use crate::sstable::{TableOptions, TableOwner};
+use crate::sstable::{References, TableOptions, TableOwner};
 use crate::store::Store;
 use crate::tables::TableRun;
+use crate::values::ValueScan;
 
 /// Read this much at once of a compaction's inputs.
 const READ_AHEAD: usize = 256 << 10;
@@ -55,7 +57,7 @@ impl Store {
             expiry_filter: keyspace.options.expiry_filter.clone(),
             now: self.clock.wall(),
             cuts: Cuts::at(u64::MAX, []),
-            tables: self.new_tables(keyspace, false),
+            tables: self.new_files(keyspace, &view.version, false, References::default()),
             rate: &self.rate,
             // Not cut short by closing: it is not long, and the next open would do it again.
             cancelled: &NEVER,
@@ -63,7 +65,7 @@ impl Store {
         let made = flush.run()?.expect("it is never cancelled");
         self.counters.flushes.add(1);
         self.counters.flush_bytes.add(made.statistics.bytes_written);
-        self.install_flush(keyspace, memtables, made.tables)
+        self.install_flush(keyspace, memtables, made)
     }
 
     /// Decides what of a keyspace is compacted next.
@@ -99,6 +101,10 @@ impl Store {
         let buffers = READ_AHEAD * inputs.len() + OUTPUT_BUFFERS;
         let _buffers = self.budget.reserve(Consumer::Compactions, buffers);
         let view = keyspace.view_owned();
+        // ORDER: asked after the view was taken, which then has the value logs of the inputs.
+        if keyspace.is_dropped() {
+            return Ok(());
+        }
         let older_below = |first: &[u8], last: &[u8]| {
             // L0 may hold older tables that this compaction leaves alone.
             let within_l0 = plan.output_level == 0;
@@ -112,7 +118,12 @@ impl Store {
                         .is_some()
                 })
         };
-        let retention = self.retention(keyspace, &older_below);
+        let mut retention = self.retention(keyspace, &older_below);
+        if is_planted(Plant::CollectorIgnoresSnapshots)
+            && matches!(plan.kind, CompactionKind::Collect(_))
+        {
+            retention.snapshots = vec![self.commit.published()];
+        }
         let compaction = Compaction {
             inputs: self.compaction_inputs(plan)?,
             tombstones: self.compaction_tombstones(plan, &retention.snapshots)?,
@@ -121,28 +132,33 @@ impl Store {
                 plan.table_len,
                 plan.grandparents.iter().map(|table| &**table.meta()),
             ),
-            tables: self.new_tables(keyspace, plan.is_bottom),
+            tables: self.new_files(
+                keyspace,
+                &view.version,
+                plan.is_bottom,
+                plan.drained.clone(),
+            ),
             rate: &self.rate,
             urgency: Urgency::Compaction,
             cancelled: &self.jobs.stopping,
         };
-        let Some(Compacted { tables, statistics }) = compaction.run()? else {
+        let Some(made) = compaction.run()? else {
             return Ok(());
         };
         self.counters.compaction_read_bytes.add(plan.input_len());
         self.counters
             .compaction_written_bytes
-            .add(statistics.bytes_written);
+            .add(made.statistics.bytes_written);
         tracing::debug!(
             keyspace = keyspace.name,
             kind = ?plan.kind,
             to = plan.output_level,
             inputs = inputs.len(),
-            outputs = tables.len(),
-            ?statistics,
+            outputs = made.tables.len(),
+            statistics = ?made.statistics,
             "compacted"
         );
-        self.install_compaction(keyspace, &inputs, plan.output_level, tables)
+        self.install_compaction(keyspace, &inputs, plan.output_level, made)
     }
 
     /// Merges everything written so far from `start` up to `end` into the lowest level.
@@ -250,23 +266,31 @@ impl Store {
         moments
     }
 
-    fn new_tables(
+    fn new_files(
         &self,
         keyspace: &OpenKeyspace,
+        version: &Arc<Version>,
         is_bottom: bool,
-    ) -> TableFiles<impl FnMut() -> FileNumber> {
+        drained: References,
+    ) -> Separating<impl FnMut() -> FileNumber> {
         let numbers = Arc::clone(self.manifest().numbers());
         let owner = TableOwner {
             id: keyspace.id,
             name: keyspace.name.as_str().into(),
         };
-        TableFiles::new(
+        let files = TableFiles::new(
             Arc::clone(&self.disk) as Arc<dyn Disk>,
             self.options.path.clone(),
             TableOptions::new(owner, &keyspace.options, is_bottom),
             self.clock.wall(),
             move || numbers.issue(),
-        )
+        );
+        let values = ValueScan::new(
+            Arc::clone(&self.tables),
+            Arc::clone(version),
+            BlockRead::default(),
+        );
+        Separating::new(files, &keyspace.options, drained, values)
     }
 }
 

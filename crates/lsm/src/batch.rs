@@ -288,8 +288,8 @@ impl Batch {
         }
         self.count += 1;
         match kind {
-            Kind::Put | Kind::PutExpiring => self.put_len += key.len() + value_len,
             Kind::Delete | Kind::RangeDelete => self.has_deletes = true,
+            _ => self.put_len += key.len() + value_len,
         }
         Ok(())
     }
@@ -329,7 +329,7 @@ impl<'a> BatchReader<'a> {
         let field = |at: usize| {
             u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]])
         };
-        let kind = Kind::from_u8(header[0])?;
+        let kind = Kind::from_u8(header[0]).filter(|kind| !kind.is_separated())?;
         let (key, rest) = rest.split_at_checked(field(5) as usize)?;
         let (value, rest) = rest.split_at_checked(field(9) as usize)?;
         if key.len() > MAX_KEY_LEN || (kind == Kind::PutExpiring && value.len() < 8) {

@@ -92,6 +92,7 @@ const DEAD_FILES_MAX: usize = 1024;
 pub(crate) struct BlockCache<V> {
     directory: Directory<V>,
     capacity: AtomicUsize,
+    capacity_max: usize,
     used: AtomicUsize,
     hand: Mutex<Hand>,
     counters: Counters,
@@ -112,9 +113,15 @@ impl<V: Send + Sync> BlockCache<V> {
 
     /// An empty cache that will hold at most `capacity` bytes.
     pub(crate) fn new(capacity: usize) -> Arc<Self> {
+        Self::capped(capacity, usize::MAX)
+    }
+
+    /// The same, and whatever capacity it is given later, no more than `capacity_max`.
+    pub(crate) fn capped(capacity: usize, capacity_max: usize) -> Arc<Self> {
         Arc::new(Self {
             directory: Directory::new(),
-            capacity: AtomicUsize::new(capacity),
+            capacity: AtomicUsize::new(capacity.min(capacity_max)),
+            capacity_max,
             used: AtomicUsize::new(Self::SHARD_LEN),
             hand: Mutex::default(),
             counters: Counters::default(),
@@ -311,7 +318,8 @@ impl Hand {
 
 impl<V: Send + Sync> Elastic for BlockCache<V> {
     fn set_capacity(&self, bytes: usize) {
-        self.capacity.store(bytes, Ordering::SeqCst);
+        self.capacity
+            .store(bytes.min(self.capacity_max), Ordering::SeqCst);
         self.fit();
     }
 }

@@ -1,4 +1,4 @@
-//! Copies of a store: tables are linked, or copied where they cannot be, and the manifest is written anew.
+//! Copies of a store: tables and value logs are linked, or copied where they cannot be, and the manifest is written anew.
 //!
 //! # Invariants
 //! - checkpoint-1: the copy is one moment: it holds every change up to it and none behind, in all
@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use ringwood_env::{Disk, LatchedDisk, OpenMode};
 
 use crate::error::{Error, Result, TargetProblem};
-use crate::files::{self, FileNumber};
+use crate::files::DataFile;
 use crate::locks::lock;
 use crate::manifest::{Manifest, State};
 use crate::rate::Urgency;
@@ -150,7 +150,7 @@ impl Target {
                 .create_dir_all(&self.directory)
                 .map_err(|error| Error::io("create", &self.directory, error))?;
         }
-        let filled = self.put_tables(store, moment, progress).and_then(|()| {
+        let filled = self.put_files(store, moment, progress).and_then(|()| {
             // ORDER: the names are durable before a manifest speaks of them.
             self.disk
                 .sync_dir(&self.directory)
@@ -182,18 +182,16 @@ impl Target {
         Ok(())
     }
 
-    fn put_tables(
+    fn put_files(
         &self,
         store: &Store,
         moment: &Moment,
         progress: &mut dyn FnMut(CheckpointProgress),
     ) -> Result<()> {
-        let tables: Vec<_> = (moment.state.keyspaces.values())
-            .flat_map(|keyspace| keyspace.tables.keys().copied())
-            .collect();
+        let tables = moment.state.data_files();
         let mut lens = Vec::with_capacity(tables.len());
-        for number in &tables {
-            let path = files::table_path(&store.options.path, *number);
+        for file in &tables {
+            let path = file.path(&store.options.path);
             let len = store.options.disk.file_len(&path);
             lens.push(len.map_err(|error| Error::io("look at", &path, error))?);
         }
@@ -203,8 +201,8 @@ impl Target {
             ..CheckpointProgress::default()
         };
         progress(now);
-        for (number, len) in tables.into_iter().zip(lens) {
-            if self.put_table(store, number, &mut |bytes| {
+        for (file, len) in tables.into_iter().zip(lens) {
+            if self.put_file(store, file, &mut |bytes| {
                 let now = CheckpointProgress {
                     bytes_done: now.bytes_done + bytes,
                     bytes_copied: now.bytes_copied + bytes,
@@ -221,15 +219,10 @@ impl Target {
         Ok(())
     }
 
-    /// Links a table, or copies it where that cannot be; whether it was copied.
-    fn put_table(
-        &self,
-        store: &Store,
-        number: FileNumber,
-        copied: &mut dyn FnMut(u64),
-    ) -> Result<bool> {
-        let from = files::table_path(&store.options.path, number);
-        let to = files::table_path(&self.directory, number);
+    /// Links a file, or copies it where that cannot be; whether it was copied.
+    fn put_file(&self, store: &Store, file: DataFile, copied: &mut dyn FnMut(u64)) -> Result<bool> {
+        let from = file.path(&store.options.path);
+        let to = file.path(&self.directory);
         match self.disk.hard_link(&from, &to) {
             Ok(()) => Ok(false),
             Err(error) if may_be_copied(error.kind()) => {

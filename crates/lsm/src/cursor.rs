@@ -100,6 +100,12 @@ impl<C: Cursor + ?Sized> Cursor for Box<C> {
     }
 }
 
+/// Finds the values that the entries of a cursor point to.
+pub(crate) trait Values: Send {
+    /// The value behind an encoded pointer.
+    fn value(&mut self, pointer: &[u8]) -> Result<Slice>;
+}
+
 /// How blocks are read on behalf of a get or a cursor.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BlockRead {

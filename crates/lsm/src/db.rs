@@ -502,7 +502,7 @@ impl Keyspace {
 
     /// Bytes that the keys from `start` up to `end` (excluded) take on the disk, roughly: what is
     /// deleted or hidden counts until it is compacted away, what is in memory does not. Reads a few
-    /// index blocks.
+    /// index blocks, and the keys of those tables at its ends that point into value logs.
     ///
     /// # Errors
     /// As [`Keyspace::get`]; [`Error::InvertedRange`].

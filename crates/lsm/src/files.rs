@@ -6,6 +6,7 @@
 //! MANIFEST-000001   which tables and logs exist
 //! 000002.log        a segment of the write-ahead log
 //! 000003.sst        a table
+//! 000004.vlog       a value log: long values, which tables point to
 //! RESERVE           holds room, and nothing else
 //! ```
 //! Numbers are issued by one counter and never used again, so a name says which file is newer.
@@ -67,6 +68,7 @@ pub(crate) enum FileKind {
     Manifest(FileNumber),
     Log(FileNumber),
     Table(FileNumber),
+    ValueLog(FileNumber),
     Reserve,
     /// Being written under this name; renamed when whole. Left over after a crash.
     Temporary,
@@ -91,6 +93,8 @@ impl FileKind {
                     number(digits).map(Self::Manifest)
                 } else if let Some(digits) = name.strip_suffix(".log") {
                     number(digits).map(Self::Log)
+                } else if let Some(digits) = name.strip_suffix(".vlog") {
+                    number(digits).map(Self::ValueLog)
                 } else {
                     name.strip_suffix(".sst").and_then(number).map(Self::Table)
                 }
@@ -102,10 +106,10 @@ impl FileKind {
 /// Whether a file of this name shows that its directory holds a store, or one that was begun.
 #[must_use]
 pub fn is_store_file(name: &str) -> bool {
-    use FileKind::{Current, Log, Manifest, Table};
+    use FileKind::{Current, Log, Manifest, Table, ValueLog};
     matches!(
         FileKind::parse(name),
-        Some(Current | Manifest(_) | Log(_) | Table(_))
+        Some(Current | Manifest(_) | Log(_) | Table(_) | ValueLog(_))
     )
 }
 
@@ -123,6 +127,32 @@ pub(crate) fn log_path(directory: &Path, number: FileNumber) -> PathBuf {
 
 pub(crate) fn table_path(directory: &Path, number: FileNumber) -> PathBuf {
     directory.join(format!("{number}.sst"))
+}
+
+pub(crate) fn value_log_path(directory: &Path, number: FileNumber) -> PathBuf {
+    directory.join(format!("{number}.vlog"))
+}
+
+/// A file that flushes and compactions make, and that never changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum DataFile {
+    Table(FileNumber),
+    ValueLog(FileNumber),
+}
+
+impl DataFile {
+    pub(crate) fn number(self) -> FileNumber {
+        match self {
+            Self::Table(number) | Self::ValueLog(number) => number,
+        }
+    }
+
+    pub(crate) fn path(self, directory: &Path) -> PathBuf {
+        match self {
+            Self::Table(number) => table_path(directory, number),
+            Self::ValueLog(number) => value_log_path(directory, number),
+        }
+    }
 }
 
 #[cfg(test)]

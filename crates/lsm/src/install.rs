@@ -16,17 +16,27 @@ use std::sync::Arc;
 use ringwood_env::{Clock, Disk};
 
 use crate::batch::KeyspaceNumber;
+use crate::compaction::job::Compacted;
 use crate::error::{Error, Result};
-use crate::files::{self, FileNumber};
+use crate::files::{self, DataFile, FileNumber};
 use crate::key::SeqNo;
 use crate::keyspaces::OpenKeyspace;
 use crate::locks::lock;
-use crate::manifest::{Edit, Manifest, Table, Version};
+use crate::manifest::{Edit, FileMeta, LiveFile, Manifest, Table, ValueLog, Version};
 use crate::options::KeyspaceOptions;
 use crate::plant::{Plant, is_planted};
-use crate::sstable::TableMeta;
 use crate::store::Store;
 use crate::view::{LoggedMemtable, View};
+
+/// What comes to a keyspace.
+#[derive(Default)]
+struct Added {
+    /// Each with its level.
+    tables: Vec<(usize, Arc<Table>)>,
+    value_logs: Vec<Arc<ValueLog>>,
+    /// Those of them that were made for this.
+    new: Vec<DataFile>,
+}
 
 impl Store {
     /// Makes a keyspace, durable on return.
@@ -78,6 +88,9 @@ impl Store {
         for (_, table) in keyspace.view().version.tables() {
             table.mark_obsolete();
         }
+        for usage in keyspace.view().version.value_logs().iter() {
+            usage.log.mark_obsolete();
+        }
         keyspace.change_view(|_| View {
             active: self.new_memtable(),
             sealed: Vec::new(),
@@ -94,7 +107,7 @@ impl Store {
         &self,
         keyspace: &OpenKeyspace,
         memtables: &[Arc<LoggedMemtable>],
-        made: Vec<TableMeta>,
+        made: Compacted,
     ) -> Result<()> {
         // INVARIANT install-5.
         if !is_planted(Plant::FlushBeforeLogSync) {
@@ -104,14 +117,14 @@ impl Store {
             .iter()
             .filter_map(|memtable| memtable.table.last_seq())
             .max();
+        let added = self.added_at(0, made);
         let mut manifest = self.manifest();
         if keyspace.is_dropped() {
             drop(manifest);
-            self.remove_tables(made.iter().map(|meta| meta.number));
+            self.remove_files(&added.new);
             return Ok(());
         }
-        let added = self.tables_at(0, made);
-        let mut edits = add_edits(keyspace.id, &added);
+        let mut edits = add_edits(keyspace.id, &added.tables);
         if let Some(upto) = last_seq {
             edits.extend([
                 Edit::LastSeq(upto),
@@ -126,11 +139,12 @@ impl Store {
             number: self.first_needed_log(memtables),
         });
         let logs_before: Vec<_> = manifest.state().logs.iter().copied().collect();
-        self.append_or_remove(&mut manifest, &edits, &added)?;
+        self.append_or_remove(&mut manifest, &edits, &added.new)?;
+        let version = next_version(&keyspace.view().version, &added, &[]);
         keyspace.change_view(|view| View {
             active: Arc::clone(&view.active),
             sealed: without(&view.sealed, memtables),
-            version: Arc::new(view.version.with(&added, &[])),
+            version: Arc::clone(&version),
         });
         let min_log = manifest.state().min_log;
         drop(manifest);
@@ -148,10 +162,14 @@ impl Store {
         keyspace: &OpenKeyspace,
         inputs: &[(usize, Arc<Table>)],
         level: usize,
-        made: Vec<TableMeta>,
+        made: Compacted,
     ) -> Result<()> {
-        let added = self.tables_at(level, made);
+        let added = self.added_at(level, made);
         self.replace_tables(keyspace, inputs, &added)?;
+        if is_planted(Plant::PointerSurvivesLog) {
+            let logs = inputs.iter().flat_map(|(_, table)| table.references.logs());
+            self.remove_files(&logs.map(DataFile::ValueLog).collect::<Vec<_>>());
+        }
         for (_, table) in inputs {
             table.mark_obsolete();
         }
@@ -169,46 +187,44 @@ impl Store {
             .iter()
             .map(|(_, table)| (level, Arc::clone(table)))
             .collect();
-        self.replace_tables(keyspace, inputs, &moved)
+        self.replace_tables(
+            keyspace,
+            inputs,
+            &Added {
+                tables: moved,
+                ..Added::default()
+            },
+        )
     }
 
     fn replace_tables(
         &self,
         keyspace: &OpenKeyspace,
         removed: &[(usize, Arc<Table>)],
-        added: &[(usize, Arc<Table>)],
+        added: &Added,
     ) -> Result<()> {
         let mut manifest = self.manifest();
-        let is_new = |(_, table): &&(usize, Arc<Table>)| {
-            !removed
-                .iter()
-                .any(|(_, removed)| Arc::ptr_eq(removed, table))
-        };
-        let new: Vec<_> = added.iter().filter(is_new).cloned().collect();
         if keyspace.is_dropped() {
             drop(manifest);
-            self.remove_tables(new.iter().map(|(_, table)| table.number));
+            self.remove_files(&added.new);
             return Ok(());
         }
-        let gone: Vec<_> = removed
+        let mut edits: Vec<_> = removed
             .iter()
-            .map(|(level, table)| (*level, table.number))
-            .collect();
-        let mut edits: Vec<_> = gone
-            .iter()
-            .map(|(level, number)| Edit::RemoveTable {
+            .map(|(level, table)| Edit::RemoveTable {
                 keyspace: keyspace.id,
                 level: level_byte(*level),
-                number: *number,
+                number: table.number,
             })
             .collect();
-        edits.extend(add_edits(keyspace.id, added));
+        edits.extend(add_edits(keyspace.id, &added.tables));
         edits.push(Edit::ClockHigh(self.clock.wall()));
-        self.append_or_remove(&mut manifest, &edits, &new)?;
+        self.append_or_remove(&mut manifest, &edits, &added.new)?;
+        let version = next_version(&keyspace.view().version, added, removed);
         keyspace.change_view(|view| View {
             active: Arc::clone(&view.active),
             sealed: view.sealed.clone(),
-            version: Arc::new(view.version.with(added, &gone)),
+            version: Arc::clone(&version),
         });
         drop(manifest);
         self.update_pressure();
@@ -220,7 +236,7 @@ impl Store {
         &self,
         manifest: &mut Manifest,
         edits: &[Edit],
-        new: &[(usize, Arc<Table>)],
+        new: &[DataFile],
     ) -> Result<()> {
         let directory = &self.options.path;
         let named = if new.is_empty() {
@@ -235,21 +251,33 @@ impl Store {
             if manifest.has_failed() {
                 self.commit.fail(error.clone());
             } else {
-                self.remove_tables(new.iter().map(|(_, table)| table.number));
+                self.remove_files(new);
             }
         }
         appended
     }
 
-    fn tables_at(&self, level: usize, made: Vec<TableMeta>) -> Vec<(usize, Arc<Table>)> {
-        made.into_iter()
-            .map(|meta| {
-                (
-                    level,
-                    Table::new(Arc::new(meta), Arc::clone(&self.obsolete)),
-                )
-            })
-            .collect()
+    fn added_at(&self, level: usize, made: Compacted) -> Added {
+        let tables = made.tables.iter().map(FileMeta::name);
+        Added {
+            new: tables
+                .chain(made.value_logs.iter().map(FileMeta::name))
+                .collect(),
+            tables: made
+                .tables
+                .into_iter()
+                .map(|meta| (level, self.live(meta)))
+                .collect(),
+            value_logs: made
+                .value_logs
+                .into_iter()
+                .map(|meta| self.live(meta))
+                .collect(),
+        }
+    }
+
+    fn live<M: FileMeta>(&self, meta: M) -> Arc<LiveFile<M>> {
+        LiveFile::new(Arc::new(meta), Arc::clone(&self.obsolete))
     }
 
     /// Keeps obsolete log segments for another use, or deletes them. INVARIANT install-3: the
@@ -276,14 +304,28 @@ impl Store {
         self.discard_logs(unwanted);
     }
 
-    /// Deletes tables that no manifest names.
-    pub(crate) fn remove_tables(&self, tables: impl Iterator<Item = FileNumber>) {
+    /// Deletes files that no manifest names.
+    pub(crate) fn remove_files(&self, files: &[DataFile]) {
         self.tables.forget_dead();
-        for number in tables {
-            self.tables.forget(number);
-            self.discard_file(&files::table_path(&self.options.path, number));
+        for file in files {
+            self.tables.forget(file.number());
+            self.discard_file(&file.path(&self.options.path));
         }
     }
+}
+
+/// What `version` becomes by a change that the manifest has. Value logs that it leaves without a pointer are obsolete.
+fn next_version(version: &Version, added: &Added, removed: &[(usize, Arc<Table>)]) -> Arc<Version> {
+    let new = added.value_logs.iter().cloned();
+    let (value_logs, dead) = version.value_logs().with(new, &added.tables, removed);
+    for usage in dead {
+        usage.log.mark_obsolete();
+    }
+    let gone: Vec<_> = removed
+        .iter()
+        .map(|(level, table)| (*level, table.number))
+        .collect();
+    Arc::new(version.with(&added.tables, &gone).pointing_into(value_logs))
 }
 
 fn add_edits(keyspace: KeyspaceNumber, added: &[(usize, Arc<Table>)]) -> Vec<Edit> {

@@ -9,6 +9,7 @@
 //! trailer        sequence number (56 bits) << 8 | kind
 //! expiring value deadline u64 little-endian, milliseconds since the epoch | value
 //! deleted value  empty; or the deadline u64, where a compaction deleted what had expired
+//! separated      as a value or an expiring one, with a pointer into a value log in the value's place
 //! ```
 
 use std::cmp::Ordering;
@@ -54,10 +55,10 @@ impl SeqNo {
 
 /// What a change does to its key. The numbers are part of the file format.
 ///
-/// 5 (a pointer into a value log) and 6 (a merge operand) are reserved.
+/// 6 (a merge operand) is reserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// The key is gone.
     Delete = 1,
     /// The key has this value.
@@ -66,6 +67,10 @@ pub enum Kind {
     PutExpiring = 3,
     /// Every key from this one up to the value (excluded) is gone.
     RangeDelete = 4,
+    /// As `Put`, but the value is in a value log. In tables only.
+    Pointer = 5,
+    /// As `PutExpiring`, but the value is in a value log. In tables only.
+    PointerExpiring = 7,
 }
 
 impl Kind {
@@ -76,8 +81,42 @@ impl Kind {
             2 => Some(Self::Put),
             3 => Some(Self::PutExpiring),
             4 => Some(Self::RangeDelete),
+            5 => Some(Self::Pointer),
+            7 => Some(Self::PointerExpiring),
             _ => None,
         }
+    }
+
+    /// Whether a pointer stands in the place of the value.
+    pub(crate) const fn is_separated(self) -> bool {
+        matches!(self, Self::Pointer | Self::PointerExpiring)
+    }
+
+    /// The same change with its value in a value log; `None` where it sets none.
+    pub(crate) const fn separated(self) -> Option<Self> {
+        match self {
+            Self::Put | Self::Pointer => Some(Self::Pointer),
+            Self::PutExpiring | Self::PointerExpiring => Some(Self::PointerExpiring),
+            Self::Delete | Self::RangeDelete => None,
+        }
+    }
+
+    /// The same change with its value beside its key.
+    pub(crate) const fn inline(self) -> Self {
+        match self {
+            Self::Pointer => Self::Put,
+            Self::PointerExpiring => Self::PutExpiring,
+            other => other,
+        }
+    }
+
+    /// Splits what is stored into the bytes of the deadline, if there is one, and the value or pointer.
+    pub(crate) fn split(self, stored: &[u8]) -> (&[u8], &[u8]) {
+        let len = match self.inline() {
+            Self::PutExpiring => size_of::<u64>(),
+            _ => 0,
+        };
+        stored.split_at(len.min(stored.len()))
     }
 }
 

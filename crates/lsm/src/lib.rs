@@ -64,6 +64,8 @@ mod survey;
 mod sync;
 mod tables;
 mod ticket;
+mod values;
+mod varint;
 mod verify;
 mod view;
 mod wal;
@@ -75,8 +77,10 @@ pub use error::{Corruption, CorruptionKind, Error, Result, TargetProblem};
 pub use files::is_store_file;
 pub use iter::{Entries, Iter};
 pub use jobs::Job;
-pub use key::{Kind, MAX_KEY_LEN, MAX_VALUE_LEN, SeqNo};
-pub use options::{Compression, Durability, ExpiryFilter, KeyspaceOptions, Options};
+pub use key::{MAX_KEY_LEN, MAX_VALUE_LEN, SeqNo};
+pub use options::{
+    Compression, Durability, ExpiryFilter, KeyspaceOptions, Options, ValueLogOptions,
+};
 pub use read::{Found, ReadOptions};
 pub use recovery::{OpenReport, TornLog};
 pub use repair::{KeyRange, Loss, RepairReport, repair};

@@ -259,11 +259,11 @@ impl Tally {
             self.first_seq.fetch_min(seq, Relaxed);
         }
         match key.kind() {
-            Kind::Put => {}
+            Kind::Put | Kind::Pointer => {}
             Kind::Delete => {
                 self.deletes.fetch_add(1, Relaxed);
             }
-            Kind::PutExpiring => {
+            Kind::PutExpiring | Kind::PointerExpiring => {
                 if let Some((deadline, _)) = split_deadline(value) {
                     self.deadline_min.fetch_min(deadline, Relaxed);
                     self.deadline_max.fetch_max(deadline, Relaxed);

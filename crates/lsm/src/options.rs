@@ -46,6 +46,9 @@ pub struct Options {
     /// ALL memory the engine may hold: memtables, block cache, open tables, write buffers, and what
     /// compactions need. More means fewer disk reads; the process's own few MiB come on top.
     pub memory_budget: usize,
+    /// Most of the budget that the block cache takes, where the rest is better left to the system's cache of
+    /// files. `None`: all that nothing else needs.
+    pub cache_len_max: Option<usize>,
     /// A memtable is written out at this size. Larger ones mean less compaction and a longer replay. On a
     /// disk of less than about 16 GiB memtables, segments and tables are shorter, to leave room for
     /// compactions.
@@ -63,7 +66,7 @@ pub struct Options {
     pub threads: usize,
     /// Most bytes a second that flushes and compactions write together. `None`: no limit.
     pub background_rate: Option<u64>,
-    /// Most tables open at once; each takes a file descriptor and a few KiB of the budget.
+    /// Most tables and value logs open at once; each takes a file descriptor and a few KiB of the budget.
     pub open_tables_max: usize,
     /// By keyspace: who decides what may be forgotten once it has expired. Code, so it is given at
     /// each open.
@@ -88,6 +91,7 @@ impl Options {
             path: path.into(),
             create: true,
             memory_budget: 512 * MIB,
+            cache_len_max: None,
             memtable_len: None,
             log_segment_len: 64 * MIB as u64,
             log_len_max: None,
@@ -169,6 +173,28 @@ pub trait ExpiryFilter: Debug + Send + Sync {
     }
 }
 
+/// Which values are kept apart from their keys, in *value logs*, so that compactions pass them by.
+///
+/// They are written about once for each level instead of five to ten times. For that a get reads a second
+/// block, a scan reads from several files, and what is overwritten takes room until it is collected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ValueLogOptions {
+    /// Values of at least so many bytes, at least 1.
+    pub value_len_min: usize,
+    /// How much of a hundred bytes of value logs may be garbage, 1 to 60. With half as much, about twice as
+    /// much is written to collect it.
+    pub garbage_percent: u8,
+}
+
+impl Default for ValueLogOptions {
+    fn default() -> Self {
+        Self {
+            value_len_min: 512,
+            garbage_percent: 20,
+        }
+    }
+}
+
 /// How a keyspace is stored. Kept in the manifest when the keyspace is created, but for the filter.
 #[derive(Clone, Debug)]
 pub struct KeyspaceOptions {
@@ -181,7 +207,7 @@ pub struct KeyspaceOptions {
     pub bottom_compression: Compression,
     /// Filter bits for each key: 10 lets about one in a hundred missing keys through. 0: no filter.
     pub filter_bits_per_key: u8,
-    /// Bytes at which a table is full.
+    /// Bytes at which a table is full, the values that it points to included; and a value log.
     pub table_len: u64,
     /// How many times larger each level is than the one above.
     pub level_ratio: u32,
@@ -189,6 +215,8 @@ pub struct KeyspaceOptions {
     pub l0_trigger: usize,
     /// Sublevels of L0 at which writes stop until compaction catches up.
     pub l0_stop: usize,
+    /// `None`: all values stay beside their keys.
+    pub value_log: Option<ValueLogOptions>,
     /// See [`ExpiryFilter`].
     pub expiry_filter: Option<Arc<dyn ExpiryFilter>>,
 }
@@ -204,6 +232,7 @@ impl Default for KeyspaceOptions {
             level_ratio: 10,
             l0_trigger: 4,
             l0_stop: 24,
+            value_log: Some(ValueLogOptions::default()),
             expiry_filter: None,
         }
     }
@@ -233,6 +262,14 @@ impl KeyspaceOptions {
         }
         if self.filter_bits_per_key > 32 {
             return fail("filter_bits_per_key", "must be at most 32");
+        }
+        if let Some(value_log) = self.value_log {
+            if value_log.value_len_min == 0 {
+                return fail("value_len_min", "must be at least 1");
+            }
+            if !(1..=60).contains(&value_log.garbage_percent) {
+                return fail("garbage_percent", "must be from 1 to 60");
+            }
         }
         for compression in [self.compression, self.bottom_compression] {
             if matches!(compression, Compression::Zstd(level) if !(1..=19).contains(&level)) {

@@ -30,6 +30,14 @@ pub enum Plant {
     PublishedAfterSnapshots,
     /// Memtables are asked which logs they need, and then which log is current.
     CurrentLogAfterMemtables,
+    /// The collector leaves out a value that is still pointed to, with its key.
+    CollectorDropsValue,
+    /// A value log goes with the first table that pointed into it, not with the last.
+    PointerSurvivesLog,
+    /// A value that is moved loses its deadline.
+    MoveForgetsDeadline,
+    /// The collector keeps what the latest moment shows, whatever snapshots are open.
+    CollectorIgnoresSnapshots,
 }
 
 /// A place between two steps whose order matters, where a test does what another thread might.

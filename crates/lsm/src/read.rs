@@ -31,6 +31,7 @@ use crate::snapshot::Snapshot;
 use crate::sstable::filter_hash;
 use crate::store::Store;
 use crate::tables::TableRun;
+use crate::values::{ValueReader, ValueScan};
 use crate::view::View;
 
 /// How a read is done.
@@ -118,7 +119,7 @@ impl Store {
         keyspace.check_alive()?;
         let (view, moment) = self.view_at(|| keyspace.view(), options)?;
         match self.newest_change(view.look(), key, &moment, options)? {
-            Some(change) => self.shown(change, options),
+            Some(change) => self.shown(view.look(), change, options),
             None => Ok(None),
         }
     }
@@ -158,8 +159,15 @@ impl Store {
                 }
             }
         }
+        if options.tier == ReadTier::Disk {
+            for (_, kind, stored) in found.iter().flatten().flatten() {
+                if kind.is_separated() {
+                    self.values(&view, options).prefetch(kind.split(stored).1);
+                }
+            }
+        }
         let shown = |change: Result<Option<Change>>| match change? {
-            Some(change) => self.shown(change, options),
+            Some(change) => self.shown(view.look(), change, options),
             None => Ok(None),
         };
         found.into_iter().map(shown).collect()
@@ -212,8 +220,13 @@ impl Store {
             },
             tier: options.tier,
         };
-        let pins = (view, options.snapshot.cloned());
-        Ok(Iter::new(MergeCursor::new(sources), seen, Box::new(pins)))
+        // Cursors keep their memtables, and this the files.
+        let values = ValueScan::new(
+            Arc::clone(&self.tables),
+            Arc::clone(&view.version),
+            block_read,
+        );
+        Ok(Iter::new(MergeCursor::new(sources), seen, Box::new(values)))
     }
 
     /// What a read looks into, and as of when. INVARIANT read-1: in this order.
@@ -318,12 +331,13 @@ impl Store {
     /// What a user sees of a change.
     fn shown(
         &self,
+        view: &View,
         (seq, kind, stored): Change,
         options: &ReadOptions<'_>,
     ) -> Result<Option<Found>> {
         let (deadline, value) = match kind {
-            Kind::Put => (None, stored),
-            Kind::PutExpiring => {
+            Kind::Put | Kind::Pointer => (None, stored),
+            Kind::PutExpiring | Kind::PointerExpiring => {
                 let Some((deadline, value)) = split_deadline(&stored) else {
                     return Ok(None);
                 };
@@ -337,11 +351,23 @@ impl Store {
             }
             Kind::Delete | Kind::RangeDelete => return Ok(None),
         };
+        let value = match kind.is_separated() {
+            true => self.values(view, options).get(&value)?,
+            false => value,
+        };
         Ok(Some(Found {
             value,
             deadline,
             seq,
         }))
+    }
+
+    fn values<'a>(&'a self, view: &'a View, options: &ReadOptions<'_>) -> ValueReader<'a> {
+        ValueReader {
+            files: &self.tables,
+            version: &view.version,
+            read: options.block_read(),
+        }
     }
 
     /// Whether a value with this deadline is gone at `now`: then for good.

@@ -24,14 +24,17 @@ use crate::cache::BlockCache;
 use crate::clock::ForwardClock;
 use crate::commit::CommitQueue;
 use crate::error::{Corruption, CorruptionKind, Error, Result};
-use crate::files::{self, FileKind, FileNumber};
+use crate::files::{self, DataFile, FileKind, FileNumber};
 use crate::key::SeqNo;
 use crate::keyspaces::{Keyspaces, OpenKeyspace};
-use crate::manifest::{Edit, LogPart, Manifest, ObsoleteFiles, State, Table, Version};
+use crate::manifest::{
+    Edit, LogPart, Manifest, ObsoleteFiles, State, Table, ValueLog, ValueLogs, Version,
+};
 use crate::options::Options;
 use crate::range_tombstone::Readers;
 use crate::reserve::Reserve;
 use crate::space::Share;
+use crate::sstable::ValueLogMeta;
 use crate::store::{Store, StoreParts, apply};
 use crate::tables::TableCache;
 use crate::view::LoggedMemtable;
@@ -119,7 +122,10 @@ pub(crate) fn open(
         0,
         options.clock_leap_max,
     ));
-    let cache = BlockCache::new(options.memory_budget);
+    let cache = BlockCache::capped(
+        options.memory_budget,
+        options.cache_len_max.unwrap_or(usize::MAX),
+    );
     let budget = MemoryBudget::new(options.memory_budget, Arc::clone(&cache) as _);
     let obsolete = Arc::new(ObsoleteFiles::default());
     let keyspaces = open_keyspaces(&options, &share, &state, &budget, &obsolete)?;
@@ -532,6 +538,8 @@ fn open_keyspaces(
                 Table::new(Arc::clone(meta), Arc::clone(obsolete)),
             )
         });
+        let tables: Vec<_> = tables.collect();
+        let value_logs = open_value_logs(options, &tables, obsolete)?;
         // Levels that overlap cannot be told from damage.
         let version = Version::load(tables).map_err(|_| {
             Corruption::new(&options.file(files::CURRENT), 0, CorruptionKind::Order)
@@ -545,10 +553,35 @@ fn open_keyspaces(
             keyspace_options,
             keyspace.flushed,
             LoggedMemtable::new(budget),
-            Arc::new(version),
+            Arc::new(version.pointing_into(value_logs)),
         ));
     }
     Ok(keyspaces)
+}
+
+/// The value logs that `tables` point into. One that is missing is damage of its keys, not of the store.
+fn open_value_logs(
+    options: &Options,
+    tables: &[(usize, Arc<Table>)],
+    obsolete: &Arc<ObsoleteFiles>,
+) -> Result<ValueLogs> {
+    let numbers: BTreeSet<_> = tables
+        .iter()
+        .flat_map(|(_, table)| table.references.logs())
+        .collect();
+    let mut logs = Vec::new();
+    for number in numbers {
+        let path = files::value_log_path(&options.path, number);
+        let len = match options.disk.file_len(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
+            len => len.map_err(|error| Error::io("look at", &path, error))?,
+        };
+        logs.push(ValueLog::new(
+            Arc::new(ValueLogMeta { number, len }),
+            Arc::clone(obsolete),
+        ));
+    }
+    Ok(ValueLogs::default().with(logs, tables, &[]).0)
 }
 
 #[allow(clippy::too_many_arguments)] // parts of a store that is none yet
@@ -647,16 +680,13 @@ fn remove_leftovers(
     segments: &mut SegmentPool,
 ) -> Result<()> {
     let state = manifest.state();
-    let tables: BTreeSet<FileNumber> = state
-        .keyspaces
-        .values()
-        .flat_map(|keyspace| keyspace.tables.keys().copied())
-        .collect();
+    let named = state.data_files();
     let names = disk.read_dir(&options.path);
     for entry in names.map_err(|error| Error::io("list", &options.path, error))? {
         let leftover = match FileKind::parse(&entry.name) {
             Some(FileKind::Temporary) => true,
-            Some(FileKind::Table(number)) => !tables.contains(&number),
+            Some(FileKind::Table(number)) => !named.contains(&DataFile::Table(number)),
+            Some(FileKind::ValueLog(number)) => !named.contains(&DataFile::ValueLog(number)),
             Some(FileKind::Log(number)) if state.logs.contains(&number) => {
                 segments.note(number, entry.len);
                 false

@@ -3,7 +3,8 @@
 //! What the manifest says is taken where it can be read; else it is made anew from what manifests
 //! still say in part and from what each table says of itself ([`catalog`]). A damaged table is
 //! replaced, in its place, by one with every entry that is intact ([`tables`]). The intact frames of
-//! a damaged log become tables of L0 ([`logs`]). Damaged originals go to `lost/` ([`lost`]).
+//! a damaged log become tables of L0 ([`logs`]). What is intact of a damaged value log goes back
+//! into the tables ([`values`]). Damaged originals go to `lost/` ([`lost`]).
 //!
 //! # Invariants
 //! - repair-1: until the new manifest is in force, no file of the store is changed or removed: a repair
@@ -18,6 +19,7 @@ mod catalog;
 mod logs;
 mod lost;
 mod tables;
+mod values;
 
 use std::ops::Range;
 use std::path::PathBuf;

@@ -197,7 +197,7 @@ impl Store {
             Work::Compact(keyspace, plan) => self.compact(keyspace, plan),
             Work::NoteTime => self.expiry.note_ahead(),
             Work::RemoveTables => {
-                self.remove_tables(self.obsolete.take().into_iter());
+                self.remove_files(&self.obsolete.take());
                 Ok(())
             }
         }
@@ -328,17 +328,18 @@ impl Store {
     }
 }
 
-/// A compaction that met a damaged table would meet it again and again.
+/// A compaction that met a damaged table or value log would meet it again and again.
 fn set_damaged_table_aside(marks: &mut Marks, work: &Work, error: &Error) {
     let (Work::Compact(keyspace, plan), Error::Corruption(damage)) = (work, error) else {
         return;
     };
     let name = damage.file.file_name().unwrap_or_default();
-    if let Some(FileKind::Table(number)) = FileKind::parse(&name.to_string_lossy())
-        && plan.tables().any(|table| table.number == number)
+    if let Some(FileKind::Table(number) | FileKind::ValueLog(number)) =
+        FileKind::parse(&name.to_string_lossy())
+        && (plan.drained.contains(number) || plan.tables().any(|table| table.number == number))
         && let Some(running) = marks.compacting.get_mut(&keyspace.id)
     {
-        tracing::error!(%damage, "a damaged table is set aside; repair salvages what is intact");
+        tracing::error!(%damage, "a damaged file is set aside; repair salvages what is intact");
         running.set_aside(number, damage.clone());
     }
 }

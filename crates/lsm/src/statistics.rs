@@ -80,7 +80,7 @@ pub(crate) struct Counters {
 /// How far a checkpoint has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CheckpointProgress {
-    /// Tables that the copy consists of.
+    /// Tables and value logs that the copy consists of.
     pub tables: u64,
     /// Those that are there.
     pub tables_done: u64,
@@ -177,6 +177,12 @@ pub struct KeyspaceStatistics {
     pub compaction_debt: u64,
     /// Entries in tables, deletes and hidden ones included.
     pub table_entries: u64,
+    /// Files of values that are kept apart from their keys.
+    pub value_logs: usize,
+    /// Their bytes.
+    pub value_log_bytes: u64,
+    /// Of these, what nothing points to any more: it counts for no level.
+    pub value_log_garbage_bytes: u64,
 }
 
 /// One level's part.
@@ -185,6 +191,6 @@ pub struct KeyspaceStatistics {
 pub struct LevelStatistics {
     /// Number of tables.
     pub tables: usize,
-    /// Their bytes.
+    /// Their bytes, with those of the values that they point to.
     pub bytes: u64,
 }

@@ -89,12 +89,10 @@ impl Store {
         let mut len = 0;
         for table in tables {
             len += if start <= table.smallest().user && table.largest().user < end {
-                table.len
+                table.weight()
             } else {
                 let reader = self.tables.reader(table, ReadTier::Disk)?;
-                reader
-                    .offset_of(end)?
-                    .saturating_sub(reader.offset_of(start)?)
+                reader.weight_between(start, end)?
             };
         }
         Ok(len)
@@ -108,7 +106,7 @@ fn keyspace(keyspace: &OpenKeyspace) -> KeyspaceStatistics {
     let mut table_entries = 0;
     for (level, table) in version.tables() {
         levels[level].tables += 1;
-        levels[level].bytes += table.len;
+        levels[level].bytes += table.weight();
         table_entries += table.entries;
     }
     KeyspaceStatistics {
@@ -120,5 +118,8 @@ fn keyspace(keyspace: &OpenKeyspace) -> KeyspaceStatistics {
         l0_sublevels: version.sublevels().len(),
         compaction_debt: compaction::debt(version, &keyspace.options),
         table_entries,
+        value_logs: version.value_logs().iter().len(),
+        value_log_bytes: version.value_logs().len(),
+        value_log_garbage_bytes: version.value_logs().garbage_len(),
     }
 }

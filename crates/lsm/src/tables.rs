@@ -1,4 +1,4 @@
-//! Tables that are open: no more than fit into the limits of memory and file descriptors. Their
+//! Tables and value logs that are open: no more than fit into the limits of memory and file descriptors. Their
 //! filters take most of that memory.
 //!
 //! A table keeps its reader itself, so that finding it costs one load and no lock. This cache only
@@ -17,11 +17,11 @@ use crate::budget::{Consumer, MemoryBudget, Reservation};
 use crate::cache::BlockCache;
 use crate::cursor::{BlockRead, ReadTier};
 use crate::error::{Error, Result};
-use crate::files::{FileNumber, table_path};
+use crate::files::{FileNumber, table_path, value_log_path};
 use crate::iter::Run;
 use crate::locks::lock;
-use crate::manifest::Table;
-use crate::sstable::{Block, TableCursor, TableMeta, TableReader};
+use crate::manifest::{FileMeta, LiveFile, Table, ValueLog};
+use crate::sstable::{Block, TableCursor, TableMeta, TableReader, ValueLogReader};
 
 /// Opens tables when they are first read, and closes the least used when too many are open.
 pub(crate) struct TableCache {
@@ -34,14 +34,25 @@ pub(crate) struct TableCache {
 
 /// A reader that stays open for as long as this is held. For the length of a read: a thread that
 /// keeps many of them pays for more.
-pub(crate) struct OpenTable(Guard<Option<Arc<TableReader>>>);
+pub(crate) struct OpenFile<R>(Guard<Option<Arc<R>>>);
 
-impl Deref for OpenTable {
-    type Target = Arc<TableReader>;
+impl<R> Deref for OpenFile<R> {
+    type Target = Arc<R>;
 
     #[inline]
-    fn deref(&self) -> &Arc<TableReader> {
+    fn deref(&self) -> &Arc<R> {
         self.0.as_ref().expect("made of one that is there")
+    }
+}
+
+/// A file of either kind.
+trait Close: Send + Sync {
+    fn close_if_unused(&self) -> bool;
+}
+
+impl<M: FileMeta> Close for LiveFile<M> {
+    fn close_if_unused(&self) -> bool {
+        Self::close_if_unused(self)
     }
 }
 
@@ -53,7 +64,7 @@ struct Limits {
 
 struct Opened {
     /// In the order the clock hand visits them. A table that is gone counts until its turn.
-    ring: VecDeque<(Weak<Table>, usize)>,
+    ring: VecDeque<(Weak<dyn Close>, usize)>,
     memory: Reservation,
 }
 
@@ -87,13 +98,38 @@ impl TableCache {
     /// [`Error::WouldBlock`] where it is not open and `tier` is memory; as [`TableReader::open`]: the
     /// other tables stay readable.
     #[inline]
-    pub(crate) fn reader(&self, table: &Arc<Table>, tier: ReadTier) -> Result<OpenTable> {
-        let reader = table.reader();
-        match tier {
-            _ if reader.is_some() => Ok(OpenTable(reader)),
-            ReadTier::Memory => Err(Error::WouldBlock),
-            ReadTier::Disk => Ok(OpenTable(Guard::from_inner(Some(self.open(table)?)))),
-        }
+    pub(crate) fn reader(
+        &self,
+        table: &Arc<Table>,
+        tier: ReadTier,
+    ) -> Result<OpenFile<TableReader>> {
+        self.reader_of(table, tier, || {
+            let path = table_path(&self.directory, table.number);
+            let blocks = Arc::clone(&self.blocks);
+            let reader = TableReader::open(&*self.disk, &path, table.number, blocks)?;
+            Ok((reader.memory_used(), reader))
+        })
+    }
+
+    /// As [`TableCache::reader`], of a value log.
+    #[inline]
+    pub(crate) fn value_reader(
+        &self,
+        log: &Arc<ValueLog>,
+        tier: ReadTier,
+    ) -> Result<OpenFile<ValueLogReader>> {
+        self.reader_of(log, tier, || {
+            let path = value_log_path(&self.directory, log.number);
+            let reader = ValueLogReader::open(&*self.disk, &path, log.number)?;
+            Ok((
+                size_of::<ValueLogReader>() + path.capacity(),
+                Arc::new(reader),
+            ))
+        })
+    }
+
+    pub(crate) fn blocks(&self) -> &BlockCache<Block> {
+        &self.blocks
     }
 
     /// Drops the cached blocks of a table whose file goes.
@@ -139,18 +175,37 @@ impl TableCache {
         lock(&self.opened).ring.len()
     }
 
+    /// `open` gives a reader, and the bytes that it takes.
+    #[inline]
+    fn reader_of<M: FileMeta>(
+        &self,
+        file: &Arc<LiveFile<M>>,
+        tier: ReadTier,
+        open: impl FnOnce() -> Result<(usize, Arc<M::Reader>)>,
+    ) -> Result<OpenFile<M::Reader>> {
+        let reader = file.reader();
+        match tier {
+            _ if reader.is_some() => Ok(OpenFile(reader)),
+            ReadTier::Memory => Err(Error::WouldBlock),
+            ReadTier::Disk => Ok(OpenFile(Guard::from_inner(Some(self.open(file, open)?)))),
+        }
+    }
+
     #[cold]
-    fn open(&self, table: &Arc<Table>) -> Result<Arc<TableReader>> {
-        let path = table_path(&self.directory, table.number);
-        let blocks = Arc::clone(&self.blocks);
-        let reader = TableReader::open(&*self.disk, &path, table.number, blocks)?;
+    fn open<M: FileMeta>(
+        &self,
+        file: &Arc<LiveFile<M>>,
+        open: impl FnOnce() -> Result<(usize, Arc<M::Reader>)>,
+    ) -> Result<Arc<M::Reader>> {
+        let (memory, reader) = open()?;
         // Two threads may open one table at once; the second then uses what the first left.
-        if let Some(first) = table.set_reader(&reader) {
+        if let Some(first) = file.set_reader(&reader) {
             return Ok(first);
         }
-        let memory = reader.memory_used();
         let mut opened = lock(&self.opened);
-        opened.ring.push_back((Arc::downgrade(table), memory));
+        opened
+            .ring
+            .push_back((Arc::<LiveFile<M>>::downgrade(file), memory));
         opened.memory.grow(memory);
         opened.close_beyond(self.limits);
         Ok(reader)

@@ -3,6 +3,8 @@
 //! Nothing is changed, and nothing stops at the first damage: each file is looked at for itself, and
 //! of a damaged table or log every damaged part is named.
 
+use std::collections::BTreeSet;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -10,14 +12,23 @@ use ringwood_env::{Disk, OpenMode};
 
 use crate::batch::BatchReader;
 use crate::cache::BlockCache;
+use crate::cursor::{BlockRead, Cursor};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::{self, FileKind, FileNumber};
+use crate::key::InternalKey;
 use crate::manifest::{KeyspaceState, Manifest, ObsoleteFiles, Reading, State, Table, Version};
 use crate::options::Options;
 use crate::recovery::{self, TornLog};
-use crate::sstable::{self, Block, BlockKind, LostBytes, TableMeta, TableOwner, TableReader};
+use crate::slice::Slice;
+use crate::sstable::{
+    self, Block, BlockKind, LostBytes, Pointer, TableMeta, TableOwner, TableReader, ValueLogReader,
+    Window,
+};
 use crate::store::Store;
 use crate::wal::{self, LiveSegment};
+
+/// Value logs that are kept open while the values of one table are read.
+const OPEN_VALUE_LOGS_MAX: usize = 32;
 
 /// What verifying a store found.
 #[derive(Clone, Debug, Default)]
@@ -151,6 +162,89 @@ pub(crate) fn check_table(
     }
 }
 
+/// Reads every value that a sound table points to; returns the first damage of each value log that has any.
+pub(crate) fn damaged_values(
+    disk: &dyn Disk,
+    options: &Options,
+    meta: &TableMeta,
+) -> Result<BTreeMap<FileNumber, Corruption>> {
+    let mut damaged = BTreeMap::new();
+    if meta.references.len() == 0 {
+        return Ok(damaged);
+    }
+    let mut values = PlainValues::new(disk, options);
+    walk_table(disk, options, meta, |key, stored| {
+        if let Some(pointer) = Pointer::of(key.kind(), stored)
+            && let Entry::Vacant(first) = damaged.entry(pointer.log)
+            && let Err(damage) = values.read(pointer)?
+        {
+            first.insert(damage);
+        }
+        Ok(())
+    })?;
+    Ok(damaged)
+}
+
+/// Hands over every entry of a sound table, and returns the table.
+pub(crate) fn walk_table(
+    disk: &dyn Disk,
+    options: &Options,
+    meta: &TableMeta,
+    mut take: impl FnMut(InternalKey<'_>, &[u8]) -> Result<()>,
+) -> Result<Arc<TableReader>> {
+    let path = files::table_path(&options.path, meta.number);
+    let table = TableReader::open(disk, &path, meta.number, BlockCache::<Block>::new(0))?;
+    let mut entries = table.cursor(BlockRead::default());
+    entries.seek_to_first()?;
+    while entries.valid() {
+        take(entries.key(), entries.value())?;
+        entries.next()?;
+    }
+    Ok(table)
+}
+
+/// Reads values straight from the files, whatever is open or cached.
+pub(crate) struct PlainValues<'a> {
+    disk: &'a dyn Disk,
+    options: &'a Options,
+    open: BTreeMap<FileNumber, (ValueLogReader, Window)>,
+}
+
+impl<'a> PlainValues<'a> {
+    pub(crate) fn new(disk: &'a dyn Disk, options: &'a Options) -> Self {
+        Self {
+            disk,
+            options,
+            open: BTreeMap::new(),
+        }
+    }
+
+    /// The value, or its damage. A log that is there and cannot be opened is an error, and no damage: a repair must not
+    /// give values up for want of a permission or a file descriptor.
+    pub(crate) fn read(&mut self, pointer: Pointer) -> Result<Result<Slice, Corruption>> {
+        if self.open.len() == OPEN_VALUE_LOGS_MAX && !self.open.contains_key(&pointer.log) {
+            self.open.pop_first();
+        }
+        let (log, window) = match self.open.entry(pointer.log) {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(closed) => {
+                let path = files::value_log_path(&self.options.path, pointer.log);
+                match ValueLogReader::open(self.disk, &path, pointer.log) {
+                    Err(Error::Corruption(missing)) => return Ok(Err(missing)),
+                    log => closed.insert((log?, Window::default())),
+                }
+            }
+        };
+        match log
+            .read_through(window, pointer.block)
+            .and_then(|value| value.unpack())
+        {
+            Ok(block) => Ok(Ok(block.into_value().expect("it is from a value log"))),
+            Err(error) => damage_of(error).map(Err),
+        }
+    }
+}
+
 /// Whether the levels and sublevels of a keyspace are in order.
 pub(crate) fn levels_are_sound(keyspace: &KeyspaceState) -> bool {
     let obsolete = Arc::new(ObsoleteFiles::default());
@@ -186,6 +280,8 @@ struct Check<'a> {
     disk: &'a dyn Disk,
     options: &'a Options,
     report: VerifyReport,
+    /// Those that were counted.
+    value_logs: BTreeSet<FileNumber>,
 }
 
 impl<'a> Check<'a> {
@@ -194,6 +290,7 @@ impl<'a> Check<'a> {
             disk,
             options,
             report: VerifyReport::default(),
+            value_logs: BTreeSet::new(),
         }
     }
 
@@ -283,7 +380,7 @@ impl<'a> Check<'a> {
             for (_, meta) in keyspace.tables.values() {
                 let path = files::table_path(&self.options.path, meta.number);
                 match check_table(self.disk, &path, &owner, meta) {
-                    Ok(()) => self.count_table(meta),
+                    Ok(()) => self.sound_table(meta)?,
                     Err(error) => self.damaged_table(&path, meta.number, error)?,
                 }
             }
@@ -299,17 +396,27 @@ impl<'a> Check<'a> {
             let checked = TableReader::open(self.disk, &path, number, cache)
                 .and_then(|table| table.verify().map(|()| table));
             match checked {
-                Ok(table) => self.count_table(&table.properties().meta),
+                Ok(table) => self.sound_table(&table.properties().meta)?,
                 Err(error) => self.damaged_table(&path, number, error)?,
             }
         }
         Ok(())
     }
 
-    fn count_table(&mut self, meta: &TableMeta) {
+    /// Counts a table, and checks the values that it points to. What nothing points to does not count.
+    fn sound_table(&mut self, meta: &TableMeta) -> Result<()> {
         self.report.files += 1;
-        self.report.bytes += meta.len;
+        self.report.bytes += meta.weight();
         self.report.table_entries += meta.entries + meta.range_deletes;
+        for log in meta.references.logs() {
+            self.report.files += u64::from(self.value_logs.insert(log));
+        }
+        match damaged_values(self.disk, self.options, meta) {
+            Ok(damaged) => damaged
+                .into_values()
+                .try_for_each(|damage| self.problem(damage.into())),
+            Err(error) => self.problem(error),
+        }
     }
 
     /// Names every damaged part of a table.

@@ -58,6 +58,10 @@ fn every_planted_defect_is_found() {
         (Plant::ExpiryNotNoted, 5000),
         (Plant::FlushBeforeLogSync, 3000),
         (Plant::OlderLeftInL0, 1000),
+        (Plant::CollectorDropsValue, 500),
+        (Plant::PointerSurvivesLog, 100),
+        (Plant::MoveForgetsDeadline, 1000),
+        (Plant::CollectorIgnoresSnapshots, 5000),
     ] {
         plant(Some(defect));
         must_find(&format!("{defect:?}"), &none, budget);

@@ -8,19 +8,19 @@ use ringwood_env::{Disk, UnixMillis};
 
 use super::output::{NewTable, NewTables};
 use crate::error::Result;
-use crate::files::{FileNumber, table_path};
+use crate::files::{DataFile, FileNumber};
 use crate::key::InternalKey;
 use crate::range_tombstone::RangeTombstone;
-use crate::sstable::{TableMeta, TableOptions, TableWriter};
+use crate::sstable::{TableMeta, TableOptions, TableWriter, ValueLogWriter};
 
-/// Makes table files, each under the next number.
+/// Makes files, each under the next number.
 pub(crate) struct TableFiles<N> {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     options: TableOptions,
     created_at: UnixMillis,
     next_number: N,
-    made: Vec<FileNumber>,
+    made: Vec<DataFile>,
 }
 
 impl<N: FnMut() -> FileNumber> TableFiles<N> {
@@ -40,26 +40,35 @@ impl<N: FnMut() -> FileNumber> TableFiles<N> {
             made: Vec::new(),
         }
     }
+
+    pub(super) fn create_value_log(&mut self) -> Result<ValueLogWriter> {
+        let (number, path) = self.name(DataFile::ValueLog);
+        ValueLogWriter::create(&*self.disk, &path, number, self.options.compression)
+    }
+
+    fn name(&mut self, kind: fn(FileNumber) -> DataFile) -> (FileNumber, PathBuf) {
+        let file = kind((self.next_number)());
+        self.made.push(file);
+        (file.number(), file.path(&self.directory))
+    }
 }
 
 impl<N: FnMut() -> FileNumber> NewTables for TableFiles<N> {
     type Table = TableWriter;
 
     fn create(&mut self) -> Result<TableWriter> {
-        let number = (self.next_number)();
-        let path = table_path(&self.directory, number);
-        self.made.push(number);
+        let (number, path) = self.name(DataFile::Table);
         let disk = Arc::clone(&self.disk);
         TableWriter::create(disk, &path, number, self.options.clone(), self.created_at)
     }
 
     fn abandon(&mut self) {
-        for number in self.made.drain(..) {
-            let path = table_path(&self.directory, number);
+        for file in self.made.drain(..) {
+            let path = file.path(&self.directory);
             match self.disk.remove_file(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     // No manifest names it, so the next open removes it.
-                    tracing::warn!(path = %path.display(), %error, "cannot remove an abandoned table");
+                    tracing::warn!(path = %path.display(), %error, "cannot remove an abandoned file");
                 }
                 _ => {}
             }
@@ -81,6 +90,10 @@ impl NewTable for TableWriter {
         Self::estimated_len(self)
     }
 
+    fn weight(&self) -> u64 {
+        self.estimated_len() + self.referenced_len()
+    }
+
     fn finish(self) -> Result<TableMeta> {
         Self::finish(self)
     }
@@ -96,6 +109,7 @@ mod tests {
     use crate::compaction::job::Compacted;
     use crate::compaction::output::Cuts;
     use crate::compaction::testing::{NOT_CANCELLED, Shelf, no_limit};
+    use crate::files::table_path;
     use crate::flush::Flush;
     use crate::key::{Kind, SeqNo};
     use crate::memtable::Memtable;

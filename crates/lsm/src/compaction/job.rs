@@ -22,9 +22,9 @@ use crate::error::Result;
 use crate::key::{InternalKey, Kind};
 use crate::range_tombstone::RangeTombstones;
 use crate::rate::{RateLimiter, Urgency};
-use crate::sstable::TableMeta;
+use crate::sstable::{TableMeta, ValueLogMeta};
 
-/// Bytes read between two looks at the rate limit and the cancel flag.
+/// Bytes read or moved between two looks at the rate limit and the cancel flag.
 const BREATH_LEN: u64 = 256 << 10;
 
 /// A compaction, ready to run.
@@ -46,6 +46,7 @@ pub(crate) struct Compaction<'a, C, T> {
 pub(crate) struct Compacted {
     /// In key order.
     pub(crate) tables: Vec<TableMeta>,
+    pub(crate) value_logs: Vec<ValueLogMeta>,
     pub(crate) statistics: CompactionStatistics,
 }
 
@@ -56,7 +57,7 @@ pub(crate) struct CompactionStatistics {
     pub(crate) entries_written: u64,
     /// Keys and values, before compression.
     pub(crate) bytes_read: u64,
-    /// Of the tables' files.
+    /// Of all files.
     pub(crate) bytes_written: u64,
     pub(crate) dropped: Dropped,
 }
@@ -93,11 +94,12 @@ fn sift<T: NewTables>(
     let mut next_breath = 0;
     inputs.seek_to_first()?;
     while inputs.valid() {
-        if read.bytes_read >= next_breath {
+        let done = read.bytes_read + outputs.values_len();
+        if done >= next_breath {
             if outputs.pay().is_break() {
                 return Ok(None);
             }
-            next_breath = read.bytes_read + BREATH_LEN;
+            next_breath = done + BREATH_LEN;
         }
         let (key, value) = (inputs.key(), inputs.value());
         read.entries_read += 1;
@@ -117,11 +119,13 @@ fn sift<T: NewTables>(
         }
         inputs.next()?;
     }
-    let tables = outputs.finish()?;
+    let values_len = outputs.values_len();
+    let (tables, value_logs) = outputs.finish()?;
     read.entries_written = read.entries_read - read.dropped.total();
-    read.bytes_written = tables.iter().map(|table| table.len).sum();
+    read.bytes_written = values_len + tables.iter().map(|table| table.len).sum::<u64>();
     Ok(Some(Compacted {
         tables,
+        value_logs,
         statistics: read,
     }))
 }

@@ -32,7 +32,7 @@ impl<'a> Picker<'a> {
     }
 
     /// A plan that takes a table of L0, which is in sublevel `top`, to the base level.
-    pub(super) fn down_from_l0(
+    fn down_from_l0(
         &self,
         seed: &'a Arc<Table>,
         top: usize,
@@ -54,6 +54,19 @@ impl<'a> Picker<'a> {
         );
         let inputs = vec![(0, cloned(&taken)), (base, cloned(&below))];
         self.admitted(kind, inputs, base)
+    }
+
+    /// A plan that takes down the newest table that is `wanted` and can go.
+    pub(super) fn first_from_l0(
+        &self,
+        kind: CompactionKind,
+        wanted: impl Fn(&Table) -> bool,
+    ) -> Option<CompactionPlan> {
+        let sublevels = self.version.sublevels().iter().enumerate().rev();
+        sublevels
+            .flat_map(|(top, run)| run.tables().iter().map(move |table| (top, table)))
+            .filter(|(_, table)| wanted(table))
+            .find_map(|(top, table)| self.down_from_l0(table, top, kind))
     }
 
     /// A table with every older one that must go with it; `None` where one is busy.
@@ -98,8 +111,9 @@ impl<'a> Picker<'a> {
 
     /// Bytes rewritten for each byte that leaves L0.
     fn cost(&self, plan: &CompactionPlan) -> f64 {
-        let leaving: u64 = plan.inputs[0].1.iter().map(|table| table.len).sum();
-        plan.input_len() as f64 / leaving.max(1) as f64
+        let leaving: u64 = plan.inputs[0].1.iter().map(|table| table.weight()).sum();
+        let all: u64 = plan.tables().map(|table| table.weight()).sum();
+        all as f64 / leaving.max(1) as f64
     }
 
     /// Makes one sublevel of many, where tables pile up and the base level is busy.

@@ -6,7 +6,10 @@
 //!
 //! [`job`] rewrites tables, [`retain`] says which entries are kept, and [`output`] where the new
 //! tables end.
+//!
+//! Long values stand apart: [`separate`] puts them into value logs, and [`collect`] says which of them move on.
 
+mod collect;
 pub(crate) mod files;
 pub(crate) mod job;
 mod l0;
@@ -14,6 +17,7 @@ pub(crate) mod output;
 mod plan;
 mod policy;
 pub(crate) mod retain;
+pub(crate) mod separate;
 mod shape;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -12,7 +12,7 @@ use crate::error::Result;
 use crate::key::InternalKey;
 use crate::range_tombstone::{Fragment, RangeTombstone, RangeTombstones};
 use crate::rate::{RateLimiter, Urgency};
-use crate::sstable::TableMeta;
+use crate::sstable::{TableMeta, ValueLogMeta};
 
 /// Where output tables end.
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ impl Cuts {
         let mut len_before = 0;
         let boundary = |table: &TableMeta| Boundary {
             key: table.smallest().user.to_vec(),
-            len: std::mem::replace(&mut len_before, table.len),
+            len: std::mem::replace(&mut len_before, table.weight()),
         };
         Self {
             target_len,
@@ -75,6 +75,11 @@ pub(crate) trait NewTable {
     /// Bytes the file would have if it was finished now, about.
     fn estimated_len(&self) -> u64;
 
+    /// The same with the values that it points to.
+    fn weight(&self) -> u64 {
+        self.estimated_len()
+    }
+
     /// Writes the rest and syncs.
     fn finish(self) -> Result<TableMeta>;
 }
@@ -85,7 +90,22 @@ pub(crate) trait NewTables {
 
     fn create(&mut self) -> Result<Self::Table>;
 
-    /// Removes every table made so far.
+    /// Adds an entry to one of its tables; the value may go elsewhere.
+    fn add(&mut self, table: &mut Self::Table, key: InternalKey<'_>, value: &[u8]) -> Result<()> {
+        table.add(key, value)
+    }
+
+    /// Bytes that went into value logs so far.
+    fn values_len(&self) -> u64 {
+        0
+    }
+
+    /// Writes the rest of the value logs and syncs.
+    fn finish_values(&mut self) -> Result<Vec<ValueLogMeta>> {
+        Ok(Vec::new())
+    }
+
+    /// Removes every file made so far.
     fn abandon(&mut self);
 }
 
@@ -118,7 +138,9 @@ pub(crate) struct Outputs<'a, T: NewTables> {
     lower: Vec<u8>,
     /// `None`: it has no entries yet.
     table: Option<T::Table>,
-    /// Bytes of it that the rate limiter has allowed.
+    /// Bytes of the tables that are finished.
+    finished_len: u64,
+    /// Bytes of all files that the rate limiter has allowed.
     paid: u64,
     made: Vec<TableMeta>,
 }
@@ -140,6 +162,7 @@ impl<'a, T: NewTables> Outputs<'a, T> {
             overlapped: 0,
             lower: Vec::new(),
             table: None,
+            finished_len: 0,
             paid: 0,
             made: Vec::new(),
         }
@@ -151,7 +174,7 @@ impl<'a, T: NewTables> Outputs<'a, T> {
             Some(table) => table,
             none => none.insert(self.tables.create()?),
         };
-        table.add(key, value)
+        self.tables.add(table, key, value)
     }
 
     /// Before the first change of a user key: ends the present table where it is good to.
@@ -182,7 +205,7 @@ impl<'a, T: NewTables> Outputs<'a, T> {
     }
 
     fn present_len(&self) -> u64 {
-        self.table.as_ref().map_or(0, NewTable::estimated_len)
+        self.table.as_ref().map_or(0, NewTable::weight)
     }
 
     fn cut(&mut self, at: &[u8]) -> Result<()> {
@@ -205,27 +228,39 @@ impl<'a, T: NewTables> Outputs<'a, T> {
             table.add_range_tombstone(&tombstone)?;
         }
         let meta = table.finish()?;
-        let unpaid = meta.len.saturating_sub(std::mem::take(&mut self.paid));
-        self.paying.take(unpaid);
+        self.finished_len += meta.len;
+        self.pay_for_written();
         self.made.push(meta);
         Ok(())
     }
 
     /// Waits until what was written since the last time may be; breaks off when cancelled.
     pub(crate) fn pay(&mut self) -> ControlFlow<()> {
-        let len = self.present_len();
-        self.paying.take(len.saturating_sub(self.paid));
-        self.paid = len;
+        self.pay_for_written();
         match self.paying.cancelled.load(Ordering::Relaxed) {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),
         }
     }
 
-    /// Finishes the last table; all of them, in key order.
-    pub(crate) fn finish(mut self) -> Result<Vec<TableMeta>> {
+    fn pay_for_written(&mut self) {
+        let present = self.table.as_ref().map_or(0, NewTable::estimated_len);
+        let len = self.finished_len + present + self.values_len();
+        self.paying.take(len.saturating_sub(self.paid));
+        self.paid = self.paid.max(len);
+    }
+
+    /// Bytes that went into value logs so far.
+    pub(crate) fn values_len(&self) -> u64 {
+        self.tables.values_len()
+    }
+
+    /// Finishes the last files; all tables, in key order, and all value logs.
+    pub(crate) fn finish(mut self) -> Result<(Vec<TableMeta>, Vec<ValueLogMeta>)> {
+        // ORDER: a repair without a manifest takes a flush whose table is whole for done.
+        let value_logs = self.tables.finish_values()?;
         self.pass_boundaries(None)?;
         self.finish_table(None)?;
-        Ok(self.made)
+        Ok((self.made, value_logs))
     }
 }

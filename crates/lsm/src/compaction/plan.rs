@@ -11,6 +11,7 @@ use std::sync::Arc;
 use crate::error::Corruption;
 use crate::files::FileNumber;
 use crate::manifest::{LEVELS, Table, Version, end_of};
+use crate::sstable::References;
 
 /// Why tables are compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -27,6 +28,8 @@ pub(crate) enum CompactionKind {
     Bottom,
     /// Tables of L0 become one sublevel, since the level below is busy.
     IntraL0,
+    /// Much of this value log is garbage: the rest moves out.
+    Collect(FileNumber),
     /// Somebody asked for it.
     Manual,
 }
@@ -46,6 +49,8 @@ pub(crate) struct CompactionPlan {
     /// No level below the output holds any key of the range, so deletes that no snapshot needs end
     /// here. Where it does not hold, the levels below may still say so of a single key.
     pub(crate) is_bottom: bool,
+    /// The values that move into new value logs.
+    pub(crate) drained: References,
     /// Where the inputs' keys begin, and end.
     pub(crate) start: Vec<u8>,
     pub(crate) end: Bound<Vec<u8>>,
@@ -62,9 +67,14 @@ impl CompactionPlan {
         self.inputs.iter().take(1).flat_map(|(_, tables)| tables)
     }
 
-    /// Bytes of all input tables.
+    /// Bytes of all input tables, and of the values that move.
     pub(crate) fn input_len(&self) -> u64 {
-        self.tables().map(|table| table.len).sum()
+        self.tables().map(|table| table.len).sum::<u64>() + self.drained.len()
+    }
+
+    /// Whether all tables stay in their level.
+    pub(super) fn is_in_place(&self) -> bool {
+        self.leaving().next().is_none()
     }
 
     /// About how many bytes come of it, where each delete meets what it deletes.
@@ -90,7 +100,7 @@ impl CompactionPlan {
             .inputs
             .iter()
             .filter(|(level, _)| *level != self.output_level);
-        leaving.map(|(level, tables)| (*level, tables.iter().map(|table| table.len).sum()))
+        leaving.map(|(level, tables)| (*level, tables.iter().map(|table| table.weight()).sum()))
     }
 
     fn span(&self) -> Span<'_> {
@@ -169,7 +179,7 @@ pub(crate) struct JobId(u64);
 pub(crate) struct InProgress {
     jobs: Vec<(JobId, CompactionPlan)>,
     busy: BTreeSet<FileNumber>,
-    /// Tables found damaged: set aside until the store is opened again.
+    /// Tables and value logs found damaged: set aside until the store is opened again.
     damaged: BTreeMap<FileNumber, Corruption>,
     /// Tables for which there was less room than expected to be enough, and until when that counts.
     too_large: BTreeMap<FileNumber, u64>,
@@ -213,10 +223,14 @@ impl InProgress {
 
     pub(super) fn is_busy(&self, table: &Table) -> bool {
         let is_busy = !self.busy.is_empty() && self.busy.contains(&table.number);
-        is_busy || self.damaged.contains_key(&table.number)
+        is_busy || self.is_damaged(table.number)
     }
 
-    /// Keeps a damaged table out of compactions to come: each would fail.
+    pub(super) fn is_damaged(&self, file: FileNumber) -> bool {
+        self.damaged.contains_key(&file)
+    }
+
+    /// Keeps a damaged file out of compactions to come: each would fail.
     pub(crate) fn set_aside(&mut self, table: FileNumber, damage: Corruption) {
         self.damaged.insert(table, damage);
     }
@@ -296,6 +310,7 @@ pub(super) fn plan(
         table_len,
         grandparents: grandparents.unwrap_or_default(),
         is_bottom,
+        drained: References::default(),
         start,
         end,
         inputs,

@@ -1,7 +1,8 @@
 //! Which compaction comes next. Pure: nothing is read, written or remembered here.
 //!
 //! In this order: the level that is furthest beyond its size; tables whose deletes hide much; tables
-//! of which much has expired. Within a level, the table that overlaps least below it for its size;
+//! of which much has expired; garbage of value logs, which comes first once there is twice too much.
+//! Within a level, the table that overlaps least below it for its size;
 //! all else equal, the levels are walked in key order.
 
 use std::ops::Bound;
@@ -72,11 +73,15 @@ impl<'a> Picker<'a> {
     /// The next compaction, if any is worth it. To be asked again after every change of the version
     /// or of what is running, and about once a minute, for what comes with time.
     pub(crate) fn pick(&self) -> Option<CompactionPlan> {
-        self.pick_by_size()
-            .or_else(|| {
-                self.pick_where(CompactionKind::Tombstones, |l, t| self.deletes_weigh(l, t))
-            })
-            .or_else(|| self.pick_where(CompactionKind::Expired, |l, t| self.has_expired(l, t)))
+        // Else writers who keep the levels busy would never let it come to the garbage.
+        self.pick_garbage(f64::min(
+            2.0 * self.garbage_max(),
+            self.garbage_max().midpoint(1.0),
+        ))
+        .or_else(|| self.pick_by_size())
+        .or_else(|| self.pick_where(CompactionKind::Tombstones, |l, t| self.deletes_weigh(l, t)))
+        .or_else(|| self.pick_where(CompactionKind::Expired, |l, t| self.has_expired(l, t)))
+        .or_else(|| self.pick_garbage(self.garbage_max()))
     }
 
     /// Deletes are driven down at once: where room will soon be short.
@@ -99,6 +104,7 @@ impl<'a> Picker<'a> {
             (level < BOTTOM && removes(table)) || self.deletes_weigh(level, table)
         })
         .or_else(|| self.pick_where(CompactionKind::Expired, |l, t| self.has_expired(l, t)))
+        .or_else(|| self.pick_garbage(0.0))
         .or_else(|| self.pick_where(CompactionKind::Leveled, |level, _| level < BOTTOM))
     }
 
@@ -158,10 +164,10 @@ impl<'a> Picker<'a> {
             let overlap = below[first..]
                 .iter()
                 .take_while(|t| Span::of(t).overlaps(span));
-            let overlap: u64 = overlap.map(|t| t.len).sum();
+            let overlap: u64 = overlap.map(|t| t.weight()).sum();
             // Deletes make room below: a table full of them counts for twice its size.
             let deletes = table.deletes as f64 / table.entries.max(1) as f64;
-            let len = table.len as f64 * (1.0 + deletes.min(1.0));
+            let len = table.weight() as f64 * (1.0 + deletes.min(1.0));
             ratios.push((at, overlap as f64 / len.max(1.0)));
         }
         ratios
@@ -185,10 +191,10 @@ impl<'a> Picker<'a> {
     /// A table with those beside it that go down without more being rewritten below.
     fn free_ride(&self, level: usize, at: usize, below: &[&Arc<Table>]) -> Vec<Arc<Table>> {
         let tables = self.version.level(level).tables();
-        let mut len: u64 = tables[at].len + below.iter().map(|t| t.len).sum::<u64>();
+        let mut len: u64 = tables[at].weight() + below.iter().map(|t| t.weight()).sum::<u64>();
         let (mut begin, mut end) = (at, at + 1);
         let mut fits = |table: &Arc<Table>, span: Span<'_>| {
-            len += table.len;
+            len += table.weight();
             let same = self.overlapping(level + 1, span).count() == below.len();
             same && len <= self.len_max() && !self.running.is_busy(table)
         };
@@ -214,7 +220,7 @@ impl<'a> Picker<'a> {
         let droppable = table.deletes > 0 || table.range_deletes > 0 || self.any_expired(table);
         let grandparents = || -> u64 {
             let tables = self.overlapping(level + 1, span);
-            tables.map(|table| table.len).sum()
+            tables.map(|table| table.weight()).sum()
         };
         let dear = || grandparents() > GRANDPARENTS_MAX * self.options.table_len;
         !(is_bottom && droppable) && (is_bottom || !dear())
@@ -239,11 +245,7 @@ impl<'a> Picker<'a> {
                 return plan;
             }
         }
-        let sublevels = self.version.sublevels().iter().enumerate().rev();
-        sublevels
-            .flat_map(|(top, run)| run.tables().iter().map(move |table| (top, table)))
-            .filter(|(_, table)| free(0, table))
-            .find_map(|(top, table)| self.down_from_l0(table, top, kind))
+        self.first_from_l0(kind, |table| free(0, table))
     }
 
     fn in_place(&self, table: &Arc<Table>, kind: CompactionKind) -> Option<CompactionPlan> {
@@ -354,10 +356,16 @@ impl<'a> Picker<'a> {
     ) -> Option<CompactionPlan> {
         inputs.retain(|(_, tables)| !tables.is_empty());
         let table_len = self.options.table_len;
-        let plan = plan(self.version, table_len, kind, inputs, output_level);
+        let mut plan = plan(self.version, table_len, kind, inputs, output_level);
+        if !self.running.admits(&plan) {
+            return None;
+        }
+        plan.drained = self.should_drain(&plan);
+        if self.room.is_some_and(|room| plan.input_len() > room) {
+            plan.drained = self.must_drain(&plan);
+        }
         let fits = |room| self.running.expected_len(&plan, self.now_ms) <= room;
-        let has_room = self.room.is_none_or(fits);
-        (has_room && self.running.admits(&plan)).then_some(plan)
+        self.room.is_none_or(fits).then_some(plan)
     }
 }
 
@@ -399,13 +407,14 @@ impl Picker<'_> {
             tables.any(|table| wanted(table))
         });
         let step = match above {
-            Some(0) => self.manual_l0(wanted),
+            Some(0) => self.first_from_l0(CompactionKind::Manual, wanted),
             Some(level) => self.manual_level(level, wanted),
             None => {
                 let stale = |table: &Table| {
                     let droppable = table.deletes > 0 || table.range_deletes > 0;
                     let old = table.number < wish.since;
-                    wanted(table) && old && (droppable || self.any_expired(table))
+                    let drops = old && (droppable || self.any_expired(table));
+                    wanted(table) && (drops || self.is_untidy(table, wish.since))
                 };
                 let bottom = self.version.level(BOTTOM).overlapping(span.start, span.end);
                 let Some(table) = bottom.iter().find(|table| stale(table)) else {
@@ -415,14 +424,6 @@ impl Picker<'_> {
             }
         };
         step.map_or(ManualStep::Wait, ManualStep::Run)
-    }
-
-    fn manual_l0(&self, wanted: impl Fn(&Table) -> bool) -> Option<CompactionPlan> {
-        let sublevels = self.version.sublevels().iter().enumerate().rev();
-        sublevels
-            .flat_map(|(top, run)| run.tables().iter().map(move |table| (top, table)))
-            .filter(|(_, table)| wanted(table))
-            .find_map(|(top, table)| self.down_from_l0(table, top, CompactionKind::Manual))
     }
 
     fn manual_level(

@@ -170,8 +170,8 @@ impl<'a> Sieve<'a> {
             return Ok((is_new_key, Fate::Drop(DropReason::Covered)));
         }
         let fate = match key.kind() {
-            Kind::Put => Fate::Keep,
-            Kind::PutExpiring => {
+            Kind::Put | Kind::Pointer => Fate::Keep,
+            Kind::PutExpiring | Kind::PointerExpiring => {
                 let (deadline, _) =
                     split_deadline(stored()).ok_or_else(|| malformed(CorruptionKind::Encoding))?;
                 match deadline <= self.retention.now {

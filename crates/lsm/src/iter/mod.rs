@@ -15,6 +15,7 @@ pub(crate) use level::{LevelCursor, Run};
 pub(crate) use merge::MergeCursor;
 pub(crate) use visible::{View, VisibleCursor};
 
+use crate::cursor::Values;
 use crate::error::Result;
 use crate::slice::Slice;
 
@@ -48,15 +49,18 @@ use crate::slice::Slice;
 pub struct Iter {
     /// Dropped before what it reads from.
     cursor: VisibleCursor<MergeCursor>,
-    _pins: Box<dyn Send>,
+    values: Box<dyn Values>,
+    /// The value shown, where it is from a value log.
+    separated: Option<Slice>,
 }
 
 impl Iter {
-    /// What `view` shows of `sources`; `pins` keeps their files and snapshot from going away.
-    pub(crate) fn new(sources: MergeCursor, view: View, pins: Box<dyn Send>) -> Self {
+    /// What `view` shows of `sources`; `values` keeps their files from going away.
+    pub(crate) fn new(sources: MergeCursor, view: View, values: Box<dyn Values>) -> Self {
         Self {
             cursor: VisibleCursor::new(sources, view),
-            _pins: pins,
+            values,
+            separated: None,
         }
     }
 
@@ -73,7 +77,8 @@ impl Iter {
     /// [`Error::Corruption`](crate::Error::Corruption), [`Error::Io`](crate::Error::Io), and
     /// [`Error::WouldBlock`](crate::Error::WouldBlock) for an iterator limited to memory.
     pub fn seek_to_first(&mut self) -> Result<()> {
-        self.cursor.seek_to_first()
+        self.cursor.seek_to_first()?;
+        self.follow_pointer()
     }
 
     /// Goes to the last key of the range.
@@ -81,7 +86,8 @@ impl Iter {
     /// # Errors
     /// As [`Iter::seek_to_first`].
     pub fn seek_to_last(&mut self) -> Result<()> {
-        self.cursor.seek_to_last()
+        self.cursor.seek_to_last()?;
+        self.follow_pointer()
     }
 
     /// Goes to the range's first key at or behind `key`.
@@ -89,7 +95,8 @@ impl Iter {
     /// # Errors
     /// As [`Iter::seek_to_first`].
     pub fn seek(&mut self, key: &[u8]) -> Result<()> {
-        self.cursor.seek(key)
+        self.cursor.seek(key)?;
+        self.follow_pointer()
     }
 
     /// Goes to the range's last key at or before `key`.
@@ -97,7 +104,8 @@ impl Iter {
     /// # Errors
     /// As [`Iter::seek_to_first`].
     pub fn seek_back(&mut self, key: &[u8]) -> Result<()> {
-        self.cursor.seek_back(key)
+        self.cursor.seek_back(key)?;
+        self.follow_pointer()
     }
 
     /// Goes one key on; does nothing where it stands nowhere.
@@ -107,7 +115,8 @@ impl Iter {
     #[allow(clippy::should_implement_trait)] // it moves, and may fail; `entries` gives an `Iterator`
     #[inline]
     pub fn next(&mut self) -> Result<()> {
-        self.cursor.next()
+        self.cursor.next()?;
+        self.follow_pointer()
     }
 
     /// Goes one key back; does nothing where it stands nowhere.
@@ -116,7 +125,8 @@ impl Iter {
     /// As [`Iter::seek_to_first`].
     #[inline]
     pub fn prev(&mut self) -> Result<()> {
-        self.cursor.prev()
+        self.cursor.prev()?;
+        self.follow_pointer()
     }
 
     /// The key.
@@ -133,13 +143,17 @@ impl Iter {
     #[inline]
     #[must_use]
     pub fn value(&self) -> &[u8] {
-        self.cursor.value()
+        self.separated
+            .as_deref()
+            .unwrap_or_else(|| self.cursor.value())
     }
 
     /// The value, for as long as it is held; not copied.
     #[must_use]
     pub fn pin_value(&self) -> Slice {
-        self.cursor.pin_value()
+        self.separated
+            .clone()
+            .unwrap_or_else(|| self.cursor.pin_value())
     }
 
     /// When the value expires, if ever.
@@ -160,6 +174,17 @@ impl Iter {
     #[must_use]
     pub fn entries_back(self) -> Entries {
         Entries::new(self, Way::Back)
+    }
+
+    /// Reads the value that the cursor has come to, if it is in a value log.
+    #[inline]
+    fn follow_pointer(&mut self) -> Result<()> {
+        self.separated = None;
+        if self.cursor.shows_pointer() {
+            let value = self.values.value(self.cursor.value());
+            self.separated = Some(value.inspect_err(|_| self.cursor.leave())?);
+        }
+        Ok(())
     }
 }
 
@@ -265,13 +290,25 @@ mod tests {
             deadlines: Arc::new(SystemClock),
             tier: crate::cursor::ReadTier::Disk,
         };
-        Iter::new(MergeCursor::new(vec![Box::new(source)]), view, Box::new(()))
+        Iter::new(
+            MergeCursor::new(vec![Box::new(source)]),
+            view,
+            Box::new(NoValues),
+        )
     }
 
     fn keys(entries: Entries) -> String {
         entries
             .map(|entry| String::from_utf8(entry.unwrap().0).unwrap())
             .collect()
+    }
+
+    struct NoValues;
+
+    impl Values for NoValues {
+        fn value(&mut self, _: &[u8]) -> Result<Slice> {
+            panic!("nothing points anywhere")
+        }
     }
 
     #[test]

@@ -207,6 +207,7 @@ impl TestTable {
             raw_key_len: 0,
             raw_value_len: 0,
             created_at_ms: 0,
+            references: Default::default(),
         };
         Self {
             meta,

@@ -54,6 +54,7 @@ pub(crate) struct VisibleCursor<C> {
     value: Slice,
     /// Of the entry shown.
     deadline: Option<UnixMillis>,
+    kind: Kind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +76,7 @@ impl<C: Cursor> VisibleCursor<C> {
             key: Vec::new(),
             value: Slice::empty(),
             deadline: None,
+            kind: Kind::Put,
         }
     }
 
@@ -186,6 +188,17 @@ impl<C: Cursor> VisibleCursor<C> {
         self.deadline
     }
 
+    /// Whether a key is shown whose value is a pointer to the true one.
+    #[inline]
+    pub(crate) fn shows_pointer(&self) -> bool {
+        self.kind.is_separated() && self.valid()
+    }
+
+    /// Shows nothing any more.
+    pub(crate) fn leave(&mut self) {
+        self.place = Place::Nowhere;
+    }
+
     fn prefix_len(&self) -> usize {
         self.deadline.map_or(0, |_| DEADLINE_LEN)
     }
@@ -211,6 +224,7 @@ impl<C: Cursor> VisibleCursor<C> {
             match self.judge.verdict(key, || self.entries.value())? {
                 Verdict::Shown { deadline } => {
                     self.deadline = deadline;
+                    self.kind = key.kind();
                     self.place = Place::Forward;
                     break;
                 }
@@ -273,6 +287,7 @@ impl<C: Cursor> VisibleCursor<C> {
                 Verdict::Shown { deadline } => {
                     self.deadline = deadline;
                     self.value = change.value;
+                    self.kind = change.kind;
                     self.place = Place::Backward;
                     break;
                 }
@@ -380,8 +395,8 @@ impl Judge {
             return Ok(Verdict::Covered(cover));
         }
         match key.kind() {
-            Kind::Put => Ok(Verdict::Shown { deadline: None }),
-            Kind::PutExpiring => self.verdict_on_expiring(stored()),
+            Kind::Put | Kind::Pointer => Ok(Verdict::Shown { deadline: None }),
+            Kind::PutExpiring | Kind::PointerExpiring => self.verdict_on_expiring(stored()),
             Kind::Delete | Kind::RangeDelete => Ok(Verdict::Gone),
         }
     }

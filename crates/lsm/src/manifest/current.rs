@@ -18,8 +18,8 @@ use ringwood_env::{Disk, OpenMode};
 
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::{CURRENT, FileNumber};
-use crate::manifest::FORMAT_VERSION;
 use crate::manifest::frame::crc32c;
+use crate::manifest::{FORMAT_VERSION, FORMATS_READ};
 
 const TEMPORARY: &str = "CURRENT.tmp";
 
@@ -56,7 +56,7 @@ pub(super) fn decode(path: &Path, bytes: &[u8]) -> Result<Current> {
         (Some(claim), _) | (_, Some(claim)) => claim,
         (None, None) => return Err(Corruption::new(path, 0, CorruptionKind::Checksum).into()),
     };
-    if format != FORMAT_VERSION {
+    if !FORMATS_READ.contains(&format) {
         return Err(Error::UnsupportedFormat {
             path: path.to_owned(),
             found: format,
@@ -140,7 +140,7 @@ mod tests {
         let newer = line(FORMAT_VERSION + 1, seven).repeat(2);
         assert!(matches!(
             read(newer.as_bytes()),
-            Err(Error::UnsupportedFormat { found: 2, .. })
+            Err(Error::UnsupportedFormat { found: 3, .. })
         ));
         let two = line(1, seven) + &line(1, FileNumber::new(8));
         assert!(matches!(read(two.as_bytes()), Err(Error::Corruption(_))));

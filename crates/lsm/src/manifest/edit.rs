@@ -14,8 +14,9 @@ use crate::batch::KeyspaceNumber;
 use crate::files::FileNumber;
 use crate::key::{InternalKey, SeqNo};
 use crate::manifest::LEVELS;
-use crate::options::{Compression, KeyspaceOptions};
-use crate::sstable::{Expiring, Spread, TableMeta};
+use crate::options::{Compression, KeyspaceOptions, ValueLogOptions};
+use crate::sstable::{Expiring, References, Spread, TableMeta};
+use crate::varint::{self, put};
 
 /// One change to what the store consists of.
 #[derive(Clone, Debug)]
@@ -230,14 +231,6 @@ impl Edit {
     }
 }
 
-fn put(out: &mut Vec<u8>, mut n: u64) {
-    while n >= 0x80 {
-        out.push((n & 0x7f) as u8 | 0x80);
-        n >>= 7;
-    }
-    out.push((n & 0x7f) as u8);
-}
-
 fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
@@ -252,6 +245,10 @@ fn put_options(out: &mut Vec<u8>, options: &KeyspaceOptions) {
     put(out, options.level_ratio.into());
     put(out, options.l0_trigger as u64);
     put(out, options.l0_stop as u64);
+    if let Some(value_log) = options.value_log {
+        put(out, value_log.value_len_min as u64);
+        out.push(value_log.garbage_percent);
+    }
 }
 
 fn put_compression(out: &mut Vec<u8>, compression: Compression) {
@@ -292,6 +289,7 @@ fn put_meta(out: &mut Vec<u8>, meta: &TableMeta) {
     put(out, meta.raw_key_len);
     put(out, meta.raw_value_len);
     put(out, meta.created_at_ms);
+    out.extend(meta.references.encode());
 }
 
 /// Takes fields off the front of a body.
@@ -313,19 +311,7 @@ impl<'a> Reader<'a> {
     }
 
     fn number(&mut self) -> Result<u64, MalformedEdit> {
-        let mut n = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.byte()?;
-            let bits = u64::from(byte & 0x7f);
-            if bits << shift >> shift != bits {
-                return Err(MalformedEdit);
-            }
-            n |= bits << shift;
-            if byte < 0x80 {
-                return Ok(n);
-            }
-        }
-        Err(MalformedEdit)
+        varint::take(&mut self.0).ok_or(MalformedEdit)
     }
 
     /// A number that fits a narrower type.
@@ -393,6 +379,13 @@ impl<'a> Reader<'a> {
             level_ratio: self.narrow()?,
             l0_trigger: self.narrow()?,
             l0_stop: self.narrow()?,
+            value_log: match self.0 {
+                [] => None,
+                _ => Some(ValueLogOptions {
+                    value_len_min: self.narrow()?,
+                    garbage_percent: self.byte()?,
+                }),
+            },
             expiry_filter: None,
         };
         options.validate().map_err(|_| MalformedEdit)?;
@@ -427,6 +420,7 @@ impl<'a> Reader<'a> {
             raw_key_len: self.number()?,
             raw_value_len: self.number()?,
             created_at_ms: self.number()?,
+            references: References::decode(std::mem::take(&mut self.0)).ok_or(MalformedEdit)?,
             ..meta
         };
         // The rest of the engine relies on bounds that can be decoded and are in order.
@@ -453,7 +447,7 @@ mod tests {
             any::<Option<(u64, u64)>>(),
         )
             .prop_map(
-                |(mut bounds, mut seqs, [a, b, c, d, e, f, g, h, _], deadlines)| {
+                |(mut bounds, mut seqs, [a, b, c, d, e, f, g, h, i], deadlines)| {
                     bounds.sort();
                     seqs.sort_unstable();
                     TableMeta {
@@ -471,6 +465,9 @@ mod tests {
                         raw_key_len: f,
                         raw_value_len: g,
                         created_at_ms: h,
+                        references: (0..i % 4)
+                            .map(|n| (FileNumber::new(i >> n), 1 + (i >> 8)))
+                            .collect(),
                         ..meta(a, [&bounds[0], &bounds[1]], seqs)
                     }
                 },
@@ -499,6 +496,10 @@ mod tests {
                     level_ratio: ratio,
                     l0_trigger: trigger,
                     l0_stop: trigger + more,
+                    value_log: (more % 2 == 0).then_some(ValueLogOptions {
+                        value_len_min: trigger,
+                        garbage_percent: 1 + bits,
+                    }),
                     expiry_filter: None,
                 },
             )

@@ -29,7 +29,7 @@ use crate::files::{CURRENT, FileKind, FileNumber, FileNumbers, manifest_path};
 use crate::manifest::edit::Edit;
 use crate::manifest::frame::{self, Damage, Header, Records};
 use crate::manifest::state::State;
-use crate::manifest::{FORMAT_VERSION, current};
+use crate::manifest::{FORMAT_VERSION, FORMATS_READ, current};
 
 /// Edits behind a checkpoint that are worth a new one, in bytes; more where the checkpoint is long.
 const CHECKPOINT_AFTER: u64 = 1 << 20;
@@ -47,6 +47,7 @@ pub(crate) struct Manifest {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     position: Position,
+    format: u32,
     /// Bytes up to the end of the checkpoint that the file begins with.
     checkpoint_end: u64,
     /// One that failed is tried again when the file has grown to this.
@@ -116,6 +117,7 @@ impl Manifest {
             file,
             path,
             position: replayed.position,
+            format: replayed.format,
             checkpoint_end: replayed.checkpoint_end,
             no_checkpoint_before: 0,
             damage: replayed.damage,
@@ -242,7 +244,8 @@ impl Manifest {
     fn wants_checkpoint(&self) -> bool {
         let appended = self.position.end - self.checkpoint_end;
         let enough = CHECKPOINT_AFTER.max(CHECKPOINT_RATIO * self.checkpoint_end);
-        let due = appended > enough && self.position.end >= self.no_checkpoint_before;
+        let is_worth_it = appended > enough || self.format < FORMAT_VERSION;
+        let due = is_worth_it && self.position.end >= self.no_checkpoint_before;
         !self.damage.is_empty() || due
     }
 
@@ -381,6 +384,7 @@ impl Fresh {
             path: self.path,
             position: self.position,
             checkpoint_end: self.position.end,
+            format: FORMAT_VERSION,
             no_checkpoint_before: 0,
             damage: Vec::new(),
             owed: Vec::new(),
@@ -419,6 +423,7 @@ pub(crate) struct Reading {
 
 /// What a manifest's bytes add up to.
 struct Replayed {
+    format: u32,
     number: FileNumber,
     state: State,
     position: Position,
@@ -475,7 +480,7 @@ fn replay(path: &Path, bytes: &[u8]) -> Result<Replayed> {
 fn replay_into(state: &mut State, path: &Path, bytes: &[u8]) -> Result<Replayed> {
     let corruption = |(offset, kind): Damage| Corruption::new(path, offset as u64, kind);
     let (header, mut records) = Records::begin(bytes).map_err(corruption)?;
-    if header.format != FORMAT_VERSION {
+    if !FORMATS_READ.contains(&header.format) {
         return Err(Error::UnsupportedFormat {
             path: path.to_owned(),
             found: header.format,
@@ -507,6 +512,7 @@ fn replay_into(state: &mut State, path: &Path, bytes: &[u8]) -> Result<Replayed>
     }
     Ok(Replayed {
         number: header.number,
+        format: header.format,
         state: State::default(),
         position: Position {
             end: end as u64,
@@ -524,7 +530,7 @@ fn without_current(directory: &Path, names: &[DirEntry]) -> Error {
     let belongs_to_a_store = names
         .iter()
         .any(|entry| match FileKind::parse(&entry.name) {
-            Some(FileKind::Log(_) | FileKind::Table(_)) => true,
+            Some(FileKind::Log(_) | FileKind::Table(_) | FileKind::ValueLog(_)) => true,
             // One that is no longer than at its birth was left by a crash before CURRENT was there.
             Some(FileKind::Manifest(_)) => entry.len > UNUSED_LEN,
             _ => false,
@@ -554,9 +560,10 @@ pub(crate) fn behind_all(names: &[DirEntry]) -> FileNumber {
     let numbers = names
         .iter()
         .filter_map(|entry| match FileKind::parse(&entry.name)? {
-            FileKind::Manifest(number) | FileKind::Log(number) | FileKind::Table(number) => {
-                Some(number.get())
-            }
+            FileKind::Manifest(number)
+            | FileKind::Log(number)
+            | FileKind::Table(number)
+            | FileKind::ValueLog(number) => Some(number.get()),
             _ => None,
         });
     FileNumber::new(numbers.max().map_or(1, |number| number.saturating_add(1)))

@@ -13,6 +13,7 @@ mod state;
 mod table;
 #[cfg(test)]
 pub(crate) mod testing;
+mod value_logs;
 mod version;
 
 pub(crate) use edit::Edit;
@@ -20,7 +21,8 @@ pub(crate) use edit::Edit;
 pub(crate) use log::fuzz;
 pub(crate) use log::{Manifest, Reading, behind_all};
 pub(crate) use state::{KeyspaceState, LogPart, State};
-pub(crate) use table::{ObsoleteFiles, Table};
+pub(crate) use table::{FileMeta, LiveFile, ObsoleteFiles, Table, ValueLog};
+pub(crate) use value_logs::{Usage, ValueLogs};
 pub(crate) use version::{Version, end_of};
 
 /// Levels of a keyspace: L0, where flushes go, to L6, the lowest.
@@ -28,5 +30,8 @@ pub(crate) const LEVELS: usize = 7;
 /// The lowest level.
 pub(crate) const BOTTOM: usize = LEVELS - 1;
 
-/// Format of the manifest, and with it of the whole directory.
-pub(crate) const FORMAT_VERSION: u32 = 1;
+/// Format of the manifest, and with it of the whole directory. 2 has added value logs.
+pub(crate) const FORMAT_VERSION: u32 = 2;
+
+/// Formats that are read. An older directory takes the newest one with its first change.
+const FORMATS_READ: std::ops::RangeInclusive<u32> = 1..=FORMAT_VERSION;

@@ -40,7 +40,7 @@ impl SortedRun {
                 .filter(|table| table.range_deletes > 0)
                 .map(Arc::clone)
                 .collect(),
-            len: tables.iter().map(|table| table.len).sum(),
+            len: tables.iter().map(|table| table.weight()).sum(),
             tables,
         })
     }
@@ -73,7 +73,7 @@ impl SortedRun {
         &self.tables
     }
 
-    /// Bytes of all files.
+    /// Weight of all tables.
     pub(crate) fn len(&self) -> u64 {
         self.len
     }

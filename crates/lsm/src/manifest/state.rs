@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::batch::KeyspaceNumber;
-use crate::files::FileNumber;
+use crate::files::{DataFile, FileNumber};
 use crate::key::SeqNo;
 use crate::manifest::edit::Edit;
 use crate::options::KeyspaceOptions;
@@ -170,6 +170,16 @@ impl State {
             Edit::ClockHigh(self.clock_high),
         ]);
         edits
+    }
+
+    /// Every table, and every value log that one points into.
+    pub(crate) fn data_files(&self) -> BTreeSet<DataFile> {
+        let mut files = BTreeSet::new();
+        for (_, table) in self.keyspaces.values().flat_map(|one| one.tables.values()) {
+            files.insert(DataFile::Table(table.number));
+            files.extend(table.references.logs().map(DataFile::ValueLog));
+        }
+        files
     }
 
     /// The same store when everything in its logs is in tables.

@@ -1,4 +1,4 @@
-//! A table that exists, and its file's end.
+//! A table or value log that exists, and its file's end.
 
 use std::mem;
 use std::ops::Deref;
@@ -7,26 +7,52 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::{ArcSwapOption, Guard};
 
-use crate::files::FileNumber;
-use crate::sstable::{TableMeta, TableReader};
+use crate::files::DataFile;
+use crate::sstable::{TableMeta, TableReader, ValueLogMeta, ValueLogReader};
 
-/// A table that some version names.
+pub(crate) type Table = LiveFile<TableMeta>;
+pub(crate) type ValueLog = LiveFile<ValueLogMeta>;
+
+/// What is known of a file that is not open.
+pub(crate) trait FileMeta: Send + Sync + 'static {
+    type Reader: Send + Sync;
+
+    fn name(&self) -> DataFile;
+}
+
+impl FileMeta for TableMeta {
+    type Reader = TableReader;
+
+    fn name(&self) -> DataFile {
+        DataFile::Table(self.number)
+    }
+}
+
+impl FileMeta for ValueLogMeta {
+    type Reader = ValueLogReader;
+
+    fn name(&self) -> DataFile {
+        DataFile::ValueLog(self.number)
+    }
+}
+
+/// A file that some version names.
 ///
-/// Versions share tables; a table's file may go when the manifest no longer names it and the last
-/// version that does is dropped.
+/// Versions share files; one may go when the manifest no longer names it and the last version that does is
+/// dropped.
 #[derive(Debug)]
-pub(crate) struct Table {
-    meta: Arc<TableMeta>,
+pub(crate) struct LiveFile<M: FileMeta> {
+    meta: Arc<M>,
     /// `None`: not open. Opened and closed by [`TableCache`](crate::tables::TableCache).
-    reader: ArcSwapOption<TableReader>,
+    reader: ArcSwapOption<M::Reader>,
     /// Whether the reader was asked for since the cache last looked.
     used: AtomicBool,
     obsolete: AtomicBool,
     obsolete_files: Arc<ObsoleteFiles>,
 }
 
-impl Table {
-    pub(crate) fn new(meta: Arc<TableMeta>, obsolete_files: Arc<ObsoleteFiles>) -> Arc<Self> {
+impl<M: FileMeta> LiveFile<M> {
+    pub(crate) fn new(meta: Arc<M>, obsolete_files: Arc<ObsoleteFiles>) -> Arc<Self> {
         Arc::new(Self {
             meta,
             reader: ArcSwapOption::empty(),
@@ -36,9 +62,9 @@ impl Table {
         })
     }
 
-    /// The reader, if the table is open. Its count is not touched: many read the same table at once.
+    /// The reader, if the file is open. Its count is not touched: many read the same table at once.
     #[inline]
-    pub(crate) fn reader(&self) -> Guard<Option<Arc<TableReader>>> {
+    pub(crate) fn reader(&self) -> Guard<Option<Arc<M::Reader>>> {
         let reader = self.reader.load();
         // Written only when it changes: the line stays shared between cores.
         if reader.is_some() && !self.used.load(Ordering::Relaxed) {
@@ -47,16 +73,16 @@ impl Table {
         reader
     }
 
-    /// Opens the table with `reader`, unless it is open: then its present reader is returned.
-    pub(crate) fn set_reader(&self, reader: &Arc<TableReader>) -> Option<Arc<TableReader>> {
-        let none: Option<Arc<TableReader>> = None;
+    /// Opens the file with `reader`, unless it is open: then its present reader is returned.
+    pub(crate) fn set_reader(&self, reader: &Arc<M::Reader>) -> Option<Arc<M::Reader>> {
+        let none: Option<Arc<M::Reader>> = None;
         let before = self
             .reader
             .compare_and_swap(&none, Some(Arc::clone(reader)));
         before.clone()
     }
 
-    /// Closes the table, unless it was used since the last time this was asked; says whether it did.
+    /// Closes the file, unless it was used since the last time this was asked; says whether it did.
     /// Who reads it at the moment goes on.
     pub(crate) fn close_if_unused(&self) -> bool {
         let unused = !self.used.swap(false, Ordering::Relaxed);
@@ -67,57 +93,57 @@ impl Table {
     }
 
     /// What the manifest knows of it.
-    pub(crate) fn meta(&self) -> &Arc<TableMeta> {
+    pub(crate) fn meta(&self) -> &Arc<M> {
         &self.meta
     }
 
-    /// Says that the manifest durably no longer names the table: its file goes with the last user.
+    /// Says that the manifest durably no longer names the file: it goes with the last user.
     pub(crate) fn mark_obsolete(&self) {
         self.obsolete.store(true, Ordering::Release);
     }
 }
 
-impl Deref for Table {
-    type Target = TableMeta;
+impl<M: FileMeta> Deref for LiveFile<M> {
+    type Target = M;
 
-    fn deref(&self) -> &TableMeta {
+    fn deref(&self) -> &M {
         &self.meta
     }
 }
 
-impl Drop for Table {
+impl<M: FileMeta> Drop for LiveFile<M> {
     fn drop(&mut self) {
         if *self.obsolete.get_mut() {
-            self.obsolete_files.push(self.meta.number);
+            self.obsolete_files.push(self.meta.name());
         }
     }
 }
 
-/// Files of tables that nobody uses any more, waiting for a background job to remove them.
+/// Files that nobody uses any more, waiting for a background job to remove them.
 #[derive(Debug, Default)]
-pub(crate) struct ObsoleteFiles(Mutex<Vec<FileNumber>>);
+pub(crate) struct ObsoleteFiles(Mutex<Vec<DataFile>>);
 
 impl ObsoleteFiles {
     /// Takes all that wait.
-    pub(crate) fn take(&self) -> Vec<FileNumber> {
+    pub(crate) fn take(&self) -> Vec<DataFile> {
         mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Adds a table that was never, or is no longer, part of a version.
     pub(crate) fn is_empty(&self) -> bool {
         let waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.is_empty()
     }
 
-    pub(crate) fn push(&self, number: FileNumber) {
+    fn push(&self, file: DataFile) {
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        waiting.push(number);
+        waiting.push(file);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::files::FileNumber;
     use crate::manifest::testing::meta;
 
     #[test]
@@ -134,7 +160,7 @@ mod tests {
         assert!(files.take().is_empty(), "a reader has it");
         drop(reader);
         drop(kept);
-        assert_eq!(files.take(), [FileNumber::new(2)]);
+        assert_eq!(files.take(), [DataFile::Table(FileNumber::new(2))]);
         assert!(files.take().is_empty());
     }
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use crate::files::FileNumber;
 use crate::manifest::run::{Overlap, SortedRun};
 use crate::manifest::table::Table;
+use crate::manifest::value_logs::ValueLogs;
 use crate::manifest::{BOTTOM, LEVELS};
 
 /// The tables of one keyspace at one time. Never changes; a change makes another version, which
@@ -24,6 +25,7 @@ pub(crate) struct Version {
     sublevels: Vec<Arc<SortedRun>>,
     /// L1 to L6.
     levels: [Arc<SortedRun>; BOTTOM],
+    value_logs: Arc<ValueLogs>,
 }
 
 impl Version {
@@ -46,6 +48,7 @@ impl Version {
         Ok(Self {
             sublevels: sublevels(l0)?,
             levels: array::from_fn(|i| Arc::clone(&levels[i])),
+            value_logs: Arc::default(),
         })
     }
 
@@ -61,6 +64,19 @@ impl Version {
     ) -> Self {
         self.try_with(added, removed)
             .expect("a change keeps levels in order")
+    }
+
+    /// The same tables, with the value logs that they point into.
+    #[must_use]
+    pub(crate) fn pointing_into(self, value_logs: ValueLogs) -> Self {
+        Self {
+            value_logs: Arc::new(value_logs),
+            ..self
+        }
+    }
+
+    pub(crate) fn value_logs(&self) -> &ValueLogs {
+        &self.value_logs
     }
 
     fn try_with(
@@ -155,7 +171,7 @@ impl Version {
         self.sublevels.iter().flat_map(|run| run.tables())
     }
 
-    /// Bytes of a level's files.
+    /// [Weight](crate::sstable::TableMeta::weight) of a level's tables.
     pub(crate) fn level_len(&self, level: usize) -> u64 {
         self.runs_of(level).iter().map(|run| run.len()).sum()
     }

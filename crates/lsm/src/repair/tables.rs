@@ -23,11 +23,11 @@ use crate::options::KeyspaceOptions;
 use crate::range_tombstone::{RangeTombstones, Readers};
 use crate::rate::{RateLimiter, Urgency};
 use crate::sstable::{
-    self, Block, Salvaged, TableMeta, TableOptions, TableOwner, TableReader, TableWriter,
+    self, Block, Pointer, Salvaged, TableMeta, TableOptions, TableOwner, TableReader, TableWriter,
 };
 use crate::verify::{check_table, damage_of, held_entries, table_files};
 
-use super::{Aside, Bench, KeyRange, Loss};
+use super::{Aside, Bench, KeyRange, Loss, values};
 
 /// Checks every table of `state`, and returns the state with those replaced that are damaged.
 pub(super) fn mend(bench: &mut Bench<'_>, state: &State) -> Result<State> {
@@ -37,31 +37,48 @@ pub(super) fn mend(bench: &mut Bench<'_>, state: &State) -> Result<State> {
             id: *id,
             name: keyspace.name.as_str().into(),
         };
+        let (mut levels, mut tables) = (Vec::new(), Vec::new());
         for (level, meta) in keyspace.tables.values() {
             let path = table_path(&bench.options.path, meta.number);
-            let Err(error) = check_table(&*bench.disk, &path, &owner, meta) else {
-                continue;
+            let sound = match check_table(&*bench.disk, &path, &owner, meta) {
+                Ok(()) => Some(TableMeta::clone(meta)),
+                Err(error) => {
+                    let is_bottom = usize::from(*level) == BOTTOM;
+                    let options = TableOptions::new(owner.clone(), &keyspace.options, is_bottom);
+                    save(bench, damage_of(error)?, options, Some(meta), meta.number)?
+                }
             };
-            let damage = damage_of(error)?;
-            let is_bottom = usize::from(*level) == BOTTOM;
-            let options = TableOptions::new(owner.clone(), &keyspace.options, is_bottom);
-            let saved = save(bench, damage, options, Some(meta), meta.number)?;
-            let remove = Edit::RemoveTable {
+            if let Some(table) = sound {
+                levels.push(*level);
+                tables.push(table);
+            }
+        }
+        values::mend(
+            bench,
+            &TableOptions::new(owner, &keyspace.options, false),
+            &mut tables,
+        )?;
+        let removed = keyspace
+            .tables
+            .values()
+            .map(|(level, meta)| Edit::RemoveTable {
                 keyspace: *id,
                 level: *level,
                 number: meta.number,
-            };
-            // INVARIANT repair-3: what was saved has no key and no number that the table had not.
-            let add = saved.map(|meta| Edit::AddTable {
+            });
+        // INVARIANT repair-3: what was saved has no key and no number that the table had not.
+        let added = levels
+            .into_iter()
+            .zip(tables)
+            .map(|(level, meta)| Edit::AddTable {
                 keyspace: *id,
-                level: *level,
+                level,
                 meta: Arc::new(meta),
             });
-            for edit in [remove].into_iter().chain(add) {
-                mended
-                    .apply(&edit)
-                    .expect("one table takes another's place");
-            }
+        for edit in removed.chain(added) {
+            mended
+                .apply(&edit)
+                .expect("one table takes another's place");
         }
     }
     Ok(mended)
@@ -239,6 +256,7 @@ fn copy_intact(
         let is_valid = match key.kind() {
             Kind::Put | Kind::Delete => true,
             Kind::PutExpiring => split_deadline(value).is_some(),
+            Kind::Pointer | Kind::PointerExpiring => Pointer::of(key.kind(), value).is_some(),
             Kind::RangeDelete => false,
         };
         if is_valid && last_key.is_none_or(|last| last < key) {
@@ -329,6 +347,17 @@ fn one_level(
     id: KeyspaceNumber,
     mut keyspace: Found,
 ) -> Result<Vec<TableMeta>> {
+    let owner = TableOwner {
+        id,
+        name: keyspace.name.as_str().into(),
+    };
+    // ORDER: first. An obsolete table may be among them, with a change whose value has moved since: as a delete it
+    // gives way to the same change with a value.
+    values::mend(
+        bench,
+        &TableOptions::new(owner.clone(), &keyspace.options, true),
+        &mut keyspace.tables,
+    )?;
     keyspace
         .tables
         .sort_by(|a, b| a.smallest().cmp(&b.smallest()));
@@ -340,10 +369,6 @@ fn one_level(
             _ => groups.push(vec![table]),
         }
     }
-    let owner = TableOwner {
-        id,
-        name: keyspace.name.as_str().into(),
-    };
     let mut level = Vec::new();
     for group in groups {
         match <[TableMeta; 1]>::try_from(group) {

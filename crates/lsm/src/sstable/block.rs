@@ -38,6 +38,7 @@ const TAIL_LEN: usize = 8;
 pub(crate) enum Block {
     Data(DataBlock),
     Index(IndexBlock),
+    Value(Payload),
 }
 
 impl Block {
@@ -46,6 +47,7 @@ impl Block {
         let heap = match self {
             Self::Data(block) => block.payload.memory_used(),
             Self::Index(block) => block.memory_used(),
+            Self::Value(payload) => payload.memory_used(),
         };
         allocated_len(size_of::<Self>() + 2 * size_of::<usize>()) + heap
     }
@@ -54,7 +56,7 @@ impl Block {
     pub(super) fn data(&self) -> Option<&DataBlock> {
         match self {
             Self::Data(block) => Some(block),
-            Self::Index(_) => None,
+            _ => None,
         }
     }
 
@@ -62,7 +64,7 @@ impl Block {
     pub(super) fn index(&self) -> Option<&IndexBlock> {
         match self {
             Self::Index(block) => Some(block),
-            Self::Data(_) => None,
+            _ => None,
         }
     }
 }

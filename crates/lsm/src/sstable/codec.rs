@@ -37,6 +37,15 @@ impl Compressor {
         }
     }
 
+    /// What it makes of payloads that are worth it.
+    pub(super) fn encoding(&self) -> Encoding {
+        match self.method {
+            Method::None => Encoding::Raw,
+            Method::Lz4(_) => Encoding::Lz4,
+            Method::Zstd(_) => Encoding::Zstd,
+        }
+    }
+
     /// How to store `raw`: compressed, or as it is where that saves less than an eighth, so that a
     /// read does not pay for nothing.
     pub(super) fn compress<'a>(&'a mut self, raw: &'a [u8]) -> (Encoding, &'a [u8]) {

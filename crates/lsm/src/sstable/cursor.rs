@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use super::block::{Block, BlockCursor};
 use super::format::{BlockHandle, BlockKind, HEADER_LEN, Malformed};
+use super::pointer::Pointer;
 use super::reader::{TableReader, pin};
 use crate::cache::Priority;
 use crate::cursor::{BlockRead, Cursor, ReadTier};
 use crate::error::{Error, Result};
-use crate::key::InternalKey;
+use crate::key::{InternalKey, SeqNo};
 use crate::slice::Slice;
 
 /// Blocks read one after another before reading ahead begins.
@@ -20,6 +21,26 @@ impl TableReader {
     /// A cursor over the entries, standing on none.
     pub(crate) fn cursor(self: &Arc<Self>, read: BlockRead) -> TableCursor {
         TableCursor::new(Arc::clone(self), read)
+    }
+
+    /// Bytes of the blocks from `start` up to `end`, and of the values that the keys between them point to. These
+    /// are counted one by one: a block of pointers may stand for gigabytes, which belong to the neighbours.
+    pub(crate) fn weight_between(self: &Arc<Self>, start: &[u8], end: &[u8]) -> Result<u64> {
+        let mut weight = self.offset_of(end)?.saturating_sub(self.offset_of(start)?);
+        if self.properties().meta.references.len() == 0 {
+            return Ok(weight);
+        }
+        let mut entries = self.cursor(BlockRead {
+            fill_cache: false,
+            ..BlockRead::default()
+        });
+        entries.seek(InternalKey::seek_to(start, SeqNo::MAX))?;
+        while entries.valid() && entries.key().user < end {
+            let pointer = Pointer::of(entries.key().kind(), entries.value());
+            weight += pointer.map_or(0, |pointer| u64::from(pointer.block.len));
+            entries.next()?;
+        }
+        Ok(weight)
     }
 }
 

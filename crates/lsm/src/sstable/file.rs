@@ -1,4 +1,4 @@
-//! Checked access to the blocks of one table's file.
+//! Checked access to the blocks of one file: a table or a value log.
 
 use std::borrow::Cow;
 use std::io;
@@ -17,6 +17,7 @@ use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileNumber;
 
 /// The file of a table. Whatever it returns has passed its checksum.
+#[derive(Debug)]
 pub(super) struct TableFile {
     pub(super) file: Arc<dyn DiskFile>,
     pub(super) path: PathBuf,
@@ -93,6 +94,22 @@ impl TableFile {
         offset: u64,
         kind: BlockKind,
     ) -> Result<Payload> {
+        let (header, stored) = self.check(&block, offset, kind)?;
+        match header.encoding {
+            Encoding::Raw => Ok(Payload::behind_header(block.into_owned())),
+            encoding => decompress(encoding, stored, header.raw_len)
+                .map(Payload::from)
+                .map_err(|_| self.malformed(offset)),
+        }
+    }
+
+    /// Checks the bytes of a whole block that was read from `offset`; returns its header, and its payload as stored.
+    pub(super) fn check<'b>(
+        &self,
+        block: &'b [u8],
+        offset: u64,
+        kind: BlockKind,
+    ) -> Result<(BlockHeader, &'b [u8])> {
         let (header, stored) = block
             .split_first_chunk::<BLOCK_HEADER_LEN>()
             .ok_or_else(|| self.corrupt(offset, CorruptionKind::Truncated))?;
@@ -104,12 +121,7 @@ impl TableFile {
         if header.kind != kind {
             return Err(self.malformed(offset));
         }
-        match header.encoding {
-            Encoding::Raw => Ok(Payload::behind_header(block.into_owned())),
-            encoding => decompress(encoding, stored, header.raw_len)
-                .map(Payload::from)
-                .map_err(|_| self.malformed(offset)),
-        }
+        Ok((header, stored))
     }
 
     pub(super) fn header(&self) -> Result<()> {

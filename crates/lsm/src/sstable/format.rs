@@ -48,6 +48,8 @@ pub(crate) enum BlockKind {
     Filter = 3,
     RangeTombstones = 4,
     Properties = 5,
+    /// One value, in a value log.
+    Value = 6,
 }
 
 impl BlockKind {
@@ -58,6 +60,7 @@ impl BlockKind {
             Self::Filter,
             Self::RangeTombstones,
             Self::Properties,
+            Self::Value,
         ]
         .into_iter()
         .find(|kind| *kind as u8 == byte)

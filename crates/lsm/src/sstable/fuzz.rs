@@ -157,7 +157,6 @@ pub(crate) fn small_table(compression: Compression) -> Vec<u8> {
         compression,
         filter_bits_per_key: 10,
         restart_interval: 4,
-        drop_pages: false,
     };
     let shared: Arc<dyn Disk> = disk.clone();
     let table = TableWriter::create(shared, path, NUMBER, options, 0).and_then(|mut writer| {

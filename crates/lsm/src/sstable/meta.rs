@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::batch::KeyspaceNumber;
 use crate::files::FileNumber;
 use crate::key::{InternalKey, SeqNo};
+use crate::sstable::pointer::References;
 use crate::sstable::spread::Spread;
 
 /// Whose entries a table holds: what a repair goes by where the manifest is lost.
@@ -35,10 +36,11 @@ pub(crate) struct TableMeta {
     pub(crate) deadlines: Option<(u64, u64)>,
     /// How their bytes spread over these.
     pub(crate) spread: Spread,
-    /// Bytes of keys and values before compression.
+    /// Bytes of keys and values before compression; of those in value logs, as stored there.
     pub(crate) raw_key_len: u64,
     pub(crate) raw_value_len: u64,
     pub(crate) created_at_ms: u64,
+    pub(crate) references: References,
 }
 
 impl TableMeta {
@@ -59,7 +61,14 @@ impl TableMeta {
             raw_key_len: 0,
             raw_value_len: 0,
             created_at_ms,
+            references: References::default(),
         }
+    }
+
+    /// Bytes of the file and of the values it points to. Levels are measured by it, so that a tree has the same
+    /// shape wherever its values are.
+    pub(crate) fn weight(&self) -> u64 {
+        self.len.saturating_add(self.references.len())
     }
 
     pub(crate) fn smallest(&self) -> InternalKey<'_> {

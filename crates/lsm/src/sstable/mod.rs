@@ -3,6 +3,7 @@
 //! [`mod@format`] frames and checks every block; [`block`], [`index`], [`filter`], [`properties`] and
 //! [`tombstones`] say what is in them. [`writer`] puts them together, [`reader`] and [`cursor`] find
 //! entries, [`verify`] walks everything, and [`mod@salvage`] saves what a damaged file still has.
+//! Long values stand in a [`value_log`], a file of the same blocks, and the table has a [`mod@pointer`] to each.
 //!
 //! *Invariants*
 //! - `table-1`: entries are in the order of their internal keys, none twice.
@@ -19,12 +20,15 @@ mod filter;
 mod format;
 mod index;
 mod meta;
+mod output;
 mod payload;
+mod pointer;
 mod properties;
 mod reader;
 mod salvage;
 mod spread;
 mod tombstones;
+mod value_log;
 mod verify;
 mod writer;
 
@@ -39,7 +43,9 @@ pub(crate) use cursor::TableCursor;
 pub(crate) use filter::filter_hash;
 pub(crate) use format::BlockKind;
 pub(crate) use meta::{TableMeta, TableOwner};
+pub(crate) use pointer::{Pointer, References};
 pub(crate) use reader::TableReader;
 pub(crate) use salvage::{LostBytes, Salvaged, salvage};
 pub(crate) use spread::{Expiring, Spread};
+pub(crate) use value_log::{StoredValue, ValueLogMeta, ValueLogReader, ValueLogWriter, Window};
 pub(crate) use writer::{TableOptions, TableWriter};

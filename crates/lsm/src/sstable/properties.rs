@@ -8,6 +8,7 @@
 
 use super::format::{Malformed, len_u32};
 use super::meta::{TableMeta, TableOwner};
+use super::pointer::{Pointer, References};
 use super::spread::{Expiring, Spread};
 use crate::batch::KeyspaceNumber;
 use crate::files::FileNumber;
@@ -38,22 +39,29 @@ const TAG_SMALLEST: u8 = 0x40;
 const TAG_LARGEST: u8 = 0x41;
 const TAG_DEADLINES: u8 = 0x42;
 const TAG_SPREAD: u8 = 0x44;
+const TAG_REFERENCES: u8 = 0x45;
 
 impl TableProperties {
     /// Counts the next entry in order.
     ///
     /// # Errors
-    /// [`Malformed`] where no table may hold it: a range delete, or an expiring value without deadline.
+    /// [`Malformed`] where no table may hold it: a range delete, an expiring value without deadline, a pointer that is none.
     pub(super) fn count(&mut self, key: InternalKey<'_>, value: &[u8]) -> Result<(), Malformed> {
         let meta = &mut self.meta;
+        let mut value_len = value.len() as u64;
+        if key.kind().is_separated() {
+            let pointer = Pointer::of(key.kind(), value).ok_or(Malformed)?;
+            meta.references.add(pointer.log, pointer.block.len.into());
+            value_len += u64::from(pointer.block.len);
+        }
         match key.kind() {
-            Kind::Put => {}
+            Kind::Put | Kind::Pointer => {}
             Kind::Delete => meta.deletes += 1,
-            Kind::PutExpiring => {
+            Kind::PutExpiring | Kind::PointerExpiring => {
                 let (deadline, _) = split_deadline(value).ok_or(Malformed)?;
                 let (min, max) = meta.deadlines.unwrap_or((deadline, deadline));
                 meta.deadlines = Some((min.min(deadline), max.max(deadline)));
-                let len = (key.user.len() + value.len()) as u64;
+                let len = key.user.len() as u64 + value_len;
                 meta.spread.add(deadline, len, meta.created_at_ms);
             }
             Kind::RangeDelete => return Err(Malformed),
@@ -63,7 +71,7 @@ impl TableProperties {
         }
         meta.entries += 1;
         meta.raw_key_len += key.user.len() as u64;
-        meta.raw_value_len += value.len() as u64;
+        meta.raw_value_len += value_len;
         meta.first_seq = meta.first_seq.min(key.seq());
         meta.last_seq = meta.last_seq.max(key.seq());
         Ok(())
@@ -148,6 +156,9 @@ impl TableProperties {
                 .collect();
             append_record(&mut out, TAG_SPREAD, &bytes);
         }
+        if self.meta.references.len() > 0 {
+            append_record(&mut out, TAG_REFERENCES, &self.meta.references.encode());
+        }
         out
     }
 
@@ -212,6 +223,8 @@ impl TableProperties {
                 raw_key_len: number(7)?,
                 raw_value_len: number(8)?,
                 created_at_ms: number(9)?,
+                references: References::decode(find(TAG_REFERENCES).unwrap_or_default())
+                    .ok_or(Malformed)?,
             },
             owner,
             data_blocks: number(10)?,
@@ -301,6 +314,7 @@ mod tests {
                 raw_key_len: 9,
                 raw_value_len: 10,
                 created_at_ms: 11,
+                references: Default::default(),
             },
             owner: TableOwner {
                 id: KeyspaceNumber(19),

@@ -140,6 +140,7 @@ impl Salvage<'_> {
                 self.found.properties.is_some()
             }
             (Some(_), BlockKind::Index | BlockKind::Filter) => true,
+            (Some(_), BlockKind::Value) => false,
         };
         if !saved {
             self.lose(at..end, Some(header.kind));

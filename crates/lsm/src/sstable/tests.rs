@@ -30,7 +30,6 @@ fn options() -> TableOptions {
         compression: Compression::Lz4,
         filter_bits_per_key: 10,
         restart_interval: 16,
-        drop_pages: false,
     }
 }
 

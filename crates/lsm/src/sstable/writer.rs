@@ -5,31 +5,28 @@
 //!
 //! *Not here*: which entries go into a table, and when it is long enough.
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
-use ringwood_env::{Disk, DiskFile, OpenMode};
+use ringwood_env::Disk;
 
 use super::block::DataBlockBuilder;
 use super::codec::Compressor;
 use super::filter::{build_filter, filter_hash, filter_len};
 use super::format::{
-    BlockHandle, BlockKind, Encoding, FOOTER_LEN, Footer, HEADER_LEN, append_block, file_header,
-    len_u32,
+    BlockHandle, BlockKind, Encoding, FOOTER_LEN, Footer, HEADER_LEN, file_header, len_u32,
 };
 use super::index::{IndexBuilder, separator};
 use super::meta::{TableMeta, TableOwner};
+use super::output::Output;
 use super::properties::TableProperties;
 use super::tombstones::encode_tombstones;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::files::FileNumber;
 use crate::key::InternalKey;
 use crate::options::{Compression, KeyspaceOptions};
 use crate::range_tombstone::RangeTombstone;
 
-/// Bytes gathered before they are written.
-const BUFFER_LEN: usize = 256 << 10;
 /// Bytes at which an index partition is full.
 const PARTITION_LEN: usize = 4 << 10;
 /// Bytes of data at which it is full too, which keeps its offsets within 32 bits.
@@ -45,9 +42,6 @@ pub(crate) struct TableOptions {
     pub(crate) filter_bits_per_key: u8,
     /// Entries between restart points of a data block, at least 1.
     pub(crate) restart_interval: usize,
-    /// Ask the system to forget the file's pages once it is synced. For tables that nobody reads
-    /// soon; a table fresh from the memtable is better kept.
-    pub(crate) drop_pages: bool,
 }
 
 impl TableOptions {
@@ -63,7 +57,6 @@ impl TableOptions {
             },
             filter_bits_per_key: options.filter_bits_per_key,
             restart_interval: 16,
-            drop_pages: false,
         }
     }
 }
@@ -99,17 +92,8 @@ impl TableWriter {
         created_at_ms: u64,
     ) -> Result<Self> {
         assert!(options.restart_interval > 0, "a block needs restart points");
-        let file = disk
-            .open(path, OpenMode::CreateNew)
-            .map_err(|error| Error::io("create", path, error))?;
-        let mut out = Output {
-            file,
-            path: path.to_owned(),
-            number,
-            buffer: Vec::with_capacity(BUFFER_LEN + options.block_len),
-            written: 0,
-        };
-        out.buffer.extend_from_slice(&file_header(number));
+        let mut out = Output::create(&*disk, path, number)?;
+        out.append_plain(&file_header(number));
         let properties = no_entries(number, &options, created_at_ms);
         Ok(Self {
             out,
@@ -181,6 +165,11 @@ impl TableWriter {
         self.out.offset() + rest as u64
     }
 
+    /// Bytes of the values that it points to so far.
+    pub(crate) fn referenced_len(&self) -> u64 {
+        self.properties.meta.references.len()
+    }
+
     /// Completes and syncs the file.
     ///
     /// # Panics
@@ -215,10 +204,8 @@ impl TableWriter {
             properties,
         };
         self.out
-            .buffer
-            .extend_from_slice(&footer.encode(self.out.number));
-        self.out.finish(self.options.drop_pages)?;
-        self.properties.meta.len = self.out.written;
+            .append_plain(&footer.encode(self.properties.meta.number));
+        self.properties.meta.len = self.out.finish()?;
         Ok(self.properties.meta)
     }
 
@@ -333,81 +320,5 @@ fn no_entries(number: FileNumber, options: &TableOptions, created_at_ms: u64) ->
         restart_interval: options.restart_interval as u64,
         filter_bits_per_key: u64::from(options.filter_bits_per_key),
         filter_keys: 0,
-    }
-}
-
-/// The file, written in large pieces.
-struct Output {
-    file: Arc<dyn DiskFile>,
-    path: PathBuf,
-    number: FileNumber,
-    buffer: Vec<u8>,
-    written: u64,
-}
-
-impl Output {
-    /// Where the next block goes.
-    fn offset(&self) -> u64 {
-        self.written + self.buffer.len() as u64
-    }
-
-    /// The handle of a block that is not there.
-    fn nothing(&self) -> BlockHandle {
-        BlockHandle {
-            offset: self.offset(),
-            len: 0,
-        }
-    }
-
-    fn append(
-        &mut self,
-        kind: BlockKind,
-        encoding: Encoding,
-        raw_len: usize,
-        stored: &[u8],
-    ) -> Result<BlockHandle> {
-        let offset = self.offset();
-        append_block(
-            &mut self.buffer,
-            self.number,
-            offset,
-            kind,
-            encoding,
-            raw_len,
-            stored,
-        );
-        let len = usize::try_from(self.offset() - offset).expect("it is in memory");
-        if self.buffer.len() >= BUFFER_LEN {
-            self.flush()?;
-        }
-        Ok(BlockHandle {
-            offset,
-            len: len_u32(len),
-        })
-    }
-
-    fn flush(&mut self) -> Result<()> {
-        let len = self.buffer.len();
-        self.file
-            .write_at(&self.buffer, self.written)
-            .map_err(|error| self.failed("write", error))?;
-        self.written += len as u64;
-        self.buffer.clear();
-        Ok(())
-    }
-
-    fn finish(&mut self, drop_pages: bool) -> Result<()> {
-        self.flush()?;
-        self.file
-            .sync()
-            .map_err(|error| self.failed("sync", error))?;
-        if drop_pages {
-            self.file.will_not_need(0, self.written);
-        }
-        Ok(())
-    }
-
-    fn failed(&self, operation: &'static str, error: io::Error) -> Error {
-        Error::io(operation, &self.path, error)
     }
 }

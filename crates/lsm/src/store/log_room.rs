@@ -144,7 +144,7 @@ impl Store {
         let keyspaces = self.keyspaces.all();
         let tables = |one: &Arc<OpenKeyspace>| -> u64 {
             let view = one.view();
-            view.version.tables().map(|(_, table)| table.len).sum()
+            view.version.tables().map(|(_, table)| table.weight()).sum()
         };
         let store_len = keyspaces.values().map(tables).sum::<u64>() + self.live_log_len();
         self.reserve.measure(store_len, self.in_memory_len());

@@ -210,7 +210,7 @@ fn a_store_is_closed_on_a_disk_with_nothing_free() {
     store.check();
 }
 
-/// A fourth of all tables is damaged, each fourth in turn.
+/// A fourth of all tables and value logs is damaged, each fourth in turn.
 #[test]
 fn damaged_tables_do_not_end_deletes() {
     for part in 0..4 {
@@ -220,9 +220,11 @@ fn damaged_tables_do_not_end_deletes() {
         let (first, others) = numbers.split_at(numbers.len() / 4);
         store.delete_all(first);
         let paths = store.disk.paths();
-        let tables = paths.iter().filter(|path| path.ends_with(".sst"));
+        let tables = paths
+            .iter()
+            .filter(|path| path.ends_with(".sst") || path.ends_with(".vlog"));
         for table in tables.skip(part).step_by(4) {
-            assert!(store.disk.flip(table, 5_000, 1));
+            assert!(store.disk.flip(table, 100, 1));
         }
         store.kill();
         assert!(all_deleted(&store.trickle(&others[..100])));

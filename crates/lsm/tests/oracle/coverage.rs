@@ -36,6 +36,7 @@ pub const REACHED_IN_LONG_RUNS: &[&str] = &[
     "recovered more than what was durable",
     "restarts soon after a log segment was recycled",
     "restarts with buffered writes at risk",
+    "restarts with garbage in value logs",
     "restarts with open snapshots",
     "restarts with three levels or more",
     "restarts with two levels or more",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ringwood_env::faulty::{Class, Failure, Fault, Operation};
 use ringwood_env::{FaultPlan, SeededRandom};
-use ringwood_lsm::{Compression, KeyspaceOptions};
+use ringwood_lsm::{Compression, KeyspaceOptions, ValueLogOptions};
 
 use super::model::{Change, ChangeKind};
 
@@ -33,6 +33,10 @@ pub fn keyspace_options(random: &SeededRandom) -> KeyspaceOptions {
         level_ratio: *random.pick(&[2, 3, 10]),
         l0_trigger,
         l0_stop: l0_trigger + 1 + random.index(8),
+        value_log: random.chance(0.6).then(|| ValueLogOptions {
+            value_len_min: *random.pick(&[1, 1, 24, 200]),
+            garbage_percent: *random.pick(&[1, 20, 60]),
+        }),
         expiry_filter: None,
     }
 }
@@ -194,7 +198,7 @@ pub fn failures(random: &SeededRandom) -> FaultPlan {
         };
         match on {
             Class::Writes | Class::Syncs | Class::Only(Operation::Sync) | Class::Any => {
-                failure.of(["", "", ".log", ".sst"][random.index(4)])
+                failure.of(["", "", ".log", ".sst", ".vlog"][random.index(5)])
             }
             _ => failure,
         }

@@ -180,9 +180,11 @@ fn fill_disk(world: &mut World) {
     world.say(format!("{left} bytes are left on the disk"));
 }
 
-/// A sector of some table cannot be read for the rest of this life.
+/// A sector of some table or value log cannot be read for the rest of this life.
 fn spoil_a_sector(world: &mut World) {
-    let is_table = |path: &String| path.starts_with("store/") && path.ends_with(".sst");
+    let is_table = |path: &String| {
+        path.starts_with("store/") && (path.ends_with(".sst") || path.ends_with(".vlog"))
+    };
     let tables: Vec<_> = world.disk.paths().into_iter().filter(is_table).collect();
     if tables.is_empty() {
         return;

@@ -287,6 +287,11 @@ impl World {
             "restarts with buffered writes at risk",
         );
         coverage.note_if(statistics.snapshots > 0, "restarts with open snapshots");
+        let has_garbage = statistics
+            .keyspaces
+            .iter()
+            .any(|one| one.value_log_garbage_bytes > 0);
+        coverage.note_if(has_garbage, "restarts with garbage in value logs");
         let deep = |space: &ringwood_lsm::KeyspaceStatistics| {
             space.levels.iter().filter(|level| level.tables > 0).count()
         };

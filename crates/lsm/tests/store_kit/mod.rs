@@ -11,6 +11,7 @@ use std::sync::Arc;
 use ringwood_env::{CrashMode, FaultyDisk, ManualClock, SeededRandom};
 use ringwood_lsm::{
     Batch, Compression, Db, Durability, Error, KeyspaceOptions, Options, ReadOptions,
+    ValueLogOptions,
 };
 
 pub const PATH: &str = "/store";
@@ -80,6 +81,11 @@ pub fn closed_store() -> (FaultyDisk, Expected) {
             table_len: 4 << 10,
             compression,
             bottom_compression: compression,
+            // Some of the values are so long.
+            value_log: Some(ValueLogOptions {
+                value_len_min: value(100, 0).len(),
+                ..ValueLogOptions::default()
+            }),
             ..KeyspaceOptions::default()
         };
         db.create_keyspace(name, options).unwrap();

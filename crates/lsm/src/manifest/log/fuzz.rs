@@ -7,7 +7,7 @@ use std::path::Path;
 use super::{encode_checkpoint, replay};
 use crate::files::FileNumber;
 use crate::manifest::frame::{self, Header};
-use crate::manifest::{FORMAT_VERSION, current};
+use crate::manifest::{FORMAT_VERSION, FORMATS_READ, current};
 
 /// Reads arbitrary bytes: an error, or a state that a checkpoint gives back.
 ///
@@ -51,11 +51,12 @@ pub(crate) fn current(path: &Path, bytes: &[u8]) {
     let checksum = frame::crc32c(&[bytes]);
     let line = [bytes, format!(" crc32c {checksum:08x}\n").as_bytes()].concat();
     if let Ok(current) = current::decode(path, &line.repeat(2)) {
-        let claim = format!(
-            "ringwood format {FORMAT_VERSION} manifest {}",
-            current.manifest
+        let claim = |format| format!("ringwood format {format} manifest {}", current.manifest);
+        assert!(
+            FORMATS_READ
+                .map(claim)
+                .any(|claim| bytes == claim.as_bytes())
         );
-        assert_eq!(bytes, claim.as_bytes());
         assert!(!current.damaged);
     }
 }

@@ -300,7 +300,7 @@ fn numbers_pass_by_every_name_in_the_directory() {
 #[test]
 fn another_format_is_refused() {
     let header = Header {
-        format: 2,
+        format: 3,
         key_id: 0,
         number: FileNumber::new(1),
     };
@@ -308,8 +308,8 @@ fn another_format_is_refused() {
     assert!(matches!(
         replay(Path::new("m"), &bytes),
         Err(Error::UnsupportedFormat {
-            found: 2,
-            supported: 1,
+            found: 3,
+            supported: 2,
             ..
         })
     ));

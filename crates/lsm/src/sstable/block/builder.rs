@@ -4,6 +4,7 @@ use super::{BUCKET_EMPTY, BUCKET_SEVERAL, INDEXED_RESTARTS_MAX, bucket_of};
 use crate::bytes::common_prefix;
 use crate::key::InternalKey;
 use crate::sstable::format::len_u32;
+use crate::varint;
 
 /// Bytes of entries after which there is a restart point, however few they are.
 const RESTART_LEN: usize = 1024;
@@ -40,9 +41,9 @@ impl DataBlockBuilder {
             common_prefix(&self.last_user, key.user)
         };
         self.since_restart += 1;
-        append_varint(&mut self.bytes, shared);
-        append_varint(&mut self.bytes, key.user.len() - shared);
-        append_varint(&mut self.bytes, value.len());
+        for len in [shared, key.user.len() - shared, value.len()] {
+            varint::put(&mut self.bytes, len as u64);
+        }
         self.bytes.extend_from_slice(&key.user[shared..]);
         self.bytes.extend_from_slice(&key.trailer().to_le_bytes());
         self.bytes.extend_from_slice(value);
@@ -110,13 +111,4 @@ impl DataBlockBuilder {
         self.last_user.clear();
         self.since_restart = 0;
     }
-}
-
-fn append_varint(out: &mut Vec<u8>, value: usize) {
-    let mut value = len_u32(value);
-    while value >= 0x80 {
-        out.push(value.to_le_bytes()[0] | 0x80);
-        value >>= 7;
-    }
-    out.push(value.to_le_bytes()[0]);
 }

@@ -127,7 +127,6 @@ fn some_options() -> impl Strategy<Value = TableOptions> {
                 compression,
                 filter_bits_per_key,
                 restart_interval,
-                drop_pages: true,
             },
         )
 }

@@ -1,0 +1,105 @@
+//! A new file of blocks, written in large pieces.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ringwood_env::{Disk, DiskFile, OpenMode};
+
+use super::format::{BlockHandle, BlockKind, Encoding, append_block, len_u32};
+use crate::error::{Error, Result};
+use crate::files::FileNumber;
+
+/// Bytes gathered before they are written.
+const BUFFER_LEN: usize = 256 << 10;
+
+pub(super) struct Output {
+    file: Arc<dyn DiskFile>,
+    path: PathBuf,
+    number: FileNumber,
+    buffer: Vec<u8>,
+    written: u64,
+}
+
+impl Output {
+    pub(super) fn create(disk: &dyn Disk, path: &Path, number: FileNumber) -> Result<Self> {
+        let file = disk
+            .open(path, OpenMode::CreateNew)
+            .map_err(|error| Error::io("create", path, error))?;
+        Ok(Self {
+            file,
+            path: path.to_owned(),
+            number,
+            buffer: Vec::with_capacity(BUFFER_LEN + BUFFER_LEN / 16),
+            written: 0,
+        })
+    }
+
+    /// Appends bytes that are no block.
+    pub(super) fn append_plain(&mut self, bytes: &[u8]) {
+        self.buffer.extend_from_slice(bytes);
+    }
+
+    /// Where the next block goes.
+    pub(super) fn offset(&self) -> u64 {
+        self.written + self.buffer.len() as u64
+    }
+
+    /// The handle of a block that is not there.
+    pub(super) fn nothing(&self) -> BlockHandle {
+        BlockHandle {
+            offset: self.offset(),
+            len: 0,
+        }
+    }
+
+    pub(super) fn append(
+        &mut self,
+        kind: BlockKind,
+        encoding: Encoding,
+        raw_len: usize,
+        stored: &[u8],
+    ) -> Result<BlockHandle> {
+        let offset = self.offset();
+        append_block(
+            &mut self.buffer,
+            self.number,
+            offset,
+            kind,
+            encoding,
+            raw_len,
+            stored,
+        );
+        let len = usize::try_from(self.offset() - offset).expect("it is in memory");
+        if self.buffer.len() >= BUFFER_LEN {
+            self.flush()?;
+        }
+        Ok(BlockHandle {
+            offset,
+            len: len_u32(len),
+        })
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        let len = self.buffer.len();
+        self.file
+            .write_at(&self.buffer, self.written)
+            .map_err(|error| self.failed("write", error))?;
+        self.written += len as u64;
+        self.buffer.clear();
+        Ok(())
+    }
+
+    /// Writes the rest and syncs; returns the file's length.
+    pub(super) fn finish(mut self) -> Result<u64> {
+        self.flush()?;
+        self.file
+            .sync()
+            .map_err(|error| self.failed("sync", error))?;
+        Ok(self.written)
+    }
+
+    fn failed(&self, operation: &'static str, error: io::Error) -> Error {
+        Error::io(operation, &self.path, error)
+    }
+}

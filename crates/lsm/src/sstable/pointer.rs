@@ -1,0 +1,116 @@
+//! What a table knows of values that stand in value logs.
+//!
+//! # Format
+//! ```text
+//! pointer      value log's number | offset of the block | its length     (varints)
+//! references   for each value log, ascending: its number | bytes pointed to   (varints)
+//! ```
+
+use super::format::{BLOCK_HEADER_LEN, BlockHandle};
+use crate::files::FileNumber;
+use crate::key::Kind;
+use crate::varint;
+
+/// Where a value is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Pointer {
+    pub(crate) log: FileNumber,
+    pub(crate) block: BlockHandle,
+}
+
+impl Pointer {
+    pub(crate) fn encode_to(self, out: &mut Vec<u8>) {
+        for number in [self.log.get(), self.block.offset, self.block.len.into()] {
+            varint::put(out, number);
+        }
+    }
+
+    /// The pointer of an entry, if it has one.
+    pub(crate) fn of(kind: Kind, stored: &[u8]) -> Option<Self> {
+        kind.is_separated()
+            .then(|| Self::decode(kind.split(stored).1))?
+    }
+
+    /// `None`: these bytes are not one pointer.
+    #[inline]
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let log = FileNumber::new(varint::take(&mut bytes)?);
+        let offset = varint::take(&mut bytes)?;
+        let len = u32::try_from(varint::take(&mut bytes)?).ok()?;
+        let block = BlockHandle { offset, len };
+        (bytes.is_empty() && len as usize >= BLOCK_HEADER_LEN).then_some(Self { log, block })
+    }
+}
+
+/// How many bytes of each value log are pointed to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct References {
+    /// Ascending, and none with 0 bytes.
+    logs: Vec<(FileNumber, u64)>,
+    len: u64,
+}
+
+impl References {
+    pub(crate) fn add(&mut self, log: FileNumber, len: u64) {
+        match self.find(log) {
+            Ok(at) => self.logs[at].1 += len,
+            Err(at) => self.logs.insert(at, (log, len)),
+        }
+        self.len += len;
+    }
+
+    /// Bytes of all logs.
+    pub(crate) fn len(&self) -> u64 {
+        self.len
+    }
+
+    pub(crate) fn contains(&self, log: FileNumber) -> bool {
+        self.find(log).is_ok()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (FileNumber, u64)> {
+        self.logs.iter().copied()
+    }
+
+    pub(crate) fn logs(&self) -> impl Iterator<Item = FileNumber> {
+        self.iter().map(|(log, _)| log)
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        for (log, len) in self.iter() {
+            varint::put(&mut out, log.get());
+            varint::put(&mut out, len);
+        }
+        out
+    }
+
+    /// `None`: these bytes are no references.
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let mut references = Self::default();
+        while !bytes.is_empty() {
+            let log = FileNumber::new(varint::take(&mut bytes)?);
+            let len = varint::take(&mut bytes)?;
+            let ascends = references.logs.last().is_none_or(|(last, _)| *last < log);
+            if !ascends || len == 0 || references.len.checked_add(len).is_none() {
+                return None;
+            }
+            references.add(log, len);
+        }
+        Some(references)
+    }
+
+    fn find(&self, log: FileNumber) -> Result<usize, usize> {
+        self.logs.binary_search_by_key(&log, |(log, _)| *log)
+    }
+}
+
+impl FromIterator<(FileNumber, u64)> for References {
+    fn from_iter<I: IntoIterator<Item = (FileNumber, u64)>>(logs: I) -> Self {
+        let mut references = Self::default();
+        for (log, len) in logs {
+            references.add(log, len);
+        }
+        references
+    }
+}

@@ -1,0 +1,207 @@
+//! Value logs: files of long values, in the order of their keys (Lu et al., "WiscKey", 2016).
+//!
+//! # Format
+//! One block of kind [`BlockKind::Value`] after another, and nothing else. A block's checksum is seeded with
+//! its place, so a pointer finds the value it was made for, or an error.
+//!
+//! *Not here*: which of them exist (`manifest`), and when values move to another (`compaction::collect`).
+
+use std::borrow::Cow;
+use std::path::Path;
+use std::sync::Arc;
+
+use ringwood_env::Disk;
+
+use super::block::Block;
+use super::codec::Compressor;
+use super::file::TableFile;
+use super::format::{BlockHandle, BlockKind};
+use super::output::Output;
+use super::payload::Payload;
+use super::pointer::Pointer;
+use crate::error::Result;
+use crate::files::FileNumber;
+use crate::options::Compression;
+use crate::slice::Slice;
+
+/// A scan reads so much at once of a log: at first, and when it has gone on in it for a while.
+const WINDOW_LEN_MIN: u64 = 4 << 10;
+const WINDOW_LEN_MAX: u64 = 64 << 10;
+
+/// A value log, as the directory lists it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ValueLogMeta {
+    pub(crate) number: FileNumber,
+    /// Length of the file in bytes.
+    pub(crate) len: u64,
+}
+
+/// A value log being written.
+pub(crate) struct ValueLogWriter {
+    out: Output,
+    number: FileNumber,
+    compressor: Compressor,
+}
+
+impl ValueLogWriter {
+    pub(crate) fn create(
+        disk: &dyn Disk,
+        path: &Path,
+        number: FileNumber,
+        compression: Compression,
+    ) -> Result<Self> {
+        Ok(Self {
+            out: Output::create(disk, path, number)?,
+            number,
+            compressor: Compressor::new(compression),
+        })
+    }
+
+    pub(crate) fn add(&mut self, value: &[u8]) -> Result<Pointer> {
+        let (encoding, stored) = self.compressor.compress(value);
+        let block = self
+            .out
+            .append(BlockKind::Value, encoding, value.len(), stored)?;
+        Ok(Pointer {
+            log: self.number,
+            block,
+        })
+    }
+
+    /// Adds a value of another log: checked, but not decompressed where it would be compressed alike.
+    pub(crate) fn add_stored(&mut self, value: StoredValue<'_>) -> Result<Pointer> {
+        let (header, stored) = value
+            .file
+            .check(&value.block, value.offset, BlockKind::Value)?;
+        if header.encoding != self.compressor.encoding() {
+            return self.add(value.payload()?.bytes());
+        }
+        let block = self
+            .out
+            .append(BlockKind::Value, header.encoding, header.raw_len, stored)?;
+        Ok(Pointer {
+            log: self.number,
+            block,
+        })
+    }
+
+    /// Bytes so far.
+    pub(crate) fn len(&self) -> u64 {
+        self.out.offset()
+    }
+
+    /// Completes and syncs the file; its name is durable when the caller has synced the directory.
+    pub(crate) fn finish(self) -> Result<ValueLogMeta> {
+        Ok(ValueLogMeta {
+            number: self.number,
+            len: self.out.finish()?,
+        })
+    }
+}
+
+/// An open value log.
+#[derive(Debug)]
+pub(crate) struct ValueLogReader {
+    file: TableFile,
+}
+
+impl ValueLogReader {
+    /// Reads nothing yet.
+    pub(crate) fn open(disk: &dyn Disk, path: &Path, number: FileNumber) -> Result<Self> {
+        TableFile::open(disk, path, number).map(|file| Self { file })
+    }
+
+    /// Reads one value, and no byte more.
+    pub(crate) fn read(&self, at: BlockHandle) -> Result<StoredValue<'_>> {
+        let block = self.file.read(at.offset, at.len as usize)?;
+        Ok(self.stored(block.into(), at))
+    }
+
+    /// Reads one value of many that are read in order, either way.
+    pub(crate) fn read_through<'a>(
+        &'a self,
+        window: &'a mut Window,
+        at: BlockHandle,
+    ) -> Result<StoredValue<'a>> {
+        if window.part(at).is_none() && u64::from(at.len) <= WINDOW_LEN_MAX {
+            window.move_to(&self.file, at);
+        }
+        match window.part(at) {
+            Some(block) => Ok(self.stored(block.into(), at)),
+            None => self.read(at),
+        }
+    }
+
+    pub(crate) fn will_need(&self, at: BlockHandle) {
+        self.file.file.will_need(at.offset, at.len.into());
+    }
+
+    fn stored<'a>(&'a self, block: Cow<'a, [u8]>, at: BlockHandle) -> StoredValue<'a> {
+        StoredValue {
+            file: &self.file,
+            block,
+            offset: at.offset,
+        }
+    }
+}
+
+/// A value's block as it was read: not checked yet.
+pub(crate) struct StoredValue<'a> {
+    file: &'a TableFile,
+    block: Cow<'a, [u8]>,
+    offset: u64,
+}
+
+impl StoredValue<'_> {
+    /// Checks and decompresses it.
+    pub(crate) fn unpack(self) -> Result<Arc<Block>> {
+        Ok(Arc::new(Block::Value(self.payload()?)))
+    }
+
+    fn payload(self) -> Result<Payload> {
+        self.file.unpack(self.block, self.offset, BlockKind::Value)
+    }
+}
+
+impl Block {
+    /// The value in it, kept alive; `None`: it is a block of a table.
+    #[inline]
+    pub(crate) fn into_value(self: Arc<Self>) -> Option<Slice> {
+        matches!(*self, Self::Value(_)).then(|| {
+            Slice::of(self, |block| match block {
+                Self::Value(payload) => payload.bytes(),
+                _ => &[],
+            })
+        })
+    }
+}
+
+/// Bytes of one value log around the value that was read last.
+#[derive(Default)]
+pub(crate) struct Window {
+    bytes: Vec<u8>,
+    offset: u64,
+}
+
+impl Window {
+    fn part(&self, at: BlockHandle) -> Option<&[u8]> {
+        let start = usize::try_from(at.offset.checked_sub(self.offset)?).ok()?;
+        self.bytes.get(start..)?.get(..at.len as usize)
+    }
+
+    /// Reads a block and what follows it on the way there: the more, the longer that way is kept to.
+    fn move_to(&mut self, file: &TableFile, at: BlockHandle) {
+        let twice = 2 * self.bytes.len() as u64;
+        let goes_on = at.offset.abs_diff(self.offset) <= twice;
+        let len = if goes_on { twice } else { 0 };
+        let len = len.clamp(WINDOW_LEN_MIN, WINDOW_LEN_MAX).max(at.len.into());
+        self.offset = match at.offset < self.offset {
+            true => at.end().saturating_sub(len),
+            false => at.offset,
+        };
+        let len = len.min(file.len.saturating_sub(self.offset));
+        let len = usize::try_from(len).expect("at most 64 KiB");
+        // What cannot be read may be a neighbour. The window is empty then, and the value is read by itself.
+        let _ = file.read_into(&mut self.bytes, self.offset, len);
+    }
+}

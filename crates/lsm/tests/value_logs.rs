@@ -1,0 +1,247 @@
+//! Values apart from their keys: what is written, what is kept, and what damage costs. That answers are right
+//! is for the oracles to show, which draw value logs at random.
+
+#![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
+
+mod store_kit;
+
+use std::ops::Bound::Unbounded;
+use std::path::Path;
+
+use ringwood_env::{Disk, FaultyDisk, OpenMode, SeededRandom};
+use ringwood_lsm::{
+    Compression, Db, Durability, Error, Keyspace, KeyspaceOptions, KeyspaceStatistics, Options,
+    ReadOptions, ValueLogOptions, repair, verify,
+};
+use store_kit::key;
+
+const VALUE_LEN: usize = 1000;
+const SEPARATED: Option<ValueLogOptions> = Some(ValueLogOptions {
+    value_len_min: VALUE_LEN,
+    garbage_percent: 20,
+});
+
+struct Store {
+    disk: FaultyDisk,
+    db: Db,
+    data: Keyspace,
+}
+
+impl Store {
+    fn new(value_log: Option<ValueLogOptions>) -> Self {
+        Self::on(FaultyDisk::new(1), value_log)
+    }
+
+    fn on(disk: FaultyDisk, value_log: Option<ValueLogOptions>) -> Self {
+        let db = Db::open(Options {
+            memtable_len: Some(64 << 10),
+            ..store_kit::options(&disk)
+        })
+        .unwrap();
+        let options = KeyspaceOptions {
+            table_len: 64 << 10,
+            compression: Compression::None,
+            bottom_compression: Compression::None,
+            value_log,
+            ..KeyspaceOptions::default()
+        };
+        let data = db
+            .keyspace("data")
+            .or_else(|_| db.create_keyspace("data", options))
+            .unwrap();
+        Self { disk, db, data }
+    }
+
+    fn close(self) -> FaultyDisk {
+        self.db.close().unwrap();
+        self.disk
+    }
+
+    fn put(&self, keys: impl IntoIterator<Item = u32>, round: u8) {
+        for i in keys {
+            self.data
+                .put(&key(i), &value(i, round), Durability::Buffered)
+                .unwrap();
+            self.work();
+        }
+        self.db.flush().unwrap();
+        self.work();
+    }
+
+    /// INVARIANT values-3: there is an end to it.
+    fn work(&self) {
+        for _ in 0..1000 {
+            let Some(job) = self.db.next_job() else {
+                return;
+            };
+            let done = self.db.run(job);
+            assert!(
+                matches!(done, Ok(()) | Err(Error::Corruption(_))),
+                "{done:?}"
+            );
+        }
+        panic!("background work does not end");
+    }
+
+    fn statistics(&self) -> KeyspaceStatistics {
+        self.db.statistics().keyspaces.remove(0)
+    }
+
+    fn written(&self) -> u64 {
+        let statistics = self.db.statistics();
+        statistics.flush_bytes + statistics.compaction_written_bytes
+    }
+
+    fn logs(&self) -> Vec<String> {
+        let mut paths = self.disk.paths();
+        paths.retain(|path| path.ends_with(".vlog"));
+        paths.sort();
+        paths.iter().map(|path| format!("/{path}")).collect()
+    }
+
+    /// Changes a byte of the first value of a log.
+    fn damage(&self, log: &str) {
+        let file = self.disk.open(Path::new(log), OpenMode::Write).unwrap();
+        file.write_at(b"!", 500).unwrap();
+        file.sync().unwrap();
+    }
+}
+
+fn value(i: u32, round: u8) -> Vec<u8> {
+    let mut value = key(i);
+    value.resize(VALUE_LEN, round);
+    value
+}
+
+fn drawn(count: usize, keys: u32) -> impl Iterator<Item = u32> {
+    let random = SeededRandom::new(5);
+    (0..count).map(move |_| u32::try_from(random.below(keys.into())).unwrap())
+}
+
+#[test]
+fn less_is_written_and_garbage_stays_within_its_share() {
+    let [inline, apart] = [None, SEPARATED].map(Store::new);
+    for store in [&inline, &apart] {
+        store.put(drawn(30_000, 9000), 0);
+    }
+    assert_eq!(inline.logs(), [""; 0]);
+    let (apart_len, inline_len) = (apart.written(), inline.written());
+    assert!(
+        apart_len * 10 < inline_len * 6,
+        "{apart_len} against {inline_len}"
+    );
+    let kept = apart.statistics();
+    assert!(
+        kept.value_log_garbage_bytes * 5 <= kept.value_log_bytes,
+        "{kept:?}"
+    );
+    assert_eq!(apart.logs().len(), kept.value_logs);
+
+    let again = Store::on(apart.close(), SEPARATED);
+    assert_eq!(
+        again.statistics().value_log_garbage_bytes,
+        kept.value_log_garbage_bytes
+    );
+    again.data.compact().unwrap();
+    assert_eq!(again.statistics().value_log_garbage_bytes, 0);
+}
+
+#[test]
+fn neighbours_have_their_values_in_few_logs() {
+    let store = Store::new(SEPARATED);
+    store.put((0..9973).map(|i| i * 6133 % 9973), 0);
+    let store = Store::on(store.close(), SEPARATED);
+    let all = store
+        .data
+        .range((Unbounded, Unbounded), &ReadOptions::default())
+        .unwrap();
+    assert_eq!(all.entries().take(100).flatten().count(), 100);
+    let open = store.db.statistics().open_tables;
+    assert!(open < 40, "{open} files for a hundred keys");
+}
+
+#[test]
+fn values_1_a_log_goes_with_its_last_reader() {
+    let store = Store::new(SEPARATED);
+    store.put(0..50, 1);
+    let old = store.logs();
+    let reader = store
+        .data
+        .range((Unbounded, Unbounded), &ReadOptions::default())
+        .unwrap();
+    store.put(0..50, 2);
+    store.data.compact().unwrap();
+    store.work();
+    let read: Vec<_> = reader
+        .entries_back()
+        .map(|entry| entry.unwrap().1.to_vec())
+        .collect();
+    assert!(read.into_iter().eq((0..50).rev().map(|i| value(i, 1))));
+    store.work();
+    assert!(store.logs().iter().all(|log| !old.contains(log)));
+    store.db.drop_keyspace("data").unwrap();
+    store.work();
+    assert_eq!(store.logs(), [""; 0]);
+}
+
+#[test]
+fn a_range_is_measured_with_its_own_values() {
+    let store = Store::new(SEPARATED);
+    store.put(0..50, 1);
+    let len = store.data.approximate_len(&key(10), &key(20)).unwrap();
+    assert!((10_000..11_000).contains(&len), "{len}");
+}
+
+#[test]
+fn a_damaged_value_costs_one_key_and_stops_no_compaction() {
+    let store = Store::new(SEPARATED);
+    store.put(0..50, 1);
+    let log = store.logs().remove(0);
+    store.damage(&log);
+    for round in 2..12 {
+        store.put(10..50, round);
+    }
+    assert_eq!(
+        store.db.statistics().damaged_tables[0].file,
+        Path::new(&log)
+    );
+    assert!(store.statistics().l0_sublevels < 4);
+    assert!(matches!(store.data.get(&key(0)), Err(Error::Corruption(_))));
+    let mut all = store
+        .data
+        .range((Unbounded, Unbounded), &ReadOptions::default())
+        .unwrap();
+    assert!(all.seek_to_first().is_err() && !all.valid());
+    all.seek(&key(1)).unwrap();
+    assert_eq!(all.value(), value(1, 1));
+}
+
+#[test]
+fn no_older_value_shows_for_one_that_a_repair_lost() {
+    for is_missing in [false, true] {
+        let store = Store::new(SEPARATED);
+        store.put(0..20, 1);
+        store.put(0..10, 2);
+        let log = store.logs().pop().unwrap();
+        match is_missing {
+            true => store.disk.remove_file(Path::new(&log)).unwrap(),
+            false => store.damage(&log),
+        }
+        let disk = Store::on(store.close(), SEPARATED).close();
+        let options = store_kit::options(&disk);
+        assert_eq!(verify(&options).unwrap().problems[0].file, Path::new(&log));
+        let lost = if is_missing { 10 } else { 1 };
+        let loss = repair(&options).unwrap().lost.remove(0);
+        assert_eq!(loss.entries, Some(lost.into()));
+        assert_eq!(loss.keys[0].end, Some(key(lost - 1)));
+        assert!(verify(&options).unwrap().is_clean());
+        let store = Store::on(disk, SEPARATED);
+        for i in 0..20 {
+            let expected = (i >= lost).then(|| value(i, if i < 10 { 2 } else { 1 }));
+            assert_eq!(
+                store.data.get(&key(i)).unwrap().map(|value| value.to_vec()),
+                expected
+            );
+        }
+    }
+}
