@@ -8,7 +8,7 @@
 //! - install-2: a view shows a change only after the manifest has it.
 //! - install-3: a log goes only after everything in it is in tables that the manifest names.
 //! - install-4: when it is unknown whether the manifest has a change, files of both outcomes stay.
-//! - install-5: the log is durable up to the last change of a table before the table is named: after a
+//! - install-5: what other keyspaces have in the log only is durable before a flush is named: after a
 //!   power cut nothing is kept of which something older, in another keyspace, is lost.
 
 use std::sync::Arc;
@@ -111,7 +111,7 @@ impl Store {
     ) -> Result<()> {
         // INVARIANT install-5.
         if !is_planted(Plant::FlushBeforeLogSync) {
-            self.sync_log()?;
+            self.sync_log_beside(keyspace)?;
         }
         let last_seq = memtables
             .iter()

@@ -441,8 +441,31 @@ impl Store {
         needed.min()
     }
 
+    /// INVARIANT install-5: makes durable what other keyspaces have in the log only. Writers go on for most of it.
+    pub(crate) fn sync_log_beside(&self, flushed: &OpenKeyspace) -> Result<()> {
+        let synced = Some(self.commit.synced());
+        let is_at_risk = |other: &Arc<OpenKeyspace>| {
+            other.id != flushed.id
+                && other
+                    .view()
+                    .memtables()
+                    .any(|one| one.table.last_seq() > synced)
+        };
+        if !self.keyspaces.all().values().any(is_at_risk) {
+            return Ok(());
+        }
+        // The second time for what was written during the first.
+        for _ in 0..2 {
+            let dirty = self.log().dirty();
+            dirty
+                .sync()
+                .inspect_err(|error| self.commit.fail(error.clone()))?;
+        }
+        self.sync_log()
+    }
+
     /// Makes every write that the log has durable.
-    pub(crate) fn sync_log(&self) -> Result<()> {
+    fn sync_log(&self) -> Result<()> {
         let begin = self.clock.monotonic();
         let result = self.log().sync();
         self.counters
@@ -484,7 +507,9 @@ impl CommitTarget for Store {
             if log.fits(frame) {
                 return Ok(log);
             }
+            let durability = log.has_begun().then(|| log.durability());
             drop(log);
+            lock(&self.segments).expect(durability.unwrap_or_default());
             let len = segment_len_for(frame.payload_len());
             match self.leave_segment(len) {
                 Err(error) if error.is_disk_full() => {

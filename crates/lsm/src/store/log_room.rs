@@ -63,11 +63,9 @@ impl Store {
             .sum()
     }
 
-    /// Bytes of all segments that are listed.
+    /// Bytes of all segments that are listed. Writers ask, so not of the manifest, which is held during its syncs.
     fn live_log_len(&self) -> u64 {
-        let logs = self.manifest().state().logs.clone();
-        let segments = lock(&self.segments);
-        logs.iter().map(|log| segments.len_of(*log)).sum()
+        lock(&self.segments).live_len()
     }
 
     /// Whether opening the store again and again has left many segments with little in them, or on a full
@@ -320,7 +318,6 @@ impl Store {
 
     /// Seals the memtables that hold the oldest part of a log that has grown too long.
     pub(super) fn bound_log(&self, token: &Token<'_>) {
-        let oldest = self.manifest().state().logs.first().copied();
         let len_max = match self.space.is_short() {
             // Each delete that comes now takes log, of the room that is kept free.
             true => self.share.kept_for_deletes(),
@@ -330,10 +327,6 @@ impl Store {
             return;
         }
         let needed = self.first_needed_log(&[]);
-        debug_assert!(
-            oldest.is_none_or(|oldest| oldest <= needed),
-            "needed logs are listed"
-        );
         for keyspace in self.keyspaces.all().values() {
             if keyspace.view().active.first_log() == Some(needed) {
                 self.seal_memtable(keyspace, token);

@@ -4,6 +4,9 @@
 //! So a segment is filled with zeros when it is made, and when its frames are obsolete it is not
 //! deleted but given a new number and salt.
 //!
+//! While nobody asks for syncs, both would only make the disk write what it need not: then room is taken and
+//! not filled, and an obsolete segment is deleted, most often before the system came to write it.
+//!
 //! Segments are as long as the work asks for: the first of a store is [`FIRST_LEN`], and each is to last
 //! for [`LASTS`] at the rate at which the one before was filled, up to the length that is configured.
 //!
@@ -24,6 +27,7 @@ use super::format::{
 };
 use crate::error::{Error, Result};
 use crate::files::{FileNumber, log_path};
+use crate::options::Durability;
 
 /// Length of a store's first segment, and the shortest where longer ones are allowed.
 pub(crate) const FIRST_LEN: u64 = 256 << 10;
@@ -44,7 +48,7 @@ pub(crate) fn segment_len_for(payload_len: usize) -> u64 {
 }
 
 /// A segment ready to be written.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Segment {
     pub(super) header: SegmentHeader,
     pub(super) path: PathBuf,
@@ -55,7 +59,7 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// Makes a segment of `len` zeros.
+    /// Makes a segment of `len` zeros, best suited for groups of this durability.
     ///
     /// # Errors
     /// [`Error::Io`]; at most a temporary file is left.
@@ -65,6 +69,7 @@ impl Segment {
         number: FileNumber,
         len: u64,
         salt: u32,
+        durability: Durability,
     ) -> Result<Self> {
         let path = log_path(directory, number);
         let temporary = path.with_extension("log.tmp");
@@ -78,7 +83,7 @@ impl Segment {
             .open(&temporary, OpenMode::CreateNew)
             .map_err(|error| Error::io("create", &temporary, error))?;
         let header = SegmentHeader { number, len, salt };
-        fill(&*file, &header).map_err(|error| Error::io("write", &temporary, error))?;
+        fill(&*file, &header, durability).map_err(|error| Error::io("write", &temporary, error))?;
         Self::publish(disk, directory, header, &temporary)
     }
 
@@ -148,20 +153,25 @@ impl Segment {
     }
 }
 
-/// Writes a whole segment, durably.
-fn fill(file: &dyn DiskFile, header: &SegmentHeader) -> io::Result<()> {
-    const CHUNK_LEN: u64 = 1 << 20;
-    let zeros = vec![0; to_usize(CHUNK_LEN.min(header.len))];
-    let mut offset = 0;
-    while offset < header.len {
-        let len = CHUNK_LEN.min(header.len - offset);
-        file.write_at(&zeros[..to_usize(len)], offset)?;
-        offset += len;
+/// Makes a whole segment, durably.
+fn fill(file: &dyn DiskFile, header: &SegmentHeader, durability: Durability) -> io::Result<()> {
+    match (durability == Durability::Buffered).then(|| file.allocate(header.len)) {
+        Some(Ok(())) => {}
+        Some(Err(error)) if error.kind() != io::ErrorKind::Unsupported => return Err(error),
+        _ => write_zeros(file, header.len)?,
     }
     file.write_at(&header.to_page(), 0)?;
     file.sync()?;
     file.will_not_need(0, header.len);
     Ok(())
+}
+
+fn write_zeros(file: &dyn DiskFile, len: u64) -> io::Result<()> {
+    const CHUNK_LEN: u64 = 1 << 20;
+    let zeros = vec![0; to_usize(CHUNK_LEN.min(len))];
+    (0..len).step_by(zeros.len()).try_for_each(|offset| {
+        file.write_at(&zeros[..to_usize(CHUNK_LEN.min(len - offset))], offset)
+    })
 }
 
 /// Keeps obsolete segments for another use, and one that is ready.
@@ -177,6 +187,8 @@ pub(crate) struct SegmentPool {
     len: u64,
     /// When the present segment was begun, on the monotonic clock.
     begun_at: Duration,
+    /// What the groups to come are expected to ask for.
+    durability: Durability,
     kept_max: usize,
     obsolete: VecDeque<(FileNumber, u64)>,
     /// Of every segment that may be live.
@@ -201,6 +213,7 @@ impl SegmentPool {
             len_max,
             len: FIRST_LEN.min(len_max),
             begun_at: Duration::ZERO,
+            durability: Durability::Synced,
             kept_max,
             obsolete: VecDeque::new(),
             lens: BTreeMap::new(),
@@ -214,7 +227,9 @@ impl SegmentPool {
     #[must_use]
     pub(crate) fn retire(&mut self, number: FileNumber, len: u64) -> bool {
         self.lens.remove(&number);
-        let keep = len == self.len && self.obsolete.len() < self.kept_max;
+        let keep = self.durability == Durability::Synced
+            && len == self.len
+            && self.obsolete.len() < self.kept_max;
         if keep {
             self.obsolete.push_back((number, len));
         }
@@ -231,6 +246,16 @@ impl SegmentPool {
         self.lens.get(&number).copied().unwrap_or(0)
     }
 
+    /// Bytes of the segments that are live, or may come to be.
+    pub(crate) fn live_len(&self) -> u64 {
+        self.lens.values().sum()
+    }
+
+    /// Says what the groups to come are likely to ask for.
+    pub(crate) fn expect(&mut self, durability: Durability) {
+        self.durability = durability;
+    }
+
     /// Bytes of every segment on the disk: live ones, and those kept for another use.
     pub(crate) fn bytes(&self) -> u64 {
         let obsolete = self.obsolete.iter().map(|(_, len)| len);
@@ -243,11 +268,11 @@ impl SegmentPool {
         if let Some(previous) = previous {
             let lasted = now.saturating_sub(self.begun_at).as_nanos().max(1);
             let wanted = u128::from(self.len_of(previous)) * LASTS.as_nanos() / lasted;
-            let live: u64 = self.lens.values().sum();
+
             let wanted = u64::try_from(wanted)
                 .unwrap_or(u64::MAX)
                 .clamp(self.len / GROWTH_MAX, self.len * GROWTH_MAX)
-                .max(live / SHARE_OF_LIVE);
+                .max(self.live_len() / SHARE_OF_LIVE);
             // Few lengths, so that obsolete segments can be used again.
             self.len = wanted
                 .clamp(FIRST_LEN, self.len_max.max(FIRST_LEN))
@@ -334,6 +359,7 @@ impl SegmentPool {
             number,
             len,
             salt: u32::from_le_bytes(salt),
+            durability: self.durability,
         }
     }
 
@@ -375,6 +401,7 @@ pub(crate) struct Preparation {
     number: FileNumber,
     len: u64,
     salt: u32,
+    durability: Durability,
 }
 
 impl Preparation {
@@ -383,7 +410,7 @@ impl Preparation {
         self.number
     }
 
-    /// Makes the segment; writes all of it unless it is recycled.
+    /// Makes the segment.
     ///
     /// # Errors
     /// As [`Segment::prepare`] and [`Segment::recycle`]. A segment that could not be recycled is left
@@ -392,7 +419,14 @@ impl Preparation {
         let (disk, directory) = (&*self.disk, &self.directory);
         match self.recycled {
             Some(old) => Segment::recycle(disk, directory, old, self.number, self.len, self.salt),
-            None => Segment::prepare(disk, directory, self.number, self.len, self.salt),
+            None => Segment::prepare(
+                disk,
+                directory,
+                self.number,
+                self.len,
+                self.salt,
+                self.durability,
+            ),
         }
     }
 }

@@ -13,9 +13,9 @@
 //! survive a power cut; one written with [`Durability::Buffered`] survives the end of the process.
 //! After an error neither holds for the group, and the writer takes no more.
 //!
-//! No locks and no threads: whoever commits owns the writer.
+//! No threads: whoever commits owns the writer. Others may sync beside it, see [`Dirty`].
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use super::format::{
     FIRST_FRAME, FRAME_HEADER_LEN, FrameHeader, LogPosition, PAGE_LEN, RESERVED_LEN, checksum,
@@ -26,6 +26,7 @@ use super::segment::Segment;
 use crate::error::{Error, Result};
 use crate::files::FileNumber;
 use crate::key::SeqNo;
+use crate::locks::lock;
 use crate::options::Durability;
 
 /// How much is written with zeros at once when buffered frames reach new pages. Larger gains nothing
@@ -58,6 +59,10 @@ pub(crate) struct LogWriter {
     dirty: bool,
     /// Segments written before this one whose bytes wait in the cache, oldest first.
     dirty_before: Vec<Segment>,
+    /// See [`Dirty::sync`].
+    sync_failure: Arc<Mutex<Option<Error>>>,
+    /// Whether a group in this segment was synced.
+    is_waited_for: bool,
     /// End of the last frame known to be on the disk.
     durable: LogPosition,
     next_seq: SeqNo,
@@ -72,6 +77,28 @@ enum State {
     Closed,
     /// After the first failed write or sync: what the disk holds is unknown.
     Failed(Arc<Error>),
+}
+
+/// The segments that were dirty at some time. Syncing them needs no writer, and leaves it little to wait for.
+pub(crate) struct Dirty {
+    segments: Vec<Segment>,
+    failure: Arc<Mutex<Option<Error>>>,
+}
+
+impl Dirty {
+    /// ORDER: oldest first, as a frame is worth nothing without those before it. One at a time, and none after a
+    /// failure: the system tells it to one caller, and lets the next believe that all is well.
+    pub(crate) fn sync(&self) -> Result<()> {
+        let mut failure = lock(&self.failure);
+        for segment in &self.segments {
+            if failure.is_none()
+                && let Err(error) = segment.cached.sync()
+            {
+                *failure = Some(Error::io("sync", &segment.path, error));
+            }
+        }
+        failure.clone().map_or(Ok(()), Err)
+    }
 }
 
 impl LogWriter {
@@ -98,6 +125,8 @@ impl LogWriter {
             filled: FIRST_FRAME,
             dirty: false,
             dirty_before: Vec::new(),
+            sync_failure: Arc::default(),
+            is_waited_for: false,
             durable: after.unwrap_or(start),
             next_seq,
             last_time_ms: 0,
@@ -145,6 +174,7 @@ impl LogWriter {
             self.dirty_before.extend(previous);
         }
         self.dirty = false;
+        self.is_waited_for = false;
         self.offset = FIRST_FRAME;
         self.filled = FIRST_FRAME;
         Ok(())
@@ -170,6 +200,7 @@ impl LogWriter {
         assert!(self.fits(frame), "a frame never crosses a segment");
         assert_eq!(first_seq, self.next_seq, "the log has no gaps");
         self.last_time_ms = time_ms;
+        self.is_waited_for |= durability == Durability::Synced;
         self.append(frame, durability, false)
     }
 
@@ -230,6 +261,23 @@ impl LogWriter {
     /// Whether anything written waits in the cache.
     pub(crate) fn is_dirty(&self) -> bool {
         self.dirty || !self.dirty_before.is_empty()
+    }
+
+    /// What waits in the cache now.
+    pub(crate) fn dirty(&self) -> Dirty {
+        let present = self.segment.iter().filter(|_| self.dirty);
+        Dirty {
+            segments: self.dirty_before.iter().chain(present).cloned().collect(),
+            failure: Arc::clone(&self.sync_failure),
+        }
+    }
+
+    /// The most that any group in the present segment has asked for.
+    pub(crate) fn durability(&self) -> Durability {
+        match self.is_waited_for {
+            true => Durability::Synced,
+            false => Durability::Buffered,
+        }
     }
 
     pub(crate) fn statistics(&self) -> LogStatistics {
@@ -333,16 +381,10 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Syncs every dirty segment. ORDER: oldest first, as a frame is worth nothing without those
-    /// before it.
     fn sync_dirty(&mut self) -> Result<()> {
-        for segment in self.dirty_before.iter().chain(&self.segment) {
-            segment
-                .cached
-                .sync()
-                .map_err(|error| Error::io("sync", &segment.path, error))?;
-            self.statistics.syncs += 1;
-        }
+        let dirty = self.dirty();
+        dirty.sync()?;
+        self.statistics.syncs += dirty.segments.len() as u64;
         self.dirty_before.clear();
         self.dirty = false;
         Ok(())
