@@ -21,7 +21,7 @@ use crate::iter::{LevelCursor, MergeCursor};
 use crate::jobs::{ManualJob, WorkKind};
 use crate::key::SeqNo;
 use crate::keyspaces::OpenKeyspace;
-use crate::manifest::{LEVELS, Version};
+use crate::manifest::{LEVELS, SortedRun, Version};
 use crate::plant::{Pause, Plant, is_planted, pause};
 use crate::range_tombstone::{RangeTombstones, Readers};
 use crate::rate::Urgency;
@@ -209,7 +209,12 @@ impl Store {
                     ));
                 }
             } else {
-                let run = TableRun::new(tables, Arc::clone(&self.tables), read);
+                let run = TableRun {
+                    run: Arc::new(SortedRun::new(tables.clone()).expect("they are of one level")),
+                    positions: 0..tables.len(),
+                    cache: Arc::clone(&self.tables),
+                    read,
+                };
                 sources.push(Box::new(LevelCursor::new(run)));
             }
         }

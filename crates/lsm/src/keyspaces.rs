@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use ringwood_env::UnixMillis;
@@ -90,6 +90,11 @@ impl OpenKeyspace {
             || tables.any(|spread| spread.may_expire_within(after, until))
     }
 
+    /// Bytes in the active memtable.
+    pub(crate) fn filled(&self) -> usize {
+        self.view().active.table.filled()
+    }
+
     pub(crate) fn is_dropped(&self) -> bool {
         self.dropped.load(Ordering::Acquire)
     }
@@ -113,6 +118,9 @@ impl OpenKeyspace {
 #[derive(Debug, Default)]
 pub(crate) struct Keyspaces {
     by_id: ArcSwap<BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>>,
+    /// No active memtable has more bytes: so a write need not look at those of other keyspaces. For the holder of the
+    /// commit token.
+    fullest: AtomicUsize,
 }
 
 impl Keyspaces {
@@ -136,6 +144,27 @@ impl Keyspaces {
     pub(crate) fn expire_within(&self, after: UnixMillis, until: UnixMillis) -> bool {
         let all = self.all();
         all.values().any(|one| one.expires_within(after, until))
+    }
+
+    /// Notes that an active memtable has come to so many bytes.
+    pub(crate) fn note_filled(&self, filled: usize) {
+        if filled > self.fullest.load(Ordering::Relaxed) {
+            self.fullest.store(filled, Ordering::Relaxed);
+        }
+    }
+
+    /// Those whose active memtable has at least `len` bytes.
+    pub(crate) fn filled_to(&self, len: usize) -> Vec<Arc<OpenKeyspace>> {
+        if self.fullest.load(Ordering::Relaxed) < len {
+            return Vec::new();
+        }
+        let all = self.all();
+        let fullest = all.values().map(|one| one.filled()).max();
+        self.fullest.store(fullest.unwrap_or(0), Ordering::Relaxed);
+        all.values()
+            .filter(|one| one.filled() >= len)
+            .cloned()
+            .collect()
     }
 
     pub(crate) fn add(&self, keyspace: &Arc<OpenKeyspace>) {

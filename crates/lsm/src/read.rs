@@ -197,11 +197,16 @@ impl Store {
         tombstones.extend(sealed.map(|ranges| Arc::clone(&ranges.set)));
         let first = bound_key(lower).unwrap_or_default();
         for run in view.version.runs() {
-            let tables = run.overlapping(first, upper);
-            if tables.is_empty() {
+            let positions = run.positions(first, upper);
+            if positions.is_empty() {
                 continue;
             }
-            let run = TableRun::new(tables, Arc::clone(&self.tables), block_read);
+            let run = TableRun {
+                run: Arc::clone(run),
+                positions,
+                cache: Arc::clone(&self.tables),
+                read: block_read,
+            };
             sources.push(Box::new(LevelCursor::new(run)));
         }
         for table in view.version.range_delete_tables(first, upper) {

@@ -654,10 +654,8 @@ pub(crate) fn live_segments(options: &Options, state: &State) -> Vec<LiveSegment
 
 /// A log longer than a memtable becomes several, to be written out as soon as the store is open.
 fn seal_full_memtables(keyspaces: &Keyspaces, memtable_len: usize, budget: &Arc<MemoryBudget>) {
-    for keyspace in keyspaces.all().values() {
-        if keyspace.view().active.table.filled() >= memtable_len {
-            keyspace.seal(&LoggedMemtable::new(budget));
-        }
+    for keyspace in keyspaces.filled_to(memtable_len) {
+        keyspace.seal(&LoggedMemtable::new(budget));
     }
 }
 

@@ -106,6 +106,9 @@ impl Store {
         keyspaces.values().find_map(|keyspace| {
             let running = marks.compacting.entry(keyspace.id).or_default();
             let view = keyspace.view();
+            if room.is_none() && running.is_quiet(&view.version, now) {
+                return None;
+            }
             let picker = self.picker(keyspace, &view.version, running);
             let plan = match room {
                 Some(room) if is_short || self.pressure.must_stop() => {
@@ -113,8 +116,12 @@ impl Store {
                 }
                 Some(room) => picker.without_rest().within(room).pick(),
                 None => picker.pick(),
-            }?;
-            Some(self.compaction_job(keyspace, plan, running))
+            };
+            // Workers ask whenever anything happens, in any keyspace, and writers wait for the lock meanwhile.
+            if plan.is_none() && room.is_none() && self.jobs.has_threads {
+                running.note_quiet(&view.version, now + RETRY_AFTER);
+            }
+            Some(self.compaction_job(keyspace, plan?, running))
         })
     }
 

@@ -563,17 +563,13 @@ impl CommitTarget for Store {
 
     fn after_publish(&self, token: &Token<'_>) {
         let memtable_len = self.share.memtable_len(&self.options);
-        let keyspaces = self.keyspaces.all();
-        for keyspace in keyspaces.values() {
-            if keyspace.view().active.table.filled() >= memtable_len {
-                self.seal_memtable(keyspace, token);
-            }
+        for keyspace in self.keyspaces.filled_to(memtable_len) {
+            self.seal_memtable(&keyspace, token);
         }
         // Many keyspaces share one budget: none need be full for all of it to be taken.
         if self.budget.available() == 0 {
-            let held = |keyspace: &&Arc<OpenKeyspace>| keyspace.view().active.table.filled();
-            if let Some(largest) = keyspaces.values().max_by_key(held)
-                && held(&largest) >= memtable_len / 8
+            let large = self.keyspaces.filled_to(memtable_len / 8);
+            if let Some(largest) = large.iter().max_by_key(|one| one.filled())
                 && largest.view().sealed.is_empty()
             {
                 self.seal_memtable(largest, token);
@@ -596,14 +592,14 @@ pub(crate) fn apply<'r>(
     log: FileNumber,
     readers: &dyn Fn() -> Readers<'r>,
 ) -> Result<(), MalformedBatch> {
-    let keyspaces = keyspaces.all();
+    let all = keyspaces.all();
     let mut target: Option<Target> = None;
     for (entry, offset) in batches.zip(0..) {
         let entry = entry?;
         // Runs of one keyspace are the rule: look it up once for each.
         let target = match &target {
             Some(target) if target.keyspace == entry.keyspace => target,
-            _ => target.insert(Target::new(&keyspaces, entry.keyspace)),
+            _ => target.insert(Target::new(&all, entry.keyspace)),
         };
         let seq = first_seq.plus(offset);
         if let Some(memtable) = &target.memtable
@@ -612,6 +608,7 @@ pub(crate) fn apply<'r>(
             memtable.note_log(log);
             let key = InternalKey::new(entry.key, seq, entry.kind);
             memtable.table.insert_for(key, entry.value, readers);
+            keyspaces.note_filled(memtable.table.filled());
         }
     }
     Ok(())

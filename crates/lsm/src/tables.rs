@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 
@@ -20,7 +20,7 @@ use crate::error::{Error, Result};
 use crate::files::{FileNumber, table_path, value_log_path};
 use crate::iter::Run;
 use crate::locks::lock;
-use crate::manifest::{FileMeta, LiveFile, Table, ValueLog};
+use crate::manifest::{FileMeta, LiveFile, SortedRun, Table, ValueLog};
 use crate::sstable::{Block, TableCursor, TableMeta, TableReader, ValueLogReader};
 
 /// Opens tables when they are first read, and closes the least used when too many are open.
@@ -248,20 +248,11 @@ impl fmt::Debug for TableCache {
 /// Tables of a level as a source of entries.
 #[derive(Debug)]
 pub(crate) struct TableRun {
-    tables: Vec<Arc<Table>>,
-    cache: Arc<TableCache>,
-    read: BlockRead,
-}
-
-impl TableRun {
-    /// `tables` are in key order and do not overlap.
-    pub(crate) fn new(tables: &[Arc<Table>], cache: Arc<TableCache>, read: BlockRead) -> Self {
-        Self {
-            tables: tables.to_vec(),
-            cache,
-            read,
-        }
-    }
+    pub(crate) run: Arc<SortedRun>,
+    /// Those of its tables that are read.
+    pub(crate) positions: Range<usize>,
+    pub(crate) cache: Arc<TableCache>,
+    pub(crate) read: BlockRead,
 }
 
 impl Run for TableRun {
@@ -269,7 +260,7 @@ impl Run for TableRun {
     type Cursor = TableCursor;
 
     fn tables(&self) -> &[Arc<Table>] {
-        &self.tables
+        &self.run.tables()[self.positions.clone()]
     }
 
     fn meta(table: &Arc<Table>) -> &TableMeta {

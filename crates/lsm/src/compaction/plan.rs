@@ -6,7 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use crate::error::Corruption;
 use crate::files::FileNumber;
@@ -184,6 +185,8 @@ pub(crate) struct InProgress {
     /// Tables for which there was less room than expected to be enough, and until when that counts.
     too_large: BTreeMap<FileNumber, u64>,
     issued: u64,
+    /// A version in which nothing was to be done, and until when that is believed, on the monotonic clock.
+    quiet: (Weak<Version>, Duration),
     /// Where the last compaction of each level ended: the next one begins there, all else equal.
     resume: [Vec<u8>; LEVELS],
 }
@@ -209,11 +212,23 @@ impl InProgress {
 
     /// Notes that a compaction has ended, and its outcome is in the current version if it went well.
     pub(crate) fn end(&mut self, id: JobId) {
+        self.quiet = Default::default();
         let at = self.jobs.iter().position(|(other, _)| *other == id);
         let (_, plan) = self.jobs.swap_remove(at.expect("a job ends once"));
         for table in plan.tables() {
             self.busy.remove(&table.number);
         }
+    }
+
+    /// Notes that nothing more is to be done in `version`, but for what comes with time.
+    pub(crate) fn note_quiet(&mut self, version: &Arc<Version>, until: Duration) {
+        self.quiet = (Arc::downgrade(version), until);
+    }
+
+    /// Whether looking through its tables again would be for nothing.
+    pub(crate) fn is_quiet(&self, version: &Arc<Version>, now: Duration) -> bool {
+        let (quiet, until) = &self.quiet;
+        now < *until && std::ptr::eq(quiet.as_ptr(), &**version)
     }
 
     /// The plans that are being carried out.

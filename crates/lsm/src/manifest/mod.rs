@@ -20,6 +20,7 @@ pub(crate) use edit::Edit;
 #[cfg(fuzzing)]
 pub(crate) use log::fuzz;
 pub(crate) use log::{Manifest, Reading, behind_all};
+pub(crate) use run::SortedRun;
 pub(crate) use state::{KeyspaceState, LogPart, State};
 pub(crate) use table::{FileMeta, LiveFile, ObsoleteFiles, Table, ValueLog};
 pub(crate) use value_logs::{Usage, ValueLogs};

@@ -1,7 +1,7 @@
 //! Tables in key order that do not overlap: a level, or a sublevel of L0.
 
 use std::cmp::Ordering;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use crate::bytes::{common_prefix, head, starts_with};
@@ -88,8 +88,13 @@ impl SortedRun {
 
     /// The tables that may hold user keys from `start` up to `end`.
     pub(crate) fn overlapping(&self, start: &[u8], end: Bound<&[u8]>) -> &[Arc<Table>] {
+        &self.tables[self.positions(start, end)]
+    }
+
+    /// Where they stand among all tables.
+    pub(crate) fn positions(&self, start: &[u8], end: Bound<&[u8]>) -> Range<usize> {
         let first = self.fences.first_reaching(start, &self.tables);
-        overlapping_from(&self.tables[first..], end)
+        first..first + overlapping_from(&self.tables[first..], end).len()
     }
 
     /// As [`SortedRun::overlapping`], only those with range deletes.
