@@ -123,6 +123,12 @@ pub trait DiskFile: Debug + Send + Sync {
     /// As `pread`.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
 
+    /// Fills `buf` from `offset`, if the system has all of it in memory; whether it did. Never waits for the disk,
+    /// and leaves what is wrong for [`read_at`](Self::read_at) to tell.
+    fn read_cached_at(&self, _buf: &mut [u8], _offset: u64) -> bool {
+        false
+    }
+
     /// Writes all of `buf` at `offset`, extending the file where needed.
     ///
     /// # Errors
@@ -167,6 +173,9 @@ pub trait DiskFile: Debug + Send + Sync {
     /// Says that `len` bytes from `offset` will be read soon. A hint: it does nothing where the
     /// system has no use for it.
     fn will_need(&self, _offset: u64, _len: u64) {}
+
+    /// Says that the system need not read ahead by itself. A hint.
+    fn will_read_at_random(&self) {}
 
     /// Says that cached pages of this range will not be used again soon. A hint.
     fn will_not_need(&self, _offset: u64, _len: u64) {}

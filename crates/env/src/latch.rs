@@ -205,6 +205,10 @@ impl DiskFile for LatchedFile {
         self.file.read_at(buf, offset)
     }
 
+    fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> bool {
+        self.file.read_cached_at(buf, offset)
+    }
+
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.latch
             .change("write", &self.path, || self.file.write_at(buf, offset))
@@ -231,6 +235,10 @@ impl DiskFile for LatchedFile {
 
     fn will_need(&self, offset: u64, len: u64) {
         self.file.will_need(offset, len);
+    }
+
+    fn will_read_at_random(&self) {
+        self.file.will_read_at_random();
     }
 
     fn will_not_need(&self, offset: u64, len: u64) {

@@ -15,7 +15,7 @@ use std::time::UNIX_EPOCH;
 use rustix::fs::{
     Advice, FallocateFlags, FlockOperation, OFlags, fadvise, fallocate, flock, statvfs,
 };
-use rustix::io::Errno;
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::process::{Resource, getrlimit};
 
 use crate::disk::{DIRECT_ALIGNMENT, DirEntry, Disk, DiskFile, DiskLock, OpenMode};
@@ -181,6 +181,16 @@ impl DiskFile for RealFile {
         Ok(filled)
     }
 
+    fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> bool {
+        let len = buf.len();
+        preadv2(
+            &self.file,
+            &mut [io::IoSliceMut::new(buf)],
+            offset,
+            ReadWriteFlags::NOWAIT,
+        ) == Ok(len)
+    }
+
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         if !self.direct {
             return self.file.write_all_at(buf, offset);
@@ -224,6 +234,10 @@ impl DiskFile for RealFile {
             std::num::NonZero::new(len),
             Advice::WillNeed,
         );
+    }
+
+    fn will_read_at_random(&self) {
+        let _ = fadvise(&self.file, 0, None, Advice::Random);
     }
 
     fn will_not_need(&self, offset: u64, len: u64) {

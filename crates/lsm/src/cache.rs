@@ -86,6 +86,8 @@ const LAPS_UNTIL_ALL: u64 = ROUNDS_MAX + 2;
 const PATIENCE: usize = 16;
 /// A large entry sweeps one more for each of these.
 const BYTES_PER_SHARD_SWEPT: usize = 64 << 10;
+/// A full cache takes one in so many blocks that scans come through.
+const SCANNED_ONE_IN: usize = 8;
 /// Removed files that the hand looks out for; blocks of older ones age like any other.
 const DEAD_FILES_MAX: usize = 1024;
 
@@ -94,6 +96,8 @@ pub(crate) struct BlockCache<V> {
     capacity: AtomicUsize,
     capacity_max: usize,
     used: AtomicUsize,
+    /// Blocks that scans have offered while it was full.
+    scanned: AtomicUsize,
     hand: Mutex<Hand>,
     counters: Counters,
 }
@@ -124,6 +128,7 @@ impl<V: Send + Sync> BlockCache<V> {
             capacity_max,
             used: AtomicUsize::new(Self::SHARD_LEN),
             hand: Mutex::default(),
+            scanned: AtomicUsize::new(0),
             counters: Counters::default(),
         })
     }
@@ -137,6 +142,20 @@ impl<V: Send + Sync> BlockCache<V> {
         };
         self.counters.count(Event::Hit(priority));
         Some(value)
+    }
+
+    /// As [`BlockCache::insert`], where it is likely to pay. Evicting for a block costs a scan about as much as reading it
+    /// again; what is scanned often gets in all the same.
+    pub(crate) fn offer(&self, key: CacheKey, value: &Arc<V>, charge: usize, priority: Priority) {
+        let is_passed_over = priority == Priority::Scan
+            && self.used() + charge > self.capacity()
+            && !self
+                .scanned
+                .fetch_add(1, Ordering::Relaxed)
+                .is_multiple_of(SCANNED_ONE_IN);
+        if !is_passed_over {
+            self.insert(key, Arc::clone(value), charge, priority);
+        }
     }
 
     /// Keeps a block that takes `charge` bytes (see [`allocated_len`]), if there is room or room can be

@@ -7,7 +7,8 @@ use crate::slice::Slice;
 /// Whether a read may wait for the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadTier {
-    /// Answer from memory, or fail with [`Error::WouldBlock`](crate::Error::WouldBlock).
+    /// Answer from memory (a get: also from the system's cache of files), or fail with
+    /// [`Error::WouldBlock`](crate::Error::WouldBlock).
     Memory,
     /// Read from disk where needed.
     #[default]

@@ -38,6 +38,8 @@ pub enum Plant {
     MoveForgetsDeadline,
     /// The collector keeps what the latest moment shows, whatever snapshots are open.
     CollectorIgnoresSnapshots,
+    /// A partition of a filter is taken for its neighbour.
+    NeighbouringFilter,
 }
 
 /// A place between two steps whose order matters, where a test does what another thread might.

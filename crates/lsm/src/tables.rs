@@ -106,7 +106,14 @@ impl TableCache {
         self.reader_of(table, tier, || {
             let path = table_path(&self.directory, table.number);
             let blocks = Arc::clone(&self.blocks);
-            let reader = TableReader::open(&*self.disk, &path, table.number, blocks)?;
+            let mut reader = TableReader::open(&*self.disk, &path, table.number, blocks)?;
+            // The other half is for what no table can do without: closing one to open another costs far more.
+            if lock(&self.opened).memory.bytes() + reader.memory_used() > self.limits.bytes / 2 {
+                Arc::get_mut(&mut reader)
+                    .expect("nobody else has it yet")
+                    .leave_filter_to_cache();
+            }
+            reader.will_read_at_random();
             Ok((reader.memory_used(), reader))
         })
     }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::cache::{CacheKey, Priority};
-use crate::cursor::{BlockRead, Values};
+use crate::cursor::{BlockRead, ReadTier, Values};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileNumber;
 use crate::manifest::Version;
@@ -28,7 +28,7 @@ impl ValueReader<'_> {
     pub(crate) fn get(self, pointer: &[u8]) -> Result<Slice> {
         let pointer = decode(pointer)?;
         self.cached_or(pointer, Priority::Data, |log| {
-            log.read(pointer.block)?.unpack()
+            log.read(self.read.tier, pointer.block)?.unpack()
         })
     }
 
@@ -54,13 +54,10 @@ impl ValueReader<'_> {
         if let Some(block) = cache.get(key) {
             return block.into_value().ok_or_else(leads_nowhere);
         }
-        if self.read.tier == crate::cursor::ReadTier::Memory {
-            return Err(Error::WouldBlock);
-        }
         let log = self.open(pointer.log)?;
         let block = read(&log)?;
         if self.read.fill_cache {
-            cache.insert(key, Arc::clone(&block), block.memory_used(), priority);
+            cache.offer(key, &block, block.memory_used(), priority);
         }
         block.into_value().ok_or_else(leads_nowhere)
     }
@@ -119,6 +116,9 @@ impl Values for ValueScan {
         let pointer = decode(pointer)?;
         let (reader, windows) = self.parts();
         reader.cached_or(pointer, Priority::Scan, |log| {
+            if reader.read.tier == ReadTier::Memory {
+                return Err(Error::WouldBlock);
+            }
             log.read_through(windows.of(pointer.log), pointer.block)?
                 .unpack()
         })

@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
 
+mod many_keys;
 mod oracle;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -68,6 +69,12 @@ fn every_planted_defect_is_found() {
     }
     plant(None);
     assert_eq!(readers_beside_a_writer(20_000), None, "nothing to find");
+    assert_eq!(many_keys::missed_and_closed(), (0, 0), "nothing to find");
+    plant(Some(Plant::NeighbouringFilter));
+    assert!(
+        many_keys::missed_and_closed().0 > 0,
+        "NeighbouringFilter: not found"
+    );
     plant(Some(Plant::PublishBeforeApply));
     let found = readers_beside_a_writer(200_000).expect("PublishBeforeApply: not found");
     println!("PublishBeforeApply: found: {found}");

@@ -22,6 +22,7 @@ use std::ops::Range;
 pub(super) use builder::DataBlockBuilder;
 pub(super) use cursor::BlockCursor;
 
+use super::filter::Filter;
 use super::format::{Malformed, u32_at};
 use super::index::IndexBlock;
 use super::payload::Payload;
@@ -38,6 +39,7 @@ const TAIL_LEN: usize = 8;
 pub(crate) enum Block {
     Data(DataBlock),
     Index(IndexBlock),
+    Filter(Filter),
     Value(Payload),
 }
 
@@ -47,6 +49,7 @@ impl Block {
         let heap = match self {
             Self::Data(block) => block.payload.memory_used(),
             Self::Index(block) => block.memory_used(),
+            Self::Filter(partition) => partition.memory_used(),
             Self::Value(payload) => payload.memory_used(),
         };
         allocated_len(size_of::<Self>() + 2 * size_of::<usize>()) + heap

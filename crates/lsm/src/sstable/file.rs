@@ -13,8 +13,12 @@ use super::format::{
     FORMAT_VERSION, Footer, HEADER_LEN, file_header,
 };
 use super::payload::Payload;
+use crate::cursor::ReadTier;
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileNumber;
+
+/// Longer blocks are left to threads that may wait: copying and decompressing them takes a while, too.
+const CACHED_READ_LEN_MAX: u32 = 64 << 10;
 
 /// The file of a table. Whatever it returns has passed its checksum.
 #[derive(Debug)]
@@ -81,9 +85,34 @@ impl TableFile {
         }
     }
 
+    /// The bytes of a block, if they are to be had in this tier.
+    pub(super) fn read_in(&self, tier: ReadTier, at: BlockHandle) -> Result<Vec<u8>> {
+        match tier {
+            ReadTier::Disk => self.read(at.offset, at.len as usize),
+            ReadTier::Memory if at.len > CACHED_READ_LEN_MAX => Err(Error::WouldBlock),
+            ReadTier::Memory => {
+                let mut bytes = vec![0; at.len as usize];
+                self.file
+                    .read_cached_at(&mut bytes, at.offset)
+                    .then_some(bytes)
+                    .ok_or(Error::WouldBlock)
+            }
+        }
+    }
+
     /// Reads and checks the block at `handle`, which must be of this kind.
     pub(super) fn block(&self, handle: BlockHandle, kind: BlockKind) -> Result<Payload> {
-        let bytes = self.read(handle.offset, handle.len as usize)?;
+        self.block_in(ReadTier::Disk, handle, kind)
+    }
+
+    /// The same, if it is to be had in this tier.
+    pub(super) fn block_in(
+        &self,
+        tier: ReadTier,
+        handle: BlockHandle,
+        kind: BlockKind,
+    ) -> Result<Payload> {
+        let bytes = self.read_in(tier, handle)?;
         self.unpack(bytes.into(), handle.offset, kind)
     }
 

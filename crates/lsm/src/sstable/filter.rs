@@ -2,14 +2,16 @@
 //!
 //! # Format
 //! ```text
-//! filter   lines (64 bytes each) | probes u8
+//! filter     partitions, each a block, all of one length
+//! partition  lines (64 bytes each) | probes u8
 //! ```
-//! The upper half of a key's hash chooses the line; multiples of the lower half by the golden ratio
-//! choose its bits, nine upper bits each (as in RocksDB's `FastLocalBloom`).
+//! The upper half of a key's hash chooses the line, of those of all partitions; multiples of the lower half by
+//! the golden ratio choose its bits, nine upper bits each (as in RocksDB's `FastLocalBloom`).
 
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::format::Malformed;
+use crate::budget::allocated_len;
 use crate::plant::{Plant, is_planted};
 
 const LINE_LEN: usize = 64;
@@ -21,8 +23,8 @@ pub(crate) fn filter_hash(user: &[u8]) -> u64 {
     xxh3_64(user)
 }
 
-/// The filter of a table, as it is probed.
-pub(super) struct Filter {
+/// The filter of a table, or one partition of it, as it is probed.
+pub(crate) struct Filter {
     lines: Box<[Line]>,
     probes: u8,
 }
@@ -43,19 +45,58 @@ impl Filter {
         Ok(Self { lines, probes })
     }
 
+    /// The whole filter.
+    pub(super) fn join(partitions: &[Self]) -> Result<Self, Malformed> {
+        let first = partitions.first().ok_or(Malformed)?;
+        let is_alike =
+            |one: &Self| (one.probes, one.lines.len()) == (first.probes, first.lines.len());
+        let lines: Vec<_> = partitions.iter().map(|one| &*one.lines).collect();
+        let whole = Self {
+            lines: lines.concat().into(),
+            probes: first.probes,
+        };
+        partitions
+            .iter()
+            .all(is_alike)
+            .then_some(whole)
+            .ok_or(Malformed)
+    }
+
+    pub(super) fn memory_used(&self) -> usize {
+        allocated_len((self.lines.len() + 1) * LINE_LEN)
+    }
+
     /// False: no key with this hash is in the table.
     #[inline]
     pub(super) fn may_contain(&self, hash: u64) -> bool {
-        let line = &self.lines[line_of(hash, self.lines.len())].0;
+        self.line_has(line_of(hash, self.lines.len()), hash)
+    }
+
+    /// The same, asked of the one of so many partitions that [`partition_of`] names.
+    pub(super) fn partition_may_contain(&self, hash: u64, partitions: usize) -> bool {
+        let lines = self.lines.len();
+        self.line_has(line_of(hash, lines * partitions) % lines, hash)
+    }
+
+    #[inline]
+    fn line_has(&self, line: usize, hash: u64) -> bool {
+        let line = &self.lines[line].0;
         bits(hash, self.probes).all(|bit| line[bit / 8] & 1 << (bit % 8) != 0)
     }
 }
 
-/// The payload of a filter over keys with these hashes.
-pub(super) fn build_filter(hashes: &[u64], bits_per_key: u8) -> Vec<u8> {
+/// Which of so many partitions knows of a key.
+pub(super) fn partition_of(hash: u64, partitions: usize) -> usize {
+    (line_of(hash, partitions) + usize::from(is_planted(Plant::NeighbouringFilter))) % partitions
+}
+
+/// The payloads of a filter over keys with these hashes, in partitions of about `partition_len` bytes at most.
+pub(super) fn build_filter(hashes: &[u64], bits_per_key: u8, partition_len: usize) -> Vec<Vec<u8>> {
     let probes = probes_for(bits_per_key);
-    let mut payload = vec![0; filter_len(hashes.len(), bits_per_key)];
-    let (lines, _) = payload.as_chunks_mut::<LINE_LEN>();
+    let needed = filter_len(hashes.len(), bits_per_key) / LINE_LEN;
+    let partitions = needed.div_ceil(partition_len.div_ceil(LINE_LEN));
+    let each = needed.div_ceil(partitions);
+    let lines = &mut vec![[0; LINE_LEN]; each * partitions][..];
     for &hash in hashes {
         let line = &mut lines[line_of(hash, lines.len())];
         for bit in bits(hash, probes) {
@@ -67,10 +108,10 @@ pub(super) fn build_filter(hashes: &[u64], bits_per_key: u8) -> Vec<u8> {
     {
         last[LINE_LEN - 8..].fill(0);
     }
-    *payload
-        .last_mut()
-        .expect("it ends with the number of probes") = probes;
-    payload
+    lines
+        .chunks(each)
+        .map(|lines| [lines.as_flattened(), &[probes]].concat())
+        .collect()
 }
 
 /// Length of the payload of a filter over `keys` keys.
@@ -122,7 +163,9 @@ mod tests {
         for (bits_per_key, one_in) in [(5, 8), (10, 80), (16, 600)] {
             for keys in [1, 10, 1000, 20_000] {
                 let present = hashes(0..keys);
-                let filter = Filter::parse(&build_filter(&present, bits_per_key)).unwrap();
+                let filter =
+                    Filter::parse(&build_filter(&present, bits_per_key, usize::MAX).remove(0))
+                        .unwrap();
                 assert!(present.iter().all(|&hash| filter.may_contain(hash)));
                 let absent = hashes(1 << 20..(1 << 20) + 20_000);
                 let wrong = absent
@@ -139,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_filter_of_odd_shape_is_refused() {
-        let sound = build_filter(&hashes(0..9), 10);
+        let sound = build_filter(&hashes(0..9), 10, usize::MAX).remove(0);
         assert!(Filter::parse(&sound).is_ok());
         assert!(Filter::parse(&sound[1..]).is_err());
         assert!(Filter::parse(&[]).is_err());

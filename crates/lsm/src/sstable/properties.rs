@@ -30,6 +30,8 @@ pub(crate) struct TableProperties {
     pub(crate) filter_bits_per_key: u64,
     /// User keys in the filter.
     pub(crate) filter_keys: u64,
+    /// Blocks of the filter, if there is one; at least 1.
+    pub(crate) filter_partitions: u32,
 }
 
 /// Numbers have the tags from 1 on, in the order of [`TableProperties::numbers`]: add at its end.
@@ -40,6 +42,7 @@ const TAG_LARGEST: u8 = 0x41;
 const TAG_DEADLINES: u8 = 0x42;
 const TAG_SPREAD: u8 = 0x44;
 const TAG_REFERENCES: u8 = 0x45;
+const TAG_FILTER_PARTITIONS: u8 = 0x46;
 
 impl TableProperties {
     /// Counts the next entry in order.
@@ -156,6 +159,13 @@ impl TableProperties {
                 .collect();
             append_record(&mut out, TAG_SPREAD, &bytes);
         }
+        if self.filter_partitions > 1 {
+            append_record(
+                &mut out,
+                TAG_FILTER_PARTITIONS,
+                &u64::from(self.filter_partitions).to_le_bytes(),
+            );
+        }
         if self.meta.references.len() > 0 {
             append_record(&mut out, TAG_REFERENCES, &self.meta.references.encode());
         }
@@ -234,6 +244,12 @@ impl TableProperties {
             restart_interval: number(14)?,
             filter_bits_per_key: number(15)?,
             filter_keys: number(16)?,
+            filter_partitions: match find(TAG_FILTER_PARTITIONS) {
+                None => 1,
+                Some(_) => {
+                    u32::try_from(number(TAG_FILTER_PARTITIONS)?.max(1)).map_err(|_| Malformed)?
+                }
+            },
         })
     }
 }
@@ -326,6 +342,7 @@ mod tests {
             block_len: 15,
             restart_interval: 16,
             filter_bits_per_key: 17,
+            filter_partitions: 3,
             filter_keys: 18,
         };
         let mut encoded = properties.encode();

@@ -1,7 +1,8 @@
 //! Reading a table: opening, point reads, and the blocks behind both.
 //!
 //! What a reader holds while it is open: properties, range tombstones, the top index and, from the
-//! first point read on, the filter. Index partitions and data blocks come through the block cache.
+//! first point read on, the filter. Index partitions and data blocks come through the block cache; so do
+//! the partitions of a filter for which there is no room as a whole.
 
 use std::ops::Range;
 use std::path::Path;
@@ -11,7 +12,7 @@ use ringwood_env::Disk;
 
 use super::block::{Block, DataBlock};
 use super::file::TableFile;
-use super::filter::Filter;
+use super::filter::{Filter, partition_of};
 use super::format::{BlockHandle, BlockKind, FOOTER_LEN, Footer, HEADER_LEN};
 use super::index::IndexBlock;
 use super::payload::Payload;
@@ -36,8 +37,8 @@ pub(crate) struct TableReader {
     pub(super) top: IndexBlock,
     properties: TableProperties,
     range_tombstones: Arc<RangeTombstones>,
-    /// Read when first asked for: compactions never do.
-    filter: OnceLock<Filter>,
+    /// Read when first asked for: compactions never do. `None`: left to the cache.
+    filter: Option<OnceLock<Filter>>,
 }
 
 impl std::fmt::Debug for TableReader {
@@ -72,6 +73,13 @@ impl TableReader {
         if properties.meta.number != file.number {
             return Err(file.malformed(footer.properties.offset));
         }
+        if !footer
+            .filter
+            .len
+            .is_multiple_of(properties.filter_partitions)
+        {
+            return Err(file.malformed(footer.filter.offset));
+        }
         let top = tail.block(&file, footer.top_index, BlockKind::Index)?;
         let top = IndexBlock::parse(top).map_err(|_| file.malformed(footer.top_index.offset))?;
         if top.base() != footer.partitions.offset || top.end() != footer.partitions.end() {
@@ -94,7 +102,7 @@ impl TableReader {
             top,
             properties,
             range_tombstones,
-            filter: OnceLock::new(),
+            filter: Some(OnceLock::new()),
         }))
     }
 
@@ -140,9 +148,12 @@ impl TableReader {
         if self.footer.filter.is_empty() {
             return Ok(self.top.len() > 0);
         }
-        let filter = match self.filter.get() {
+        let Some(whole) = &self.filter else {
+            return self.partition_may_contain(hash, tier);
+        };
+        let filter = match whole.get() {
             Some(filter) => filter,
-            None => self.load_filter(tier)?,
+            None => self.load_filter(whole, tier)?,
         };
         Ok(filter.may_contain(hash))
     }
@@ -164,6 +175,11 @@ impl TableReader {
         }
     }
 
+    /// Leaves reading ahead to cursors, which know when it pays.
+    pub(crate) fn will_read_at_random(&self) {
+        self.file.file.will_read_at_random();
+    }
+
     pub(crate) fn range_tombstones(&self) -> &Arc<RangeTombstones> {
         &self.range_tombstones
     }
@@ -178,7 +194,10 @@ impl TableReader {
         let meta = &self.properties.meta;
         size_of::<Self>()
             + self.top.memory_used()
-            + self.footer.filter.len as usize
+            + self
+                .filter
+                .as_ref()
+                .map_or(0, |_| self.footer.filter.len as usize)
             + self.range_tombstones.memory_used()
             + meta.smallest.len()
             + meta.largest.len()
@@ -212,25 +231,14 @@ impl TableReader {
         if let Some(block) = self.cache.get(self.cache_key(handle)) {
             return Ok(block);
         }
-        if read.tier == ReadTier::Memory {
-            return Err(Error::WouldBlock);
-        }
-        let block = Arc::new(Block::Index(self.read_partition(handle)?));
-        // A compaction passes once, and its tables are gone afterwards.
-        if read.fill_cache {
-            self.cache.insert(
-                self.cache_key(handle),
-                Arc::clone(&block),
-                block.memory_used(),
-                Priority::Metadata,
-            );
-        }
+        let block = Arc::new(Block::Index(self.read_partition(read.tier, handle)?));
+        self.offer(handle, &block, read, Priority::Metadata);
         Ok(block)
     }
 
     /// An index partition, from the disk.
-    pub(super) fn read_partition(&self, handle: BlockHandle) -> Result<IndexBlock> {
-        let payload = self.file.block(handle, BlockKind::Index)?;
+    pub(super) fn read_partition(&self, tier: ReadTier, handle: BlockHandle) -> Result<IndexBlock> {
+        let payload = self.file.block_in(tier, handle, BlockKind::Index)?;
         let partition =
             IndexBlock::parse(payload).map_err(|_| self.file.malformed(handle.offset))?;
         if partition.len() == 0
@@ -246,10 +254,7 @@ impl TableReader {
         if let Some(block) = self.cached(handle) {
             return Ok(block);
         }
-        if read.tier == ReadTier::Memory {
-            return Err(Error::WouldBlock);
-        }
-        let payload = self.file.block(handle, BlockKind::Data)?;
+        let payload = self.file.block_in(read.tier, handle, BlockKind::Data)?;
         self.keep(handle, payload, read, Priority::Data)
     }
 
@@ -267,15 +272,15 @@ impl TableReader {
     ) -> Result<Arc<Block>> {
         let block = DataBlock::parse(payload).map_err(|_| self.file.malformed(handle.offset))?;
         let block = Arc::new(Block::Data(block));
-        if read.fill_cache {
-            self.cache.insert(
-                self.cache_key(handle),
-                Arc::clone(&block),
-                block.memory_used(),
-                priority,
-            );
-        }
+        self.offer(handle, &block, read, priority);
         Ok(block)
+    }
+
+    fn offer(&self, handle: BlockHandle, block: &Arc<Block>, read: BlockRead, priority: Priority) {
+        if read.fill_cache {
+            self.cache
+                .offer(self.cache_key(handle), block, block.memory_used(), priority);
+        }
     }
 
     /// `block` as the data block at `handle`, which only damaged handles can keep it from being.
@@ -300,18 +305,63 @@ impl TableReader {
     }
 
     #[cold]
-    fn load_filter(&self, tier: ReadTier) -> Result<&Filter> {
+    fn load_filter<'f>(&self, whole: &'f OnceLock<Filter>, tier: ReadTier) -> Result<&'f Filter> {
         if tier == ReadTier::Memory {
             return Err(Error::WouldBlock);
         }
         let filter = self.read_filter()?;
-        Ok(self.filter.get_or_init(|| filter))
+        Ok(whole.get_or_init(|| filter))
     }
 
     /// The filter, from the disk.
     pub(super) fn read_filter(&self) -> Result<Filter> {
-        let payload = self.file.block(self.footer.filter, BlockKind::Filter)?;
-        Filter::parse(payload.bytes()).map_err(|_| self.file.malformed(self.footer.filter.offset))
+        let all = self.footer.filter;
+        let bytes = self.file.read_in(ReadTier::Disk, all)?;
+        let blocks = bytes
+            .chunks(self.filter_partition(0).len as usize)
+            .enumerate();
+        let partitions =
+            blocks.map(|(number, block)| self.unpack_filter(block, self.filter_partition(number)));
+        Filter::join(&partitions.collect::<Result<Vec<_>>>()?)
+            .map_err(|_| self.file.malformed(all.offset))
+    }
+
+    /// Has the filter read a partition at a time, and kept by the cache as long as that is used.
+    pub(crate) fn leave_filter_to_cache(&mut self) {
+        self.filter = None;
+    }
+
+    fn partition_may_contain(&self, hash: u64, tier: ReadTier) -> Result<bool> {
+        let partitions = self.properties.filter_partitions as usize;
+        let handle = self.filter_partition(partition_of(hash, partitions));
+        let block = match self.cached(handle) {
+            Some(block) => block,
+            None => {
+                let partition = self.unpack_filter(&self.file.read_in(tier, handle)?, handle)?;
+                let block = Arc::new(Block::Filter(partition));
+                self.offer(handle, &block, BlockRead::default(), Priority::Metadata);
+                block
+            }
+        };
+        match &*block {
+            Block::Filter(partition) => Ok(partition.partition_may_contain(hash, partitions)),
+            _ => Err(self.file.malformed(handle.offset)),
+        }
+    }
+
+    fn filter_partition(&self, number: usize) -> BlockHandle {
+        let len = self.footer.filter.len / self.properties.filter_partitions;
+        BlockHandle {
+            offset: self.footer.filter.offset + number as u64 * u64::from(len),
+            len,
+        }
+    }
+
+    fn unpack_filter(&self, block: &[u8], at: BlockHandle) -> Result<Filter> {
+        let payload = self
+            .file
+            .unpack(block.into(), at.offset, BlockKind::Filter)?;
+        Filter::parse(payload.bytes()).map_err(|_| self.file.malformed(at.offset))
     }
 }
 

@@ -19,6 +19,7 @@ use super::format::{BlockHandle, BlockKind};
 use super::output::Output;
 use super::payload::Payload;
 use super::pointer::Pointer;
+use crate::cursor::ReadTier;
 use crate::error::Result;
 use crate::files::FileNumber;
 use crate::options::Compression;
@@ -108,12 +109,14 @@ pub(crate) struct ValueLogReader {
 impl ValueLogReader {
     /// Reads nothing yet.
     pub(crate) fn open(disk: &dyn Disk, path: &Path, number: FileNumber) -> Result<Self> {
-        TableFile::open(disk, path, number).map(|file| Self { file })
+        let file = TableFile::open(disk, path, number)?;
+        file.file.will_read_at_random();
+        Ok(Self { file })
     }
 
     /// Reads one value, and no byte more.
-    pub(crate) fn read(&self, at: BlockHandle) -> Result<StoredValue<'_>> {
-        let block = self.file.read(at.offset, at.len as usize)?;
+    pub(crate) fn read(&self, tier: ReadTier, at: BlockHandle) -> Result<StoredValue<'_>> {
+        let block = self.file.read_in(tier, at)?;
         Ok(self.stored(block.into(), at))
     }
 
@@ -128,7 +131,7 @@ impl ValueLogReader {
         }
         match window.part(at) {
             Some(block) => Ok(self.stored(block.into(), at)),
-            None => self.read(at),
+            None => self.read(ReadTier::Disk, at),
         }
     }
 
@@ -199,6 +202,9 @@ impl Window {
             true => at.end().saturating_sub(len),
             false => at.offset,
         };
+        if len == WINDOW_LEN_MAX && self.offset == at.offset {
+            file.file.will_need(at.offset.saturating_add(len), 2 * len);
+        }
         let len = len.min(file.len.saturating_sub(self.offset));
         let len = usize::try_from(len).expect("at most 64 KiB");
         // What cannot be read may be a neighbour. The window is empty then, and the value is read by itself.

@@ -9,6 +9,7 @@ use super::index::IndexBlock;
 use super::properties::TableProperties;
 use super::reader::TableReader;
 use super::tombstones::parse_tombstones;
+use crate::cursor::ReadTier;
 use crate::error::{CorruptionKind, Result};
 use crate::key::InternalKey;
 use crate::range_tombstone::RangeTombstone;
@@ -81,7 +82,7 @@ impl Walk<'_> {
     /// Checks a partition and its blocks, the first of which begins at `start`; returns where the last ends.
     fn partition(&mut self, number: usize, start: u64) -> Result<u64> {
         let at = self.table.top.handle(number);
-        let partition = self.table.read_partition(at)?;
+        let partition = self.table.read_partition(ReadTier::Disk, at)?;
         if partition.base() != start {
             return Err(self.table.file.malformed(at.offset));
         }

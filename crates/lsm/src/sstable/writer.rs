@@ -289,9 +289,21 @@ impl TableWriter {
             return Ok(self.out.nothing());
         }
         self.properties.filter_keys = self.hashes.len() as u64;
-        let filter = build_filter(&self.hashes, bits_per_key);
-        self.out
-            .append(BlockKind::Filter, Encoding::Raw, filter.len(), &filter)
+        let partitions = build_filter(&self.hashes, bits_per_key, self.options.block_len);
+        self.properties.filter_partitions = len_u32(partitions.len());
+        let mut all = self.out.nothing();
+        for partition in partitions {
+            all.len += self
+                .out
+                .append(
+                    BlockKind::Filter,
+                    Encoding::Raw,
+                    partition.len(),
+                    &partition,
+                )?
+                .len;
+        }
+        Ok(all)
     }
 
     fn write_tombstones(&mut self) -> Result<BlockHandle> {
@@ -320,5 +332,6 @@ fn no_entries(number: FileNumber, options: &TableOptions, created_at_ms: u64) ->
         restart_interval: options.restart_interval as u64,
         filter_bits_per_key: u64::from(options.filter_bits_per_key),
         filter_keys: 0,
+        filter_partitions: 1,
     }
 }

@@ -191,7 +191,9 @@ fn blocks_read_from_the_wrong_place_are_found_out() {
     let (disk, entries) = small_table(Compression::None);
     let sound = disk.read_file(PATH).unwrap();
     let table = open(&disk).unwrap();
-    let partition = table.read_partition(table.top.handle(0)).unwrap();
+    let partition = table
+        .read_partition(crate::ReadTier::Disk, table.top.handle(0))
+        .unwrap();
     let handles: Vec<_> = (0..partition.len()).map(|i| partition.handle(i)).collect();
     let at = |offset: u64| usize::try_from(offset).unwrap();
     let range = |i: usize| at(handles[i].offset)..at(handles[i].end());
