@@ -1,6 +1,6 @@
 //! The changes that are not yet in a table, sorted, in memory.
 //!
-//! Any number of threads insert and read at once; nobody waits. Deciding which changes a reader may
+//! One thread inserts while any number read; no reader waits. Deciding which changes a reader may
 //! see is the sequence number's business: an entry is there for all as soon as `insert` returns, and
 //! whoever reads at an older number passes over it.
 //!
@@ -14,6 +14,7 @@
 
 mod arena;
 mod cursor;
+mod filter;
 mod skiplist;
 #[cfg(test)]
 mod tests;
@@ -147,7 +148,9 @@ impl Memtable {
     ///
     /// Range deletes are not looked at; see [`Memtable::range_tombstones`].
     pub(crate) fn get(self: &Arc<Self>, user: &[u8], at: SeqNo) -> Option<(SeqNo, Kind, Slice)> {
-        cursor::get(self, user, at)
+        self.list
+            .may_contain(user)
+            .then(|| cursor::get(self, user, at))?
     }
 
     /// A cursor over the point entries; it stands nowhere yet.
@@ -210,9 +213,7 @@ impl Memtable {
     /// Bytes of memory that entries take: by this a memtable is full. Memory is taken ahead of them, so
     /// that a small memtable would seem full while it is empty.
     pub(crate) fn filled(&self) -> usize {
-        // ORDER: what is unused was taken before.
-        let unused = self.list.unused();
-        self.memory_used() - unused
+        size_of::<Self>() + self.list.filled() + self.range_bytes()
     }
 
     /// The oldest change; `None` while empty.

@@ -403,3 +403,24 @@ fn what_is_synced_is_there_at_the_next_open() {
     assert_eq!(db.open_report().last_change, later);
     assert_eq!(db.synced(), later);
 }
+
+/// A memtable gets a filter on its way to being large.
+#[test]
+fn a_large_memtable_has_every_key() {
+    let directory = tempfile::tempdir().unwrap();
+    let db = Db::open(Options::new(directory.path())).unwrap();
+    let data = db
+        .create_keyspace("data", KeyspaceOptions::default())
+        .unwrap();
+    for key in (0..10_000_u32).step_by(2) {
+        data.put(&key.to_le_bytes(), &[0; 1000], Durability::Buffered)
+            .unwrap();
+    }
+    for key in 0..10_000_u32 {
+        assert_eq!(
+            data.get(&key.to_le_bytes()).unwrap().is_some(),
+            key % 2 == 0
+        );
+    }
+    assert_eq!(db.statistics().gets_from_memtable, 5000);
+}

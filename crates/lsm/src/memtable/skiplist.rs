@@ -1,8 +1,7 @@
-//! A sorted list of entries that many threads read and extend at once without waiting.
+//! A sorted list of entries that many threads read without waiting, while one at a time extends it.
 //!
 //! Nothing is ever removed or changed: an entry, once linked, stays until the whole list is dropped.
-//! That is what makes a lock-free list this short. See Pugh, "Skip lists" (1990), and for the
-//! insertion by compare-and-swap Herlihy and Shavit, "The Art of Multiprocessor Programming", 14.4.
+//! That is why readers need no lock. See Pugh, "Skip lists" (1990).
 //!
 //! # Format
 //! A node in the arena; its address is that of `Node`:
@@ -25,18 +24,24 @@ use std::cmp::Ordering::{Equal, Less};
 use std::marker::PhantomData;
 use std::mem::offset_of;
 use std::ptr::{self, NonNull};
+use std::sync::OnceLock;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::arena::{ALIGN, Arena};
+use super::filter::KeyFilter;
 use crate::bytes::{compare, head};
 use crate::key::InternalKey;
+use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 
 /// Enough for 4^12 entries at one in four.
 const HEIGHT_MAX: usize = 12;
 /// Values up to this length lie behind their key: about what is left of its last cache line.
 const SHORT_VALUE_LEN: usize = 64;
+
+/// A list of so many bytes gets a filter: a smaller one is searched quickly, and is not worth its memory.
+const FILTERED_FROM: usize = 8 * KeyFilter::LEN;
 
 /// The fixed part of an entry. Links lie before it, the key and a short value behind.
 #[repr(C)]
@@ -55,17 +60,26 @@ const _: () = assert!(size_of::<Link>().is_multiple_of(ALIGN));
 const _: () = assert!(offset_of!(Node, value_len) + size_of::<u32>() == size_of::<Node>());
 
 pub(super) struct SkipList {
-    nodes: Arena,
-    values: Arena,
+    /// Nobody waits for it (`commit-3`): it is what makes one writer a fact, and not a promise of the caller's.
+    writer: Mutex<Writer>,
+    /// What the arenas last said, to be read without it.
+    allocated: AtomicUsize,
+    filled: AtomicUsize,
+    filter: OnceLock<KeyFilter>,
     /// Before every entry, of full height.
     head: NonNull<Node>,
     /// Levels in use, at least one.
     height: AtomicUsize,
-    /// The node last linked on each level, or the head: where an insertion in order goes on.
-    finger: [Link; HEIGHT_MAX],
 }
 
-// SAFETY: nodes are shared under list-1; the arenas are `Send + Sync`.
+struct Writer {
+    nodes: Arena,
+    values: Arena,
+    /// The node last linked on each level, or the head: where an insertion in order goes on.
+    finger: [NonNull<Node>; HEIGHT_MAX],
+}
+
+// SAFETY: nodes are shared under list-1; the arenas own what they point to, and are behind the lock.
 unsafe impl Send for SkipList {}
 // SAFETY: as above.
 unsafe impl Sync for SkipList {}
@@ -99,26 +113,38 @@ struct Probe<'a> {
 
 impl SkipList {
     pub(super) fn new() -> Self {
-        let (nodes, values) = (Arena::new(), Arena::new());
+        let (mut nodes, mut values) = (Arena::new(), Arena::new());
         let nothing = InternalKey::after_all(b"");
-        let head = Node::allocate(&nodes, &values, nothing, b"", HEIGHT_MAX);
+        let head = Node::allocate(&mut nodes, &mut values, nothing, b"", HEIGHT_MAX);
         Self {
-            nodes,
-            values,
+            allocated: AtomicUsize::new(nodes.allocated()),
+            filled: AtomicUsize::new(nodes.filled()),
+            writer: Mutex::new(Writer {
+                nodes,
+                values,
+                finger: [head; HEIGHT_MAX],
+            }),
+            filter: OnceLock::new(),
             head,
             height: AtomicUsize::new(1),
-            finger: std::array::from_fn(|_| Link::new(head.as_ptr())),
         }
     }
 
     /// Bytes taken from the allocator.
     pub(super) fn allocated(&self) -> usize {
-        self.nodes.allocated() + self.values.allocated()
+        self.allocated.load(Ordering::Relaxed) + self.filter.get().map_or(0, |_| KeyFilter::LEN)
     }
 
-    /// Bytes of them that wait for entries.
-    pub(super) fn unused(&self) -> usize {
-        self.nodes.unused() + self.values.unused()
+    /// Bytes of them that entries take.
+    pub(super) fn filled(&self) -> usize {
+        self.filled.load(Ordering::Relaxed)
+    }
+
+    /// Whether it may have a change to `user`. False is certain.
+    pub(super) fn may_contain(&self, user: &[u8]) -> bool {
+        self.filter
+            .get()
+            .is_none_or(|filter| filter.may_contain(user))
     }
 
     /// Adds an entry; other threads see it whole or not yet.
@@ -126,19 +152,43 @@ impl SkipList {
     /// # Panics
     /// In debug builds, when the same internal key is there.
     pub(super) fn insert(&self, key: InternalKey<'_>, value: &[u8]) {
+        let Writer {
+            nodes,
+            values,
+            finger,
+        } = &mut *self.writer.lock().expect("inserting does not panic");
+        if self.filled() >= FILTERED_FROM {
+            let entries = || std::iter::successors(self.first(), |entry| self.after(*entry));
+            self.filter
+                .get_or_init(|| KeyFilter::of(entries().map(|entry| entry.key().user)))
+                .add(key.user);
+        }
         let height = tower_height(key);
-        let node = Node::allocate(&self.nodes, &self.values, key, value, height);
+        let node = Node::allocate(nodes, values, key, value, height);
+        self.allocated
+            .store(nodes.allocated() + values.allocated(), Ordering::Relaxed);
+        self.filled
+            .store(nodes.filled() + values.filled(), Ordering::Relaxed);
         let probe = Probe::new(key);
         let gaps = self
-            .gaps_at_finger(&probe, height)
+            .gaps_at(&finger[..height], &probe)
             .unwrap_or_else(|| self.gaps(&probe, height));
+        debug_assert!(
+            NonNull::new(gaps[0].behind).is_none_or(|node| self.is_behind(node, &probe)),
+            "an internal key is inserted once"
+        );
         if self.height.load(Ordering::Relaxed) < height {
-            self.height.fetch_max(height, Ordering::Relaxed);
+            self.height.store(height, Ordering::Relaxed);
         }
         // ORDER: from the bottom up (list-2).
-        for (level, gap) in gaps.into_iter().enumerate().take(height) {
-            self.link(node, level, gap, &probe);
-            self.finger[level].store(node.as_ptr(), Ordering::Release);
+        for (level, gap) in gaps[..height].iter().enumerate() {
+            // SAFETY: `node` was allocated with more than `level` links, and so was `before`, as it is
+            // linked on `level` or the head.
+            let (own, link) = unsafe { (Node::link(node, level), Node::link(gap.before, level)) };
+            own.store(gap.behind, Ordering::Relaxed);
+            // INVARIANT list-1: release.
+            link.store(node.as_ptr(), Ordering::Release);
+            finger[level] = node;
         }
     }
 
@@ -215,14 +265,14 @@ impl SkipList {
         gaps
     }
 
-    /// The gaps for a key on `height` levels, if they are where the last insertions went.
-    fn gaps_at_finger(&self, probe: &Probe<'_>, height: usize) -> Option<[Gap; HEIGHT_MAX]> {
+    /// The gaps for a key on the levels of `finger`, if they are where the last insertions went.
+    fn gaps_at(&self, finger: &[NonNull<Node>], probe: &Probe<'_>) -> Option<[Gap; HEIGHT_MAX]> {
         let mut gaps = [Gap {
             before: self.head,
             behind: ptr::null_mut(),
         }; HEIGHT_MAX];
-        for (level, gap) in gaps.iter_mut().enumerate().take(height) {
-            gap.before = NonNull::new(self.finger[level].load(Ordering::Acquire))?;
+        for (level, gap) in gaps.iter_mut().enumerate().take(finger.len()) {
+            gap.before = finger[level];
             if gap.before != self.head && !self.is_before(gap.before, probe) {
                 return None;
             }
@@ -250,32 +300,6 @@ impl SkipList {
                     };
                 }
             }
-        }
-    }
-
-    /// Links `node` into `gap`, or, where others came first, into what has become of it.
-    fn link(&self, node: NonNull<Node>, level: usize, mut gap: Gap, probe: &Probe<'_>) {
-        loop {
-            debug_assert!(
-                NonNull::new(gap.behind).is_none_or(|node| self.is_behind(node, probe)),
-                "an internal key is inserted once"
-            );
-            // SAFETY: `node` was allocated with more than `level` links, and so was `before`, as it is
-            // linked on `level` or the head.
-            let (own, link) = unsafe { (Node::link(node, level), Node::link(gap.before, level)) };
-            own.store(gap.behind, Ordering::Relaxed);
-            // INVARIANT list-1: release.
-            let exchanged = link.compare_exchange(
-                gap.behind,
-                node.as_ptr(),
-                Ordering::Release,
-                Ordering::Relaxed,
-            );
-            if exchanged.is_ok() {
-                return;
-            }
-            gap.behind = ptr::null_mut();
-            gap = self.narrow(gap, level, &|node| self.is_before(node, probe));
         }
     }
 
@@ -342,8 +366,8 @@ impl<'a> Probe<'a> {
 impl Node {
     /// A node that nobody else knows of, its links null.
     fn allocate(
-        nodes: &Arena,
-        values: &Arena,
+        nodes: &mut Arena,
+        values: &mut Arena,
         key: InternalKey<'_>,
         value: &[u8],
         height: usize,
