@@ -424,3 +424,30 @@ fn a_large_memtable_has_every_key() {
     }
     assert_eq!(db.statistics().gets_from_memtable, 5000);
 }
+
+#[test]
+fn a_stretch_that_was_deleted_goes_without_rest() {
+    let directory = tempfile::tempdir().unwrap();
+    let db = Db::open(Options {
+        threads: 0,
+        ..Options::new(directory.path())
+    })
+    .unwrap();
+    let data = db
+        .create_keyspace("data", KeyspaceOptions::default())
+        .unwrap();
+    for key in 0..30_000_u32 {
+        data.put(&key.to_be_bytes(), b"", Durability::Buffered)
+            .unwrap();
+    }
+    data.compact().unwrap();
+    for key in 0..10_000_u32 {
+        data.delete(&key.to_be_bytes(), Durability::Buffered)
+            .unwrap();
+    }
+    db.flush().unwrap();
+    while let Some(job) = db.next_job() {
+        db.run(job).unwrap();
+    }
+    assert_eq!(db.statistics().keyspaces[0].table_entries, 20_000);
+}

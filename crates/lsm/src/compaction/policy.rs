@@ -29,6 +29,10 @@ const EXPIRED_PERCENT: u64 = 30;
 /// Before a table's deletes or expired entries are driven down by themselves it rests this long: what
 /// comes meanwhile goes along, and a table is not rewritten again and again.
 const REST_MS: u64 = 60_000;
+/// But for a table with so many deletes, and one for so many entries below it: every scan there has to pass them,
+/// and waiting for more would save little.
+const CLEARING_DELETES: u64 = 10_000;
+const CLEARING_ONE_IN: u64 = 8;
 /// After this long an expiry filter is asked again for the deletes it may have held back.
 const ASK_AGAIN_MS: u64 = 3_600_000;
 
@@ -262,7 +266,9 @@ impl<'a> Picker<'a> {
             table.deletes.saturating_mul(100) >= table.entries.saturating_mul(DELETES_PERCENT);
         let is_older_than = |ms| self.is_older_than(table, ms);
         if level < BOTTOM {
-            return (many || table.range_deletes > 0) && is_older_than(self.rest_ms);
+            let has_rested = is_older_than(self.rest_ms);
+            return many && (has_rested || self.is_clearing(level, table))
+                || table.range_deletes > 0 && has_rested;
         }
         // Here they go at once, where neither a snapshot nor an expiry filter holds them.
         let filter = self.options.expiry_filter.as_ref();
@@ -270,6 +276,14 @@ impl<'a> Picker<'a> {
         let is_held = holds_deletes && !is_older_than(ASK_AGAIN_MS);
         let can_go = table.range_deletes > 0 || (many && !is_held);
         can_go && table.last_seq <= self.oldest_snapshot
+    }
+
+    /// Whether a table's deletes clear a stretch of keys, for all who read.
+    fn is_clearing(&self, level: usize, table: &Table) -> bool {
+        let below = (level + 1..=BOTTOM).flat_map(|level| self.overlapping(level, Span::of(table)));
+        table.deletes >= CLEARING_DELETES
+            && table.last_seq <= self.oldest_snapshot
+            && below.map(|table| table.entries).sum::<u64>() / CLEARING_ONE_IN <= table.deletes
     }
 
     /// Whether a table was made so long ago, or by a clock that was ahead.

@@ -12,6 +12,9 @@ use crate::options::KeyspaceOptions;
 /// Debt at which writes begin to be held back, in base levels, and at which they are held back most.
 const DEBT_SLOW: u64 = 64;
 const DEBT_SLOWEST: u64 = 256;
+/// The base level gets another above it when it is so many times what comes from L0 in one go. Until then a
+/// further level would write as much as it saves, and hold as much again as there is.
+const BASE_STRETCH: u64 = 3;
 /// Bytes a second that writes are held to when they are held back least, and most.
 const FASTEST: f64 = (512 << 20) as f64;
 const SLOWEST: f64 = (1 << 20) as f64;
@@ -38,12 +41,12 @@ impl Shape {
             base -= 1;
             len /= ratio;
         }
-        while base > 1 && len > base_max {
+        while base > 1 && len / BASE_STRETCH > base_max {
             base -= 1;
             len /= ratio;
         }
         let mut targets = [0; LEVELS];
-        let mut target = len.clamp(base_max / ratio, base_max);
+        let mut target = len.clamp(base_max / ratio, base_max.saturating_mul(BASE_STRETCH));
         for level_target in &mut targets[base..] {
             *level_target = target.max(base_max);
             target = target.saturating_mul(ratio);
@@ -99,7 +102,7 @@ impl Shape {
     }
 }
 
-/// Bytes that the base level may hold before it gets a level above it: as many as come in one go
+/// Bytes that the base level may hold in any case: as many as come in one go
 /// from L0, so that rewriting them costs no more than writing what comes.
 fn base_len(options: &KeyspaceOptions) -> u64 {
     options.table_len.saturating_mul(options.l0_trigger as u64)
@@ -195,11 +198,11 @@ mod tests {
     fn the_base_level_rises_as_the_lowest_level_grows() {
         let base = |levels: &[_]| Shape::of(&filled(levels), &options()).base;
         assert_eq!(base(&[]), 6);
-        assert_eq!(base(&[(6, 4)]), 6);
-        assert_eq!(base(&[(6, 5)]), 5);
-        assert_eq!(base(&[(6, 40)]), 5);
-        assert_eq!(base(&[(6, 41)]), 4);
-        assert_eq!(base(&[(6, 401)]), 3);
+        assert_eq!(base(&[(6, 12)]), 6);
+        assert_eq!(base(&[(6, 13)]), 5);
+        assert_eq!(base(&[(6, 120)]), 5);
+        assert_eq!(base(&[(6, 121)]), 4);
+        assert_eq!(base(&[(6, 1201)]), 3);
         assert_eq!(
             base(&[(4, 1), (6, 4)]),
             4,
