@@ -58,7 +58,7 @@ impl Store {
             now: self.clock.wall(),
             cuts: Cuts::at(u64::MAX, []),
             tables: self.new_files(keyspace, &view.version, false, References::default()),
-            rate: &self.rate,
+            rate: &self.limits.rate,
             // Not cut short by closing: it is not long, and the next open would do it again.
             cancelled: &NEVER,
         };
@@ -99,7 +99,7 @@ impl Store {
         }
         // Each input reads ahead, and an output is written through buffers of its own.
         let buffers = READ_AHEAD * inputs.len() + OUTPUT_BUFFERS;
-        let _buffers = self.budget.reserve(Consumer::Compactions, buffers);
+        let _buffers = self.limits.budget.reserve(Consumer::Compactions, buffers);
         let view = keyspace.view_owned();
         // ORDER: asked after the view was taken, which then has the value logs of the inputs.
         if keyspace.is_dropped() {
@@ -138,7 +138,7 @@ impl Store {
                 plan.is_bottom,
                 plan.drained.clone(),
             ),
-            rate: &self.rate,
+            rate: &self.limits.rate,
             urgency: Urgency::Compaction,
             cancelled: &self.jobs.stopping,
         };
@@ -173,7 +173,7 @@ impl Store {
             start,
             end,
             upto: self.commit.published(),
-            since: self.manifest().numbers().next(),
+            since: self.contents.numbers.next(),
         };
         loop {
             keyspace.check_alive()?;
@@ -278,7 +278,7 @@ impl Store {
         is_bottom: bool,
         drained: References,
     ) -> Separating<impl FnMut() -> FileNumber> {
-        let numbers = Arc::clone(self.manifest().numbers());
+        let numbers = Arc::clone(&self.contents.numbers);
         let owner = TableOwner {
             id: keyspace.id,
             name: keyspace.name.as_str().into(),

@@ -38,7 +38,7 @@ pub(crate) fn make(
 ) -> Result<()> {
     let target = Target::check(store, directory)?;
     let mut note = |now: CheckpointProgress| {
-        *lock(&store.checkpoint_progress) = Some(now);
+        *lock(&store.counters.checkpoint_progress) = Some(now);
         progress(now);
     };
     let moment = {
@@ -47,7 +47,7 @@ pub(crate) fn make(
     };
     store.commit.make_calls();
     let made = moment.and_then(|moment| target.fill(store, &moment, &mut note));
-    *lock(&store.checkpoint_progress) = None;
+    *lock(&store.counters.checkpoint_progress) = None;
     made.map_err(|cause| Error::CheckpointNotMade {
         path: directory.to_owned(),
         cause: Arc::new(cause),
@@ -73,7 +73,7 @@ fn capture(store: &Store) -> Result<Moment> {
     };
     store.wait_for_flush(&sealed)?;
     let manifest = store.manifest();
-    let keyspaces = store.keyspaces.all();
+    let keyspaces = store.contents.keyspaces.all();
     let moment = Moment {
         state: manifest.state().without_logs(),
         _views: keyspaces.values().map(|one| one.view_owned()).collect(),
@@ -253,6 +253,7 @@ impl Target {
                 break;
             }
             store
+                .limits
                 .rate
                 .take(len as u64, Urgency::Compaction, &store.jobs.stopping);
             if store.jobs.stopping.load(Ordering::Acquire) {

@@ -134,7 +134,7 @@ impl Db {
     /// # Errors
     /// [`Error::NoSuchKeyspace`].
     pub fn keyspace(&self, name: &str) -> Result<Keyspace> {
-        let keyspace = self.inner.store.keyspaces.by_name(name);
+        let keyspace = self.inner.store.contents.keyspaces.by_name(name);
         let missing = || Error::NoSuchKeyspace {
             name: name.to_owned(),
         };
@@ -146,7 +146,7 @@ impl Db {
     /// Names of all keyspaces, sorted.
     #[must_use]
     pub fn keyspaces(&self) -> Vec<String> {
-        let all = self.inner.store.keyspaces.all();
+        let all = self.inner.store.contents.keyspaces.all();
         let mut names: Vec<_> = all.values().map(|keyspace| keyspace.name.clone()).collect();
         names.sort_unstable();
         names
@@ -194,12 +194,16 @@ impl Db {
     /// is behind. [`Db::write`] waits by itself.
     #[must_use]
     pub fn write_delay(&self) -> Option<Duration> {
-        self.inner.store.pressure.delay(&*self.inner.store.clock)
+        self.inner
+            .store
+            .limits
+            .pressure
+            .delay(&*self.inner.store.clock)
     }
 
     /// Most bytes a second that flushes and compactions write together, from now on.
     pub fn set_background_rate(&self, bytes_per_second: Option<u64>) {
-        self.inner.store.rate.set_rate(bytes_per_second);
+        self.inner.store.limits.rate.set_rate(bytes_per_second);
     }
 
     /// Makes every buffered write durable.
@@ -276,7 +280,7 @@ impl Db {
     /// How far the checkpoint is that is being made, if one is.
     #[must_use]
     pub fn checkpoint_progress(&self) -> Option<CheckpointProgress> {
-        *lock(&self.inner.store.checkpoint_progress)
+        *lock(&self.inner.store.counters.checkpoint_progress)
     }
 
     /// Reads and checks everything the store has on the disk, while it is in use.
@@ -327,7 +331,7 @@ impl Db {
     /// Whether only reads and deletes go on for want of room on the disk.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
-        self.inner.store.space.is_short()
+        self.inner.store.limits.space.is_short()
     }
 
     /// The store's idea of now, in milliseconds since the Unix epoch: the wall clock, but that it never

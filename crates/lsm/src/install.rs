@@ -18,11 +18,10 @@ use ringwood_env::{Clock, Disk};
 use crate::batch::KeyspaceNumber;
 use crate::compaction::job::Compacted;
 use crate::error::{Error, Result};
-use crate::files::{self, DataFile, FileNumber};
+use crate::files::DataFile;
 use crate::key::SeqNo;
 use crate::keyspaces::OpenKeyspace;
-use crate::locks::lock;
-use crate::manifest::{Edit, FileMeta, LiveFile, Manifest, Table, ValueLog, Version};
+use crate::manifest::{Edit, FileMeta, Manifest, Table, ValueLog, Version};
 use crate::options::KeyspaceOptions;
 use crate::plant::{Plant, is_planted};
 use crate::store::Store;
@@ -47,7 +46,7 @@ impl Store {
     ) -> Result<Arc<OpenKeyspace>> {
         self.check_writable()?;
         let mut manifest = self.manifest();
-        if self.keyspaces.by_name(name).is_some() {
+        if self.contents.keyspaces.by_name(name).is_some() {
             return Err(Error::KeyspaceExists {
                 name: name.to_owned(),
             });
@@ -63,14 +62,14 @@ impl Store {
             id,
             name.to_owned(),
             KeyspaceOptions {
-                table_len: self.share.table_len(options.table_len),
+                table_len: self.limits.share.table_len(options.table_len),
                 ..options
             },
             SeqNo::ZERO,
             self.new_memtable(),
             version,
         );
-        self.keyspaces.add(&keyspace);
+        self.contents.keyspaces.add(&keyspace);
         Ok(keyspace)
     }
 
@@ -81,10 +80,10 @@ impl Store {
         let missing = || Error::NoSuchKeyspace {
             name: name.to_owned(),
         };
-        let keyspace = self.keyspaces.by_name(name).ok_or_else(missing)?;
+        let keyspace = self.contents.keyspaces.by_name(name).ok_or_else(missing)?;
         manifest.append(&[Edit::DropKeyspace { id: keyspace.id }])?;
         keyspace.mark_dropped();
-        self.keyspaces.remove(keyspace.id);
+        self.contents.keyspaces.remove(keyspace.id);
         for (_, table) in keyspace.view().version.tables() {
             table.mark_obsolete();
         }
@@ -266,42 +265,14 @@ impl Store {
             tables: made
                 .tables
                 .into_iter()
-                .map(|meta| (level, self.live(meta)))
+                .map(|meta| (level, self.contents.live(meta)))
                 .collect(),
             value_logs: made
                 .value_logs
                 .into_iter()
-                .map(|meta| self.live(meta))
+                .map(|meta| self.contents.live(meta))
                 .collect(),
         }
-    }
-
-    fn live<M: FileMeta>(&self, meta: M) -> Arc<LiveFile<M>> {
-        LiveFile::new(Arc::new(meta), Arc::clone(&self.obsolete))
-    }
-
-    /// Keeps obsolete log segments for another use, or deletes them. INVARIANT install-3: the
-    /// manifest, durably, does not list them any more.
-    pub(crate) fn free_logs(&self, logs: impl Iterator<Item = FileNumber>, min_log: FileNumber) {
-        self.log().release_below(min_log);
-        for number in logs {
-            let kept = {
-                let mut segments = lock(&self.segments);
-                let len = segments.len_of(number);
-                segments.retire(number, len)
-            };
-            if !kept {
-                self.discard_file(&files::log_path(&self.options.path, number));
-            }
-        }
-        let unwanted = {
-            let mut segments = lock(&self.segments);
-            match self.space.is_short() {
-                true => segments.give_back(),
-                false => segments.misfits(),
-            }
-        };
-        self.discard_logs(unwanted);
     }
 
     /// Deletes files that no manifest names.

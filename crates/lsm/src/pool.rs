@@ -44,7 +44,7 @@ impl Pool {
     /// Ends the threads; running jobs are cancelled or finished first.
     pub(crate) fn stop(self) {
         // Nobody is left whom a slow end would spare.
-        self.store.rate.set_rate(None);
+        self.store.limits.rate.set_rate(None);
         self.store.jobs.shut_down();
         self.store.commit.close();
         let own = std::thread::current().id();

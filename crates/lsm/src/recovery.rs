@@ -13,18 +13,20 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringwood_env::{Clock, Disk, DiskLock, LatchedDisk, UnixMillis};
 
-use crate::batch::BatchReader;
+use crate::batch::{BatchReader, StoreTag};
 use crate::budget::MemoryBudget;
 use crate::cache::BlockCache;
 use crate::clock::ForwardClock;
 use crate::commit::CommitQueue;
 use crate::error::{Corruption, CorruptionKind, Error, Result};
+use crate::expiry::Expiry;
 use crate::files::{self, DataFile, FileKind, FileNumber};
+use crate::jobs::Jobs;
 use crate::key::SeqNo;
 use crate::keyspaces::{Keyspaces, OpenKeyspace};
 use crate::manifest::{
@@ -35,7 +37,8 @@ use crate::range_tombstone::Readers;
 use crate::reserve::Reserve;
 use crate::space::Share;
 use crate::sstable::ValueLogMeta;
-use crate::store::{Store, StoreParts, apply};
+use crate::statistics::Counters;
+use crate::store::{Contents, Limits, Log, Store, apply};
 use crate::tables::TableCache;
 use crate::view::LoggedMemtable;
 use crate::wal::{
@@ -214,7 +217,13 @@ pub(crate) fn open(
     );
     let spare = Arc::downgrade(&tables);
     disk.on_too_many_files(move || spare.upgrade().is_some_and(|tables| tables.close_some()));
-    let store = Store::new(StoreParts {
+    let writer = match segment {
+        Some(segment) => LogWriter::new(segment, recovered.end, next_seq),
+        None => LogWriter::without_segment(number, recovered.end, next_seq),
+    };
+    let manifest = Arc::new(Mutex::new(manifest));
+    let store = Arc::new(Store {
+        tag: StoreTag::unused(),
         tables,
         commit: CommitQueue::new(
             next_seq,
@@ -223,22 +232,17 @@ pub(crate) fn open(
             Arc::clone(&budget),
         )
         .recovered(report.last_change),
-        log: match segment {
-            Some(segment) => LogWriter::new(segment, recovered.end, next_seq),
-            None => LogWriter::without_segment(number, recovered.end, next_seq),
-        },
+        log: Log::new(writer, segments),
+        expiry: Expiry::new(Arc::clone(&clock), Arc::clone(&manifest), time_is_doubtful),
+        contents: Contents::new(manifest, keyspaces, obsolete),
+        limits: Limits::new(&options, budget, share, reserve),
+        snapshots: Arc::default(),
+        jobs: Jobs::new(options.threads > 0),
+        counters: Counters::default(),
+        checkpointing: Mutex::default(),
         options,
         disk,
         clock,
-        budget,
-        cache,
-        obsolete,
-        keyspaces,
-        segments,
-        manifest,
-        share,
-        reserve,
-        time_is_doubtful,
     });
     store.free_logs(state.logs.into_iter().filter(|log| *log < min_log), min_log);
     store.measure_reserve();

@@ -41,7 +41,7 @@ impl Store {
             }
             let waited = self.jobs.changed.wait_timeout(marks, RETRY_AFTER);
             marks = waited.unwrap_or_else(PoisonError::into_inner).0;
-            if self.space.is_tight() {
+            if self.limits.space.is_tight() {
                 self.look_for_space();
             }
         }
@@ -61,18 +61,18 @@ impl Store {
         }
         let now = self.clock.monotonic();
         let flushes = now >= marks.flushes_rest_until;
-        if flushes && !marks.preparing && self.wants_spare() && !self.space.is_short() {
+        if flushes && !marks.preparing && self.wants_spare() && !self.limits.space.is_short() {
             marks.preparing = true;
             return Some(self.jobs.job(Work::PrepareLog, MarkKind::Preparing));
         }
-        let is_short = self.space.is_short();
+        let is_short = self.limits.space.is_short();
         let makes_room = is_short && now >= marks.room_rests_until;
         if makes_room && !marks.preparing && self.has_room_to_give() {
             marks.room_rests_until = now + RETRY_AFTER;
             marks.preparing = true;
             return Some(self.jobs.job(Work::MakeRoom, MarkKind::Preparing));
         }
-        let keyspaces = self.keyspaces.all();
+        let keyspaces = self.contents.keyspaces.all();
         for keyspace in keyspaces.values() {
             if flushes
                 && marks.has_flushable(&keyspace.view().sealed)
@@ -86,7 +86,7 @@ impl Store {
             marks.preparing = true;
             return Some(self.jobs.job(Work::TrimLog, MarkKind::Preparing));
         }
-        if !marks.removing && !self.obsolete.is_empty() {
+        if !marks.removing && !self.contents.obsolete.is_empty() {
             marks.removing = true;
             return Some(self.jobs.job(Work::RemoveTables, MarkKind::Removing));
         }
@@ -95,12 +95,12 @@ impl Store {
         }
         // What runs takes room that is still free; and deletes need log and flushes, also where inputs stay
         // on the disk for the sake of a checkpoint or a reader.
-        let room = self.space.is_tight().then(|| {
+        let room = self.limits.space.is_tight().then(|| {
             let running = marks.compacting.values().flat_map(InProgress::plans);
             let running: u64 = running.map(CompactionPlan::expected_len).sum();
-            let for_deletes = self.in_memory_len() + self.share.kept_for_deletes();
+            let for_deletes = self.in_memory_len() + self.limits.share.kept_for_deletes();
             // Much of it is kept aside for them already.
-            let for_deletes = for_deletes.saturating_sub(self.reserve.len());
+            let for_deletes = for_deletes.saturating_sub(self.limits.reserve.len());
             self.free_space().saturating_sub(running + for_deletes)
         });
         keyspaces.values().find_map(|keyspace| {
@@ -111,7 +111,7 @@ impl Store {
             }
             let picker = self.picker(keyspace, &view.version, running);
             let plan = match room {
-                Some(room) if is_short || self.pressure.must_stop() => {
+                Some(room) if is_short || self.limits.pressure.must_stop() => {
                     picker.within(room).pick_for_room()
                 }
                 Some(room) => picker.without_rest().within(room).pick(),
@@ -128,7 +128,7 @@ impl Store {
     /// Whether readers may soon have to be told of deadlines that are not noted as past.
     fn should_note_time(&self) -> bool {
         self.expiry
-            .is_due(|noted, until| self.keyspaces.expire_within(noted, until))
+            .is_due(|noted, until| self.contents.keyspaces.expire_within(noted, until))
     }
 
     /// The next job of a manual compaction.
@@ -204,7 +204,7 @@ impl Store {
             Work::Compact(keyspace, plan) => self.compact(keyspace, plan),
             Work::NoteTime => self.expiry.note_ahead(),
             Work::RemoveTables => {
-                self.remove_files(&self.obsolete.take());
+                self.remove_files(&self.contents.obsolete.take());
                 Ok(())
             }
         }
@@ -213,10 +213,10 @@ impl Store {
     fn note_failure(&self, work: &Work, error: &Error) {
         self.counters.job_failures.add(1);
         if error.is_disk_full() {
-            self.space.note_full();
+            self.limits.space.note_full();
             // Until memtables are written out, no log can go.
             if matches!(work, Work::Flush(_)) {
-                self.reserve.give_up_half();
+                self.limits.reserve.give_up_half();
             }
         }
         tracing::error!(%error, "background work failed; it is tried again");
@@ -322,7 +322,7 @@ impl Store {
     /// A flush of one of these kinds.
     fn job_of(&self, kinds: &[WorkKind]) -> Option<Job> {
         let mut marks = self.jobs.lock();
-        let keyspaces = self.keyspaces.all();
+        let keyspaces = self.contents.keyspaces.all();
         kinds.iter().find_map(|kind| {
             let WorkKind::Flush(id) = kind else {
                 return None;

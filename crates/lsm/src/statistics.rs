@@ -1,5 +1,6 @@
 //! What the store counts, and the picture of it that operators see.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -75,6 +76,8 @@ pub(crate) struct Counters {
     pub(crate) compaction_read_bytes: Counter,
     pub(crate) compaction_written_bytes: Counter,
     pub(crate) job_failures: Counter,
+    /// Of the one that is being made.
+    pub(crate) checkpoint_progress: Mutex<Option<CheckpointProgress>>,
 }
 
 /// How far a checkpoint has come.

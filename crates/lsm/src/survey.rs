@@ -8,7 +8,6 @@ use crate::compaction;
 use crate::cursor::ReadTier;
 use crate::error::Result;
 use crate::keyspaces::OpenKeyspace;
-use crate::locks::lock;
 use crate::manifest::LEVELS;
 use crate::statistics::{KeyspaceStatistics, LevelStatistics, Statistics};
 use crate::store::Store;
@@ -18,15 +17,16 @@ impl Store {
     pub(crate) fn statistics(&self) -> Statistics {
         let counters = &self.counters;
         let log = self.log().statistics();
-        let cache = self.cache.statistics();
+        let cache = self.tables.blocks().statistics();
         let reserved = self
+            .limits
             .budget
             .usage()
             .map(|(consumer, bytes)| (consumer.name(), bytes));
         // Each lock is let go before the next is taken: a guard inside of the literal below would live to its
         // end, and others take these locks in another order.
         let log_segments = self.manifest().state().logs.len();
-        let log_disk_bytes = lock(&self.segments).bytes();
+        let log_disk_bytes = self.log.disk_len();
         let damaged_tables = self.jobs.damaged_tables();
         let memory = reserved
             .into_iter()
@@ -34,6 +34,7 @@ impl Store {
             .collect();
         Statistics {
             keyspaces: self
+                .contents
                 .keyspaces
                 .all()
                 .values()
@@ -52,7 +53,7 @@ impl Store {
             log_syncs: log.syncs,
             log_sync_latency: counters.log_sync.read(),
             log_waits: counters.log_waits.get(),
-            stalls: counters.stalls.get() + self.pressure.waits(),
+            stalls: counters.stalls.get() + self.limits.pressure.waits(),
             gets: counters.gets_from_memtable.get() + counters.gets_from_tables.get(),
             gets_from_memtable: counters.gets_from_memtable.get(),
             flushes: counters.flushes.get(),
@@ -62,7 +63,7 @@ impl Store {
             compaction_written_bytes: counters.compaction_written_bytes.get(),
             job_failures: counters.job_failures.get(),
             damaged_tables,
-            disk_full: self.space.is_short(),
+            disk_full: self.limits.space.is_short(),
             disk_available: self.disk.available_space(&self.options.path).ok(),
             snapshots: self.snapshots.seqs().len(),
             clock_held_back_ms: self.clock.held_back_ms(),

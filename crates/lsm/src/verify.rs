@@ -103,6 +103,7 @@ impl Store {
             // Views follow the manifest: while it is held, they name the same tables.
             let _manifest = self.manifest();
             let views: Vec<_> = self
+                .contents
                 .keyspaces
                 .all()
                 .values()

@@ -15,7 +15,7 @@
 //!
 //! No threads: whoever commits owns the writer. Others may sync beside it, see [`Dirty`].
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use super::format::{
     FIRST_FRAME, FRAME_HEADER_LEN, FrameHeader, LogPosition, PAGE_LEN, RESERVED_LEN, checksum,
@@ -26,7 +26,6 @@ use super::segment::Segment;
 use crate::error::{Error, Result};
 use crate::files::FileNumber;
 use crate::key::SeqNo;
-use crate::locks::lock;
 use crate::options::Durability;
 
 /// How much is written with zeros at once when buffered frames reach new pages. Larger gains nothing
@@ -59,8 +58,6 @@ pub(crate) struct LogWriter {
     dirty: bool,
     /// Segments written before this one whose bytes wait in the cache, oldest first.
     dirty_before: Vec<Segment>,
-    /// See [`Dirty::sync`].
-    sync_failure: Arc<Mutex<Option<Error>>>,
     /// Whether a group in this segment was synced.
     is_waited_for: bool,
     /// End of the last frame known to be on the disk.
@@ -79,25 +76,21 @@ enum State {
     Failed(Arc<Error>),
 }
 
-/// The segments that were dirty at some time. Syncing them needs no writer, and leaves it little to wait for.
+/// The segments that were dirty at some time. Syncing them needs no writer, and leaves it little to wait for; of
+/// a failure it hears by `latch-3`.
 pub(crate) struct Dirty {
     segments: Vec<Segment>,
-    failure: Arc<Mutex<Option<Error>>>,
 }
 
 impl Dirty {
-    /// ORDER: oldest first, as a frame is worth nothing without those before it. One at a time, and none after a
-    /// failure: the system tells it to one caller, and lets the next believe that all is well.
+    /// ORDER: oldest first, as a frame is worth nothing without those before it.
     pub(crate) fn sync(&self) -> Result<()> {
-        let mut failure = lock(&self.failure);
-        for segment in &self.segments {
-            if failure.is_none()
-                && let Err(error) = segment.cached.sync()
-            {
-                *failure = Some(Error::io("sync", &segment.path, error));
-            }
-        }
-        failure.clone().map_or(Ok(()), Err)
+        self.segments.iter().try_for_each(|segment| {
+            segment
+                .cached
+                .sync()
+                .map_err(|error| Error::io("sync", &segment.path, error))
+        })
     }
 }
 
@@ -125,7 +118,7 @@ impl LogWriter {
             filled: FIRST_FRAME,
             dirty: false,
             dirty_before: Vec::new(),
-            sync_failure: Arc::default(),
+
             is_waited_for: false,
             durable: after.unwrap_or(start),
             next_seq,
@@ -268,7 +261,6 @@ impl LogWriter {
         let present = self.segment.iter().filter(|_| self.dirty);
         Dirty {
             segments: self.dirty_before.iter().chain(present).cloned().collect(),
-            failure: Arc::clone(&self.sync_failure),
         }
     }
 

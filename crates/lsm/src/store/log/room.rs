@@ -5,13 +5,13 @@ use std::sync::{Arc, PoisonError};
 
 use ringwood_env::Clock;
 
-use super::Store;
 use crate::commit::Token;
 use crate::error::{Error, Result};
 use crate::files::{self, FileNumber};
 use crate::keyspaces::OpenKeyspace;
 use crate::locks::lock;
 use crate::manifest::Edit;
+use crate::store::Store;
 use crate::wal::{FIRST_LEN, Preparation, Segment, SegmentPool};
 
 /// Bytes that the next open replays at most after a close in order: a few milliseconds.
@@ -26,7 +26,7 @@ const LONG_AT_REST: u64 = 4;
 impl Store {
     /// Whether a memtable holds what only the log has besides.
     pub(super) fn has_unflushed(&self) -> bool {
-        let keyspaces = self.keyspaces.all();
+        let keyspaces = self.contents.keyspaces.all();
         keyspaces.values().any(|keyspace| {
             let view = keyspace.view();
             view.memtables().any(|memtable| !memtable.table.is_empty())
@@ -40,7 +40,7 @@ impl Store {
         if self.unflushed_len() < REPLAYED_LEN_MAX && !self.has_many_logs() && !roomy {
             return;
         }
-        for keyspace in self.keyspaces.all().values() {
+        for keyspace in self.contents.keyspaces.all().values() {
             if !keyspace.view().active.table.is_empty() {
                 keyspace.seal(&self.new_memtable());
             }
@@ -53,7 +53,7 @@ impl Store {
 
     /// Bytes that only the log and memtables have.
     pub(super) fn unflushed_len(&self) -> usize {
-        let keyspaces = self.keyspaces.all();
+        let keyspaces = self.contents.keyspaces.all();
         let views = keyspaces.values().map(|keyspace| keyspace.view_owned());
         views
             .map(|view| {
@@ -65,14 +65,16 @@ impl Store {
 
     /// Bytes of all segments that are listed. Writers ask, so not of the manifest, which is held during its syncs.
     fn live_log_len(&self) -> u64 {
-        lock(&self.segments).live_len()
+        lock(&self.log.segments).live_len()
     }
 
     /// Whether opening the store again and again has left many segments with little in them, or on a full
     /// disk more than deletes may take.
     fn has_many_logs(&self) -> bool {
         let is_many = self.manifest().state().logs.len() > LOGS_MANY;
-        is_many || self.space.is_short() && self.live_log_len() > self.share.kept_for_deletes()
+        is_many
+            || self.limits.space.is_short()
+                && self.live_log_len() > self.limits.share.kept_for_deletes()
     }
 
     /// Writes out what was replayed, where many segments hold it: a store that is opened often, and
@@ -110,19 +112,19 @@ impl Store {
 
     /// Whether the log keeps room for a rate at which it does not grow any more.
     pub(crate) fn log_rests(&self) -> bool {
-        lock(&self.segments).rests(self.clock.monotonic())
+        lock(&self.log.segments).rests(self.clock.monotonic())
     }
 
     /// Gives back the room that only a higher rate of writes needed.
     pub(crate) fn trim_log(&self) -> Result<()> {
-        let unwanted = lock(&self.segments).give_back();
+        let unwanted = lock(&self.log.segments).give_back();
         self.discard_logs(unwanted);
         let segment = {
-            let mut segments = lock(&self.segments);
+            let mut segments = lock(&self.log.segments);
             if segments.is_preparing() || !self.has_long_segment(&segments) {
                 return Ok(());
             }
-            segments.begin(self.numbers.issue(), 0)
+            segments.begin(self.contents.numbers.issue(), 0)
         };
         self.finish_preparation(segment)?;
         let token = self.commit.take_token().ok_or(Error::Closed)?;
@@ -139,27 +141,27 @@ impl Store {
 
     /// Notes how much room should be kept aside by now.
     pub(crate) fn measure_reserve(&self) {
-        let keyspaces = self.keyspaces.all();
+        let keyspaces = self.contents.keyspaces.all();
         let tables = |one: &Arc<OpenKeyspace>| -> u64 {
             let view = one.view();
             view.version.tables().map(|(_, table)| table.weight()).sum()
         };
         let store_len = keyspaces.values().map(tables).sum::<u64>() + self.live_log_len();
-        self.reserve.measure(store_len, self.in_memory_len());
+        self.limits.reserve.measure(store_len, self.in_memory_len());
     }
 
     /// Keeps as much room aside as the store needs by now, where the disk has it.
     pub(crate) fn fit_reserve(&self) {
         self.measure_reserve();
         if self.look_for_space() {
-            self.reserve.fit();
+            self.limits.reserve.fit();
         }
     }
 
     /// Whether there is something that [`make_room`](Self::make_room) would give up.
     pub(crate) fn has_room_to_give(&self) -> bool {
         let gives = {
-            let segments = lock(&self.segments);
+            let segments = lock(&self.log.segments);
             segments.has_obsolete() || self.has_long_segment(&segments)
         };
         gives || self.has_unsealed()
@@ -171,7 +173,7 @@ impl Store {
     fn has_long_segment(&self, segments: &SegmentPool) -> bool {
         let len = segments.len_of(self.current_log());
         let is_long = len > FIRST_LEN && len > LONG_AT_REST * self.unflushed_len() as u64;
-        is_long || self.space.is_short() && segments.has_spare(FIRST_LEN + 1)
+        is_long || self.limits.space.is_short() && segments.has_spare(FIRST_LEN + 1)
     }
 
     /// INVARIANT space-2: gives up what is kept for speed, and has all that is in memory written out, so
@@ -180,7 +182,7 @@ impl Store {
         {
             let token = self.commit.take_token().ok_or(Error::Closed)?;
             self.check_writable()?;
-            for keyspace in self.keyspaces.all().values() {
+            for keyspace in self.contents.keyspaces.all().values() {
                 if is_sealed_for_room(keyspace) {
                     self.seal_memtable(keyspace, &token);
                 }
@@ -196,7 +198,7 @@ impl Store {
 
     /// Whether an active memtable has changes that could be written out next.
     fn has_unsealed(&self) -> bool {
-        let keyspaces = self.keyspaces.all();
+        let keyspaces = self.contents.keyspaces.all();
         keyspaces
             .values()
             .any(|keyspace| is_sealed_for_room(keyspace))
@@ -212,7 +214,7 @@ impl Store {
     /// A fresh segment of at least `len` bytes: the spare, or one made now, while the writer waits.
     fn next_segment(&self, len: u64) -> Result<Segment> {
         loop {
-            let mut segments = lock(&self.segments);
+            let mut segments = lock(&self.log.segments);
             if segments.has_spare(len)
                 && let Some(segment) = segments.take_spare()
             {
@@ -230,12 +232,13 @@ impl Store {
         let mut log = self.log();
         let previous = log.has_begun().then(|| log.number());
         log.rotate(segment)?;
-        self.current_log
+        self.log
+            .current
             .store(log.number().get(), Ordering::Release);
         drop(log);
-        lock(&self.segments).begun(previous, self.clock.monotonic());
-        self.spare_due.store(false, Ordering::Relaxed);
-        self.log_grew.store(true, Ordering::Relaxed);
+        lock(&self.log.segments).begun(previous, self.clock.monotonic());
+        self.log.spare_due.store(false, Ordering::Relaxed);
+        self.log.grew.store(true, Ordering::Relaxed);
         match previous {
             Some(_) => Ok(()),
             None => self.release_replayed_logs(),
@@ -254,29 +257,29 @@ impl Store {
 
     /// Whether the next segment should be made now.
     pub(crate) fn wants_spare(&self) -> bool {
-        self.spare_due.load(Ordering::Relaxed) && lock(&self.segments).wants_spare()
+        self.log.spare_due.load(Ordering::Relaxed) && lock(&self.log.segments).wants_spare()
     }
 
     /// Makes the next segment, of at least `len` bytes, unless there is one or somebody is at it: then
     /// waits for that. One at a time: the log goes up in the order of their numbers.
     pub(crate) fn prepare_spare(&self, len: u64) -> Result<()> {
         let preparation = {
-            let mut segments = lock(&self.segments);
+            let mut segments = lock(&self.log.segments);
             while segments.is_preparing() {
-                let waited = self.segment_prepared.wait(segments);
+                let waited = self.log.segment_prepared.wait(segments);
                 segments = waited.unwrap_or_else(PoisonError::into_inner);
             }
             if segments.has_spare(len) {
                 return Ok(());
             }
-            segments.begin(self.numbers.issue(), len)
+            segments.begin(self.contents.numbers.issue(), len)
         };
         self.finish_preparation(preparation)
     }
 
     fn finish_preparation(&self, preparation: Preparation) -> Result<()> {
         let prepared = self.prepare_segment(preparation);
-        let mut segments = lock(&self.segments);
+        let mut segments = lock(&self.log.segments);
         let result = match prepared {
             Ok(segment) => {
                 segments.put_spare(segment);
@@ -288,7 +291,7 @@ impl Store {
             }
         };
         drop(segments);
-        self.segment_prepared.notify_all();
+        self.log.segment_prepared.notify_all();
         result
     }
 
@@ -308,7 +311,7 @@ impl Store {
         if let Err(error) = listed {
             if is_unknown {
                 self.commit.fail(error.clone());
-            } else if !lock(&self.segments).retire(number, segment.len()) {
+            } else if !lock(&self.log.segments).retire(number, segment.len()) {
                 self.discard_file(&files::log_path(&self.options.path, number));
             }
             return Err(error);
@@ -317,17 +320,17 @@ impl Store {
     }
 
     /// Seals the memtables that hold the oldest part of a log that has grown too long.
-    pub(super) fn bound_log(&self, token: &Token<'_>) {
-        let len_max = match self.space.is_short() {
+    pub(in crate::store) fn bound_log(&self, token: &Token<'_>) {
+        let len_max = match self.limits.space.is_short() {
             // Each delete that comes now takes log, of the room that is kept free.
-            true => self.share.kept_for_deletes(),
-            false => self.share.log_len_max(&self.options),
+            true => self.limits.share.kept_for_deletes(),
+            false => self.limits.share.log_len_max(&self.options),
         };
         if self.live_log_len() <= len_max {
             return;
         }
         let needed = self.first_needed_log(&[]);
-        for keyspace in self.keyspaces.all().values() {
+        for keyspace in self.contents.keyspaces.all().values() {
             if keyspace.view().active.first_log() == Some(needed) {
                 self.seal_memtable(keyspace, token);
             }

@@ -1,0 +1,97 @@
+//! What an open store may take of memory, of the disk's room and of its time, and what holds writers back.
+//!
+//! # Invariants
+//! - limits-1: the pressure on writers is that of the latest views: an older picture never replaces a newer one.
+
+use std::sync::{Arc, Mutex};
+
+use ringwood_env::{Clock, LatchedDisk};
+
+use crate::budget::MemoryBudget;
+use crate::compaction::{self, WritePressure};
+use crate::keyspaces::Keyspaces;
+use crate::locks::lock;
+use crate::options::Options;
+use crate::pressure::Pressure;
+use crate::rate::RateLimiter;
+use crate::reserve::Reserve;
+use crate::space::{Share, Space};
+
+/// Memtables that may wait to be written out before writes must wait for them.
+const SEALED_MAX: usize = 3;
+
+pub(crate) struct Limits {
+    pub(crate) budget: Arc<MemoryBudget>,
+    pub(crate) share: Share,
+    pub(crate) space: Space,
+    pub(crate) reserve: Reserve,
+    pub(crate) rate: RateLimiter,
+    pub(crate) pressure: Pressure,
+    pressure_update: Mutex<()>,
+}
+
+impl Limits {
+    pub(crate) fn new(
+        options: &Options,
+        budget: Arc<MemoryBudget>,
+        share: Share,
+        reserve: Reserve,
+    ) -> Self {
+        Self {
+            budget,
+            share,
+            space: Space::default(),
+            reserve,
+            rate: RateLimiter::new(
+                options.background_rate,
+                Arc::clone(&options.clock),
+                std::thread::sleep,
+            ),
+            pressure: Pressure::new(options.threads > 0),
+            pressure_update: Mutex::default(),
+        }
+    }
+
+    /// Recomputes how far background work is behind.
+    pub(super) fn update_pressure(&self, keyspaces: &Keyspaces, clock: &dyn Clock) {
+        // INVARIANT limits-1.
+        let _turn = lock(&self.pressure_update);
+        let keyspaces = keyspaces.all();
+        let wanted = keyspaces.values().map(|keyspace| {
+            let view = keyspace.view();
+            match view.sealed.len() >= SEALED_MAX {
+                true => WritePressure::Stop,
+                false => compaction::pressure(&view.version, &keyspace.options),
+            }
+        });
+        self.pressure.update(wanted, clock.monotonic());
+    }
+
+    /// Whether the disk has room for puts, where `in_memory_len` bytes are still to be written out.
+    pub(super) fn look_for_space(
+        &self,
+        disk: &LatchedDisk,
+        options: &Options,
+        in_memory_len: u64,
+    ) -> bool {
+        self.share.follow_quota(disk, &options.path);
+        // INVARIANT space-1
+        let wanted = self.share.kept_free() + in_memory_len + self.reserve.lacks();
+        let look = || self.space.look(disk, &options.path, wanted);
+        look() || self.asks_for_more(disk, options, wanted) && look()
+    }
+
+    /// Whether a quota that once refused a write gives more by now. Asked now and then.
+    fn asks_for_more(&self, disk: &LatchedDisk, options: &Options, wanted: u64) -> bool {
+        if disk.withheld() == 0 || !self.space.may_ask(options.clock.monotonic()) {
+            return false;
+        }
+        // Others are left as much meanwhile.
+        let free = options.disk.available_space(&options.path);
+        let gives = free.is_ok_and(|free| free / 2 >= wanted) && self.reserve.could_hold(wanted);
+        if gives {
+            disk.forget_withheld();
+        }
+        gives
+    }
+}

@@ -1,0 +1,234 @@
+//! The log of an open store: its end, how much of it is needed, and when it is synced.
+//!
+//! # Invariants
+//! - log-1: a segment is listed in the manifest before it is written, and until nothing needs it.
+//! - log-2: a writer waits for the disk for the sake of its own write only, as far as can be: segments are made
+//!   ahead of it, and what a flush needs synced is synced beside it.
+
+mod room;
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+
+use ringwood_env::Clock;
+
+use super::Store;
+use crate::error::{Error, Result};
+use crate::files::{self, FileNumber};
+use crate::keyspaces::OpenKeyspace;
+use crate::locks::lock;
+use crate::manifest::Edit;
+use crate::plant::{Pause, Plant, is_planted, pause};
+use crate::view::LoggedMemtable;
+use crate::wal::{Frame, LogWriter, SegmentPool, segment_len_for};
+
+/// The log and its segments.
+pub(crate) struct Log {
+    /// Written by the commit token's holder; locked for a moment by a flush that frees segments.
+    writer: Mutex<LogWriter>,
+    /// Number of the writer's segment, to be read without it.
+    current: AtomicU64,
+    /// Whether the present segment is so full that the next one should be made.
+    spare_due: AtomicBool,
+    grew: AtomicBool,
+    segments: Mutex<SegmentPool>,
+    /// Signalled when a preparation ends.
+    segment_prepared: Condvar,
+}
+
+impl Log {
+    pub(crate) fn new(writer: LogWriter, segments: SegmentPool) -> Self {
+        Self {
+            current: AtomicU64::new(writer.number().get()),
+            writer: Mutex::new(writer),
+            spare_due: AtomicBool::new(false),
+            grew: AtomicBool::new(false),
+            segments: Mutex::new(segments),
+            segment_prepared: Condvar::new(),
+        }
+    }
+
+    /// Bytes of all segments, those that are kept for another use too.
+    pub(crate) fn disk_len(&self) -> u64 {
+        lock(&self.segments).bytes()
+    }
+
+    /// Whether a segment was begun since this was last asked.
+    pub(super) fn has_grown(&self) -> bool {
+        self.grew.swap(false, Ordering::Relaxed)
+    }
+}
+
+impl Store {
+    pub(super) fn end_log(&self) -> Result<()> {
+        self.check_not_failed()?;
+        self.flush_before_close();
+        let end = {
+            let mut log = self.log();
+            log.close(self.clock.wall())?;
+            log.has_begun().then(|| log.position())
+        };
+        let next = self.contents.numbers.issue();
+        let edits = if self.has_unflushed() {
+            // Where no log has begun, nothing was written: the next open reads what this one has read.
+            let Some(end) = end else {
+                return Ok(());
+            };
+            // Written by now and never again: noted, so that a log which is not all there at the next
+            // open is damage, and no tail torn off by a crash.
+            vec![Edit::SealLogs {
+                last: end.log,
+                end: end.offset,
+                next,
+            }]
+        } else {
+            vec![
+                Edit::LastSeq(self.commit.published()),
+                Edit::ClockHigh(self.clock.wall()),
+                Edit::MinLog { number: next },
+            ]
+        };
+        match self.release_logs(&edits) {
+            Ok(()) => {
+                let unwanted = lock(&self.log.segments).give_back();
+                self.discard_logs(unwanted);
+            }
+            Err(error) => {
+                tracing::warn!(%error, "the log was closed, but its end could not be noted");
+            }
+        }
+        Ok(())
+    }
+
+    /// Bytes that must be written before the log can go, the next segment's included.
+    pub(crate) fn in_memory_len(&self) -> u64 {
+        self.unflushed_len() as u64 + lock(&self.log.segments).next_len()
+    }
+
+    /// The log. Held by the token's holder while it writes, and for moments by others.
+    pub(crate) fn log(&self) -> MutexGuard<'_, LogWriter> {
+        lock(&self.log.writer)
+    }
+
+    /// The segment written now. Read BEFORE looking at memtables: whatever is applied later stands in
+    /// this segment or in a later one.
+    pub(crate) fn current_log(&self) -> FileNumber {
+        FileNumber::new(self.log.current.load(Ordering::Acquire))
+    }
+
+    /// The oldest log that some memtable needs, but for those in `flushed`.
+    pub(crate) fn first_needed_log(&self, flushed: &[Arc<LoggedMemtable>]) -> FileNumber {
+        if is_planted(Plant::CurrentLogAfterMemtables) {
+            let needed = self.first_log_in_memtables(flushed);
+            pause(Pause::NeededLog);
+            let current = self.current_log();
+            return needed.map_or(current, |first| first.min(current));
+        }
+        let current = self.current_log();
+        pause(Pause::NeededLog);
+        let needed = self.first_log_in_memtables(flushed);
+        needed.map_or(current, |first| first.min(current))
+    }
+
+    fn first_log_in_memtables(&self, flushed: &[Arc<LoggedMemtable>]) -> Option<FileNumber> {
+        let keyspaces = self.contents.keyspaces.all();
+        let needed = keyspaces.values().filter_map(|keyspace| {
+            let view = keyspace.view();
+            let waiting = view
+                .memtables()
+                .filter(|memtable| !flushed.iter().any(|flushed| Arc::ptr_eq(flushed, memtable)));
+            waiting.filter_map(|memtable| memtable.first_log()).min()
+        });
+        needed.min()
+    }
+
+    /// INVARIANT install-5: makes durable what other keyspaces have in the log only. Writers go on for most of it.
+    pub(crate) fn sync_log_beside(&self, flushed: &OpenKeyspace) -> Result<()> {
+        let synced = Some(self.commit.synced());
+        let is_at_risk = |other: &Arc<OpenKeyspace>| {
+            other.id != flushed.id
+                && other
+                    .view()
+                    .memtables()
+                    .any(|one| one.table.last_seq() > synced)
+        };
+        if !self.contents.keyspaces.all().values().any(is_at_risk) {
+            return Ok(());
+        }
+        // The second time for what was written during the first.
+        for _ in 0..2 {
+            let dirty = self.log().dirty();
+            dirty.sync()?;
+        }
+        self.sync_log()
+    }
+
+    /// Makes every write that the log has durable.
+    pub(super) fn sync_log(&self) -> Result<()> {
+        let begin = self.clock.monotonic();
+        let result = self.log().sync();
+        self.counters
+            .log_sync
+            .record(self.clock.monotonic().saturating_sub(begin));
+        result
+    }
+
+    /// The log, in a segment that has room for the frame.
+    pub(super) fn log_with_room_for(&self, frame: &Frame) -> Result<MutexGuard<'_, LogWriter>> {
+        loop {
+            let log = self.log();
+            if log.fits(frame) {
+                return Ok(log);
+            }
+            let durability = log.has_begun().then(|| log.durability());
+            drop(log);
+            lock(&self.log.segments).expect(durability.unwrap_or_default());
+            let len = segment_len_for(frame.payload_len());
+            match self.leave_segment(len) {
+                Err(error) if error.is_disk_full() => {
+                    self.limits.space.note_full();
+                    // INVARIANT reserve-1
+                    if !self.limits.reserve.give_up_half() {
+                        return Err(Error::DiskFull {
+                            path: self.options.path.clone(),
+                        });
+                    }
+                }
+                left => left?,
+            }
+            self.jobs.wake();
+        }
+    }
+
+    /// Has the next segment made, once it is time.
+    pub(super) fn ask_for_spare(&self, log: &LogWriter) {
+        if log.is_well_begun() && !self.log.spare_due.load(Ordering::Relaxed) {
+            self.log.spare_due.store(true, Ordering::Relaxed);
+            self.jobs.wake();
+        }
+    }
+
+    /// Keeps obsolete log segments for another use, or deletes them. INVARIANT install-3: the
+    /// manifest, durably, does not list them any more.
+    pub(crate) fn free_logs(&self, logs: impl Iterator<Item = FileNumber>, min_log: FileNumber) {
+        self.log().release_below(min_log);
+        for number in logs {
+            let kept = {
+                let mut segments = lock(&self.log.segments);
+                let len = segments.len_of(number);
+                segments.retire(number, len)
+            };
+            if !kept {
+                self.discard_file(&files::log_path(&self.options.path, number));
+            }
+        }
+        let unwanted = {
+            let mut segments = lock(&self.log.segments);
+            match self.limits.space.is_short() {
+                true => segments.give_back(),
+                false => segments.misfits(),
+            }
+        };
+        self.discard_logs(unwanted);
+    }
+}
