@@ -97,6 +97,14 @@ pub trait Disk: Debug + Send + Sync + 'static {
     /// `WouldBlock` where another holds it.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>>;
 
+    /// As [`lock`](Self::lock), but others may lock it in this way too, where the disk knows the difference.
+    ///
+    /// # Errors
+    /// As [`lock`](Self::lock).
+    fn lock_shared(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
+        self.lock(path)
+    }
+
     /// Bytes an ordinary user may still write below `path`.
     ///
     /// # Errors

@@ -177,6 +177,10 @@ impl Disk for LatchedDisk {
         self.with_a_file(|| self.disk.lock(path))
     }
 
+    fn lock_shared(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
+        self.disk.lock_shared(path)
+    }
+
     fn available_space(&self, path: &Path) -> io::Result<u64> {
         let free = self.disk.available_space(path)?;
         Ok(free.saturating_sub(self.withheld()))

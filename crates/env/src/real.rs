@@ -110,27 +110,11 @@ impl Disk for RealDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
-        let made = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(path);
-        let file = match made {
-            // Who may not write may look on all the same, and is kept from it while somebody writes.
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::PermissionDenied
-                ) =>
-            {
-                File::open(path).map_err(|_| error)?
-            }
-            made => made?,
-        };
-        flock(&file, FlockOperation::NonBlockingLockExclusive)?;
-        let path = path.to_owned();
-        Ok(Box::new(RealLock { file, path }))
+        lock(path, FlockOperation::NonBlockingLockExclusive)
+    }
+
+    fn lock_shared(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
+        lock(path, FlockOperation::NonBlockingLockShared)
     }
 
     fn available_space(&self, path: &Path) -> io::Result<u64> {
@@ -145,6 +129,30 @@ impl Disk for RealDisk {
     fn open_files_max(&self) -> Option<u64> {
         getrlimit(Resource::Nofile).current
     }
+}
+
+fn lock(path: &Path, how: FlockOperation) -> io::Result<Box<dyn DiskLock>> {
+    let made = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(path);
+    let file = match made {
+        // Who may not write may look on all the same, and is kept from it while somebody writes.
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::PermissionDenied
+            ) =>
+        {
+            File::open(path).map_err(|_| error)?
+        }
+        made => made?,
+    };
+    flock(&file, how)?;
+    let path = path.to_owned();
+    Ok(Box::new(RealLock { file, path }))
 }
 
 /// Memory that direct I/O takes.

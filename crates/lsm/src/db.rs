@@ -14,6 +14,7 @@ use crate::batch::{Batch, KeyspaceId};
 use crate::checkpoint;
 use crate::cursor::ReadTier;
 use crate::error::{Error, Result};
+use crate::feed::ChangeFeed;
 use crate::iter::Iter;
 use crate::jobs::Job;
 use crate::key::SeqNo;
@@ -97,7 +98,10 @@ impl Db {
     /// # Errors
     /// [`Error::Locked`], [`Error::NotFound`], [`Error::UnsupportedFormat`], [`Error::Corruption`],
     /// [`Error::InvalidOption`], [`Error::Io`]. Nothing was changed.
-    pub fn open(options: Options) -> Result<Self> {
+    pub fn open(mut options: Options) -> Result<Self> {
+        if options.read_only {
+            options.threads = 0;
+        }
         let threads = options.threads;
         let (store, lock, report) = recovery::open(options, threads > 0, TimeSource::Store)?;
         let pool = Pool::start(&store, threads);
@@ -230,6 +234,17 @@ impl Db {
             .take(|| self.inner.store.commit.published())
     }
 
+    /// Every change behind `after`, in order, as the log has them. `after` is [`SeqNo::ZERO`], the moment of a snapshot,
+    /// or where an earlier feed [stood](ChangeFeed::position), also before a restart.
+    #[must_use]
+    pub fn changes(&self, after: SeqNo) -> ChangeFeed {
+        ChangeFeed::new(
+            Arc::clone(&self.inner.store),
+            after,
+            self.inner.report.last_change,
+        )
+    }
+
     /// Writes out every memtable and waits for it.
     ///
     /// # Errors
@@ -315,7 +330,7 @@ impl Db {
         if lock.is_in_place() {
             let synced = self.synced().get();
             // A store at rest leaves its disk alone.
-            if lock.noted() != Some(synced) {
+            if lock.noted() != Some(synced) && !self.inner.store.options.read_only {
                 lock.note(synced);
             }
             return;
@@ -556,6 +571,9 @@ impl Inner {
         };
         // ORDER: no job and no write runs while the log is ended; the directory is unlocked last.
         running.pool.stop();
+        if self.store.options.read_only {
+            return Ok(());
+        }
         self.store.close()?;
         running.lock.note(self.store.commit.synced().get());
         Ok(())

@@ -4,6 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::key::SeqNo;
+
 /// Result of an engine operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -208,6 +210,18 @@ pub enum Error {
     Panicked {
         /// The thread's name.
         thread: String,
+    },
+
+    /// The store was opened with [`Options::read_only`](crate::Options::read_only). Nothing was changed.
+    #[error("the store is open for reading only")]
+    ReadOnly,
+
+    /// The log does not go on from where a feed stands: that part of it was given up or is damaged, or the position is
+    /// not of this store's history. Begin anew with a snapshot, and a feed from its moment.
+    #[error("the log does not have the changes behind number {}; read a snapshot and follow from there, and consider a larger log_len_kept", after.get())]
+    ChangesGone {
+        /// The last change that the feed has given.
+        after: SeqNo,
     },
 
     /// The store was closed.

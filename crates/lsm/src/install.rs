@@ -135,7 +135,7 @@ impl Store {
         }
         edits.push(Edit::ClockHigh(self.clock.wall()));
         edits.push(Edit::MinLog {
-            number: self.first_needed_log(memtables),
+            number: self.first_kept_log(memtables),
         });
         let logs_before: Vec<_> = manifest.state().logs.iter().copied().collect();
         self.append_or_remove(&mut manifest, &edits, &added.new)?;

@@ -28,6 +28,7 @@ mod commit;
 mod compaction;
 mod db;
 mod expiry;
+mod feed;
 mod files;
 mod flush;
 #[cfg(fuzzing)]
@@ -74,6 +75,7 @@ pub use batch::{Batch, KeyspaceId};
 pub use cursor::ReadTier;
 pub use db::{Db, Keyspace, Update};
 pub use error::{Corruption, CorruptionKind, Error, Result, TargetProblem};
+pub use feed::{Change, ChangeFeed, Operation};
 pub use files::is_store_file;
 pub use iter::{Entries, Iter};
 pub use jobs::Job;

@@ -43,6 +43,9 @@ pub struct Options {
     pub path: PathBuf,
     /// Make a store where there is none (on). Otherwise that is [`Error::NotFound`].
     pub create: bool,
+    /// Only read (off): no byte of the store is changed, no thread is started, and whatever would write is
+    /// [`Error::ReadOnly`]. Any number may have a store open so, while nobody has it open to write.
+    pub read_only: bool,
     /// ALL memory the engine may hold: memtables, block cache, open tables, write buffers, and what
     /// compactions need. More means fewer disk reads; the process's own few MiB come on top.
     pub memory_budget: usize,
@@ -61,6 +64,9 @@ pub struct Options {
     /// When the log is longer than this, the memtable that holds its oldest part is written out.
     /// `None`: four memtables.
     pub log_len_max: Option<u64>,
+    /// At least so many bytes of log segments stay although tables have their changes, for a
+    /// [`ChangeFeed`](crate::ChangeFeed) that is behind; also over restarts, but not on a full disk. Opening reads them.
+    pub log_len_kept: u64,
     /// Threads for flushes and compactions, beside the one that writes the log. 0: no threads at
     /// all; the caller takes jobs with `next_job` and runs them.
     pub threads: usize,
@@ -90,11 +96,13 @@ impl Options {
         Self {
             path: path.into(),
             create: true,
+            read_only: false,
             memory_budget: 512 * MIB,
             cache_len_max: None,
             memtable_len: None,
             log_segment_len: 64 * MIB as u64,
             log_len_max: None,
+            log_len_kept: 0,
             threads: 2,
             background_rate: None,
             open_tables_max: 4096,

@@ -392,8 +392,8 @@ impl Deadlines for Store {
     }
 
     fn has_passed(&self, deadline: UnixMillis, tier: ReadTier) -> Result<bool> {
-        // INVARIANT expiry-1.
-        if self.expiry.is_noted(deadline) {
+        // INVARIANT expiry-1; but who only reads can promise nothing of the next open.
+        if self.expiry.is_noted(deadline) || self.options.read_only {
             return Ok(true);
         }
         // INVARIANT expiry-2. Nor does anybody come to note it once the store has failed.

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ringwood_env::{Clock, Disk, DiskLock, LatchedDisk, UnixMillis};
+use ringwood_env::{Clock, Disk, DiskLock, LatchedDisk, OpenMode, UnixMillis};
 
 use crate::batch::{BatchReader, StoreTag};
 use crate::budget::MemoryBudget;
@@ -41,9 +41,10 @@ use crate::statistics::Counters;
 use crate::store::{Contents, Limits, Log, Store, apply};
 use crate::tables::TableCache;
 use crate::view::LoggedMemtable;
+use crate::wal::format::LogPosition;
 use crate::wal::{
     LiveSegment, LogWriter, Recovered, Segment, SegmentPool, TornTail, holds_frames,
-    payload_len_max, recover,
+    payload_len_max, read_log, recover,
 };
 
 /// What opening a store found.
@@ -180,7 +181,9 @@ pub(crate) fn open(
         share.segment_len_max(&options),
         SEGMENTS_KEPT,
     );
-    remove_leftovers(&*disk, &options, &manifest, &mut segments)?;
+    if !options.read_only {
+        remove_leftovers(&*disk, &options, &manifest, &mut segments)?;
+    }
     let number = manifest.numbers().issue();
     let mut edits = Vec::new();
     if let Some(end) = recovered.end {
@@ -195,14 +198,18 @@ pub(crate) fn open(
         Edit::ClockHigh(expired_until),
     ]);
     // Most logs are in tables: a store that is opened often must not grow by it.
-    let min_log = first_needed_log(&keyspaces).unwrap_or(number);
+    let needed = first_needed_log(&keyspaces).unwrap_or(number);
+    let min_log = segments.first_kept(needed, options.log_len_kept);
     let opening = Opening {
         number,
         edits,
         min_log,
     };
     let reserve = Reserve::open(Arc::clone(&options.disk), &options.path);
-    let segment = opening.begin_log(&disk, &options, &reserve, &mut manifest, &mut segments)?;
+    let segment = match options.read_only {
+        true => None,
+        false => opening.begin_log(&disk, &options, &reserve, &mut manifest, &mut segments)?,
+    };
     if segment.is_some() {
         segments.begun(None, clock.monotonic());
     }
@@ -244,6 +251,9 @@ pub(crate) fn open(
         disk,
         clock,
     });
+    if store.options.read_only {
+        return Ok((store, lock, report));
+    }
     store.free_logs(state.logs.into_iter().filter(|log| *log < min_log), min_log);
     store.measure_reserve();
     store.look_for_space();
@@ -400,6 +410,9 @@ fn first_needed_log(keyspaces: &Keyspaces) -> Option<FileNumber> {
 const SEGMENTS_KEPT: usize = 4;
 
 fn enter_directory(disk: &dyn Disk, options: &Options) -> Result<Box<dyn DiskLock>> {
+    if options.read_only {
+        return lock_to_read(disk, options);
+    }
     if !options.create {
         return lock_store(disk, options);
     }
@@ -409,12 +422,39 @@ fn enter_directory(disk: &dyn Disk, options: &Options) -> Result<Box<dyn DiskLoc
         Err(error) if error.kind() == io::ErrorKind::NotFound => create_directory(disk, path)?,
         Err(error) => return Err(Error::io("list", path, error)),
     }
-    lock_directory(disk, options)
+    lock_directory(disk, options, Disk::lock)
 }
 
 /// Locks the directory, where there is a store or what is left of one. Anywhere else it would leave
 /// a lock file among what is somebody else's.
 pub(crate) fn lock_store(disk: &dyn Disk, options: &Options) -> Result<Box<dyn DiskLock>> {
+    if options.read_only {
+        return Err(Error::ReadOnly);
+    }
+    find_store(disk, options)?;
+    lock_directory(disk, options, Disk::lock)
+}
+
+/// The same against writers only. A copy without a lock file, where none can be made, is read without.
+pub(crate) fn lock_to_read(disk: &dyn Disk, options: &Options) -> Result<Box<dyn DiskLock>> {
+    #[derive(Debug)]
+    struct Unlocked;
+    impl DiskLock for Unlocked {}
+
+    find_store(disk, options)?;
+    let is_missing = || disk.file_len(&options.file(files::LOCK)).is_err();
+    match lock_directory(disk, options, Disk::lock_shared) {
+        Err(Error::Io { source, .. })
+            if source.kind() == io::ErrorKind::ReadOnlyFilesystem
+                || source.kind() == io::ErrorKind::PermissionDenied && is_missing() =>
+        {
+            Ok(Box::new(Unlocked))
+        }
+        locked => locked,
+    }
+}
+
+fn find_store(disk: &dyn Disk, options: &Options) -> Result<()> {
     let path = &options.path;
     let names = disk.read_dir(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => Error::NotFound { path: path.clone() },
@@ -424,13 +464,17 @@ pub(crate) fn lock_store(disk: &dyn Disk, options: &Options) -> Result<Box<dyn D
     if !names.iter().any(|entry| is_ours(&entry.name)) {
         return Err(Error::NotFound { path: path.clone() });
     }
-    lock_directory(disk, options)
+    Ok(())
 }
 
 /// Locks the directory of a store for this process.
-fn lock_directory(disk: &dyn Disk, options: &Options) -> Result<Box<dyn DiskLock>> {
+fn lock_directory(
+    disk: &dyn Disk,
+    options: &Options,
+    lock: impl Fn(&(dyn Disk + 'static), &Path) -> io::Result<Box<dyn DiskLock>>,
+) -> Result<Box<dyn DiskLock>> {
     let lock_path = options.file(files::LOCK);
-    disk.lock(&lock_path).map_err(|error| match error.kind() {
+    lock(disk, &lock_path).map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => Error::Locked {
             path: lock_path.clone(),
         },
@@ -515,6 +559,12 @@ pub(crate) fn unlisted_logs(
 
 fn open_manifest(disk: &Arc<LatchedDisk>, options: &Options) -> Result<(Manifest, bool)> {
     let disk = Arc::clone(disk) as Arc<dyn Disk>;
+    if options.read_only {
+        return Ok((
+            Manifest::open_as(disk, &options.path, OpenMode::Read)?,
+            false,
+        ));
+    }
     match Manifest::open(Arc::clone(&disk), &options.path) {
         Err(Error::NotFound { .. }) if options.create => {
             let random = &options.random;
@@ -599,7 +649,8 @@ fn replay_log(
     report: &mut OpenReport,
 ) -> Result<Recovered> {
     let live = live_segments(options, state);
-    let recovered = recover(disk, &live, &mut |frame| {
+    let read = if options.read_only { read_log } else { recover };
+    let recovered = read(disk, &live, &mut |frame| {
         let batches = BatchReader::new(frame.payload);
         refuse_unknown_keyspace(options, state, batches.clone())?;
         let nobody = || Readers::At(&[]);
@@ -654,6 +705,20 @@ pub(crate) fn live_segments(options: &Options, state: &State) -> Vec<LiveSegment
         LogPart::Nothing => None,
     };
     state.logs.iter().filter_map(part).collect()
+}
+
+/// The same of an open store, whose log has come to `written`.
+pub(crate) fn written_segments(
+    options: &Options,
+    state: &State,
+    written: LogPosition,
+) -> Vec<LiveSegment> {
+    let mut live = live_segments(options, state);
+    live.retain(|segment| segment.number <= written.log);
+    for segment in live.iter_mut().filter(|one| one.number == written.log) {
+        segment.end = Some(written.offset);
+    }
+    live
 }
 
 /// A log longer than a memtable becomes several, to be written out as soon as the store is open.

@@ -45,9 +45,13 @@ pub struct ClockReset {
 /// [`Db::open`](crate::Db::open) and background work, say on a full disk: the store's time is as it was,
 /// nothing is lost, and it can be done again.
 pub fn reset_clock(options: &Options) -> Result<ClockReset> {
+    if options.read_only {
+        return Err(crate::error::Error::ReadOnly);
+    }
     let options = Options {
         create: false,
         threads: 0,
+        log_len_kept: 0,
         ..options.clone()
     };
     let (store, _lock, report) = recovery::open(options, false, TimeSource::Machine)?;

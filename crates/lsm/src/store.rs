@@ -134,6 +134,9 @@ impl Store {
 
     /// Refuses what could not be written in any case.
     fn admit(&self, batch: &Batch) -> Result<()> {
+        if self.options.read_only {
+            return Err(Error::ReadOnly);
+        }
         for keyspace in batch.keyspaces() {
             self.check_keyspace(keyspace)?;
         }
@@ -174,6 +177,9 @@ impl Store {
 
     /// Fails once any write or sync of the disk has failed.
     pub(crate) fn check_writable(&self) -> Result<()> {
+        if self.options.read_only {
+            return Err(Error::ReadOnly);
+        }
         if self.commit.is_closed() {
             return Err(Error::Closed);
         }

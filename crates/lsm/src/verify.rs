@@ -59,22 +59,14 @@ impl VerifyReport {
     }
 }
 
-/// Reads and checks everything of a store that no process has open. Changes nothing.
+/// Reads and checks everything of a store that no process has open to write. Changes nothing.
 ///
 /// # Errors
 /// [`Error::NotFound`], [`Error::Locked`], [`Error::UnsupportedFormat`], and [`Error::Io`] where not
 /// even the directory can be read. Damage is no error: it is in the report.
 pub fn verify(options: &Options) -> Result<VerifyReport> {
     let disk = Arc::clone(&options.disk);
-    let _lock = match recovery::lock_store(&*disk, options) {
-        // A copy without a lock where none can be made: nobody writes there.
-        Err(Error::Io { source, .. })
-            if source.kind() == std::io::ErrorKind::ReadOnlyFilesystem =>
-        {
-            None
-        }
-        lock => Some(lock?),
-    };
+    let _lock = recovery::lock_to_read(&*disk, options)?;
     let mut check = Check::new(&*disk, options);
     let reading = match Manifest::read(&*disk, &options.path) {
         Ok(reading) => reading,
@@ -129,11 +121,7 @@ impl Store {
             check.report = report.clone();
             let written = self.log().position();
             let state = self.manifest().state().clone();
-            let mut live = recovery::live_segments(&self.options, &state);
-            live.retain(|segment| segment.number <= written.log);
-            for segment in live.iter_mut().filter(|one| one.number == written.log) {
-                segment.end = Some(written.offset);
-            }
+            let live = recovery::written_segments(&self.options, &state, written);
             check.logs(&state, &live)?;
             let is_current = self.manifest().state().min_log == state.min_log;
             if is_current || check.report.problems.len() == report.problems.len() {

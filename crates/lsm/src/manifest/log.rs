@@ -88,6 +88,11 @@ impl Manifest {
     /// [`Error::NotFound`] where there is none; [`Error::Corruption`] where its files are damaged or
     /// only part of them is there; [`Error::UnsupportedFormat`]; [`Error::Io`].
     pub(crate) fn open(disk: Arc<dyn Disk>, directory: &Path) -> Result<Self> {
+        Self::open_as(disk, directory, OpenMode::Write)
+    }
+
+    /// As [`Manifest::open`]; in [`OpenMode::Read`] nothing is made durable, and nothing can be appended.
+    pub(crate) fn open_as(disk: Arc<dyn Disk>, directory: &Path, mode: OpenMode) -> Result<Self> {
         let names = list(&*disk, directory)?;
         let InForce {
             path,
@@ -95,19 +100,21 @@ impl Manifest {
             replayed,
         } = InForce::read(&*disk, directory, &names)?;
         let file = disk
-            .open(&path, OpenMode::Write)
+            .open(&path, mode)
             .map_err(|error| Error::io("open", &path, error))?;
-        // INVARIANT manifest-2: what was read may so far only be in the system's memory. Where the
-        // sync of the last record failed, the system even believes that it is on disk: only bytes
-        // written again are. The records before were durable before the last was written.
-        if let Some(last) = replayed.appended {
-            file.write_at(&bytes[last.clone()], last.start as u64)
-                .map_err(|error| Error::io("write", &path, error))?;
+        if mode == OpenMode::Write {
+            // INVARIANT manifest-2: what was read may so far only be in the system's memory. Where the
+            // sync of the last record failed, the system even believes that it is on disk: only bytes
+            // written again are. The records before were durable before the last was written.
+            if let Some(last) = replayed.appended {
+                file.write_at(&bytes[last.clone()], last.start as u64)
+                    .map_err(|error| Error::io("write", &path, error))?;
+            }
+            file.sync()
+                .map_err(|error| Error::io("sync", &path, error))?;
+            disk.sync_dir(directory)
+                .map_err(|error| Error::io("sync", directory, error))?;
         }
-        file.sync()
-            .map_err(|error| Error::io("sync", &path, error))?;
-        disk.sync_dir(directory)
-            .map_err(|error| Error::io("sync", directory, error))?;
         let next = replayed.state.next_file.max(behind_all(&names));
         Ok(Self {
             disk,
@@ -122,7 +129,7 @@ impl Manifest {
             no_checkpoint_before: 0,
             damage: replayed.damage,
             owed: Vec::new(),
-            failed: None,
+            failed: (mode == OpenMode::Read).then(|| Arc::new(Error::ReadOnly)),
         })
     }
 

@@ -15,6 +15,7 @@ use ringwood_env::Clock;
 use super::Store;
 use crate::error::{Error, Result};
 use crate::files::{self, FileNumber};
+use crate::key::SeqNo;
 use crate::keyspaces::OpenKeyspace;
 use crate::locks::lock;
 use crate::manifest::Edit;
@@ -28,6 +29,7 @@ pub(crate) struct Log {
     writer: Mutex<LogWriter>,
     /// Number of the writer's segment, to be read without it.
     current: AtomicU64,
+    first_seq: SeqNo,
     /// Whether the present segment is so full that the next one should be made.
     spare_due: AtomicBool,
     grew: AtomicBool,
@@ -40,12 +42,18 @@ impl Log {
     pub(crate) fn new(writer: LogWriter, segments: SegmentPool) -> Self {
         Self {
             current: AtomicU64::new(writer.number().get()),
+            first_seq: writer.next_seq(),
             writer: Mutex::new(writer),
             spare_due: AtomicBool::new(false),
             grew: AtomicBool::new(false),
             segments: Mutex::new(segments),
             segment_prepared: Condvar::new(),
         }
+    }
+
+    /// The number of the first change since the store was opened.
+    pub(crate) fn first_seq(&self) -> SeqNo {
+        self.first_seq
     }
 
     /// Bytes of all segments, those that are kept for another use too.
@@ -69,7 +77,7 @@ impl Store {
             log.has_begun().then(|| log.position())
         };
         let next = self.contents.numbers.issue();
-        let edits = if self.has_unflushed() {
+        let edits = if self.has_unflushed() || self.log_len_kept() > 0 {
             // Where no log has begun, nothing was written: the next open reads what this one has read.
             let Some(end) = end else {
                 return Ok(());
@@ -116,8 +124,23 @@ impl Store {
         FileNumber::new(self.log.current.load(Ordering::Acquire))
     }
 
+    /// The oldest log that stays, for memtables but those in `flushed`, or for feeds.
+    pub(crate) fn first_kept_log(&self, flushed: &[Arc<LoggedMemtable>]) -> FileNumber {
+        let needed = self.first_needed_log(flushed);
+        lock(&self.log.segments).first_kept(needed, self.log_len_kept())
+    }
+
+    /// INVARIANT space-2.
+    fn log_len_kept(&self) -> u64 {
+        if self.limits.space.is_short() {
+            0
+        } else {
+            self.options.log_len_kept
+        }
+    }
+
     /// The oldest log that some memtable needs, but for those in `flushed`.
-    pub(crate) fn first_needed_log(&self, flushed: &[Arc<LoggedMemtable>]) -> FileNumber {
+    fn first_needed_log(&self, flushed: &[Arc<LoggedMemtable>]) -> FileNumber {
         if is_planted(Plant::CurrentLogAfterMemtables) {
             let needed = self.first_log_in_memtables(flushed);
             pause(Pause::NeededLog);
@@ -152,7 +175,8 @@ impl Store {
                     .memtables()
                     .any(|one| one.table.last_seq() > synced)
         };
-        if !self.contents.keyspaces.all().values().any(is_at_risk) {
+        // A log that is kept for feeds must have all that tables have.
+        if self.log_len_kept() == 0 && !self.contents.keyspaces.all().values().any(is_at_risk) {
             return Ok(());
         }
         // The second time for what was written during the first.

@@ -38,6 +38,7 @@ mod recover;
 pub(crate) mod salvage;
 pub(crate) mod segment;
 mod segment_reader;
+mod tail;
 pub(crate) mod writer;
 
 #[cfg(any(fuzzing, test))]
@@ -52,4 +53,5 @@ pub(crate) use recover::recover;
 pub(crate) use salvage::salvage;
 pub(crate) use segment::{FIRST_LEN, Preparation, Segment, SegmentPool, segment_len_for};
 pub(crate) use segment_reader::LiveSegment;
+pub(crate) use tail::Tail;
 pub(crate) use writer::LogWriter;

@@ -251,6 +251,23 @@ impl SegmentPool {
         self.lens.values().sum()
     }
 
+    /// The oldest segment that stays, where `kept_len` bytes are kept before those from `needed` on.
+    pub(crate) fn first_kept(&self, needed: FileNumber, kept_len: u64) -> FileNumber {
+        let (mut first, mut kept) = (needed, 0);
+        for (number, len) in self.lens.range(..needed).rev() {
+            if kept >= kept_len {
+                break;
+            }
+            (first, kept) = (*number, kept + len);
+        }
+        first
+    }
+
+    /// Bytes of the live segments from `first` on.
+    pub(crate) fn len_from(&self, first: FileNumber) -> u64 {
+        self.lens.range(first..).map(|(_, len)| len).sum()
+    }
+
     /// Says what the groups to come are likely to ask for.
     pub(crate) fn expect(&mut self, durability: Durability) {
         self.durability = durability;

@@ -305,7 +305,7 @@ impl<'a> SegmentReader<'a> {
     }
 }
 
-fn open(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>> {
+pub(super) fn open(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>> {
     disk.open(path, OpenMode::Read)
         .map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => Corruption::new(path, 0, CorruptionKind::MissingFile).into(),

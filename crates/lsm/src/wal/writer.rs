@@ -246,7 +246,6 @@ impl LogWriter {
     }
 
     /// The number that the next entry takes.
-    #[cfg(test)]
     pub(crate) fn next_seq(&self) -> SeqNo {
         self.next_seq
     }

@@ -135,7 +135,7 @@ impl Store {
             return Ok(()); // freed when that is written out
         }
         self.release_logs(&[Edit::MinLog {
-            number: self.first_needed_log(&[]),
+            number: self.first_kept_log(&[]),
         }])
     }
 
@@ -164,7 +164,12 @@ impl Store {
             let segments = lock(&self.log.segments);
             segments.has_obsolete() || self.has_long_segment(&segments)
         };
-        gives || self.has_unsealed()
+        gives || self.has_unsealed() || self.keeps_logs_for_feeds()
+    }
+
+    fn keeps_logs_for_feeds(&self) -> bool {
+        let needed = self.first_needed_log(&[]);
+        self.options.log_len_kept > 0 && lock(&self.log.segments).first_kept(needed, 1) < needed
     }
 
     /// Whether the present segment, or on a full disk the spare behind it, is longer than what is to come
@@ -187,6 +192,9 @@ impl Store {
                     self.seal_memtable(keyspace, &token);
                 }
             }
+        }
+        if self.keeps_logs_for_feeds() {
+            self.release_needless_logs()?;
         }
         match self.trim_log() {
             // Then there is not even room for a short segment in the place of a long one, until the
@@ -241,14 +249,13 @@ impl Store {
         self.log.grew.store(true, Ordering::Relaxed);
         match previous {
             Some(_) => Ok(()),
-            None => self.release_replayed_logs(),
+            None => self.release_needless_logs(),
         }
     }
 
-    /// Gives up the logs that were there when the store was opened and that nothing needs. Opening does so
-    /// where it has room to begin a log.
-    fn release_replayed_logs(&self) -> Result<()> {
-        let number = self.first_needed_log(&[]);
+    /// Gives up the logs that nothing needs, if there is room to say so.
+    fn release_needless_logs(&self) -> Result<()> {
+        let number = self.first_kept_log(&[]);
         match self.release_logs(&[Edit::MinLog { number }]) {
             Err(error) if error.is_disk_full() && !self.manifest().has_failed() => Ok(()),
             released => released,
@@ -326,10 +333,10 @@ impl Store {
             true => self.limits.share.kept_for_deletes(),
             false => self.limits.share.log_len_max(&self.options),
         };
-        if self.live_log_len() <= len_max {
+        let needed = self.first_needed_log(&[]);
+        if lock(&self.log.segments).len_from(needed) <= len_max {
             return;
         }
-        let needed = self.first_needed_log(&[]);
         for keyspace in self.contents.keyspaces.all().values() {
             if keyspace.view().active.first_log() == Some(needed) {
                 self.seal_memtable(keyspace, token);
