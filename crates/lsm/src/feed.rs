@@ -78,8 +78,8 @@ pub struct ChangeFeed {
 struct Place {
     /// The last change that was given.
     after: SeqNo,
-    /// Behind the last frame that was read.
-    log: Option<LogPosition>,
+    /// Behind the last frame that was read, and the number that would follow it.
+    log: Option<(LogPosition, SeqNo)>,
 }
 
 /// One poll.
@@ -164,8 +164,11 @@ impl ChangeFeed {
             changes: Vec::new(),
             len: 0,
         };
-        let is_present =
-            |segment: &LiveSegment| self.place.log.is_some_and(|at| at.log == segment.number);
+        let is_present = |segment: &LiveSegment| {
+            self.place
+                .log
+                .is_some_and(|(at, _)| at.log == segment.number)
+        };
         let first = segments.iter().position(is_present);
         if first.is_none() {
             reading.place.log = None;
@@ -188,7 +191,7 @@ impl ChangeFeed {
     fn read_segment(&self, segment: &LiveSegment, reading: &mut Reading) -> Result<bool> {
         let mut tail = Tail::open(&*self.store.disk, segment)?;
         let start = LogPosition::start_of(segment.number);
-        let mut at = reading.place.log.map_or(start, |at| at.max(start));
+        let mut at = reading.place.log.map_or(start, |(at, _)| at.max(start));
         while let Some((header, payload)) = tail.frame(at.offset)? {
             let is_enough = header.first_seq > reading.upto || reading.len >= POLL_LEN;
             if is_enough || !self.leads_to(reading.place, header.first_seq) {
@@ -206,7 +209,7 @@ impl ChangeFeed {
                 }
             }
             at.offset = header.next_offset(at.offset);
-            reading.place.log = Some(at);
+            reading.place.log = Some((at, header.next_seq()));
         }
         Ok(true)
     }
@@ -216,10 +219,18 @@ impl ChangeFeed {
     /// Each recovery from a crash leaves out [`SEQ_GAP`] numbers, more than a log holds. So within the log, a leap by just
     /// so many has passed over nothing. Before its beginning only the leap of this opening is known.
     fn leads_to(&self, place: Place, next: SeqNo) -> bool {
-        let leap = next.get().saturating_sub(place.after.get() + 1);
+        let wanted = place.after.plus(1);
         let is_of_this_opening =
             place.after == self.recovered && next == self.store.log.first_seq();
-        leap == 0 || is_of_this_opening || place.log.is_some() && leap.is_multiple_of(SEQ_GAP)
+        // Of the place too: it may be that of a snapshot with writes which the crash has taken back.
+        let is_leap_from = |last: SeqNo| {
+            [wanted, next]
+                .iter()
+                .all(|seq| seq.get() % SEQ_GAP == last.get() % SEQ_GAP)
+        };
+        next <= wanted
+            || is_of_this_opening
+            || place.log.is_some_and(|(_, last)| is_leap_from(last))
     }
 
     fn change(&self, seq: SeqNo, entry: BatchEntry<'_>) -> Change {

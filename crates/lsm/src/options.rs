@@ -187,7 +187,8 @@ pub trait ExpiryFilter: Debug + Send + Sync {
 /// block, a scan reads from several files, and what is overwritten takes room until it is collected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ValueLogOptions {
-    /// Values of at least so many bytes, at least 1.
+    /// Values of at least so many bytes, at least 1. From the default on a value fills a block of its own anyway; less
+    /// suits those who write much and hardly scan.
     pub value_len_min: usize,
     /// How much of a hundred bytes of value logs may be garbage, 1 to 60. With half as much, about twice as
     /// much is written to collect it.
@@ -197,7 +198,7 @@ pub struct ValueLogOptions {
 impl Default for ValueLogOptions {
     fn default() -> Self {
         Self {
-            value_len_min: 512,
+            value_len_min: 4 * KIB,
             garbage_percent: 20,
         }
     }

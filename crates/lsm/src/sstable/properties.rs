@@ -342,7 +342,7 @@ mod tests {
             block_len: 15,
             restart_interval: 16,
             filter_bits_per_key: 17,
-            filter_partitions: 3,
+            filter_partitions: 1,
             filter_keys: 18,
         };
         let mut encoded = properties.encode();

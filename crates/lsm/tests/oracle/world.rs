@@ -96,6 +96,7 @@ impl World {
             memtable_len: Some(memtable_len),
             log_segment_len: *random.pick(&[16 << 10, 16 << 10, 32 << 10, 64 << 10]),
             log_len_max: *random.pick(&[None, Some(64 << 10)]),
+            log_len_kept: *random.pick(&[0, 0, 0, 40 << 10]),
             threads: 0,
             open_tables_max: *random.pick(&[16, 64]),
             disk: Arc::new(disk.clone()),
