@@ -221,6 +221,11 @@ impl Loaded {
         node.data.bottom_compression = bottom;
         node.data.filter_bits_per_key = storage.filter_bits_per_key;
         node.data.table_len = storage.table_len.0;
+        node.data.value_log =
+            (storage.separate_values_from.0 > 0).then(|| ringwood_lsm::ValueLogOptions {
+                value_len_min: storage.separate_values_from.len(),
+                garbage_percent: storage.value_garbage_percent,
+            });
         let limits = &self.raw.limits;
         node.value_len_max = limits.value_len.len();
         node.batch_items_max = limits.batch_items;

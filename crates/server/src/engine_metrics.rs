@@ -248,7 +248,7 @@ fn render_latency(latency: &Latency, page: &mut Page) {
 
 fn render_tables(engine: &Statistics, page: &mut Page) {
     type Part = fn(&KeyspaceStatistics) -> u64;
-    let parts: [(&'static str, &str, Part); 6] = [
+    let parts: [(&'static str, &str, Part); 8] = [
         (
             "ringwood_memtable_bytes",
             "In the memtable that takes writes.",
@@ -279,6 +279,16 @@ fn render_tables(engine: &Statistics, page: &mut Page) {
             "Entries in tables, deletes included.",
             |part| part.table_entries,
         ),
+        (
+            "ringwood_value_log_bytes",
+            "Of the files in which long values stand apart from their keys.",
+            |part| part.value_log_bytes,
+        ),
+        (
+            "ringwood_value_log_garbage_bytes",
+            "Of those, overwritten or deleted, and not collected yet.",
+            |part| part.value_log_garbage_bytes,
+        ),
     ];
     for (name, help, part) in parts {
         page.family(name, "gauge", help);
@@ -293,7 +303,7 @@ fn render_tables(engine: &Statistics, page: &mut Page) {
     page.single(
         "ringwood_damaged_tables",
         "gauge",
-        "Tables in which compactions met damage.",
+        "Tables and value logs in which compactions met damage.",
         engine.damaged_tables.len(),
     );
     page.family("ringwood_tables", "gauge", "Tables, by level.");
@@ -303,7 +313,7 @@ fn render_tables(engine: &Statistics, page: &mut Page) {
     page.family(
         "ringwood_table_bytes",
         "gauge",
-        "Bytes of tables, by level.",
+        "Bytes of tables and of the values they point to, by level.",
     );
     for_levels(engine, |labels, level| page.sample("", labels, level.bytes));
 }

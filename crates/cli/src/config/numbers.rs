@@ -89,6 +89,21 @@ pub(super) fn numbers(raw: &Raw) -> Vec<Number> {
             32,
         ),
         size("storage.table_len", storage.table_len.0, 4 * KIB, GIB),
+        Number {
+            has_none: true,
+            ..size(
+                "storage.separate_values_from",
+                storage.separate_values_from.0,
+                64,
+                16 * MIB,
+            )
+        },
+        count(
+            "storage.value_garbage_percent",
+            storage.value_garbage_percent.into(),
+            1,
+            60,
+        ),
         size(
             "storage.log_segment_len",
             storage.log_segment_len.0,

@@ -47,7 +47,7 @@ pub(super) fn notices(now: &Reading, before: Option<&Reading>) -> Vec<Notice> {
 /// Bytes that the store takes on its disk.
 pub(super) fn disk_used(now: &Reading) -> u64 {
     let tables: u64 = now.levels().iter().map(|(_, bytes)| bytes).sum();
-    tables + now.whole("ringwood_log_disk_bytes")
+    tables + now.of_data("ringwood_value_log_garbage_bytes") + now.whole("ringwood_log_disk_bytes")
 }
 
 fn failed(now: &Reading) -> Option<Notice> {

@@ -42,6 +42,10 @@ fn items(now: &Reading, figures: &Figures) -> Vec<Item> {
         .metrics
         .get("ringwood_disk_available_bytes")
         .map(|free| format!(", {} free", human::bytes(human::whole(*free))));
+    let garbage = match now.of_data("ringwood_value_log_garbage_bytes") {
+        0 => String::new(),
+        bytes => format!(", {} to be collected", human::bytes(bytes)),
+    };
     let budget = now.value("ringwood_memory_budget_bytes");
     let memory = now.memory();
     let held: u64 = memory.iter().map(|(_, bytes)| bytes).sum();
@@ -50,7 +54,7 @@ fn items(now: &Reading, figures: &Figures) -> Vec<Item> {
         item(
             "disk",
             format!(
-                "{} used: {} of tables, {} of log{}",
+                "{} used: {} of tables, {} of log{garbage}{}",
                 human::bytes(used),
                 human::bytes(tables),
                 human::bytes(log),
