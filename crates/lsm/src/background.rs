@@ -8,8 +8,8 @@ use ringwood_env::{Clock, Disk};
 
 use crate::budget::Consumer;
 use crate::compaction::files::TableFiles;
-use crate::compaction::job::Compaction;
-use crate::compaction::output::Cuts;
+use crate::compaction::job::{Compacted, Compaction};
+use crate::compaction::output::{Cuts, Part};
 use crate::compaction::retain::Retention;
 use crate::compaction::separate::Separating;
 use crate::compaction::{CompactionKind, CompactionPlan, InProgress, ManualCompaction, Picker};
@@ -56,7 +56,7 @@ impl Store {
             snapshots: early.unwrap_or_else(|| self.moments()),
             expiry_filter: keyspace.options.expiry_filter.clone(),
             now: self.clock.wall(),
-            cuts: Cuts::at(u64::MAX, []),
+
             tables: self.new_files(keyspace, &view.version, false, References::default()),
             rate: &self.limits.rate,
             // Not cut short by closing: it is not long, and the next open would do it again.
@@ -97,26 +97,76 @@ impl Store {
         if plan.kind == CompactionKind::TrivialMove {
             return self.install_move(keyspace, &inputs, plan.output_level);
         }
-        // Each input reads ahead, and an output is written through buffers of its own.
-        let buffers = READ_AHEAD * inputs.len() + OUTPUT_BUFFERS;
-        let _buffers = self.limits.budget.reserve(Consumer::Compactions, buffers);
         let view = keyspace.view_owned();
         // ORDER: asked after the view was taken, which then has the value logs of the inputs.
         if keyspace.is_dropped() {
             return Ok(());
         }
+        let parts = plan.parts(self.options.subcompactions());
+        // Each input reads ahead, and an output is written through buffers of its own.
+        let buffers = parts.len() * (READ_AHEAD * inputs.len() + OUTPUT_BUFFERS);
+        let _buffers = self.limits.budget.reserve(Consumer::Compactions, buffers);
+        let mut outcomes = self.side_by_side(&parts, |part| {
+            self.compact_part(keyspace, plan, &view.version, part)
+        });
+        let mut made = Compacted::default();
+        for part in outcomes.iter_mut().flatten().flatten() {
+            made.tables.append(&mut part.tables);
+            made.value_logs.append(&mut part.value_logs);
+            self.counters
+                .compaction_written_bytes
+                .add(part.statistics.bytes_written);
+            tracing::debug!(keyspace = keyspace.name, kind = ?plan.kind, to = plan.output_level, ?part.statistics, "compacted");
+        }
+        // INVARIANT job-1: all parts or none.
+        if let Some(undone) = outcomes
+            .into_iter()
+            .find(|part| !matches!(part, Ok(Some(_))))
+        {
+            self.remove_files(&made.files());
+            return undone.map(drop);
+        }
+        self.counters.compaction_read_bytes.add(plan.input_len());
+        self.install_compaction(keyspace, &inputs, plan.output_level, made)
+    }
+
+    /// Works on the first part here, and on each other on a thread of its own, where there is one to be had.
+    fn side_by_side<T: Send>(&self, parts: &[Part], work: impl Fn(&Part) -> T + Sync) -> Vec<T> {
+        let work = &work;
+        std::thread::scope(|scope| {
+            let begin = |(at, part)| {
+                let thread = std::thread::Builder::new().name("ringwood-part".to_owned());
+                (at > 0 && self.jobs.has_threads)
+                    .then(|| thread.spawn_scoped(scope, move || work(part)).ok())?
+            };
+            let threads: Vec<_> = parts.iter().enumerate().map(begin).collect();
+            threads
+                .into_iter()
+                .zip(parts)
+                .map(|(thread, part)| match thread {
+                    Some(thread) => thread
+                        .join()
+                        .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+                    None => work(part),
+                })
+                .collect()
+        })
+    }
+
+    /// Makes the files for some of a plan's keys; `None` when it was cancelled.
+    fn compact_part(
+        &self,
+        keyspace: &OpenKeyspace,
+        plan: &CompactionPlan,
+        version: &Arc<Version>,
+        part: &Part,
+    ) -> Result<Option<Compacted>> {
         let older_below = |first: &[u8], last: &[u8]| {
             // L0 may hold older tables that this compaction leaves alone.
             let within_l0 = plan.output_level == 0;
             let last = Bound::Included(last);
             let mut below = plan.output_level + 1..LEVELS;
-            within_l0
-                || below.any(|level| {
-                    view.version
-                        .overlapping(level, first, last)
-                        .next()
-                        .is_some()
-                })
+            within_l0 || below.any(|level| version.overlapping(level, first, last).next().is_some())
         };
         let mut retention = self.retention(keyspace, &older_below);
         if is_planted(Plant::CollectorIgnoresSnapshots)
@@ -131,34 +181,14 @@ impl Store {
             cuts: Cuts::beside(
                 plan.table_len,
                 plan.grandparents.iter().map(|table| &**table.meta()),
-            ),
-            tables: self.new_files(
-                keyspace,
-                &view.version,
-                plan.is_bottom,
-                plan.drained.clone(),
-            ),
+            )
+            .within(part.clone()),
+            tables: self.new_files(keyspace, version, plan.is_bottom, plan.drained.clone()),
             rate: &self.limits.rate,
             urgency: Urgency::Compaction,
             cancelled: &self.jobs.stopping,
         };
-        let Some(made) = compaction.run()? else {
-            return Ok(());
-        };
-        self.counters.compaction_read_bytes.add(plan.input_len());
-        self.counters
-            .compaction_written_bytes
-            .add(made.statistics.bytes_written);
-        tracing::debug!(
-            keyspace = keyspace.name,
-            kind = ?plan.kind,
-            to = plan.output_level,
-            inputs = inputs.len(),
-            outputs = made.tables.len(),
-            statistics = ?made.statistics,
-            "compacted"
-        );
-        self.install_compaction(keyspace, &inputs, plan.output_level, made)
+        compaction.run()
     }
 
     /// Merges everything written so far from `start` up to `end` into the lowest level.

@@ -151,10 +151,7 @@ impl Target {
                 .map_err(|error| Error::io("create", &self.directory, error))?;
         }
         let filled = self.put_files(store, moment, progress).and_then(|()| {
-            // ORDER: the names are durable before a manifest speaks of them.
-            self.disk
-                .sync_dir(&self.directory)
-                .map_err(|error| Error::io("sync", &self.directory, error))?;
+            // The files' names become durable with the manifest's, before that is put in force.
             self.sync_names()?;
             let disk = Arc::clone(&self.disk) as Arc<dyn Disk>;
             Manifest::create_with(disk, &self.directory, moment.state.clone()).map(drop)

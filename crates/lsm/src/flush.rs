@@ -1,4 +1,4 @@
-//! Writes memtables out as tables of L0.
+//! Writes memtables out as one table of L0.
 //!
 //! A flush is a compaction whose inputs lie in memory: it keeps what a compaction keeps while older
 //! data lies below, so every delete stays.
@@ -30,16 +30,13 @@ pub(crate) struct Flush<'a, T> {
     pub(crate) snapshots: Vec<SeqNo>,
     pub(crate) expiry_filter: Option<Arc<dyn ExpiryFilter>>,
     pub(crate) now: UnixMillis,
-    /// Where L0 tables end, so that each overlaps little of the level below.
-    pub(crate) cuts: Cuts,
     pub(crate) tables: T,
     pub(crate) rate: &'a RateLimiter,
     pub(crate) cancelled: &'a AtomicBool,
 }
 
 impl<T: NewTables> Flush<'_, T> {
-    /// Does it; `None` when it was cancelled. The tables do not overlap: together they are one
-    /// sublevel. Empty memtables make no table.
+    /// Does it; `None` when it was cancelled. Empty memtables make no table.
     ///
     /// # Errors
     /// Those of writing tables. No table is left behind then, and the memtables stay as they are.
@@ -58,7 +55,7 @@ impl<T: NewTables> Flush<'_, T> {
                 expiry_filter: self.expiry_filter,
                 now: self.now,
             },
-            cuts: self.cuts,
+            cuts: Cuts::beside(u64::MAX, []),
             tables: self.tables,
             rate: self.rate,
             urgency: Urgency::Flush,
@@ -75,14 +72,13 @@ mod tests {
     use crate::iter::testing::TestTable;
     use crate::key::{InternalKey, Kind};
 
-    fn flush(memtables: &[Arc<Memtable>], snapshots: &[u64], cuts: Cuts) -> Vec<Arc<TestTable>> {
+    fn flush(memtables: &[Arc<Memtable>], snapshots: &[u64]) -> Vec<Arc<TestTable>> {
         let shelf = Shelf::default();
         let flush = Flush {
             memtables,
             snapshots: snapshots.iter().copied().map(SeqNo::new).collect(),
             expiry_filter: None,
             now: 50,
-            cuts,
             tables: shelf.maker(),
             rate: &no_limit(),
             cancelled: &NOT_CANCELLED,
@@ -93,10 +89,6 @@ mod tests {
             .iter()
             .map(|meta| shelf.get(meta))
             .collect()
-    }
-
-    fn uncut() -> Cuts {
-        Cuts::at(u64::MAX, [])
     }
 
     fn memtable(changes: &[(&str, u64, Kind, &[u8])]) -> Arc<Memtable> {
@@ -131,7 +123,7 @@ mod tests {
             ("b", 6, Kind::Delete, b""),
             ("c", 7, Kind::RangeDelete, b"d"),
         ]);
-        let tables = flush(&[newer, older], &[7], uncut());
+        let tables = flush(&[newer, older], &[7]);
         let [table] = &tables[..] else {
             panic!("{} tables", tables.len());
         };
@@ -156,7 +148,7 @@ mod tests {
         let changes: Vec<_> = (1..=6)
             .map(|seq| ("a", seq, Kind::Put, &b"v"[..]))
             .collect();
-        let tables = flush(&[memtable(&changes)], &[2, 4], uncut());
+        let tables = flush(&[memtable(&changes)], &[2, 4]);
         let seqs: Vec<_> = tables[0]
             .entries
             .iter()
@@ -166,21 +158,9 @@ mod tests {
     }
 
     #[test]
-    fn tables_end_where_the_caller_says() {
-        let changes = ["a", "b", "m", "n"].map(|user| (user, 1, Kind::Put, &b"v"[..]));
-        let cuts = Cuts::at(
-            u64::MAX,
-            ["b", "d", "e", "n"].map(|key| key.as_bytes().to_vec()),
-        );
-        let tables = flush(&[memtable(&changes)], &[], cuts);
-        let firsts: Vec<_> = tables.iter().map(|table| contents(table)[0].0).collect();
-        assert_eq!(firsts, ["a", "b", "m", "n"]);
-    }
-
-    #[test]
     fn empty_memtables_make_no_table() {
-        assert!(flush(&[Memtable::new(), Memtable::new()], &[], uncut()).is_empty());
+        assert!(flush(&[Memtable::new(), Memtable::new()], &[]).is_empty());
         let only_range = memtable(&[("a", 1, Kind::RangeDelete, b"b")]);
-        assert_eq!(flush(&[only_range], &[], uncut()).len(), 1);
+        assert_eq!(flush(&[only_range], &[]).len(), 1);
     }
 }

@@ -21,7 +21,7 @@ use crate::error::{Error, Result};
 use crate::files::DataFile;
 use crate::key::SeqNo;
 use crate::keyspaces::OpenKeyspace;
-use crate::manifest::{Edit, FileMeta, Manifest, Table, ValueLog, Version};
+use crate::manifest::{Edit, Manifest, Table, ValueLog, Version};
 use crate::options::KeyspaceOptions;
 use crate::plant::{Plant, is_planted};
 use crate::store::Store;
@@ -257,11 +257,8 @@ impl Store {
     }
 
     fn added_at(&self, level: usize, made: Compacted) -> Added {
-        let tables = made.tables.iter().map(FileMeta::name);
         Added {
-            new: tables
-                .chain(made.value_logs.iter().map(FileMeta::name))
-                .collect(),
+            new: made.files(),
             tables: made
                 .tables
                 .into_iter()

@@ -70,6 +70,9 @@ pub struct Options {
     /// Threads for flushes and compactions, beside the one that writes the log. 0: no threads at
     /// all; the caller takes jobs with `next_job` and runs them.
     pub threads: usize,
+    /// Ranges of keys into which a compaction of L0 is split at most, each on a thread of its own (one after another
+    /// with 0 threads): only one can run at a time, and writers wait for it. `None`: one for each of `threads` but the first.
+    pub subcompactions: Option<usize>,
     /// Most bytes a second that flushes and compactions write together. `None`: no limit.
     pub background_rate: Option<u64>,
     /// Most tables and value logs open at once; each takes a file descriptor and a few KiB of the budget.
@@ -104,6 +107,7 @@ impl Options {
             log_len_max: None,
             log_len_kept: 0,
             threads: 2,
+            subcompactions: None,
             background_rate: None,
             open_tables_max: 4096,
             expiry_filters: BTreeMap::new(),
@@ -125,6 +129,13 @@ impl Options {
         self.log_len_max
             .unwrap_or(4 * self.memtable_len() as u64)
             .max(2 * self.log_segment_len)
+    }
+
+    /// Into how many parts a compaction of L0 is split at most.
+    pub(crate) fn subcompactions(&self) -> usize {
+        self.subcompactions
+            .unwrap_or(self.threads.saturating_sub(1))
+            .max(1)
     }
 
     /// The path of a file of this store.

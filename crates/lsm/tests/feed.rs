@@ -64,7 +64,9 @@ fn lives(seed: u64, log_len_kept: u64) -> u32 {
             log_len_kept,
             ..store_kit::options(&disk)
         });
-if db.open_report().created { data.put(b"first", b"", Synced).unwrap(); }
+        if db.open_report().created {
+            data.put(b"first", b"", Synced).unwrap();
+        }
         let mut feed = db.changes(position);
         for _ in 0..*random.pick(&[0, 3, 60]) {
             let i = u32::try_from(random.below(200)).unwrap();

@@ -21,7 +21,9 @@ use std::time::Duration;
 use oracle::coverage::Coverage;
 use oracle::draw::skewed;
 use ringwood_env::{CrashMode, FaultPlan, FaultyDisk, SeededRandom};
-use ringwood_lsm::{Batch, Db, Durability, Error, KeyspaceOptions, Options, ReadOptions};
+use ringwood_lsm::{
+    Batch, Db, Durability, Error, KeyspaceOptions, Options, ReadOptions, ValueLogOptions,
+};
 
 const WRITERS: usize = 4;
 /// Writes of one writer before the power fails at the latest.
@@ -139,7 +141,7 @@ impl Machine {
     fn work(&self, db: &Db) -> [Vec<Written>; WRITERS] {
         for space in SPACES {
             let exists = db.keyspace(space).is_ok();
-            if !exists && db.create_keyspace(space, small_tables()).is_err() {
+            if !exists && db.create_keyspace(space, small_tables(self.seed)).is_err() {
                 return Default::default();
             }
         }
@@ -162,7 +164,7 @@ impl Machine {
     fn end_with_the_power(&self, db: &Db, done: &AtomicBool) {
         while !done.load(Ordering::Acquire) {
             if self.disk.is_crashed() {
-                drop(db.create_keyspace("behind the end", small_tables()));
+                drop(db.create_keyspace("behind the end", small_tables(self.seed)));
             }
             thread::sleep(Duration::from_millis(5));
         }
@@ -212,13 +214,17 @@ impl Machine {
     }
 }
 
-fn small_tables() -> KeyspaceOptions {
+fn small_tables(seed: u64) -> KeyspaceOptions {
     KeyspaceOptions {
         block_len: 1 << 10,
         table_len: 16 << 10,
         level_ratio: 3,
         l0_trigger: 2,
         l0_stop: 8,
+        value_log: seed.is_multiple_of(2).then_some(ValueLogOptions {
+            value_len_min: 16,
+            garbage_percent: 20,
+        }),
         ..KeyspaceOptions::default()
     }
 }

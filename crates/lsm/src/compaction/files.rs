@@ -106,14 +106,15 @@ mod tests {
 
     use super::*;
     use crate::batch::KeyspaceNumber;
-    use crate::compaction::job::Compacted;
-    use crate::compaction::output::Cuts;
+    use crate::compaction::job::{Compacted, Compaction};
+    use crate::compaction::output::{Boundary, Cuts};
+    use crate::compaction::retain::Retention;
     use crate::compaction::testing::{NOT_CANCELLED, Shelf, no_limit};
     use crate::files::table_path;
-    use crate::flush::Flush;
     use crate::key::{Kind, SeqNo};
     use crate::memtable::Memtable;
     use crate::options::KeyspaceOptions;
+    use crate::rate::Urgency;
     use crate::sstable::TableOwner;
 
     /// A hundred puts, a delete, and a range delete that reaches beyond them all.
@@ -138,15 +139,27 @@ mod tests {
     }
 
     fn flush(tables: impl NewTables) -> Result<Option<Compacted>> {
-        let flush = Flush {
-            memtables: &[memtable()],
-            snapshots: vec![SeqNo::new(102)],
-            expiry_filter: None,
-            now: 0,
-            cuts: Cuts::at(
-                u64::MAX,
-                ["key 030", "key 060"].map(|key| key.as_bytes().to_vec()),
-            ),
+        let memtable = memtable();
+        let flush = Compaction {
+            inputs: memtable.cursor(),
+            tombstones: memtable.range_tombstones(),
+            retention: Retention {
+                snapshots: vec![SeqNo::new(102)],
+                older_below: &|_, _| true,
+                expiry_filter: None,
+                now: 0,
+            },
+            cuts: Cuts {
+                boundaries: ["key 030", "key 060"]
+                    .map(|key| Boundary {
+                        key: key.into(),
+                        len: 1,
+                    })
+                    .into(),
+                overlap_max: 0,
+                ..Cuts::beside(u64::MAX, [])
+            },
+            urgency: Urgency::Flush,
             tables,
             rate: &no_limit(),
             cancelled: &NOT_CANCELLED,

@@ -15,11 +15,12 @@ use std::sync::atomic::AtomicBool;
 
 use ringwood_env::UnixMillis;
 
-use super::output::{Cuts, NewTables, Outputs, Paying};
+use super::output::{Cuts, NewTables, Outputs, Part, Paying};
 use super::retain::{Dropped, Fate, Retention, Sieve};
 use crate::cursor::Cursor;
 use crate::error::Result;
-use crate::key::{InternalKey, Kind};
+use crate::files::DataFile;
+use crate::key::{InternalKey, Kind, SeqNo};
 use crate::range_tombstone::RangeTombstones;
 use crate::rate::{RateLimiter, Urgency};
 use crate::sstable::{TableMeta, ValueLogMeta};
@@ -50,6 +51,22 @@ pub(crate) struct Compacted {
     pub(crate) statistics: CompactionStatistics,
 }
 
+impl Compacted {
+    pub(crate) fn files(&self) -> Vec<DataFile> {
+        let tables = self
+            .tables
+            .iter()
+            .map(|table| DataFile::Table(table.number));
+        tables
+            .chain(
+                self.value_logs
+                    .iter()
+                    .map(|log| DataFile::ValueLog(log.number)),
+            )
+            .collect()
+    }
+}
+
 /// What a compaction did.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CompactionStatistics {
@@ -76,7 +93,7 @@ impl<C: Cursor, T: NewTables> Compaction<'_, C, T> {
         };
         let outputs = Outputs::new(&mut self.tables, &self.cuts, kept, paying);
         let sieve = Sieve::new(&self.retention, self.tombstones);
-        let outcome = sift(&mut self.inputs, sieve, outputs);
+        let outcome = sift(&mut self.inputs, &self.cuts.part, sieve, outputs);
         if !matches!(outcome, Ok(Some(_))) {
             self.tables.abandon();
         }
@@ -87,13 +104,14 @@ impl<C: Cursor, T: NewTables> Compaction<'_, C, T> {
 /// Passes every input entry that is kept on to the outputs; `None` when it was cancelled.
 fn sift<T: NewTables>(
     inputs: &mut impl Cursor,
+    part: &Part,
     mut sieve: Sieve<'_>,
     mut outputs: Outputs<'_, T>,
 ) -> Result<Option<Compacted>> {
     let mut read = CompactionStatistics::default();
     let mut next_breath = 0;
-    inputs.seek_to_first()?;
-    while inputs.valid() {
+    inputs.seek(InternalKey::seek_to(&part.start, SeqNo::MAX))?;
+    while inputs.valid() && part.reaches(inputs.key().user) {
         let done = read.bytes_read + outputs.values_len();
         if done >= next_breath {
             if outputs.pay().is_break() {

@@ -23,6 +23,22 @@ pub(crate) struct Cuts {
     pub(crate) boundaries: Vec<Boundary>,
     /// Bytes of that level that one table may overlap, so that moving it on stays cheap.
     pub(crate) overlap_max: u64,
+    /// Where the first begins and the last ends.
+    pub(crate) part: Part,
+}
+
+/// The user keys that one of several workers takes of a compaction; by default all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Part {
+    pub(crate) start: Vec<u8>,
+    /// Excluded.
+    pub(crate) end: Option<Vec<u8>>,
+}
+
+impl Part {
+    pub(crate) fn reaches(&self, user: &[u8]) -> bool {
+        self.end.as_deref().is_none_or(|end| user < end)
+    }
 }
 
 /// A user key at which it is good to end a table.
@@ -52,17 +68,15 @@ impl Cuts {
             target_len,
             boundaries: below.into_iter().map(boundary).collect(),
             overlap_max: OVERLAP_RATIO.saturating_mul(target_len),
+            part: Part::default(),
         }
     }
 
-    /// Tables that end before each of `keys`, which are in order, and when they reach `target_len`.
-    pub(crate) fn at(target_len: u64, keys: impl IntoIterator<Item = Vec<u8>>) -> Self {
-        let boundary = |key| Boundary { key, len: 1 };
-        Self {
-            target_len,
-            boundaries: keys.into_iter().map(boundary).collect(),
-            overlap_max: 0,
-        }
+    /// The same, for a part of the keys.
+    pub(crate) fn within(mut self, part: Part) -> Self {
+        self.boundaries
+            .retain(|one| one.key > part.start && part.reaches(&one.key));
+        Self { part, ..self }
     }
 }
 
@@ -160,7 +174,7 @@ impl<'a, T: NewTables> Outputs<'a, T> {
             paying,
             passed: 0,
             overlapped: 0,
-            lower: Vec::new(),
+            lower: cuts.part.start.clone(),
             table: None,
             finished_len: 0,
             paid: 0,
@@ -260,7 +274,7 @@ impl<'a, T: NewTables> Outputs<'a, T> {
         // ORDER: a repair without a manifest takes a flush whose table is whole for done.
         let value_logs = self.tables.finish_values()?;
         self.pass_boundaries(None)?;
-        self.finish_table(None)?;
+        self.finish_table(self.cuts.part.end.as_deref())?;
         Ok((self.made, value_logs))
     }
 }

@@ -9,6 +9,7 @@ use std::ops::Bound;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use crate::compaction::output::Part;
 use crate::error::Corruption;
 use crate::files::FileNumber;
 use crate::manifest::{LEVELS, Table, Version, end_of};
@@ -71,6 +72,20 @@ impl CompactionPlan {
     /// Bytes of all input tables, and of the values that move.
     pub(crate) fn input_len(&self) -> u64 {
         self.tables().map(|table| table.len).sum::<u64>() + self.drained.len()
+    }
+
+    /// At most `count` ranges of about as much work, in order. Only what leaves L0 is split, where tables below begin:
+    /// other levels have many compactions at once as it is.
+    pub(crate) fn parts(&self, count: usize) -> Vec<Part> {
+        let mut parts = vec![Part::default()];
+        if let [(0, _), (_, below)] = &self.inputs[..] {
+            for table in below.iter().step_by(below.len().div_ceil(count)).skip(1) {
+                let start = table.smallest().user.to_vec();
+                parts.last_mut().expect("there is a first").end = Some(start.clone());
+                parts.push(Part { start, end: None });
+            }
+        }
+        parts
     }
 
     /// Whether all tables stay in their level.

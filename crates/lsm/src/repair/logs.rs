@@ -6,7 +6,6 @@ use std::sync::atomic::AtomicBool;
 
 use crate::batch::{BatchEntry, BatchReader, KeyspaceNumber};
 use crate::compaction::files::TableFiles;
-use crate::compaction::output::Cuts;
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileKind;
 use crate::flush::Flush;
@@ -202,7 +201,7 @@ impl Replay<'_, '_> {
             snapshots: super::tables::keep_newest().snapshots,
             expiry_filter: None,
             now: 0,
-            cuts: Cuts::at(u64::MAX, []),
+
             tables: TableFiles::new(
                 Arc::clone(&bench.disk),
                 bench.options.path.clone(),

@@ -405,7 +405,7 @@ fn merge(
         inputs: MergeCursor::new(cursors),
         tombstones: RangeTombstones::merged(&ranges, Readers::At(&retention.snapshots)),
         retention,
-        cuts: Cuts::at(options.table_len, []),
+        cuts: Cuts::beside(options.table_len, []),
         tables: TableFiles::new(
             Arc::clone(&bench.disk),
             bench.options.path.clone(),

@@ -98,6 +98,7 @@ impl World {
             log_len_max: *random.pick(&[None, Some(64 << 10)]),
             log_len_kept: *random.pick(&[0, 0, 0, 40 << 10]),
             threads: 0,
+            subcompactions: Some(1 + random.index(3)),
             open_tables_max: *random.pick(&[16, 64]),
             disk: Arc::new(disk.clone()),
             clock: Arc::clone(&clock) as _,

@@ -427,6 +427,7 @@ impl Simple<'_> {
                 now: 100,
             },
             cuts: Cuts {
+                part: Part::default(),
                 target_len: 1000,
                 boundaries: Vec::new(),
                 overlap_max: u64::MAX,
@@ -494,6 +495,7 @@ fn tables_end_with_those_below_when_half_full_or_overlapping_too_much() {
         len,
     };
     job.cuts = Cuts {
+        part: Part::default(),
         target_len: 10 * 19,
         boundaries: vec![
             boundary("c", 10),

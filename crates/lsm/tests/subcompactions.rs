@@ -1,0 +1,62 @@
+//! A compaction of L0 in parts.
+
+#![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
+
+mod store_kit;
+
+use std::ops::Bound::Unbounded;
+
+use ringwood_env::faulty::{Class, Failure, Fault, Operation};
+use ringwood_env::{FaultPlan, FaultyDisk};
+use ringwood_lsm::Durability::Buffered;
+use ringwood_lsm::{Db, Keyspace, KeyspaceOptions, Options, ReadOptions};
+use store_kit::key;
+
+/// Three short tables in the lowest level, and one above them all, with a range delete over the second.
+fn store(disk: &FaultyDisk, threads: usize) -> (Db, Keyspace) {
+    let db = Db::open(Options {
+        threads,
+        subcompactions: Some(3),
+        ..store_kit::options(disk)
+    })
+    .unwrap();
+    let data = db
+        .create_keyspace("data", KeyspaceOptions::default())
+        .unwrap();
+    for first in [0, 10, 20] {
+        for i in first..first + 10 {
+            data.put(&key(i), b"old", Buffered).unwrap();
+        }
+        data.compact().unwrap();
+    }
+    data.delete_range(&key(5), &key(25), Buffered).unwrap();
+    data.put(&key(10), b"new", Buffered).unwrap();
+    db.flush().unwrap();
+    (db, data)
+}
+
+#[test]
+fn every_part_makes_its_own_tables() {
+    for threads in [0, 2] {
+        let (db, data) = store(&FaultyDisk::new(1), threads);
+        data.compact().unwrap();
+        assert_eq!(db.statistics().keyspaces[0].levels[6].tables, 3);
+        let all = data
+            .range((Unbounded, Unbounded), &ReadOptions::default())
+            .unwrap();
+        let keys = all.entries().map(|entry| entry.unwrap().0);
+        assert!(keys.eq((0..5).chain([10]).chain(25..30).map(key)));
+    }
+}
+
+#[test]
+fn job_1_where_one_part_fails_nothing_is_left_of_any() {
+    let disk = FaultyDisk::new(1);
+    let (_db, data) = store(&disk, 0);
+    let before = disk.paths();
+    disk.set_plan(FaultPlan::fail(
+        Failure::once(Class::Only(Operation::Write), 2, Fault::NoSpace).of(".sst"),
+    ));
+    assert!(data.compact().unwrap_err().is_disk_full());
+    assert_eq!(disk.paths(), before);
+}
