@@ -6,7 +6,8 @@
 //!
 //! *Not here*: blocks that readers hold when the cache has let go of them, or never kept them. A hit takes
 //! no lock and counts in no place that others write to; to know who lets go last, each would have to. So
-//! [`Slice`](crate::Slice) says that holding many for long is memory beyond the budget.
+//! [`Slice`](crate::Slice) says that holding many for long is memory beyond the budget. Nor what an iterator
+//! has read ahead: at most 256 KiB of each level, and 4 MiB of value logs.
 //!
 //! *Invariants*
 //! - `budget-1`: the cache's capacity is what is not reserved, or the floor if that is more.

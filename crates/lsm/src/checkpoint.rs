@@ -74,8 +74,10 @@ fn capture(store: &Store) -> Result<Moment> {
     store.wait_for_flush(&sealed)?;
     let manifest = store.manifest();
     let keyspaces = store.contents.keyspaces.all();
+    let mut state = manifest.state().without_logs();
+    state.fork(&*store.options.random);
     let moment = Moment {
-        state: manifest.state().without_logs(),
+        state,
         _views: keyspaces.values().map(|one| one.view_owned()).collect(),
     };
     drop(manifest);

@@ -14,7 +14,7 @@ use crate::batch::{Batch, KeyspaceId};
 use crate::checkpoint;
 use crate::cursor::ReadTier;
 use crate::error::{Error, Result};
-use crate::feed::ChangeFeed;
+use crate::feed::{ChangeFeed, FeedPosition};
 use crate::iter::Iter;
 use crate::jobs::Job;
 use crate::key::SeqNo;
@@ -234,8 +234,7 @@ impl Db {
             .take(|| self.inner.store.commit.published())
     }
 
-    /// Every change behind `after`, in order, as the log has them. `after` is [`SeqNo::ZERO`], the moment of a snapshot,
-    /// or where an earlier feed [stood](ChangeFeed::position), also before a restart.
+    /// Every change behind `after`, in order, as the log has them. `after` is the moment of a snapshot or of a write.
     #[must_use]
     pub fn changes(&self, after: SeqNo) -> ChangeFeed {
         ChangeFeed::new(
@@ -243,6 +242,19 @@ impl Db {
             after,
             self.inner.report.last_change,
         )
+    }
+
+    /// Goes on where an earlier feed stood, also before a restart.
+    ///
+    /// # Errors
+    /// [`Error::ChangesGone`]: that feed was of another store, or this one was repaired or restored from a checkpoint.
+    pub fn resume_changes(&self, position: FeedPosition) -> Result<ChangeFeed> {
+        let feed = self.changes(position.after);
+        (feed.position() == position)
+            .then_some(feed)
+            .ok_or(Error::ChangesGone {
+                after: position.after,
+            })
     }
 
     /// Writes out every memtable and waits for it.

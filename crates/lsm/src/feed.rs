@@ -13,7 +13,7 @@ use ringwood_env::UnixMillis;
 use crate::batch::{BatchEntry, BatchReader, KeyspaceId};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::key::{Kind, SeqNo, split_deadline};
-use crate::recovery::{SEQ_GAP, written_segments};
+use crate::recovery::{SEQ_GAP, segment, written_segments};
 use crate::store::Store;
 use crate::wal::format::LogPosition;
 use crate::wal::{LiveSegment, Tail};
@@ -47,6 +47,15 @@ pub enum Operation {
     DeleteRange(Vec<u8>),
 }
 
+/// Where a feed stands: to be kept by a follower, for [`Db::resume_changes`](crate::Db::resume_changes).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FeedPosition {
+    /// Names the store. A checkpoint has another name, and so has a store that was repaired; a copy of its files has not.
+    pub store: u128,
+    /// The last change that was given.
+    pub after: SeqNo,
+}
+
 /// Follows the changes of all keyspaces of a store; that keyspaces are made and dropped is none of them.
 ///
 /// A feed holds nothing back. How far it may fall behind is [`Options::log_len_kept`](crate::Options::log_len_kept).
@@ -68,6 +77,7 @@ pub enum Operation {
 /// ```
 pub struct ChangeFeed {
     store: Arc<Store>,
+    identity: u128,
     place: Place,
     /// The last change before the store was opened.
     recovered: SeqNo,
@@ -93,17 +103,22 @@ struct Reading {
 
 impl ChangeFeed {
     pub(crate) fn new(store: Arc<Store>, after: SeqNo, recovered: SeqNo) -> Self {
+        let identity = store.manifest().state().identity;
         Self {
             store,
+            identity,
             place: Place { after, log: None },
             recovered,
         }
     }
 
-    /// The last change that was given: where another feed would go on.
+    /// Where another feed would go on.
     #[must_use]
-    pub fn position(&self) -> SeqNo {
-        self.place.after
+    pub fn position(&self) -> FeedPosition {
+        FeedPosition {
+            store: self.identity,
+            after: self.place.after,
+        }
     }
 
     /// The next changes, about 1 MiB at most, and no batch in part. None where there are no more yet: asking that costs
@@ -119,8 +134,14 @@ impl ChangeFeed {
                 return Ok(Vec::new());
             }
             let segments = self.segments();
-            let is_given_up =
-                |segment: &LiveSegment| segment.number < self.store.manifest().state().min_log;
+            let is_given_up = |segment: &LiveSegment| {
+                !self
+                    .store
+                    .manifest()
+                    .state()
+                    .all_logs()
+                    .contains(&segment.number)
+            };
             match self.read(&segments, upto) {
                 Ok(reading) => {
                     self.place = reading.place;
@@ -129,7 +150,7 @@ impl ChangeFeed {
                     }
                 }
                 // While it was read: what is left may do.
-                Err(_) if segments.first().is_some_and(is_given_up) => {}
+                Err(_) if segments.iter().any(is_given_up) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -154,7 +175,14 @@ impl ChangeFeed {
     /// The log, as far as it is written.
     fn segments(&self) -> Vec<LiveSegment> {
         let written = self.store.log().position();
-        written_segments(&self.store.options, self.store.manifest().state(), written)
+        let (options, manifest) = (&self.store.options, self.store.manifest());
+        let kept = manifest
+            .state()
+            .kept_logs
+            .iter()
+            .map(|(log, end)| segment(options, *log, Some(*end)));
+        kept.chain(written_segments(options, manifest.state(), written))
+            .collect()
     }
 
     fn read(&self, segments: &[LiveSegment], upto: SeqNo) -> Result<Reading> {
@@ -189,6 +217,10 @@ impl ChangeFeed {
 
     /// Reads on in a segment; whether the next one is to be read too.
     fn read_segment(&self, segment: &LiveSegment, reading: &mut Reading) -> Result<bool> {
+        // INVARIANT feed-2: no recovery has seen to it.
+        if self.store.options.read_only {
+            Tail::sync(&*self.store.options.disk, segment)?;
+        }
         let mut tail = Tail::open(&*self.store.disk, segment)?;
         let start = LogPosition::start_of(segment.number);
         let mut at = reading.place.log.map_or(start, |(at, _)| at.max(start));

@@ -134,10 +134,8 @@ impl Store {
             ]);
         }
         edits.push(Edit::ClockHigh(self.clock.wall()));
-        edits.push(Edit::MinLog {
-            number: self.first_kept_log(memtables),
-        });
-        let logs_before: Vec<_> = manifest.state().logs.iter().copied().collect();
+        edits.extend(self.releasing_logs(&manifest, self.first_needed_log(memtables)));
+        let logs_before = manifest.state().all_logs();
         self.append_or_remove(&mut manifest, &edits, &added.new)?;
         let version = next_version(&keyspace.view().version, &added, &[]);
         keyspace.change_view(|view| View {
@@ -145,12 +143,7 @@ impl Store {
             sealed: without(&view.sealed, memtables),
             version: Arc::clone(&version),
         });
-        let min_log = manifest.state().min_log;
-        drop(manifest);
-        self.free_logs(
-            logs_before.into_iter().filter(|log| *log < min_log),
-            min_log,
-        );
+        self.free_logs(manifest, logs_before);
         self.update_pressure();
         Ok(())
     }

@@ -75,7 +75,7 @@ pub use batch::{Batch, KeyspaceId};
 pub use cursor::ReadTier;
 pub use db::{Db, Keyspace, Update};
 pub use error::{Corruption, CorruptionKind, Error, Result, TargetProblem};
-pub use feed::{Change, ChangeFeed, Operation};
+pub use feed::{Change, ChangeFeed, FeedPosition, Operation};
 pub use files::is_store_file;
 pub use iter::{Entries, Iter};
 pub use jobs::Job;

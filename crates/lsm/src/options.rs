@@ -64,8 +64,8 @@ pub struct Options {
     /// When the log is longer than this, the memtable that holds its oldest part is written out.
     /// `None`: four memtables.
     pub log_len_max: Option<u64>,
-    /// At least so many bytes of log segments stay although tables have their changes, for a
-    /// [`ChangeFeed`](crate::ChangeFeed) that is behind; also over restarts, but not on a full disk. Opening reads them.
+    /// At least so many bytes of what was logged stay, in whole segments, although tables have them: for a
+    /// [`ChangeFeed`](crate::ChangeFeed) that is behind. Also over restarts, but not on a full disk.
     pub log_len_kept: u64,
     /// Threads for flushes and compactions, beside the one that writes the log. 0: no threads at
     /// all; the caller takes jobs with `next_job` and runs them.
@@ -201,7 +201,7 @@ pub struct ValueLogOptions {
     /// Values of at least so many bytes, at least 1. From the default on a value fills a block of its own anyway; less
     /// suits those who write much and hardly scan.
     pub value_len_min: usize,
-    /// How much of a hundred bytes of value logs may be garbage, 1 to 60. With half as much, about twice as
+    /// How much of a hundred bytes of the keyspace's files may be garbage, 1 to 60. With half as much, about twice as
     /// much is written to collect it.
     pub garbage_percent: u8,
 }

@@ -142,6 +142,13 @@ pub(crate) fn open(
         place: lock.identity(),
         ..Default::default()
     };
+    let mut segments = SegmentPool::new(
+        Arc::clone(&disk) as Arc<dyn Disk>,
+        Arc::clone(&options.random),
+        &options.path,
+        share.segment_len_max(&options),
+        SEGMENTS_KEPT,
+    );
     let recovered = replay_log(
         &*disk,
         &options,
@@ -149,6 +156,7 @@ pub(crate) fn open(
         &state,
         &keyspaces,
         &budget,
+        &mut segments,
         &mut report,
     )?;
     let after_log = recovered.next_seq.unwrap_or(SeqNo::new(1));
@@ -174,13 +182,6 @@ pub(crate) fn open(
         expired_until(&keyspaces, report.known_time, clock.wall())
     };
 
-    let mut segments = SegmentPool::new(
-        Arc::clone(&disk) as Arc<dyn Disk>,
-        Arc::clone(&options.random),
-        &options.path,
-        share.segment_len_max(&options),
-        SEGMENTS_KEPT,
-    );
     if !options.read_only {
         remove_leftovers(&*disk, &options, &manifest, &mut segments)?;
     }
@@ -199,11 +200,11 @@ pub(crate) fn open(
     ]);
     // Most logs are in tables: a store that is opened often must not grow by it.
     let needed = first_needed_log(&keyspaces).unwrap_or(number);
-    let min_log = segments.first_kept(needed, options.log_len_kept);
+    let releasing = state.releasing_logs(needed, options.log_len_kept, |log| segments.end_of(log));
     let opening = Opening {
         number,
         edits,
-        min_log,
+        releasing,
     };
     let reserve = Reserve::open(Arc::clone(&options.disk), &options.path);
     let segment = match options.read_only {
@@ -213,7 +214,6 @@ pub(crate) fn open(
     if segment.is_some() {
         segments.begun(None, clock.monotonic());
     }
-    let min_log = manifest.state().min_log;
 
     let tables = TableCache::new(
         Arc::clone(&disk) as Arc<dyn Disk>,
@@ -254,7 +254,7 @@ pub(crate) fn open(
     if store.options.read_only {
         return Ok((store, lock, report));
     }
-    store.free_logs(state.logs.into_iter().filter(|log| *log < min_log), min_log);
+    store.free_logs(store.manifest(), state.all_logs());
     store.measure_reserve();
     store.look_for_space();
     store.flush_many_logs();
@@ -268,7 +268,8 @@ struct Opening {
     number: FileNumber,
     /// What recovery found.
     edits: Vec<Edit>,
-    min_log: FileNumber,
+    /// Gives up the logs that nothing needs, once there is a new one.
+    releasing: Vec<Edit>,
 }
 
 impl Opening {
@@ -312,13 +313,7 @@ impl Opening {
         let made = segments.begin(number, 0).run();
         segments.gave_up(); // that one is used at once: the spare is still to be made
         let segment = made?;
-        let mut edits = self.edits.clone();
-        edits.extend([
-            Edit::AddLog { number },
-            Edit::MinLog {
-                number: self.min_log,
-            },
-        ]);
+        let edits = [&self.edits[..], &[Edit::AddLog { number }], &self.releasing].concat();
         manifest.append(&edits)?;
         segments.note(number, segment.len());
         Ok(segment)
@@ -646,6 +641,7 @@ fn replay_log(
     state: &State,
     keyspaces: &Keyspaces,
     budget: &Arc<MemoryBudget>,
+    segments: &mut SegmentPool,
     report: &mut OpenReport,
 ) -> Result<Recovered> {
     let live = live_segments(options, state);
@@ -658,6 +654,7 @@ fn replay_log(
         apply(keyspaces, batches, frame.first_seq, position.log, &nobody).map_err(|_| {
             Corruption::new(frame.file, frame.position.offset, CorruptionKind::Encoding)
         })?;
+        segments.note_end(frame.end());
         report.replayed += u64::from(frame.count);
         report.known_time = report.known_time.max(frame.time_ms);
         seal_full_memtables(keyspaces, share.memtable_len(options), budget);
@@ -758,6 +755,7 @@ fn remove_leftovers(
                 segments.note(number, entry.len);
                 false
             }
+            Some(FileKind::Log(number)) if state.kept_logs.contains_key(&number) => false,
             Some(FileKind::Log(number)) => !segments.retire(number, entry.len),
             // The manifest removes those before it.
             Some(FileKind::Manifest(_) | FileKind::Lock | FileKind::Current) => false,

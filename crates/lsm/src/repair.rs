@@ -156,6 +156,7 @@ impl<'a> Bench<'a> {
         let directory = &self.options.path;
         // INVARIANT repair-2.
         self.report.set_aside = lost::keep(&*self.disk, directory, &self.asides)?;
+        state.fork(&*self.options.random);
         let last_seq = state.last_seq.max(self.last_seq);
         for edit in [
             // Numbers of changes that are lost are not issued again.

@@ -51,7 +51,6 @@ pub fn reset_clock(options: &Options) -> Result<ClockReset> {
     let options = Options {
         create: false,
         threads: 0,
-        log_len_kept: 0,
         ..options.clone()
     };
     let (store, _lock, report) = recovery::open(options, false, TimeSource::Machine)?;

@@ -6,13 +6,17 @@ mod store_kit;
 
 use std::collections::BTreeMap;
 use std::ops::Bound::Unbounded;
+use std::path::Path;
+use std::sync::Arc;
 
-use ringwood_env::{CrashMode, FaultyDisk, SeededRandom};
+use ringwood_env::{CrashMode, Disk, FaultyDisk, OpenMode, SeededRandom};
 use ringwood_lsm::Durability::{Buffered, Synced};
 use ringwood_lsm::{
     ChangeFeed, Db, Error, Keyspace, KeyspaceOptions, Operation, Options, ReadOptions, SeqNo,
 };
-use store_kit::key;
+use store_kit::{after_a_crash, key, options};
+
+const LONG: [u8; 4096] = [1; 4096];
 
 type Copy = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -22,6 +26,27 @@ fn open(options: Options) -> (Db, Keyspace) {
         .keyspace("data")
         .or_else(|_| db.create_keyspace("data", KeyspaceOptions::default()));
     (db, data.unwrap())
+}
+
+fn keeping(disk: &FaultyDisk, log_len_kept: u64) -> Options {
+    Options {
+        log_len_kept,
+        ..options(disk)
+    }
+}
+
+fn work(db: &Db) {
+    while let Some(job) = db.next_job() {
+        db.run(job).unwrap();
+    }
+}
+
+fn first_file(disk: &FaultyDisk, ending: &str) -> String {
+    disk.paths()
+        .into_iter()
+        .filter(|path| path.ends_with(ending))
+        .min()
+        .unwrap()
 }
 
 fn copy_of(data: &Keyspace) -> Copy {
@@ -62,7 +87,7 @@ fn lives(seed: u64, log_len_kept: u64) -> u32 {
     for _ in 0..6 {
         let (db, data) = open(Options {
             log_len_kept,
-            ..store_kit::options(&disk)
+            ..options(&disk)
         });
         if db.open_report().created {
             data.put(b"first", b"", Synced).unwrap();
@@ -90,11 +115,9 @@ fn lives(seed: u64, log_len_kept: u64) -> u32 {
                 ),
                 _ => drop(data.put(&key(i), &value, durability).unwrap()),
             }
-            while let Some(job) = db.next_job() {
-                db.run(job).unwrap();
-            }
+            work(&db);
         }
-        position = feed.position();
+        position = feed.position().after;
         if random.chance(0.7) {
             disk = disk.image(seed);
             disk.crash(CrashMode::LoseAll);
@@ -150,13 +173,11 @@ fn a_follower_keeps_up_with_writers_on_a_real_disk() {
 fn no_more_log_is_kept_than_was_asked_for() {
     let (db, data) = open(Options {
         log_len_kept: 100_000,
-        ..store_kit::options(&FaultyDisk::new(1))
+        ..options(&FaultyDisk::new(1))
     });
     for i in 0..500 {
         data.put(&key(i), &[1; 1000], Buffered).unwrap();
-        while let Some(job) = db.next_job() {
-            db.run(job).unwrap();
-        }
+        work(&db);
     }
     db.flush().unwrap();
     assert!((100_000..200_000).contains(&db.statistics().log_disk_bytes));
@@ -166,7 +187,7 @@ fn no_more_log_is_kept_than_was_asked_for() {
 #[test]
 fn who_only_reads_changes_no_byte_even_after_a_crash() {
     let disk = FaultyDisk::new(1);
-    let (db, data) = open(store_kit::options(&disk));
+    let (db, data) = open(options(&disk));
     data.put(b"flushed", &[1; 5000], Synced).unwrap();
     db.flush().unwrap();
     data.put(b"logged", b"2", Synced).unwrap();
@@ -226,4 +247,192 @@ fn readers_share_a_store_with_each_other_and_with_no_writer() {
     drop(writer);
     let _readers = [open(true).unwrap(), open(true).unwrap()];
     assert!(matches!(open(false), Err(Error::Locked { .. })));
+}
+
+#[test]
+fn feed_2_holds_in_a_store_that_is_only_read() {
+    let disk = FaultyDisk::new(1);
+    let (_db, data) = open(options(&disk));
+    data.put(b"k", b"v", Buffered).unwrap();
+    let killed = disk.image(0);
+    let (reader, _) = open(Options {
+        read_only: true,
+        ..options(&killed)
+    });
+    let seen = reader.changes(SeqNo::ZERO).poll().unwrap();
+    let (_db, data) = open(options(&after_a_crash(&killed)));
+    assert!(
+        seen.is_empty() || data.get(b"k").unwrap().is_some(),
+        "taken back: {seen:?}"
+    );
+}
+
+#[test]
+fn feed_1_a_follower_is_told_when_a_checkpoint_was_restored() {
+    let disk = FaultyDisk::new(1);
+    let (db, data) = open(keeping(&disk, u64::MAX));
+    data.put(b"a", b"", Synced).unwrap();
+    db.checkpoint(Path::new("/backup")).unwrap();
+    data.put(b"undone", b"", Synced).unwrap();
+    let mut feed = db.changes(SeqNo::ZERO);
+    feed.poll().unwrap();
+
+    let (db, data) = open(Options {
+        path: "/backup".into(),
+        ..keeping(&disk, u64::MAX)
+    });
+    data.put(b"passed over", b"", Synced).unwrap();
+    data.put(b"z", b"", Synced).unwrap();
+    let polled = db.resume_changes(feed.position());
+    assert!(
+        matches!(polled, Err(Error::ChangesGone { .. })),
+        "{polled:?}"
+    );
+}
+
+#[test]
+fn feed_1_a_follower_is_told_when_a_repair_deleted_keys() {
+    let disk = FaultyDisk::new(1);
+    let (db, data) = open(keeping(&disk, u64::MAX));
+    let position = db
+        .changes(data.put(b"lost", &LONG, Synced).unwrap())
+        .position();
+    assert!(db.resume_changes(position).is_ok());
+    db.flush().unwrap();
+    db.close().unwrap();
+    disk.remove_file(Path::new(&first_file(&disk, ".vlog")))
+        .unwrap();
+    ringwood_lsm::repair(&options(&disk)).unwrap();
+    let (db, data) = open(keeping(&disk, u64::MAX));
+    assert!(data.get(b"lost").unwrap().is_none());
+    data.put(b"z", b"", Synced).unwrap();
+    let polled = db.resume_changes(position);
+    assert!(
+        matches!(polled, Err(Error::ChangesGone { .. })),
+        "{polled:?}"
+    );
+}
+
+#[test]
+fn a_spare_segment_does_not_count_as_kept_log() {
+    let disk = FaultyDisk::new(1);
+    let options = Options {
+        log_segment_len: 64 << 20,
+        ..keeping(&disk, 1 << 20)
+    };
+    let (db, data) = open(options.clone());
+    for i in 0..200 {
+        data.put(&key(i), &LONG, Buffered).unwrap();
+        work(&db);
+    }
+    db.flush().unwrap();
+    db.close().unwrap();
+    let (db, _) = open(options);
+    assert_eq!(db.changes(SeqNo::new(199)).poll().unwrap().len(), 1);
+}
+
+#[test]
+fn damage_in_log_that_only_feeds_need_does_not_shut_the_store() {
+    let disk = FaultyDisk::new(1);
+    let (db, data) = open(keeping(&disk, u64::MAX));
+    for i in 0..50 {
+        data.put(&key(i), &LONG, Buffered).unwrap();
+    }
+    db.flush().unwrap();
+    db.close().unwrap();
+    let oldest = disk.open(Path::new(&first_file(&disk, ".log")), OpenMode::Write);
+    oldest.unwrap().write_at(&[9; 512], 8192).unwrap();
+    Db::open(options(&disk)).unwrap();
+}
+
+/// Two keyspaces, torn crashes, kills, and another `log_len_kept` in each life.
+#[test]
+fn a_crash_leaves_a_prefix_and_the_feed_gives_just_that() {
+    for seed in 0..300 {
+        let random = SeededRandom::new(seed);
+        let mut disk = FaultyDisk::new(seed);
+        let (mut history, mut durable) = (Vec::<(SeqNo, usize, u32)>::new(), 0);
+        let (mut issued, mut count) = (vec![SeqNo::ZERO], 0);
+        for life in 0..8 {
+            let (db, data) = open(Options {
+                memtable_len: Some(24 << 10),
+                random: Arc::new(SeededRandom::new(life)),
+                ..keeping(&disk, *random.pick(&[0, 0, 70_000, u64::MAX]))
+            });
+            let other = db
+                .keyspace("other")
+                .or_else(|_| db.create_keyspace("other", KeyspaceOptions::default()));
+            let spaces = [data, other.unwrap()];
+            let is_there = |(_, space, i): &(SeqNo, usize, u32)| {
+                spaces[*space].get(&key(*i)).unwrap().is_some()
+            };
+            let left = history.iter().take_while(|one| is_there(one)).count();
+            assert!(
+                left >= durable && !history[left..].iter().any(is_there),
+                "seed {seed}"
+            );
+            history.truncate(left);
+            durable = left;
+            for _ in 0..*random.pick(&[0, 2, 30]) {
+                let (space, is_synced) = (usize::from(random.chance(0.05)), random.chance(0.1));
+                count += 1;
+                let durability = if is_synced { Synced } else { Buffered };
+                let seq = spaces[space].put(&key(count), &LONG, durability).unwrap();
+                assert!(seq > *issued.last().unwrap(), "seed {seed}");
+                issued.push(seq);
+                history.push((seq, space, count));
+                work(&db);
+                if is_synced {
+                    durable = history.len();
+                    let after = *random.pick(&issued);
+                    match db.changes(after).poll() {
+                        Ok(given) => {
+                            let due = history.iter().map(|one| one.0).filter(|seq| *seq > after);
+                            assert!(
+                                due.take(given.len().max(1))
+                                    .eq(given.iter().map(|one| one.seq)),
+                                "seed {seed}"
+                            );
+                            assert!(
+                                after == SeqNo::ZERO || history.iter().any(|one| one.0 == after),
+                                "seed {seed}"
+                            );
+                        }
+                        Err(error) => {
+                            assert!(matches!(error, Error::ChangesGone { .. }), "{error}")
+                        }
+                    }
+                }
+            }
+            if random.chance(0.8) {
+                disk = disk.image(seed);
+                if random.chance(0.8) {
+                    disk.crash(*random.pick(&[
+                        CrashMode::LoseAll,
+                        CrashMode::Prefix,
+                        CrashMode::Subset,
+                    ]));
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn space_2_a_full_disk_keeps_no_log_for_feeds() {
+    let disk = FaultyDisk::new(1);
+    disk.set_capacity(Some(8 << 20));
+    let clock = Arc::new(ringwood_env::ManualClock::new(1));
+    let (db, data) = open(Options {
+        log_len_kept: u64::MAX,
+        ..store_kit::options_by(&disk, &clock)
+    });
+    for _ in 0..5000 {
+        if data.put(b"k", &LONG, Buffered).is_err() {
+            clock.advance(std::time::Duration::from_secs(1));
+            work(&db);
+            data.put(b"k", &LONG, Buffered).unwrap();
+        }
+        work(&db);
+    }
 }

@@ -451,3 +451,42 @@ fn a_stretch_that_was_deleted_goes_without_rest() {
     }
     assert_eq!(db.statistics().keyspaces[0].table_entries, 20_000);
 }
+
+#[test]
+fn a_get_that_may_not_wait_takes_what_the_system_has_cached() {
+    use ringwood_env::{Disk, OpenMode, RealDisk};
+    let directory = tempfile::tempdir().unwrap();
+    let db = Db::open(Options::new(directory.path())).unwrap();
+    let data = db
+        .create_keyspace("data", KeyspaceOptions::default())
+        .unwrap();
+    for key in 0..100 {
+        data.put(
+            &[key],
+            &vec![key; 100 * usize::from(key)],
+            Durability::Buffered,
+        )
+        .unwrap();
+    }
+    db.flush().unwrap();
+    // Opens the table and the value log.
+    data.get(&[99]).unwrap();
+    // Not every file system can say what it has cached.
+    let any = RealDisk
+        .open(&directory.path().join("CURRENT"), OpenMode::Read)
+        .unwrap();
+    let can_say = any.read_cached_at(&mut [0], 0);
+    let at_once = ReadOptions {
+        tier: ReadTier::Memory,
+        ..ReadOptions::default()
+    };
+    for key in [10, 80] {
+        match data.get_with(&[key], &at_once) {
+            Err(Error::WouldBlock) => assert!(!can_say),
+            found => assert_eq!(
+                found.unwrap().unwrap().value,
+                vec![key; 100 * usize::from(key)]
+            ),
+        }
+    }
+}

@@ -132,7 +132,7 @@ fn less_is_written_and_garbage_stays_within_its_share() {
     );
     let kept = apart.statistics();
     assert!(
-        kept.value_log_garbage_bytes * 5 <= kept.value_log_bytes,
+        kept.value_log_garbage_bytes * 4 <= kept.levels.iter().map(|level| level.bytes).sum(),
         "{kept:?}"
     );
     assert_eq!(apart.logs().len(), kept.value_logs);

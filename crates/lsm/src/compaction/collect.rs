@@ -5,8 +5,8 @@
 //! - *Gathering.* With each level that they go down, the keys of a log are spread among ten times as many
 //!   others. Values that would become too thin are gathered into a log of their new neighbourhood. So a scan
 //!   finds its values in few logs, and few tables point into a log, however large the store is.
-//! - *Collecting.* While a keyspace has more garbage than it may, the tables that point into the log with most
-//!   of it are rewritten in place, and their values move out.
+//! - *Collecting.* While a keyspace has more garbage than it may, the tables that point into the log that is cheapest
+//!   to empty are rewritten in place, and their values move out.
 //!
 //! # Invariants
 //! - `values-3`: collecting comes to an end. It takes values only out of logs that have garbage already, and
@@ -26,17 +26,19 @@ const THIN: f64 = 1.0 / 24.0;
 /// A compaction empties logs on its way that have so many times the garbage that all may have: the
 /// collector would soon come for them.
 const RIPE: f64 = 1.5;
+/// Not even a full disk has more bytes of tables rewritten for one of garbage: a few long values may lie among all keys.
+const TABLES_PER_GARBAGE_MAX: u64 = 256;
 /// Where room is tight, this part of the garbage is borne that is otherwise.
 const BORNE_WHEN_TIGHT: f64 = 0.25;
 
 impl Picker<'_> {
-    /// The share of garbage that value logs may have, 0 to 1.
+    /// The share of garbage that the keyspace's files may have, 0 to 1.
     pub(super) fn garbage_max(&self) -> f64 {
         let share = f64::from(self.options.value_log.unwrap_or_default().garbage_percent) / 100.0;
         self.room.map_or(share, |_| share * BORNE_WHEN_TIGHT)
     }
 
-    /// A step towards emptying the log with most garbage, if all together have more than `share`.
+    /// A step towards emptying the cheapest log, if the keyspace has more garbage than `share`.
     pub(super) fn pick_garbage(&self, share: f64) -> Option<CompactionPlan> {
         if !self.has_more_garbage_than(share) {
             return None;
@@ -44,26 +46,42 @@ impl Picker<'_> {
         let logs = self.version.value_logs().iter();
         let mut due: Vec<_> = logs
             .filter(|log| log.garbage() > share && !self.running.is_damaged(log.number))
+            .filter(|log| log.tables_len / TABLES_PER_GARBAGE_MAX <= log.garbage_len())
             .collect();
-        due.sort_by(|a, b| b.garbage().total_cmp(&a.garbage()));
+        due.sort_by(|a, b| a.cost().total_cmp(&b.cost()));
         due.into_iter().find_map(|log| self.empty(log.number))
     }
 
-    fn has_more_garbage_than(&self, share: f64) -> bool {
-        let logs = self.version.value_logs();
-        logs.garbage_len() as f64 > share * logs.len() as f64
+    /// The same before other work, but not while writers are kept waiting for L0.
+    pub(super) fn pick_garbage_first(&self, share: f64) -> Option<CompactionPlan> {
+        let deep = self.options.l0_trigger.midpoint(self.options.l0_stop);
+        (self.version.sublevels().len() <= deep).then(|| self.pick_garbage(share))?
     }
 
-    /// Rewrites the first tables that point into `log` and lie side by side. Those of L0 go down first.
+    fn has_more_garbage_than(&self, share: f64) -> bool {
+        let garbage = self.version.value_logs().garbage_len() as f64;
+        let rest: f64 = self.version.runs().map(|run| run.len() as f64).sum();
+        garbage > share * (garbage + rest)
+    }
+
+    /// Rewrites the first tables that point into `log` and lie side by side, a dozen at most. Those of L0 go down first.
     fn empty(&self, log: FileNumber) -> Option<CompactionPlan> {
         let kind = CompactionKind::Collect(log);
         let points = |table: &Table| table.references.contains(log) && !self.running.is_busy(table);
         let in_place = (1..=BOTTOM).find_map(|level| {
             let tables = self.version.level(level).tables().iter();
-            let tables = tables
+            let mut weight = 0;
+            let has_room = |table: &&Arc<Table>| {
+                let before = weight;
+                weight += table.weight();
+                before <= self.len_max() / 2
+            };
+            let tables: Vec<_> = tables
                 .skip_while(|table| !points(table))
-                .take_while(|table| points(table));
-            let tables: Vec<_> = tables.map(Arc::clone).collect();
+                .take_while(|table| points(table))
+                .take_while(has_room)
+                .map(Arc::clone)
+                .collect();
             let first = vec![Arc::clone(tables.first()?)];
             let plan = |tables| self.admitted(kind, vec![(level, tables)], level);
             plan(tables).or_else(|| plan(first))

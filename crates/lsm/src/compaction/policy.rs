@@ -78,7 +78,7 @@ impl<'a> Picker<'a> {
     /// or of what is running, and about once a minute, for what comes with time.
     pub(crate) fn pick(&self) -> Option<CompactionPlan> {
         // Else writers who keep the levels busy would never let it come to the garbage.
-        self.pick_garbage(f64::min(
+        self.pick_garbage_first(f64::min(
             2.0 * self.garbage_max(),
             self.garbage_max().midpoint(1.0),
         ))
@@ -108,8 +108,9 @@ impl<'a> Picker<'a> {
             (level < BOTTOM && removes(table)) || self.deletes_weigh(level, table)
         })
         .or_else(|| self.pick_where(CompactionKind::Expired, |l, t| self.has_expired(l, t)))
-        .or_else(|| self.pick_garbage(0.0))
+        .or_else(|| self.pick_garbage_first(0.0))
         .or_else(|| self.pick_where(CompactionKind::Leveled, |level, _| level < BOTTOM))
+        .or_else(|| self.pick_garbage(0.0))
     }
 
     fn pick_by_size(&self) -> Option<CompactionPlan> {

@@ -21,7 +21,7 @@ use crate::varint::{self, put};
 /// One change to what the store consists of.
 #[derive(Clone, Debug)]
 pub(crate) enum Edit {
-    /// Names the store; drawn at random when it is made.
+    /// Names the store; drawn at random when it is made, copied or repaired.
     Identity(u128),
     CreateKeyspace {
         id: KeyspaceNumber,
@@ -47,6 +47,10 @@ pub(crate) enum Edit {
     AddLog { number: FileNumber },
     /// Logs below this one hold nothing that is not in tables.
     MinLog { number: FileNumber },
+    /// An obsolete log stays for feeds; its frames end at byte `end`.
+    KeepLog { number: FileNumber, end: u64 },
+    /// Logs below this one stay no longer.
+    MinKeptLog { number: FileNumber },
     /// Recovery ended here: of the logs below `next`, those behind `last` count for nothing, and
     /// `last` itself counts up to byte `end`.
     SealLogs {
@@ -84,6 +88,8 @@ const NEXT_FILE: u8 = 10;
 const LAST_SEQ: u8 = 11;
 const CLOCK_HIGH: u8 = 12;
 const FLUSHED: u8 = 13;
+const KEEP_LOG: u8 = 14;
+const MIN_KEPT_LOG: u8 = 15;
 
 impl Edit {
     /// Appends the encoded form.
@@ -141,6 +147,15 @@ impl Edit {
             Self::MinLog { number } => {
                 put(body, number.get());
                 MIN_LOG
+            }
+            Self::KeepLog { number, end } => {
+                put(body, number.get());
+                put(body, *end);
+                KEEP_LOG
+            }
+            Self::MinKeptLog { number } => {
+                put(body, number.get());
+                MIN_KEPT_LOG
             }
             Self::SealLogs { last, end, next } => {
                 put(body, last.get());
@@ -212,6 +227,13 @@ impl Edit {
                 number: body.file()?,
             },
             MIN_LOG => Self::MinLog {
+                number: body.file()?,
+            },
+            KEEP_LOG => Self::KeepLog {
+                number: body.file()?,
+                end: body.number()?,
+            },
+            MIN_KEPT_LOG => Self::MinKeptLog {
                 number: body.file()?,
             },
             SEAL_LOGS => Self::SealLogs {
@@ -512,6 +534,8 @@ mod tests {
         let seq = || (0..=SeqNo::MAX.get()).prop_map(SeqNo::new);
         prop_oneof![
             any::<u128>().prop_map(Edit::Identity),
+            (file(), any::<u64>()).prop_map(|(number, end)| Edit::KeepLog { number, end }),
+            file().prop_map(|number| Edit::MinKeptLog { number }),
             (keyspace(), ".{0,20}", any_options())
                 .prop_map(|(id, name, options)| Edit::CreateKeyspace { id, name, options }),
             keyspace().prop_map(|id| Edit::DropKeyspace { id }),

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ringwood_env::Random;
+
 use crate::batch::KeyspaceNumber;
 use crate::files::{DataFile, FileNumber};
 use crate::key::SeqNo;
@@ -21,6 +23,8 @@ pub(crate) struct State {
     pub(crate) logs: BTreeSet<FileNumber>,
     /// Logs below this one are obsolete.
     pub(crate) min_log: FileNumber,
+    /// Obsolete logs that stay for feeds, and where the frames of each end. Recovery does not read them.
+    pub(crate) kept_logs: BTreeMap<FileNumber, u64>,
     /// Where earlier recoveries ended, while logs they speak of may still be there; oldest first.
     seals: Vec<Seal>,
     /// File numbers below this one were issued.
@@ -113,6 +117,10 @@ impl State {
                 self.logs = self.logs.split_off(&self.min_log);
                 self.seals.retain(|seal| seal.next > self.min_log);
             }
+            Edit::KeepLog { number, end } => {
+                self.kept_logs.insert(*number, *end);
+            }
+            Edit::MinKeptLog { number } => self.kept_logs = self.kept_logs.split_off(number),
             Edit::SealLogs { last, end, next } => self.seal(Seal {
                 last: *last,
                 end: *end,
@@ -159,6 +167,11 @@ impl State {
             number: self.min_log,
         });
         edits.extend(self.logs.iter().map(|log| Edit::AddLog { number: *log }));
+        edits.extend(
+            self.kept_logs
+                .iter()
+                .map(|(&number, &end)| Edit::KeepLog { number, end }),
+        );
         edits.extend(self.seals.iter().map(|seal| Edit::SealLogs {
             last: seal.last,
             end: seal.end,
@@ -182,11 +195,54 @@ impl State {
         files
     }
 
+    /// Edits that make the logs below `needed` obsolete, and keep the last of all that are, until they hold `kept_len` bytes. `end_of`
+    /// says where the frames of a log end, if it has any.
+    pub(crate) fn releasing_logs(
+        &self,
+        needed: FileNumber,
+        kept_len: u64,
+        end_of: impl Fn(FileNumber) -> Option<u64>,
+    ) -> Vec<Edit> {
+        let mut edits = vec![Edit::MinLog { number: needed }];
+        let old = self.kept_logs.iter().map(|(number, end)| (*number, *end));
+        let new = self
+            .logs
+            .range(..needed)
+            .filter_map(|log| Some((*log, end_of(*log)?)));
+        let (mut first, mut len) = (needed.max(self.min_log), 0);
+        for (number, end) in old.chain(new).rev() {
+            if len >= kept_len {
+                break;
+            }
+            (first, len) = (number, len.saturating_add(end));
+            if number >= self.min_log {
+                edits.push(Edit::KeepLog { number, end });
+            }
+        }
+        if self.kept_logs.range(..first).next().is_some() {
+            edits.push(Edit::MinKeptLog { number: first });
+        }
+        edits
+    }
+
+    /// Every log that has a file: those that are kept, and those that are live.
+    pub(crate) fn all_logs(&self) -> Vec<FileNumber> {
+        self.kept_logs.keys().chain(&self.logs).copied().collect()
+    }
+
+    /// Makes it another store, whose sequence numbers mean other changes from here on.
+    pub(crate) fn fork(&mut self, random: &dyn Random) {
+        self.identity = self
+            .identity
+            .wrapping_add(u128::from(random.next_u64()) + 1);
+    }
+
     /// The same store when everything in its logs is in tables.
     pub(crate) fn without_logs(&self) -> Self {
         let state = self.clone();
         Self {
             logs: BTreeSet::new(),
+            kept_logs: BTreeMap::new(),
             seals: Vec::new(),
             min_log: self.next_file,
             ..state

@@ -27,6 +27,8 @@ pub(crate) struct Usage {
     pub(crate) log: Arc<ValueLog>,
     /// Bytes that tables point to.
     pub(crate) live_len: u64,
+    /// Bytes of the tables that point into it: they are rewritten when it is emptied.
+    pub(crate) tables_len: u64,
 }
 
 impl Usage {
@@ -35,7 +37,12 @@ impl Usage {
         self.log.len.saturating_sub(self.live_len)
     }
 
-    /// Their share of the log, 0 to 1.
+    /// Bytes that are written to empty it, for each that is gained.
+    pub(crate) fn cost(&self) -> f64 {
+        (self.live_len as f64 + self.tables_len as f64) / self.garbage_len() as f64
+    }
+
+    /// The garbage's share of the log, 0 to 1.
     pub(crate) fn garbage(&self) -> f64 {
         self.garbage_len() as f64 / self.log.len.max(1) as f64
     }
@@ -58,16 +65,11 @@ impl ValueLogs {
             number: log.number,
             log,
             live_len: 0,
+            tables_len: 0,
         }));
         next.logs.sort_by_key(|usage| usage.number);
-        for (log, len) in references(added) {
-            let live_len = next.live_len_mut(log);
-            *live_len = live_len.saturating_add(len);
-        }
-        for (log, len) in references(removed) {
-            let live_len = next.live_len_mut(log);
-            *live_len = live_len.saturating_sub(len);
-        }
+        next.count(added, u64::saturating_add);
+        next.count(removed, u64::saturating_sub);
         let dead = next
             .logs
             .extract_if(.., |usage| usage.live_len == 0)
@@ -96,11 +98,15 @@ impl ValueLogs {
         self.garbage_len
     }
 
-    fn live_len_mut(&mut self, number: FileNumber) -> &mut u64 {
-        let at = self
-            .find(number)
-            .expect("tables point into logs that exist");
-        &mut self.logs[at].live_len
+    fn count(&mut self, tables: &[(usize, Arc<Table>)], change: fn(u64, u64) -> u64) {
+        for (_, table) in tables {
+            for (log, len) in table.references.iter() {
+                let at = self.find(log).expect("tables point into logs that exist");
+                let usage = &mut self.logs[at];
+                usage.live_len = change(usage.live_len, len);
+                usage.tables_len = change(usage.tables_len, table.len);
+            }
+        }
     }
 
     fn find(&self, number: FileNumber) -> Option<usize> {
@@ -108,8 +114,4 @@ impl ValueLogs {
             .binary_search_by_key(&number, |usage| usage.number)
             .ok()
     }
-}
-
-fn references(tables: &[(usize, Arc<Table>)]) -> impl Iterator<Item = (FileNumber, u64)> {
-    tables.iter().flat_map(|(_, table)| table.references.iter())
 }

@@ -18,7 +18,7 @@ use crate::files::{self, FileNumber};
 use crate::key::SeqNo;
 use crate::keyspaces::OpenKeyspace;
 use crate::locks::lock;
-use crate::manifest::Edit;
+use crate::manifest::{Edit, Manifest};
 use crate::plant::{Pause, Plant, is_planted, pause};
 use crate::view::LoggedMemtable;
 use crate::wal::{Frame, LogWriter, SegmentPool, segment_len_for};
@@ -33,6 +33,8 @@ pub(crate) struct Log {
     /// Whether the present segment is so full that the next one should be made.
     spare_due: AtomicBool,
     grew: AtomicBool,
+    /// Bytes that are kept for feeds, to be read without the manifest.
+    kept_len: AtomicU64,
     segments: Mutex<SegmentPool>,
     /// Signalled when a preparation ends.
     segment_prepared: Condvar,
@@ -46,6 +48,7 @@ impl Log {
             writer: Mutex::new(writer),
             spare_due: AtomicBool::new(false),
             grew: AtomicBool::new(false),
+            kept_len: AtomicU64::new(0),
             segments: Mutex::new(segments),
             segment_prepared: Condvar::new(),
         }
@@ -56,9 +59,9 @@ impl Log {
         self.first_seq
     }
 
-    /// Bytes of all segments, those that are kept for another use too.
+    /// Bytes of all segments, those that are kept for feeds or for another use too.
     pub(crate) fn disk_len(&self) -> u64 {
-        lock(&self.segments).bytes()
+        lock(&self.segments).bytes() + self.kept_len.load(Ordering::Relaxed)
     }
 
     /// Whether a segment was begun since this was last asked.
@@ -77,26 +80,31 @@ impl Store {
             log.has_begun().then(|| log.position())
         };
         let next = self.contents.numbers.issue();
-        let edits = if self.has_unflushed() || self.log_len_kept() > 0 {
+        let noted = if self.has_unflushed() {
             // Where no log has begun, nothing was written: the next open reads what this one has read.
             let Some(end) = end else {
                 return Ok(());
             };
             // Written by now and never again: noted, so that a log which is not all there at the next
             // open is damage, and no tail torn off by a crash.
-            vec![Edit::SealLogs {
+            self.manifest().append(&[Edit::SealLogs {
                 last: end.log,
                 end: end.offset,
                 next,
-            }]
+            }])
         } else {
-            vec![
-                Edit::LastSeq(self.commit.published()),
-                Edit::ClockHigh(self.clock.wall()),
-                Edit::MinLog { number: next },
-            ]
+            if let Some(end) = end {
+                lock(&self.log.segments).note_end(end);
+            }
+            self.release_logs(
+                next,
+                &[
+                    Edit::LastSeq(self.commit.published()),
+                    Edit::ClockHigh(self.clock.wall()),
+                ],
+            )
         };
-        match self.release_logs(&edits) {
+        match noted {
             Ok(()) => {
                 let unwanted = lock(&self.log.segments).give_back();
                 self.discard_logs(unwanted);
@@ -124,10 +132,12 @@ impl Store {
         FileNumber::new(self.log.current.load(Ordering::Acquire))
     }
 
-    /// The oldest log that stays, for memtables but those in `flushed`, or for feeds.
-    pub(crate) fn first_kept_log(&self, flushed: &[Arc<LoggedMemtable>]) -> FileNumber {
-        let needed = self.first_needed_log(flushed);
-        lock(&self.log.segments).first_kept(needed, self.log_len_kept())
+    /// Edits that give up the logs below `needed`, but for what feeds may want.
+    pub(crate) fn releasing_logs(&self, manifest: &Manifest, needed: FileNumber) -> Vec<Edit> {
+        let segments = lock(&self.log.segments);
+        manifest
+            .state()
+            .releasing_logs(needed, self.log_len_kept(), |log| segments.end_of(log))
     }
 
     /// INVARIANT space-2.
@@ -140,7 +150,7 @@ impl Store {
     }
 
     /// The oldest log that some memtable needs, but for those in `flushed`.
-    fn first_needed_log(&self, flushed: &[Arc<LoggedMemtable>]) -> FileNumber {
+    pub(crate) fn first_needed_log(&self, flushed: &[Arc<LoggedMemtable>]) -> FileNumber {
         if is_planted(Plant::CurrentLogAfterMemtables) {
             let needed = self.first_log_in_memtables(flushed);
             pause(Pause::NeededLog);
@@ -232,11 +242,23 @@ impl Store {
         }
     }
 
-    /// Keeps obsolete log segments for another use, or deletes them. INVARIANT install-3: the
-    /// manifest, durably, does not list them any more.
-    pub(crate) fn free_logs(&self, logs: impl Iterator<Item = FileNumber>, min_log: FileNumber) {
+    /// Of the segments that were there `before`, keeps the obsolete ones for feeds or for another use, or deletes them.
+    /// INVARIANT install-3: the manifest, durably, does not list them as live any more.
+    pub(crate) fn free_logs(
+        &self,
+        manifest: MutexGuard<'_, Manifest>,
+        mut before: Vec<FileNumber>,
+    ) {
+        let (min_log, for_feeds) = (manifest.state().min_log, &manifest.state().kept_logs);
+        for number in before.extract_if(.., |log| for_feeds.contains_key(log)) {
+            lock(&self.log.segments).forget(number);
+        }
+        self.log
+            .kept_len
+            .store(for_feeds.values().sum(), Ordering::Relaxed);
+        drop(manifest);
         self.log().release_below(min_log);
-        for number in logs {
+        for number in before.into_iter().filter(|log| *log < min_log) {
             let kept = {
                 let mut segments = lock(&self.log.segments);
                 let len = segments.len_of(number);

@@ -41,6 +41,14 @@ pub(crate) struct RecoveredFrame<'a> {
 }
 
 impl<'a> RecoveredFrame<'a> {
+    /// Where its bytes end.
+    pub(crate) fn end(&self) -> LogPosition {
+        LogPosition {
+            offset: self.position.offset + (FRAME_HEADER_LEN + self.payload.len()) as u64,
+            ..self.position
+        }
+    }
+
     /// The group in a frame that stands at `offset`; `None`: it is a mark, which has none.
     pub(super) fn new(
         header: &FrameHeader,

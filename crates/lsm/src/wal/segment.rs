@@ -23,7 +23,7 @@ use std::time::Duration;
 use ringwood_env::{Disk, DiskFile, OpenMode, Random};
 
 use super::format::{
-    FIRST_FRAME, FRAME_HEADER_LEN, PAGE_LEN, RESERVED_LEN, SegmentHeader, to_usize,
+    FIRST_FRAME, FRAME_HEADER_LEN, LogPosition, PAGE_LEN, RESERVED_LEN, SegmentHeader, to_usize,
 };
 use crate::error::{Error, Result};
 use crate::files::{FileNumber, log_path};
@@ -193,6 +193,7 @@ pub(crate) struct SegmentPool {
     obsolete: VecDeque<(FileNumber, u64)>,
     /// Of every segment that may be live.
     lens: BTreeMap<FileNumber, u64>,
+    ends: BTreeMap<FileNumber, u64>,
     spare: Option<Segment>,
     preparing: bool,
 }
@@ -217,6 +218,7 @@ impl SegmentPool {
             kept_max,
             obsolete: VecDeque::new(),
             lens: BTreeMap::new(),
+            ends: BTreeMap::new(),
             spare: None,
             preparing: false,
         }
@@ -226,7 +228,7 @@ impl SegmentPool {
     /// Only for segments that the manifest durably does not list any more.
     #[must_use]
     pub(crate) fn retire(&mut self, number: FileNumber, len: u64) -> bool {
-        self.lens.remove(&number);
+        self.forget(number);
         let keep = self.durability == Durability::Synced
             && len == self.len
             && self.obsolete.len() < self.kept_max;
@@ -251,21 +253,20 @@ impl SegmentPool {
         self.lens.values().sum()
     }
 
-    /// The oldest segment that stays, where `kept_len` bytes are kept before those from `needed` on.
-    pub(crate) fn first_kept(&self, needed: FileNumber, kept_len: u64) -> FileNumber {
-        let (mut first, mut kept) = (needed, 0);
-        for (number, len) in self.lens.range(..needed).rev() {
-            if kept >= kept_len {
-                break;
-            }
-            (first, kept) = (*number, kept + len);
-        }
-        first
+    /// Notes where the frames of a live segment end.
+    pub(crate) fn note_end(&mut self, end: LogPosition) {
+        self.ends.insert(end.log, end.offset);
     }
 
-    /// Bytes of the live segments from `first` on.
-    pub(crate) fn len_from(&self, first: FileNumber) -> u64 {
-        self.lens.range(first..).map(|(_, len)| len).sum()
+    /// Where they do; `None`: it has none, or is still written.
+    pub(crate) fn end_of(&self, number: FileNumber) -> Option<u64> {
+        self.ends.get(&number).copied()
+    }
+
+    /// Forgets a segment that is not live any more.
+    pub(crate) fn forget(&mut self, number: FileNumber) {
+        self.lens.remove(&number);
+        self.ends.remove(&number);
     }
 
     /// Says what the groups to come are likely to ask for.

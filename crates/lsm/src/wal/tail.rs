@@ -1,10 +1,12 @@
 //! Reads a segment frame by frame while the log is written.
 
+use std::io::ErrorKind;
+
 use ringwood_env::Disk;
 
 use super::format::FrameHeader;
 use super::segment_reader::{LiveSegment, SegmentReader, open};
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// A segment, up to its `end` where that is given.
 pub(crate) struct Tail<'a>(SegmentReader<'a>);
@@ -15,6 +17,22 @@ impl<'a> Tail<'a> {
         // INVARIANT wal-5: pages that direct writes are still to come to stay out of the cache.
         file.will_read_at_random();
         SegmentReader::new(file, segment, Vec::new()).map(Self)
+    }
+
+    /// Makes durable what a process that is gone has left in a segment.
+    pub(crate) fn sync(disk: &dyn Disk, segment: &LiveSegment) -> Result<()> {
+        match open(disk, &segment.path)?.sync() {
+            // What a file system says that never writes.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::ReadOnlyFilesystem | ErrorKind::InvalidInput
+                ) =>
+            {
+                Ok(())
+            }
+            synced => synced.map_err(|error| Error::io("sync", &segment.path, error)),
+        }
     }
 
     /// The whole frame that stands at `offset`, if one does, with its payload.

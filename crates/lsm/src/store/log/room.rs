@@ -99,14 +99,13 @@ impl Store {
         }
     }
 
-    /// Appends edits to the manifest, and frees the logs that it does not list afterwards.
-    pub(super) fn release_logs(&self, edits: &[Edit]) -> Result<()> {
+    /// Gives up the logs below `needed`, together with other edits.
+    pub(super) fn release_logs(&self, needed: FileNumber, others: &[Edit]) -> Result<()> {
         let mut manifest = self.manifest();
-        let before: Vec<_> = manifest.state().logs.iter().copied().collect();
-        manifest.append(edits)?;
-        let min_log = manifest.state().min_log;
-        drop(manifest);
-        self.free_logs(before.into_iter().filter(|log| *log < min_log), min_log);
+        let before = manifest.state().all_logs();
+        let edits = [others, &self.releasing_logs(&manifest, needed)].concat();
+        manifest.append(&edits)?;
+        self.free_logs(manifest, before);
         Ok(())
     }
 
@@ -134,9 +133,7 @@ impl Store {
         if self.has_unflushed() {
             return Ok(()); // freed when that is written out
         }
-        self.release_logs(&[Edit::MinLog {
-            number: self.first_kept_log(&[]),
-        }])
+        self.release_logs(self.first_needed_log(&[]), &[])
     }
 
     /// Notes how much room should be kept aside by now.
@@ -168,8 +165,7 @@ impl Store {
     }
 
     fn keeps_logs_for_feeds(&self) -> bool {
-        let needed = self.first_needed_log(&[]);
-        self.options.log_len_kept > 0 && lock(&self.log.segments).first_kept(needed, 1) < needed
+        self.log.kept_len.load(Ordering::Relaxed) > 0
     }
 
     /// Whether the present segment, or on a full disk the spare behind it, is longer than what is to come
@@ -239,6 +235,8 @@ impl Store {
         let segment = self.next_segment(len)?;
         let mut log = self.log();
         let previous = log.has_begun().then(|| log.number());
+        // ORDER: before a flush can see that the segment was left.
+        lock(&self.log.segments).note_end(log.position());
         log.rotate(segment)?;
         self.log
             .current
@@ -255,8 +253,7 @@ impl Store {
 
     /// Gives up the logs that nothing needs, if there is room to say so.
     fn release_needless_logs(&self) -> Result<()> {
-        let number = self.first_kept_log(&[]);
-        match self.release_logs(&[Edit::MinLog { number }]) {
+        match self.release_logs(self.first_needed_log(&[]), &[]) {
             Err(error) if error.is_disk_full() && !self.manifest().has_failed() => Ok(()),
             released => released,
         }
@@ -333,10 +330,10 @@ impl Store {
             true => self.limits.share.kept_for_deletes(),
             false => self.limits.share.log_len_max(&self.options),
         };
-        let needed = self.first_needed_log(&[]);
-        if lock(&self.log.segments).len_from(needed) <= len_max {
+        if self.live_log_len() <= len_max {
             return;
         }
+        let needed = self.first_needed_log(&[]);
         for keyspace in self.contents.keyspaces.all().values() {
             if keyspace.view().active.first_log() == Some(needed) {
                 self.seal_memtable(keyspace, token);

@@ -1,0 +1,222 @@
+//! What collecting garbage may cost, and whom it may keep waiting.
+
+#![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
+
+mod store_kit;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringwood_env::{Disk, FaultyDisk, ManualClock};
+use ringwood_lsm::Durability::{Buffered, Synced};
+use ringwood_lsm::{Compression, Db, Error, Keyspace, KeyspaceOptions, Options};
+use store_kit::options;
+
+const TABLE_LEN: u64 = 64 << 10;
+const LONG: [u8; 4096] = [1; 4096];
+
+fn key(i: u32) -> [u8; 4] {
+    i.to_be_bytes()
+}
+
+fn open(options: Options) -> (Db, Keyspace) {
+    let db = Db::open(options).unwrap();
+    let options = KeyspaceOptions {
+        table_len: TABLE_LEN,
+        compression: Compression::None,
+        bottom_compression: Compression::None,
+        ..KeyspaceOptions::default()
+    };
+    let data = db
+        .keyspace("data")
+        .or_else(|_| db.create_keyspace("data", options));
+    (db, data.unwrap())
+}
+
+fn written(db: &Db) -> u64 {
+    db.statistics().compaction_written_bytes
+}
+
+/// Does all background work; the most that one job wrote.
+fn work(db: &Db) -> u64 {
+    let mut most = 0;
+    for _ in 0..5000 {
+        let Some(job) = db.next_job() else {
+            return most;
+        };
+        let before = written(db);
+        let done = db.run(job);
+        assert!(
+            matches!(done, Ok(()) | Err(Error::Corruption(_))),
+            "{done:?}"
+        );
+        most = most.max(written(db) - before);
+    }
+    panic!("background work does not end");
+}
+
+fn files(disk: &FaultyDisk, part: &str) -> Vec<String> {
+    let paths = disk.paths().into_iter().filter(|path| path.contains(part));
+    let mut paths: Vec<_> = paths.map(|path| format!("/{path}")).collect();
+    paths.sort();
+    paths
+}
+
+fn used(disk: &FaultyDisk) -> u64 {
+    let len = |path: &String| disk.file_len(Path::new(path)).unwrap();
+    files(disk, "store/").iter().map(len).sum()
+}
+
+/// 24 MB of short values, and among them 89 long ones, with 30 more at the end: all of one flush.
+fn few_long_values_among_many_short(disk: &FaultyDisk) -> (Db, Keyspace) {
+    let db = Db::open(options(disk)).unwrap();
+    let options = KeyspaceOptions {
+        table_len: 512 << 10,
+        compression: Compression::None,
+        bottom_compression: Compression::None,
+        ..KeyspaceOptions::default()
+    };
+    let data = db.create_keyspace("data", options).unwrap();
+    for i in 0..24_000 {
+        data.put(&key(i), &[2; 1000], Buffered).unwrap();
+        work(&db);
+    }
+    db.flush().unwrap();
+    for i in (0..24_000).step_by(270).chain(30_000..30_030) {
+        data.put(&key(i), &LONG, Buffered).unwrap();
+    }
+    data.compact().unwrap();
+    work(&db);
+    (db, data)
+}
+
+fn delete_the_last_long_values(data: &Keyspace) {
+    data.delete_range(&key(30_000), &key(40_000), Synced)
+        .unwrap();
+    data.compact_range(&key(30_000), &key(40_000)).unwrap();
+}
+
+#[test]
+fn collecting_costs_in_proportion_to_what_it_gains() {
+    let (db, data) = few_long_values_among_many_short(&FaultyDisk::new(1));
+    delete_the_last_long_values(&data);
+    let garbage = db.statistics().keyspaces[0].value_log_garbage_bytes;
+    let most = work(&db);
+    assert!(
+        most < 25 * garbage,
+        "one job wrote {most} bytes to gain {garbage}"
+    );
+}
+
+#[test]
+fn collecting_does_not_fill_a_disk_that_is_two_fifths_empty() {
+    let disk = FaultyDisk::new(1);
+    let (db, _) = few_long_values_among_many_short(&disk);
+    db.close().unwrap();
+    disk.set_capacity(Some(used(&disk) * 5 / 3));
+    let (db, data) = open(options(&disk));
+    delete_the_last_long_values(&data);
+    let mut refused = 0;
+    while let Some(job) = db.next_job().filter(|_| refused < 20) {
+        refused += u32::from(db.run(job).is_err_and(|error| error.is_disk_full()));
+        // Looks at the disk again, as an idle worker does.
+        data.put(b"k", b"v", Buffered).unwrap();
+    }
+    assert_eq!(refused, 0, "times that the collector ran the disk full");
+}
+
+#[test]
+fn on_a_full_disk_one_delete_does_not_rewrite_the_store() {
+    let disk = FaultyDisk::new(1);
+    let (db, _) = few_long_values_among_many_short(&disk);
+    db.close().unwrap();
+    disk.set_capacity(Some(used(&disk) * 11 / 10));
+    let (db, data) = open(options(&disk));
+    assert!(db.is_disk_full());
+    work(&db);
+    let costs = [30_000, 270, 540].map(|i| {
+        let before = written(&db);
+        data.delete(&key(i), Synced).unwrap();
+        db.flush().unwrap();
+        work(&db);
+        written(&db) - before
+    });
+    assert!(costs.iter().all(|cost| *cost < 4 << 20), "{costs:?}");
+}
+
+#[test]
+fn stopped_writers_do_not_wait_for_every_byte_of_garbage() {
+    let disk = FaultyDisk::new(1);
+    let (db, data) = open(options(&disk));
+    for i in 0..5000 {
+        data.put(&key(i), &LONG, Buffered).unwrap();
+        work(&db);
+    }
+    data.compact().unwrap();
+    work(&db);
+    // Less garbage than is borne even where room is tight.
+    for i in (0..5000).step_by(25) {
+        data.delete(&key(i), Buffered).unwrap();
+    }
+    db.flush().unwrap();
+    db.close().unwrap();
+    disk.set_capacity(Some(used(&disk) * 5 / 4));
+    let (db, data) = open(options(&disk));
+    work(&db);
+    while data.put(b"hot", b"v", Buffered).is_ok() {
+        db.flush().unwrap();
+    }
+    assert!(!db.is_disk_full());
+    let (before, garbage) = (
+        written(&db),
+        db.statistics().keyspaces[0].value_log_garbage_bytes,
+    );
+    assert!(garbage > 0);
+    let mut jobs = 0;
+    while matches!(data.put(b"hot", b"v", Buffered), Err(Error::Stalled)) {
+        db.run(db.next_job().unwrap()).unwrap();
+        jobs += 1;
+    }
+    let cost = written(&db) - before;
+    assert!(
+        cost < 1 << 20,
+        "stopped for {jobs} jobs and {cost} bytes, with {garbage} of garbage"
+    );
+}
+
+#[test]
+fn long_values_that_expired_give_their_room_back() {
+    let (disk, clock) = (FaultyDisk::new(1), Arc::new(ManualClock::new(1_000_000)));
+    let db = Db::open(store_kit::options_by(&disk, &clock)).unwrap();
+    let data = db
+        .create_keyspace("data", KeyspaceOptions::default())
+        .unwrap();
+    for i in 0..100 {
+        data.put_expiring(&key(2 * i), &LONG, 1_010_000, Buffered)
+            .unwrap();
+        data.put_expiring(&key(2 * i + 1), &[1; 100], 1 << 50, Buffered)
+            .unwrap();
+    }
+    data.compact().unwrap();
+    clock.advance(Duration::from_secs(600));
+    work(&db);
+    assert_eq!(db.statistics().keyspaces[0].value_log_bytes, 0);
+}
+
+#[test]
+fn a_missing_value_log_stops_no_compaction() {
+    let disk = FaultyDisk::new(1);
+    let (db, data) = open(options(&disk));
+    data.put(&key(55), &LONG, Synced).unwrap();
+    db.flush().unwrap();
+    disk.remove_file(Path::new(&files(&disk, ".vlog")[0]))
+        .unwrap();
+    for _ in 0..8 {
+        for i in 0..50 {
+            data.put(&key(2 * i), &LONG, Buffered).unwrap();
+        }
+        db.flush().unwrap();
+        work(&db);
+    }
+}
