@@ -1,23 +1,26 @@
 //! `cargo xtask mutants`: changes the code that must be right, one change at a time, and shows which changes no
 //! test notices.
 //!
-//! All changes are built in at once (see [`changes`]), in a copy of the tree; then the tests run once for
-//! each: first those of the module that is changed, as most changes fall there, then all of its crate, then
-//! short runs of the oracles. Changes that make no difference are argued away in `mutants/kept.txt`.
+//! All changes are built in at once (see [`changes`]), in a copy of the tree. Each test of the crate runs once
+//! without any, to see which it reaches; then for each change those that reach it, the most promising first (see
+//! [`record`]), until one fails. Changes that make no difference are argued away in `mutants/kept.txt`.
 
 mod changes;
 mod copy;
+mod record;
 mod trial;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use sha2::{Digest, Sha256};
 
 use changes::Change;
 use copy::Copy;
-use trial::{End, Stage};
+use record::Record;
+use trial::Test;
 
 /// Changes that are argued away: each line is a change's name, ` # ` and why it makes no difference.
 const KEPT: &str = include_str!("mutants/kept.txt");
@@ -33,6 +36,15 @@ pub(crate) struct Arguments {
     /// Draws other changes.
     #[arg(long, default_value_t = 0)]
     seed: u64,
+    /// Leave out changes that were noticed when they were last tried.
+    #[arg(long)]
+    survivors: bool,
+    /// Only tests with one of these in their name, or in that of their binary.
+    #[arg(long, value_delimiter = ',')]
+    tests: Vec<String>,
+    /// A change has survived once tests of so many seconds have passed; without it, once all have.
+    #[arg(long)]
+    seconds: Option<u64>,
     /// Only say which changes there are.
     #[arg(long)]
     list: bool,
@@ -45,7 +57,7 @@ struct Module {
     krate: &'static str,
     /// Below its `src`: a file, or all files of a directory.
     source: &'static str,
-    /// Tests of its own, by the beginning of their names.
+    /// Tests of its own, by a part of their names.
     own: &'static str,
 }
 
@@ -59,7 +71,7 @@ const MODULES: [Module; 12] = [
     engine("expiry", "expiry.rs", "expiry::"),
     engine("read", "read.rs", "db::"),
     engine("commit", "commit.rs", "commit::"),
-    engine("recovery", "recovery.rs", "db::"),
+    engine("recovery", "recovery.rs", "recovery"),
     engine("wal", "wal/", "wal::"),
     engine("manifest", "manifest/", "manifest::"),
 ];
@@ -91,17 +103,14 @@ impl Module {
     }
 }
 
-/// How the changes of a module fared.
-#[derive(Default)]
-struct Tally {
-    changes: usize,
+/// What became of a change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
     /// Of no type that fits, for one.
-    not_built: usize,
-    tried: usize,
-    kept: usize,
-    /// By stage.
-    noticed: BTreeMap<&'static str, usize>,
-    survived: Vec<String>,
+    NotBuilt,
+    Kept,
+    Noticed,
+    Survived,
 }
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
@@ -154,21 +163,30 @@ fn mutate(root: &Path, krate: &str, modules: &[&Module], arguments: &Arguments) 
         .flat_map(|(_, _, changes)| changes.iter().map(|change| change.number))
         .collect();
     let binaries = copy.build(wanted)?;
+    let parts = &arguments.tests;
+    let is_wanted = |name: &str| parts.is_empty() || parts.iter().any(|part| name.contains(part));
+    let tests = trial::measure(&copy.directory(), &binaries, is_wanted)?;
+    let all: Duration = tests.iter().map(|test| test.takes).sum();
+    eprintln!("mutants: {} tests take {all:.0?}", tests.len());
+    let mut record = Record::open(&root.join(format!("target/mutants/noticed-{krate}.txt")))?;
     let mut survivors = 0;
     for (module, total, changes) in chosen {
-        let mut stages = trial::stages(&copy.directory(), &binaries, module.own);
-        for stage in &mut stages {
-            stage.measure()?;
+        let mut fates = Vec::new();
+        for change in &changes {
+            fates.push(if !copy.is_built(change.number) {
+                Fate::NotBuilt
+            } else if is_kept(change) {
+                Fate::Kept
+            } else if arguments.survivors && record.was_noticed(change) {
+                Fate::Noticed
+            } else {
+                let tests = record.order(change, &tests, module.own);
+                let noticed_by = try_change(change, &tests, arguments)?;
+                record.note(change, noticed_by)?;
+                noticed_by.map_or(Fate::Survived, |_| Fate::Noticed)
+            });
         }
-        let mut tally = Tally {
-            changes: total,
-            ..Tally::default()
-        };
-        for change in changes {
-            try_change(&change, &copy, &stages, &mut tally)?;
-        }
-        survivors += tally.survived.len();
-        report(module, &tally);
+        survivors += report(module, total, &fates);
     }
     Ok(survivors)
 }
@@ -183,45 +201,47 @@ fn choose(mut changes: Vec<Change>, arguments: &Arguments) -> Vec<Change> {
     changes
 }
 
-fn try_change(change: &Change, copy: &Copy, stages: &[Stage], tally: &mut Tally) -> Result<()> {
-    if !copy.is_built(change.number) {
-        tally.not_built += 1;
-        return Ok(());
-    }
+fn is_kept(change: &Change) -> bool {
     let mut kept = KEPT.lines().filter_map(|line| line.split_once(" # "));
-    if kept.any(|(name, _)| name == change.name) {
-        tally.kept += 1;
-        return Ok(());
-    }
-    tally.tried += 1;
-    for stage in stages {
-        match stage.run(change.number)? {
-            End::Passed => {}
-            End::Failed => {
-                *tally.noticed.entry(stage.name).or_default() += 1;
-                return Ok(());
-            }
-            End::TookTooLong => {
-                *tally.noticed.entry("by never ending").or_default() += 1;
-                return Ok(());
-            }
-        }
-    }
-    println!("survived: {}", change.name);
-    tally.survived.push(change.name.clone());
-    Ok(())
+    kept.any(|(name, _)| name == change.name)
 }
 
-fn report(module: &Module, tally: &Tally) {
-    let noticed: usize = tally.noticed.values().sum();
+/// The first of the tests that notices a change.
+fn try_change<'a>(
+    change: &Change,
+    tests: &[&'a Test],
+    arguments: &Arguments,
+) -> Result<Option<&'a Test>> {
+    let mut left = arguments.seconds.map_or(Duration::MAX, Duration::from_secs);
+    let mut passed = 0;
+    for test in tests {
+        if test.takes > left && passed > 0 {
+            continue;
+        }
+        if test.notices(change.number)? {
+            return Ok(Some(test));
+        }
+        left = left.saturating_sub(test.takes);
+        passed += 1;
+    }
     println!(
-        "{}: {} changes; {} tried ({} do not build, {} make no difference), {noticed} noticed {:?}, {} survived",
-        module.name,
-        tally.changes,
-        tally.tried,
-        tally.not_built,
-        tally.kept,
-        tally.noticed,
-        tally.survived.len()
+        "survived {passed} of {} tests: {}",
+        tests.len(),
+        change.name
     );
+    Ok(None)
+}
+
+/// Says how the changes of a module fared, and gives how many survived.
+fn report(module: &Module, total: usize, fates: &[Fate]) -> usize {
+    let count = |fate| fates.iter().filter(|one| **one == fate).count();
+    println!(
+        "{}: {total} changes; {} do not build, {} are argued away, {} noticed, {} survived",
+        module.name,
+        count(Fate::NotBuilt),
+        count(Fate::Kept),
+        count(Fate::Noticed),
+        count(Fate::Survived),
+    );
+    count(Fate::Survived)
 }

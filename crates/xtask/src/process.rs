@@ -53,6 +53,19 @@ pub(crate) fn cpu_percent(pid: u32, time: Duration) -> Result<f64> {
     Ok((ticks(pid)? - before) / TICKS / time.as_secs_f64() * 100.0)
 }
 
+/// What it has had of the processor.
+pub(crate) fn processor_time(pid: u32) -> Result<Duration> {
+    Ok(Duration::from_secs_f64(ticks(pid)? / TICKS))
+}
+
+/// Whether all its threads sleep: none runs, or waits for a processor or a disk.
+pub(crate) fn is_asleep(pid: u32) -> bool {
+    let sleeps = |thread: fs::DirEntry| {
+        fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| stat.contains(") S "))
+    };
+    fs::read_dir(format!("/proc/{pid}/task")).is_ok_and(|threads| threads.flatten().all(sleeps))
+}
+
 fn ticks(pid: u32) -> Result<f64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // Its name, in parentheses, may hold anything.

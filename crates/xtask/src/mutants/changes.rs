@@ -3,6 +3,7 @@
 //! A place that is changed becomes `(if crate::mutant::is(7) { changed } else { as it was })`, so that a crate is
 //! built once for thousands of changes, and a test chooses one when it runs. Changed are comparisons, arithmetic,
 //! `&&` and `||`, `!`, guards and arms of `match`, and what a function returns, where that is easily made up.
+//! Planted defects stay as they are, and so does an `if` that only writes a message.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -274,6 +275,14 @@ impl<'ast> Visit<'ast> for Finder<'_> {
         self.within.pop();
     }
 
+    fn visit_expr_if(&mut self, of: &'ast syn::ExprIf) {
+        let is_planted = self.text(of.cond.span()).starts_with("is_planted(");
+        let only_logs = of.then_branch.stmts.iter().all(is_message);
+        if of.else_branch.is_some() || !(is_planted || only_logs) {
+            visit::visit_expr_if(self, of);
+        }
+    }
+
     fn visit_expr_binary(&mut self, binary: &'ast syn::ExprBinary) {
         if !has_let(&binary.left) && !has_let(&binary.right) {
             let (whole, operator) = (binary.span().byte_range(), binary.op.span().byte_range());
@@ -339,6 +348,11 @@ fn is_for_tests(attributes: &[Attribute]) -> bool {
         let path = attribute.path();
         path.is_ident("test") || path.is_ident("cfg")
     })
+}
+
+/// Whether it is a line for the log that people read.
+fn is_message(statement: &syn::Stmt) -> bool {
+    matches!(statement, syn::Stmt::Macro(call) if call.mac.path.segments[0].ident == "tracing")
 }
 
 /// Whether an operand binds names for what follows it: it can only stand where it stands.
@@ -440,6 +454,7 @@ impl Thing {
 }
 fn store(x: Option<u32>) -> Result<()> { if let Some(x) = x && x > 1 { work([0; 1 + 2]); } Ok(()) }
 fn or_none(x: Option<u32>) -> u32 { match x { Some(x) => x, None => 0 } }
+fn same(x: T) -> T { if x > 1 { tracing::warn!(x); } if is_planted(ONE) { return x + 1; } x }
 #[cfg(test)]
 mod tests { fn not_this() -> bool { 1 == 2 } }
 ";

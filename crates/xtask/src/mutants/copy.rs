@@ -13,34 +13,33 @@ use super::changes::{Change, Changed, Sites, find};
 /// What overflows for certain is refused while compiling, and should fail a test.
 const ALLOWED: &str = "#![allow(warnings, arithmetic_overflow, unconditional_panic)]\n";
 
-/// Asked by the changed code which change is chosen: that of the variable `RINGWOOD_MUTANT`.
-const ASKED: &str = "
+/// Asked by the changed code which change is chosen: that of the variable `RINGWOOD_MUTANT`. Where none is, those
+/// that are asked about are written to the file `RINGWOOD_MUTANTS_REACHED`.
+const ASKED: &str = r#"
 pub(crate) mod mutant {
-    use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-    static CHOSEN: AtomicU32 = AtomicU32::new(u32::MAX);
-    #[inline]
-    pub(crate) fn is(number: u32) -> bool {
-        let mut chosen = CHOSEN.load(Relaxed);
-        if chosen == u32::MAX {
-            let said = std::env::var(\"RINGWOOD_MUTANT\").ok();
-            chosen = said.and_then(|said| said.parse().ok()).unwrap_or(0);
-            CHOSEN.store(chosen, Relaxed);
+    use std::io::Write;
+    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+    static NOT_CHOSEN: [AtomicBool; 1 << 16] = [const { AtomicBool::new(false) }; 1 << 16];
+    static CHOSEN: std::sync::LazyLock<Option<usize>> =
+        std::sync::LazyLock::new(|| std::env::var("RINGWOOD_MUTANT").ok()?.parse().ok());
+    #[inline(always)]
+    pub(crate) fn is(number: usize) -> bool {
+        !NOT_CHOSEN[number].load(Relaxed) && look(number)
+    }
+    #[cold]
+    fn look(number: usize) -> bool {
+        if *CHOSEN == Some(number) {
+            return true;
         }
-        chosen == number
+        NOT_CHOSEN[number].store(true, Relaxed);
+        if let Some(path) = std::env::var_os("RINGWOOD_MUTANTS_REACHED") {
+            let mut file = std::fs::File::options().append(true).open(path).unwrap();
+            file.write_all(format!("{number}\n").as_bytes()).unwrap();
+        }
+        false
     }
 }
-";
-
-/// Tests besides those in the crate itself: short runs of what attacks everything.
-const ORACLES: [(&str, &[&str]); 2] = [
-    (
-        "lsm",
-        &[
-            "crash", "model", "recovery", "store", "expiry", "handles", "calls", "damage",
-        ],
-    ),
-    ("node", &["node"]),
-];
+"#;
 
 pub(super) struct Copy {
     root: PathBuf,
@@ -64,7 +63,7 @@ impl Copy {
     pub(super) fn new(root: &Path, krate: &str, meant: impl Fn(&str) -> bool) -> Result<Self> {
         let copy = root.join("target/mutants");
         let listed = Command::new("git")
-            .args(["ls-files"])
+            .args(["ls-files", "--cached", "--others", "--exclude-standard"])
             .current_dir(root)
             .output()
             .context("git does not start")?;
@@ -76,6 +75,10 @@ impl Copy {
             };
             let within = path.strip_prefix(&format!("crates/{krate}/"));
             match within.filter(|path| meant(path)) {
+                None if within == Some("src/lib.rs") => {
+                    let with_asked = [ALLOWED.as_bytes(), &bytes, ASKED.as_bytes()].concat();
+                    write(&copy.join(path), &with_asked)?;
+                }
                 None => write(&copy.join(path), &bytes)?,
                 Some(within) => {
                     let text = String::from_utf8(bytes)?;
@@ -90,9 +93,6 @@ impl Copy {
                 }
             }
         }
-        let main = copy.join(format!("crates/{krate}/src/lib.rs"));
-        let with_asked = ALLOWED.to_owned() + &fs::read_to_string(&main)? + ASKED;
-        write(&main, with_asked.as_bytes())?;
         Ok(Self {
             root: root.to_owned(),
             krate: krate.to_owned(),
@@ -151,12 +151,10 @@ impl Copy {
     }
 
     fn compile(&self) -> Result<Vec<Value>> {
-        let oracles = ORACLES.iter().find(|(krate, _)| *krate == self.krate);
-        let oracles = oracles.map_or(&[][..], |(_, tests)| tests);
         let output = Command::new("cargo")
-            .args(["test", "--no-run", "--message-format", "json", "--lib"])
+            .args(["test", "--no-run", "--message-format", "json", "--tests"])
             .args(["--package", &format!("ringwood-{}", self.krate)])
-            .args(oracles.iter().flat_map(|test| ["--test", test]))
+            .env("CARGO_PROFILE_DEV_DEBUG", "false")
             // Apart from the tree's own: cargo takes the copy's crates for those, and would run changed code in
             // ordinary tests.
             .env("CARGO_TARGET_DIR", self.root.join("target/mutants/target"))

@@ -1,152 +1,140 @@
-//! Running tests with one change chosen, for no longer than they take.
+//! Running one test with one change chosen, for no longer than it takes.
+//!
+//! Time is what a test has of the processor, and what it sleeps. While it waits for a processor none passes: a
+//! busy machine is not taken for a change that never ends.
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{self, Receiver};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use super::copy::Binaries;
+use crate::process;
 
-/// Tests take so many times as long as without a change, and this much more, before they never end. That is
-/// time of the processor: the machine may be busy with something else.
+/// A test takes so many times as long as without a change, and this much more, before it never ends.
 const PATIENCE: u32 = 5;
-const MORE: Duration = Duration::from_secs(3);
-/// Tests that do nothing at all for so long wait for ever.
-const STILL: Duration = Duration::from_secs(60);
+const MORE: Duration = Duration::from_millis(1500);
+/// No test takes so long without a change.
+const UNCHANGED_MAX: Duration = Duration::from_mins(4);
+/// A test that takes more would go on until the machine has none.
+const MEMORY_KIB_MAX: u64 = 3 << 20;
+/// What starting a process takes, which is too little to be measured.
+const START: Duration = Duration::from_millis(4);
 
-/// How tests ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
-    Passed,
-    Failed,
-    TookTooLong,
-}
+/// Short runs, the same each time, and no work on explaining a failure.
+const VARIABLES: [(&str, &str); 8] = [
+    ("RINGWOOD_CRASH_SCHEDULES", "300"),
+    ("RINGWOOD_CRASH_EXHAUSTIVE", "1"),
+    ("RINGWOOD_MODEL_STEPS", "20000"),
+    ("RINGWOOD_THREADS_SECONDS", "1"),
+    ("PROPTEST_RNG_SEED", "1"),
+    ("PROPTEST_MAX_SHRINK_ITERS", "0"),
+    ("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1"),
+    ("RUST_BACKTRACE", "0"),
+];
 
-/// Tests that run together.
+/// Changes are numbered from 1.
+const NO_CHANGE: u32 = 0;
+
+/// A test, and what it does without a change.
 #[derive(Debug)]
-pub(super) struct Stage {
-    pub(super) name: &'static str,
+pub(super) struct Test {
+    /// Of its binary, a space, and its own.
+    pub(super) name: String,
+    pub(super) takes: Duration,
+    /// Changes that it comes by: it cannot notice others.
+    pub(super) reaches: BTreeSet<u32>,
     binary: PathBuf,
-    filter: Option<&'static str>,
     directory: PathBuf,
-    limit: Duration,
 }
 
-/// The tests of a crate: those of a module first, whose names begin with `own`, and the long ones last.
-pub(super) fn stages(directory: &Path, binaries: &Binaries, own: &'static str) -> Vec<Stage> {
-    let stage = |name, binary: &Path, filter| Stage {
-        name,
-        binary: binary.to_owned(),
-        filter,
-        directory: directory.to_owned(),
-        limit: Duration::MAX,
-    };
-    let (units, oracles): (Vec<_>, Vec<_>) = binaries
-        .iter()
-        .partition(|(name, _)| name.starts_with("ringwood_"));
-    let own = units
-        .iter()
-        .map(|(_, path)| stage("by its own tests", path, Some(own)));
-    let all = units
-        .iter()
-        .map(|(_, path)| stage("by others of the crate", path, None));
-    let oracles = oracles
-        .iter()
-        .map(|(_, path)| stage("by oracles", path, None));
-    own.chain(all).chain(oracles).collect()
+/// Runs the tests that are wanted, by their names, without a change.
+pub(super) fn measure(
+    directory: &Path,
+    binaries: &Binaries,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<Vec<Test>> {
+    let mut tests = Vec::new();
+    for (of, binary) in binaries {
+        let listed = String::from_utf8(Command::new(binary).arg("--list").output()?.stdout)?;
+        let names = listed.lines().filter_map(|one| one.strip_suffix(": test"));
+        tests.extend(names.map(|name| Test {
+            name: format!("{of} {name}"),
+            takes: START,
+            reaches: BTreeSet::new(),
+            binary: binary.clone(),
+            directory: directory.to_owned(),
+        }));
+    }
+    tests.retain(|test| is_wanted(&test.name));
+    tests.iter_mut().try_for_each(Test::measure)?;
+    Ok(tests)
 }
 
-impl Stage {
-    /// Runs the tests without a change, to know how long they take.
-    pub(super) fn measure(&mut self) -> Result<()> {
-        let (end, took) = self.run_within(0)?;
-        ensure!(
-            end == End::Passed,
-            "{} fails without a change",
-            self.binary.display()
-        );
-        self.limit = took * PATIENCE + MORE;
+impl Test {
+    fn measure(&mut self) -> Result<()> {
+        let reached = tempfile::NamedTempFile::new()?;
+        let mut command = self.command();
+        command.env("RINGWOOD_MUTANTS_REACHED", reached.path());
+        let took = run(command, UNCHANGED_MAX)?;
+        self.takes += took.with_context(|| format!("{} fails without a change", self.name))?;
+        let reached = fs::read_to_string(reached.path())?;
+        self.reaches = reached.lines().map(str::parse).collect::<Result<_, _>>()?;
         Ok(())
     }
 
-    /// Runs the tests with a change.
-    pub(super) fn run(&self, change: u32) -> Result<End> {
-        Ok(self.run_within(change)?.0)
+    /// Whether it notices a change. One failure may be chance, or the machine: it must pass without the change
+    /// then, and fail with it again.
+    pub(super) fn notices(&self, change: u32) -> Result<bool> {
+        let fails = |change: u32| -> Result<bool> {
+            let mut command = self.command();
+            command.env("RINGWOOD_MUTANT", change.to_string());
+            Ok(run(command, self.takes * PATIENCE + MORE)?.is_none())
+        };
+        Ok(fails(change)? && !fails(NO_CHANGE)? && fails(change)?)
     }
 
-    fn run_within(&self, change: u32) -> Result<(End, Duration)> {
-        let mut child = Command::new(&self.binary)
-            .args(self.filter)
-            .env("RINGWOOD_MUTANT", change.to_string())
-            // Short runs: what a change breaks shows soon.
-            .env("RINGWOOD_CRASH_SCHEDULES", "300")
-            .env("RINGWOOD_CRASH_EXHAUSTIVE", "1")
-            .env("RINGWOOD_MODEL_STEPS", "20000")
+    fn command(&self) -> Command {
+        let mut command = Command::new(&self.binary);
+        command
+            .arg("--exact")
+            .args(self.name.split(' ').next_back())
+            .envs(VARIABLES)
             .current_dir(&self.directory)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .with_context(|| format!("{} does not start", self.binary.display()))?;
-        let failed = first_failure(&mut child);
-        let (mut took, mut moved) = (Duration::ZERO, Instant::now());
-        loop {
-            if let Some(status) = child.try_wait()? {
-                let end = if status.success() {
-                    End::Passed
-                } else {
-                    End::Failed
-                };
-                return Ok((end, took));
-            }
-            let now = processor_time(&child).unwrap_or(took);
-            if now > took {
-                (took, moved) = (now, Instant::now());
-            }
-            let has_failed = failed.try_recv().is_ok();
-            if has_failed || took > self.limit || moved.elapsed() > STILL {
-                child.kill()?;
-                child.wait()?;
-                let end = if has_failed {
-                    End::Failed
-                } else {
-                    End::TookTooLong
-                };
-                return Ok((end, took));
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        command
     }
 }
 
-/// Hears of the first test that fails: the others need not end.
-fn first_failure(tests: &mut Child) -> Receiver<()> {
-    let (failed, hears) = mpsc::channel();
-    let output = tests.stdout.take().map(BufReader::new);
-    thread::spawn(move || {
-        // To the end: whoever writes to a closed pipe fails.
-        let lines = output.into_iter().flat_map(BufRead::lines);
-        for _ in lines
-            .map_while(Result::ok)
-            .filter(|line| line.ends_with("... FAILED"))
-        {
-            let _ = failed.send(());
-        }
-    });
-    hears
+/// How long a test took to pass; `None`: it failed, or never ends.
+fn run(mut command: Command, limit: Duration) -> Result<Option<Duration>> {
+    // A test that is killed does not remove its files.
+    let files = tempfile::tempdir()?;
+    let child = command.env("TMPDIR", files.path()).spawn();
+    watch(child.context("a test does not start")?, limit)
 }
 
-/// What a process has had of the processor.
-fn processor_time(process: &Child) -> Option<Duration> {
-    /// Of the kernel's clock that is shown to programs.
-    const TICK: Duration = Duration::from_millis(10);
-    let stat = fs::read_to_string(format!("/proc/{}/stat", process.id())).ok()?;
-    // Behind the name, which may hold anything.
-    let fields: Vec<_> = stat.rsplit_once(") ")?.1.split(' ').collect();
-    let ticks: u32 = fields.get(11)?.parse::<u32>().ok()? + fields.get(12)?.parse::<u32>().ok()?;
-    Some(TICK * ticks)
+fn watch(mut child: Child, limit: Duration) -> Result<Option<Duration>> {
+    let (mut slept, mut pause) = (Duration::ZERO, Duration::from_millis(1));
+    loop {
+        thread::sleep(pause);
+        let took = process::processor_time(child.id())? + slept;
+        if let Some(status) = child.try_wait()? {
+            return Ok(status.success().then_some(took));
+        }
+        if took > limit || process::rss_kib(child.id()).is_ok_and(|kib| kib > MEMORY_KIB_MAX) {
+            child.kill()?;
+            child.wait()?;
+            return Ok(None);
+        }
+        if process::is_asleep(child.id()) {
+            slept += pause;
+        }
+        pause = (pause + pause / 8).min(Duration::from_millis(20));
+    }
 }

@@ -1,0 +1,58 @@
+//! Which test noticed which change, kept from run to run, and which tests are therefore worth trying first.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+
+use anyhow::Result;
+
+use super::changes::Change;
+use super::trial::Test;
+
+pub(super) struct Record {
+    /// Lines of a change, a tab, and a test or nothing; the last about a change counts.
+    file: File,
+    noticed_by: BTreeMap<String, String>,
+}
+
+impl Record {
+    pub(super) fn open(path: &Path) -> Result<Self> {
+        let file = File::options().create(true).append(true).open(path)?;
+        let text = fs::read_to_string(path)?;
+        let lines = text.lines().filter_map(|line| line.split_once('\t'));
+        let owned = lines.map(|(change, test)| (change.to_owned(), test.to_owned()));
+        let noticed_by = owned.collect();
+        Ok(Self { file, noticed_by })
+    }
+
+    pub(super) fn was_noticed(&self, change: &Change) -> bool {
+        let test = self.noticed_by.get(&change.name);
+        test.is_some_and(|test| !test.is_empty())
+    }
+
+    pub(super) fn note(&mut self, change: &Change, noticed_by: Option<&Test>) -> Result<()> {
+        let test = noticed_by.map_or("", |test| &test.name);
+        self.noticed_by.insert(change.name.clone(), test.to_owned());
+        Ok(writeln!(self.file, "{}\t{test}", change.name)?)
+    }
+
+    /// The tests that reach a change, by what they promise for their time: most the one that noticed it before,
+    /// then those that noticed others in its function or its file, or whose names have `own` in them.
+    pub(super) fn order<'a>(&self, change: &Change, tests: &'a [Test], own: &str) -> Vec<&'a Test> {
+        let mut promise = BTreeMap::new();
+        for (other, test) in &self.noticed_by {
+            let parts = other.splitn(3, ": ").zip(change.name.splitn(3, ": "));
+            let shared = parts.take_while(|(one, other)| one == other).count();
+            let most = promise.entry(test.as_str()).or_insert(1);
+            *most = [1, 4, 16, 1 << 20][shared].max(*most);
+        }
+        let reaches = |test: &&Test| test.reaches.contains(&change.number);
+        let mut tests: Vec<_> = tests.iter().filter(reaches).collect();
+        tests.sort_by_cached_key(|test| {
+            let promise = promise.get(test.name.as_str()).unwrap_or(&1);
+            test.takes / *promise / if test.name.contains(own) { 8 } else { 1 }
+        });
+        tests
+    }
+}
