@@ -327,13 +327,8 @@ impl CommitQueue {
         !queue.token_taken && !queue.groups.is_empty()
     }
 
-    /// Whether calls wait that may take their time.
-    pub(crate) fn has_slow_calls(&self) -> bool {
-        self.calls_wait.load(Ordering::Acquire) && self.lock_calls().iter().any(Calls::may_block)
-    }
-
     /// Says that the log thread is in a call, until this is said to be over: others serve the queue.
-    pub(crate) fn set_log_thread_away(&self, away: bool) {
+    fn set_log_thread_away(&self, away: bool) {
         self.log_thread_away.store(away, Ordering::Release);
     }
 
@@ -349,6 +344,22 @@ impl CommitQueue {
 
     /// Makes the calls that wait. INVARIANT commit-5: the caller holds nothing of the store.
     pub(crate) fn make_calls(&self) {
+        self.make_calls_after(|_| {});
+    }
+
+    /// The same on the log thread. It is away from the first call on that may wait for writes, which may come up
+    /// while others are made; `call_stand_ins` wakes those who serve the queue then.
+    pub(crate) fn make_calls_as_log_thread(&self, call_stand_ins: impl Fn()) {
+        self.make_calls_after(|call| {
+            if call.may_block() && !self.is_log_thread_away() {
+                self.set_log_thread_away(true);
+                call_stand_ins();
+            }
+        });
+        self.set_log_thread_away(false);
+    }
+
+    fn make_calls_after(&self, prepare: impl Fn(&Calls)) {
         if !self.calls_wait.load(Ordering::Acquire) || self.holds_calls() {
             return;
         }
@@ -364,6 +375,7 @@ impl CommitQueue {
                 return;
             }
             for call in calls {
+                prepare(&call);
                 call.make();
             }
         }
@@ -490,8 +502,8 @@ impl CommitQueue {
         let mut queue = self.lock();
         match &result {
             Ok(_) => queue.last_members = members,
-            Err(Error::OutcomeUnknown { cause }) if queue.failure.is_none() => {
-                queue.failure = Some(Error::clone(cause));
+            Err(Error::OutcomeUnknown { cause }) => {
+                queue.failure.get_or_insert_with(|| Error::clone(cause));
             }
             Err(_) => {}
         }

@@ -102,15 +102,7 @@ fn write_log(store: &Arc<Store>) {
             LogWork::Calls => {}
             LogWork::Ended => return,
         }
-        if commit.has_slow_calls() {
-            // They may wait for writes: workers stand in for as long as it takes.
-            commit.set_log_thread_away(true);
-            store.jobs.wake();
-            commit.make_calls();
-            commit.set_log_thread_away(false);
-        } else {
-            commit.make_calls();
-        }
+        commit.make_calls_as_log_thread(|| store.jobs.wake());
     }
 }
 

@@ -173,6 +173,9 @@ impl Ticket {
     /// It may write, wait for writes, and drop the last handle of the store; while it runs, others that
     /// were written with it may wait to hear. Called at once, on this thread, where that has happened
     /// already.
+    ///
+    /// Inside it, wait for tickets with [`Db::finish`](crate::Db::finish): [`wait`](Self::wait) needs a thread of the
+    /// store that is in no callback.
     pub fn on_complete(self, done: impl FnOnce(Result<SeqNo>) + Send + 'static) {
         {
             let mut waiters = self.outcome.lock();

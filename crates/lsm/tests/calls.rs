@@ -99,13 +99,22 @@ fn a_callback_may_wait_for_another_threads_write() {
 #[test]
 fn writes_go_on_while_a_callback_takes_its_time() {
     let site = site(2);
-    let (entered, inside) = channel();
-    let (leave, left) = channel::<()>();
-    submit(&site, b"slow").on_complete(move |_| {
-        entered.send(()).unwrap();
-        left.recv_timeout(PATIENCE).unwrap();
-    });
-    wait(&inside);
+    let here = thread::current().id();
+    let leave = loop {
+        let (entered, inside) = channel();
+        let (leave, left) = channel::<()>();
+        submit(&site, b"slow").on_complete(move |_| {
+            // Where the write is done already, this is called at once.
+            let is_elsewhere = thread::current().id() != here;
+            entered.send(is_elsewhere).unwrap();
+            if is_elsewhere {
+                left.recv_timeout(PATIENCE).unwrap();
+            }
+        });
+        if wait(&inside) {
+            break leave;
+        }
+    };
     // Of every sort: inline, through a ticket, and many together.
     site.space.put(b"one", b"", Durability::Synced).unwrap();
     submit(&site, b"two").wait().unwrap();
@@ -139,6 +148,32 @@ fn a_waker_may_write() {
             wait(&hear).unwrap();
         }
     }
+}
+
+#[test]
+fn commit_5_a_callback_that_comes_up_behind_a_waker_may_wait_for_a_ticket() {
+    struct Submits(Arc<Site>, std::sync::mpsc::Sender<()>);
+    impl Wake for Submits {
+        fn wake(self: Arc<Self>) {
+            let site = Arc::clone(&self.0);
+            submit(&site, b"second").on_complete(move |_| {
+                submit(&self.0, b"third").wait().unwrap();
+                self.1.send(()).unwrap();
+            });
+            // Takes the second along, as any other writer might at this moment.
+            site.space.put(b"other", b"", Durability::Synced).unwrap();
+        }
+    }
+    let site = Arc::new(site(1));
+    let (told, hear) = channel();
+    let waker = Waker::from(Arc::new(Submits(Arc::clone(&site), told)));
+    let context = &mut Context::from_waker(&waker);
+    while Box::pin(submit(&site, b"first"))
+        .as_mut()
+        .poll(context)
+        .is_ready()
+    {}
+    wait(&hear);
 }
 
 #[test]

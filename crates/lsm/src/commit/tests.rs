@@ -1,13 +1,18 @@
+#[cfg(not(shuttle))]
+mod turns;
+
 use super::*;
 use crate::batch::KeyspaceId;
 use crate::budget::Elastic;
 
-/// A store that only notes what happens to it, and where it is told to, panics.
+/// A store that only notes what happens to it, and where it is told to, panics or fails.
 #[derive(Default)]
 struct Target {
     /// Never held where the model checker may switch.
     steps: std::sync::Mutex<Vec<Step>>,
     panic_at: Option<fn(Step) -> bool>,
+    /// Of every append.
+    fails_with: Option<Error>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +66,7 @@ impl CommitTarget for Target {
     fn append(&self, (): (), frame: &mut Frame, first: SeqNo, _: Durability) -> Result<()> {
         crate::sync::thread::yield_now();
         self.note(Step::Append(first.get(), frame.count()));
-        Ok(())
+        self.fails_with.clone().map_or(Ok(()), Err)
     }
 
     fn apply(&self, frame: &Frame, first: SeqNo) {
@@ -103,7 +108,7 @@ fn serve(queue: &CommitQueue, target: &Target) {
             LogWork::Calls => {}
             LogWork::Ended => return,
         }
-        queue.make_calls();
+        queue.make_calls_as_log_thread(|| {});
     }
 }
 

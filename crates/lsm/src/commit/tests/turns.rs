@@ -1,0 +1,195 @@
+//! Who writes the log, for how long, and who is woken. No log thread runs unless a test plays it.
+
+use std::cell::Cell;
+use std::pin::pin;
+use std::sync::mpsc::{Receiver, channel};
+use std::task::{Context, Waker};
+use std::thread;
+
+use super::*;
+use crate::options::Durability::{Buffered, Synced};
+
+/// A queue with a log thread, whose groups take two batches to the byte.
+fn queue_of_pairs() -> CommitQueue {
+    let budget = MemoryBudget::new(1 << 20, Arc::new(NoCache));
+    CommitQueue::new(SeqNo::new(1), true, 2 * batch().encoded_len(), budget)
+}
+
+fn submit(queue: &CommitQueue, count: usize) -> Vec<Ticket> {
+    let one = |_| queue.submit(&batch(), Synced).unwrap();
+    (0..count).map(one).collect()
+}
+
+/// Submits a batch with a callback, and hears when that is called.
+fn submit_with_call(queue: &CommitQueue) -> Receiver<()> {
+    let (called, hears) = channel();
+    let ticket = queue.submit(&batch(), Synced).unwrap();
+    ticket.on_complete(move |_| called.send(()).unwrap());
+    hears
+}
+
+/// What `sleeper` comes back with, who must sleep until `act`.
+fn woken_by<T: Send>(
+    queue: &CommitQueue,
+    sleeper: impl FnOnce() -> T + Send,
+    act: impl FnOnce(),
+) -> T {
+    thread::scope(|scope| {
+        let sleeper = scope.spawn(sleeper);
+        while !queue.lock().is_slept_on {
+            assert!(!sleeper.is_finished(), "it did not wait");
+            thread::yield_now();
+        }
+        act();
+        sleeper.join().unwrap()
+    })
+}
+
+#[test]
+fn a_queue_takes_so_many_groups_of_so_many_bytes() {
+    let (queue, target) = (queue_of_pairs(), Target::default());
+    submit(&queue, 2 * GROUPS_MAX - 1);
+    assert!(matches!(
+        queue.submit(&batch(), Synced),
+        Err(Error::Stalled)
+    ));
+    assert_eq!([queue.published(), queue.synced()], [SeqNo::ZERO; 2]);
+    queue.run(token_of_work(&queue), &target, 1);
+    assert_eq!([queue.published(), queue.synced()], [SeqNo::new(2); 2]);
+    submit(&queue, 1);
+}
+
+#[test]
+fn only_synced_writers_who_come_together_wait_for_the_log_thread() {
+    let (queue, target) = (queue_of_pairs(), Target::default());
+    let write = |durability| queue.write(&batch(), durability, &target).unwrap();
+    let serve = || queue.run(token_of_work(&queue), &target, u32::MAX);
+    submit(&queue, 2);
+    serve();
+    write(Buffered);
+    write(Synced);
+    submit(&queue, 2);
+    serve();
+    thread::scope(|scope| {
+        scope.spawn(|| write(Synced));
+        serve();
+    });
+    assert_eq!(target.check_order(), 7);
+}
+
+#[test]
+fn commit_3_a_writer_waits_for_whoever_has_the_token() {
+    let (queue, target) = (queue(false), Target::default());
+    let token = queue.take_token().unwrap();
+    let write = || queue.write(&batch(), Buffered, &target).unwrap();
+    assert_eq!(woken_by(&queue, write, || drop(token)), SeqNo::new(1));
+}
+
+#[test]
+fn commit_5_nobody_waits_for_a_log_thread_that_may_be_in_a_call() {
+    let (queue, target) = (queue(true), Target::default());
+    let ticket = queue.submit(&batch(), Synced).unwrap();
+    assert!(!queue.needs_writer());
+    queue.set_log_thread_away(true);
+    assert!(queue.needs_writer());
+    queue.finish(ticket, &target).unwrap();
+    queue.set_log_thread_away(false);
+
+    let _in_a_call = queue.hold_calls();
+    let ticket = queue.submit(&batch(), Synced).unwrap();
+    queue.finish(ticket, &target).unwrap();
+}
+
+#[test]
+fn commit_5_who_holds_the_calls_of_one_queue_makes_those_of_another() {
+    let queues = [queue(false), queue(false)];
+    let hears = queues.each_ref().map(submit_with_call);
+    let _held = queues[0].hold_calls();
+    for queue in &queues {
+        queue.write(&batch(), Synced, &Target::default()).unwrap();
+    }
+    assert_eq!(hears.map(|call| call.try_recv().is_ok()), [false, true]);
+}
+
+#[test]
+fn commit_5_stand_ins_are_called_once_and_not_for_wakers() {
+    let (queue, target) = (queue(true), Target::default());
+    let times = Cell::new(0);
+    let write_and_call = || {
+        while !queue.lock().groups.is_empty() {
+            queue.run(queue.take_token().unwrap(), &target, 1);
+        }
+        queue.make_calls_as_log_thread(|| times.set(times.get() + 1));
+        assert!(!queue.is_log_thread_away());
+        times.get()
+    };
+    let ticket = pin!(queue.submit(&batch(), Synced).unwrap());
+    assert!(
+        ticket
+            .poll(&mut Context::from_waker(Waker::noop()))
+            .is_pending()
+    );
+    assert_eq!(write_and_call(), 0);
+    let _hears = [0; 2].map(|_| submit_with_call(&queue));
+    assert_eq!(write_and_call(), 1);
+}
+
+#[test]
+fn calls_that_wait_end_a_turn_after_one_group() {
+    let (queue, target) = (queue(true), Target::default());
+    let _hears = submit_with_call(&queue);
+    submit(&queue, 4);
+    let turn = || {
+        queue.run(queue.take_token().unwrap(), &target, u32::MAX);
+        target.check_order()
+    };
+    assert_eq!([turn(), turn()], [1, 2]);
+    queue.make_calls();
+    assert_eq!(turn(), 5);
+}
+
+#[test]
+fn the_log_thread_sleeps_until_there_is_something_for_it() {
+    let (queue, target) = (queue(true), Target::default());
+    let wait = || queue.wait_for_work();
+    let holding = woken_by(&queue, wait, || drop(submit(&queue, 1)));
+    let LogWork::Write(token) = woken_by(&queue, wait, || drop(holding)) else {
+        panic!("a batch waits");
+    };
+    let _hears = submit_with_call(&queue);
+    let work = woken_by(&queue, wait, || queue.run(token, &target, u32::MAX));
+    assert!(matches!(work, LogWork::Calls));
+    queue.make_calls();
+    assert!(!queue.is_closed());
+    assert!(matches!(
+        woken_by(&queue, wait, || queue.close()),
+        LogWork::Ended
+    ));
+    assert!(queue.is_closed());
+}
+
+#[test]
+fn a_token_that_is_put_back_wakes_only_who_wants_it() {
+    let queue = queue(true);
+    let token = queue.take_token();
+    let token = woken_by(&queue, || queue.take_token(), || drop(token));
+    // As the log thread leaves it when it lies down.
+    queue.lock().is_slept_on = true;
+    drop(token);
+    assert!(queue.lock().is_slept_on);
+}
+
+#[test]
+fn commit_4_nothing_is_written_behind_an_append_that_failed() {
+    let target = Target {
+        fails_with: Some(Error::WouldBlock),
+        ..Target::default()
+    };
+    let queue = queue(false);
+    let [first, second] = [0; 2].map(|_| queue.submit(&batch(), Synced).unwrap());
+    queue.run(token_of_work(&queue), &target, u32::MAX);
+    assert!(matches!(first.wait(), Err(Error::OutcomeUnknown { .. })));
+    assert!(matches!(second.wait(), Err(Error::Failed { .. })));
+    assert!(matches!(queue.failure(), Some(Error::WouldBlock)));
+    assert_eq!(*target.steps.lock().unwrap(), [Step::Append(1, 1)]);
+}
