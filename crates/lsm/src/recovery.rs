@@ -323,11 +323,10 @@ impl Opening {
 /// Removes what there is of a segment that was not listed: it takes room that others need.
 fn discard_unlisted(disk: &LatchedDisk, log: &Path) {
     for path in [log, &log.with_extension("log.tmp")] {
-        match disk.remove_file(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(path = %path.display(), %error, "a file could not be removed");
-            }
-            _ => {}
+        if let Err(error) = disk.remove_file(path)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(path = %path.display(), %error, "a file could not be removed");
         }
     }
 }

@@ -60,3 +60,17 @@ fn the_picture_counts_what_is_in_memory_and_what_the_log_takes() {
     let taken: u64 = logs.map(|path| disk.file_len(&path).unwrap()).sum();
     assert_eq!(picture.log_disk_bytes, taken);
 }
+
+#[test]
+fn identities_of_stores_differ_in_both_halves() {
+    let [one, other] = [0; 2].map(|_| {
+        let disk = Arc::new(FaultyDisk::new(0));
+        let db = Db::open(Options {
+            disk,
+            ..Options::new("store")
+        })
+        .unwrap();
+        db.inner.store.manifest().state().identity
+    });
+    assert!(one >> 64 != other >> 64 && one << 64 != other << 64);
+}

@@ -201,9 +201,6 @@ impl<'a> Records<'a> {
 
     /// The next record; `None` at the end of what was written whole.
     pub(super) fn next(&mut self) -> Result<Option<Record<'a>>, Damage> {
-        if self.at >= self.bytes.len() {
-            return Ok(None);
-        }
         let Some(copy) = self.either_copy() else {
             return self.tail();
         };
@@ -241,7 +238,7 @@ impl<'a> Records<'a> {
             }
             return Some(first);
         }
-        let second = magics(self.bytes, self.at + 1).find_map(|at| {
+        let second = magics(self.bytes, self.at).find_map(|at| {
             // Whatever the first copy's length field says: the second one's tells where it begins.
             let len = usize::try_from(u32_at(self.bytes, at + 4)?).ok()?;
             let is_second = at - self.at == RECORD_HEAD.checked_add(len)?;
@@ -259,7 +256,7 @@ impl<'a> Records<'a> {
         if Copy::read(self.bytes, self.at).is_some() {
             return Err((self.at, CorruptionKind::MissingRecord));
         }
-        let later = magics(self.bytes, self.at + 1)
+        let later = magics(self.bytes, self.at)
             .any(|at| Copy::read(self.bytes, at).is_some_and(|copy| copy.index >= self.index));
         if later {
             return Err((self.at, CorruptionKind::Checksum));

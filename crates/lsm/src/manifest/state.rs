@@ -491,4 +491,11 @@ mod tests {
         assert!(state.seals.is_empty() && state.logs.is_empty());
         assert_eq!(part(&state, 12), LogPart::Whole);
     }
+
+    #[test]
+    fn a_seal_is_made_once_and_none_kept_of_obsolete_logs() {
+        let again = state(&[seal(5, 100, 8)]).apply(&seal(5, 100, 8));
+        assert_eq!(again, Err(InvalidEdit::Seal));
+        assert!(state(&[min_log(8), seal(5, 100, 8)]).seals.is_empty());
+    }
 }

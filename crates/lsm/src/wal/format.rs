@@ -376,7 +376,10 @@ mod tests {
 
     #[test]
     fn sequence_numbers_beyond_the_last_are_no_frame() {
-        let mut bytes = frame().encode(9);
+        let mut last = frame();
+        last.first_seq = SeqNo::new(SeqNo::MAX.get() - u64::from(last.count));
+        let mut bytes = last.encode(9);
+        assert_eq!(FrameHeader::decode(&bytes, LOG, 9), Some(last));
         put_u64(&mut bytes, 16, u64::MAX - 1);
         let sum = checksum(9, &bytes[4..]);
         put_u32(&mut bytes, 0, sum);

@@ -213,4 +213,19 @@ mod tests {
         drop(frame);
         assert_eq!(reserved(), 0);
     }
+
+    #[test]
+    fn memory_doubles_and_is_kept_for_the_next_group() {
+        let mut frame = Frame::new();
+        let mut places = Vec::new();
+        for _ in 0..2 {
+            while frame.len < KEPT_LEN {
+                frame.push(&[7; FRAME_HEADER_LEN], 1);
+                places.push(frame.payload().as_ptr());
+            }
+            frame.clear();
+        }
+        places.dedup();
+        assert_eq!(places.len(), 5, "from 64 KiB to 1 MiB");
+    }
 }

@@ -241,8 +241,9 @@ mod tests {
             payload_hash: 0,
             ..header_of(&whole)
         };
-        let mut changed = whole;
-        changed[3] ^= 1;
+        let mut changed = whole.clone();
+        changed[3] = !whole[3];
         assert_eq!(payload(&mut changed, &header, SALT), None);
+        assert_eq!(changed[3], !whole[3], "what was tried is taken back");
     }
 }

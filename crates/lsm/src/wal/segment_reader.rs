@@ -16,7 +16,7 @@ use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileNumber;
 
 /// Bytes read at once, unless a frame is longer.
-const READ_LEN: usize = 1 << 20;
+pub(super) const READ_LEN: usize = 1 << 20;
 
 /// A segment that the manifest lists.
 #[derive(Clone, Debug)]

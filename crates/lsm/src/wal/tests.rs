@@ -1,6 +1,10 @@
 //! The log as a whole, on a disk that crashes.
 
+mod costs;
 mod flips;
+mod holes;
+mod lengths;
+mod reading;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -50,6 +54,15 @@ struct Log {
 
 impl Log {
     fn create(disk: &FaultyDisk, seed: u64) -> Result<Self> {
+        Self::begin(disk, seed, SEGMENT_LEN)
+    }
+
+    /// On a disk of its own, with segments of up to `len` bytes.
+    fn of_segments(len: u64) -> Self {
+        Self::begin(&FaultyDisk::new(0), 0, len).unwrap()
+    }
+
+    fn begin(disk: &FaultyDisk, seed: u64, len: u64) -> Result<Self> {
         let directory = Path::new(DIRECTORY);
         disk.create_dir_all(directory)
             .and_then(|()| disk.sync_dir(Path::new("")))
@@ -57,8 +70,8 @@ impl Log {
         let random = SeededRandom::new(seed);
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let source: Arc<dyn Random> = Arc::new(random.fork());
-        let mut pool = SegmentPool::new(shared, source, directory, SEGMENT_LEN, 8);
-        let segment = pool.begin(FileNumber::new(1), 0).run()?;
+        let mut pool = SegmentPool::new(shared, source, directory, len, 8);
+        let segment = pool.begin(FileNumber::new(1), len).run()?;
         Ok(Self {
             disk: disk.clone(),
             random,
@@ -82,6 +95,13 @@ impl Log {
             frame.push(batch.encoded(), batch.count());
         }
         self.write(frame, durability)
+    }
+
+    /// A group of one change and exactly `len` bytes.
+    fn put_bytes(&mut self, len: usize, durability: Durability) {
+        let mut frame = Frame::new();
+        frame.push(&vec![7; len], 1);
+        self.write(frame, durability).unwrap();
     }
 
     fn write(&mut self, mut frame: Frame, durability: Durability) -> Result<()> {

@@ -158,9 +158,6 @@ impl LogWriter {
             self.append(&mut Frame::new(), Durability::Synced, false)?;
         }
         assert!(next.number() > self.number, "the log goes up");
-        if !self.has_begun() && self.durable == LogPosition::start_of(self.number) {
-            self.durable = LogPosition::start_of(next.number());
-        }
         self.number = next.number();
         let previous = self.segment.replace(next);
         if self.dirty {

@@ -574,3 +574,6 @@ fn read_mark(key: &[u8], stored: &[u8]) -> Result<u64, OpenError> {
         })?;
     Ok(u64::from_le_bytes(bytes))
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,3 +1,6 @@
+mod growth;
+mod refusals;
+
 use ringwood_env::RealDisk;
 use ringwood_env::faulty::{
     Class, CrashMode, Failure, Fault, FaultPlan, FaultyDisk, Operation, TraceEntry,

@@ -196,3 +196,11 @@ fn version_1_tables_that_share_a_key_are_refused_and_touching_ends_are_not() {
         "no order of age is right"
     );
 }
+
+#[test]
+fn a_range_does_not_reach_the_table_that_begins_at_its_excluded_end() {
+    let version = Version::load([(3, of(meta(1, [b"k", b"z"], [1, 1])))]).unwrap();
+    let reached = |end| version.overlapping(3, b"a", end).count();
+    assert_eq!(reached(Bound::Excluded(b"k")), 0);
+    assert_eq!(reached(Bound::Included(b"k")), 1);
+}

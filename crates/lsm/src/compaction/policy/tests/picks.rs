@@ -85,6 +85,18 @@ fn tables_go_as_they_are_unless_that_is_dear_later_or_something_could_be_dropped
 }
 
 #[test]
+fn deletes_that_reach_the_bottom_are_dropped_and_not_moved() {
+    for (deletes, is_moved) in [(0, true), (1, false)] {
+        let version = version(&[(5, &with_deletes(1, [0, 9], deletes))]);
+        let (mut options, running) = (small_tables(), InProgress::default());
+        options.bottom_compression = options.compression;
+        let picker = Picker::new(&version, &options, &running, 0, SeqNo::MAX);
+        let kind = picker.pick_for_room().unwrap().kind;
+        assert_eq!(kind == CompactionKind::TrivialMove, is_moved);
+    }
+}
+
+#[test]
 fn what_overlaps_little_below_goes_first_and_deletes_count() {
     let upper = [
         table(1, [0, 10], [1, 1]),
@@ -206,6 +218,11 @@ fn for_room_deletes_go_first_and_then_all_that_may_hide_something() {
         Some((CompactionKind::Tombstones, vec![2]))
     );
     let without = table(2, [10, 15], [1, 1]);
+    let range_delete = of(TableMeta {
+        range_deletes: 1,
+        ..TableMeta::clone(&without)
+    });
+    assert_eq!(of_both(&range_delete), of_both(&one_delete));
     assert_eq!(of_both(&without), Some((CompactionKind::Leveled, vec![1])));
 
     assert_eq!(pick(&[(6, &plain)]), None);

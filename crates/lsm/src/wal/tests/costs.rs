@@ -1,0 +1,65 @@
+//! What the log asks of the disk: no more than it must.
+
+use ringwood_env::faulty::Operation::{self, Open, Read, Sync, Write};
+
+use super::*;
+
+fn calls_of(log: &mut Log, act: impl FnOnce(&mut Log)) -> Vec<Operation> {
+    let before = log.disk.operations();
+    act(log);
+    let calls = log
+        .disk
+        .trace()
+        .into_iter()
+        .filter(|call| call.index > before);
+    calls.map(|call| call.operation).collect()
+}
+
+#[test]
+fn wal_5_a_synced_group_is_one_direct_write_unless_buffered_ones_wait() {
+    let mut log = Log::of_segments(SEGMENT_LEN);
+    let put = |log: &mut Log| log.put_bytes(100, Synced);
+    log.put_bytes(100, Buffered);
+    assert_eq!(calls_of(&mut log, put), [Write, Sync]);
+    assert_eq!(calls_of(&mut log, put), [Write]);
+}
+
+#[test]
+fn buffered_groups_fill_new_pages_once() {
+    let mut log = Log::of_segments(SEGMENT_LEN);
+    let written = [0; 2].map(|_| {
+        log.put_bytes(1000 - FRAME_HEADER_LEN, Buffered);
+        log.writer.statistics().bytes_written
+    });
+    assert_eq!(written, [12 << 10, (12 << 10) + 1000]);
+}
+
+#[test]
+fn a_sync_leaves_out_the_segments_that_were_released_and_no_others() {
+    let mut log = Log::of_segments(SEGMENT_LEN);
+    for _ in 0..2 {
+        log.put_bytes(100, Buffered);
+        log.rotate().unwrap();
+    }
+    log.drop_oldest();
+    assert_eq!(
+        calls_of(&mut log, |log| log.sync().unwrap()),
+        [Write, Sync, Sync]
+    );
+    log.disk.crash(CrashMode::LoseAll);
+    assert_eq!(log.recover().unwrap().0, log.groups);
+}
+
+#[test]
+fn wal_6_what_is_doubtful_is_written_again_in_one_piece_and_what_is_sealed_only_read() {
+    let mut log = Log::of_segments(SEGMENT_LEN);
+    for _ in 0..3 {
+        log.put_bytes(1000, Buffered);
+    }
+    let recover = |log: &mut Log| assert_eq!(log.recover().unwrap().0, log.groups);
+    let mut changes = calls_of(&mut log, recover);
+    changes.retain(|call| !Class::Reads.contains(*call));
+    assert_eq!(changes, [Write, Sync]);
+    log.live[0].end = Some(log.writer.position().offset);
+    assert_eq!(calls_of(&mut log, recover), [Open, Read, Read]);
+}

@@ -1,0 +1,104 @@
+//! What is saved of a damaged log, and what is said to be lost.
+
+use super::*;
+use crate::wal::salvage::LostFrames;
+
+/// Two segments, each of three groups of one change on pages 1 to 3.
+fn six_groups() -> Log {
+    let mut log = Log::of_segments(SEGMENT_LEN);
+    for _ in 0..6 {
+        log.put_bytes(100, Synced);
+    }
+    log
+}
+
+/// The sequence numbers that are saved, and what is lost.
+fn saved(disk: &FaultyDisk, live: &[LiveSegment]) -> (Vec<u64>, Vec<LostFrames>) {
+    let mut seqs = Vec::new();
+    let salvaged = salvage(disk, live, &mut |frame| {
+        seqs.push(frame.first_seq.get());
+        Ok(())
+    });
+    (seqs, salvaged.unwrap().lost)
+}
+
+fn wipe(log: &Log, segment: usize, page: usize) {
+    let path = &log.live[segment].path;
+    let mut bytes = log.disk.read_file(path).unwrap();
+    bytes[page * PAGE_LEN..][..PAGE_LEN].fill(0);
+    log.disk.write_file(path, bytes);
+}
+
+fn lost(
+    segment: &LiveSegment,
+    pages: Range<u64>,
+    kind: CorruptionKind,
+    entries: Option<u64>,
+) -> Vec<LostFrames> {
+    vec![LostFrames {
+        file: segment.path.clone(),
+        bytes: pages.start * PAGE_LEN as u64..pages.end * PAGE_LEN as u64,
+        kind,
+        entries,
+    }]
+}
+
+#[test]
+fn a_frame_that_left_no_trace_is_missed_by_the_next_segment() {
+    let log = six_groups();
+    wipe(&log, 0, 3);
+    let lost = lost(&log.live[0], 3..3, CorruptionKind::MissingRecord, Some(1));
+    assert_eq!(saved(&log.disk, &log.live()), (vec![1, 2, 4, 5, 6], lost));
+}
+
+#[test]
+fn a_hole_that_is_seen_clears_the_segment_before_it() {
+    let log = six_groups();
+    wipe(&log, 1, 1);
+    wipe(&log, 1, 2);
+    let lost = lost(&log.live[1], 1..3, CorruptionKind::Checksum, Some(2));
+    assert_eq!(saved(&log.disk, &log.live()), (vec![1, 2, 3, 6], lost));
+}
+
+#[test]
+fn a_last_frame_that_left_no_trace_is_missed_by_a_seal() {
+    let mut log = six_groups();
+    wipe(&log, 1, 3);
+    assert_eq!(saved(&log.disk, &log.live()).1, []);
+    log.live[1].end = Some(log.writer.position().offset);
+    let lost = lost(&log.live[1], 3..4, CorruptionKind::Checksum, None);
+    assert_eq!(saved(&log.disk, &log.live()).1, lost);
+}
+
+#[test]
+fn any_piece_of_a_last_frame_is_a_loss() {
+    for at in [20, FRAME_HEADER_LEN + 20] {
+        let log = six_groups();
+        spoil(&log.disk, &log.live[1], 3 * PAGE_LEN + at);
+        let lost = lost(&log.live[1], 3..6, CorruptionKind::Checksum, None);
+        assert_eq!(saved(&log.disk, &log.live()), (vec![1, 2, 3, 4, 5], lost));
+    }
+}
+
+#[test]
+fn a_segment_that_was_cut_keeps_every_frame_before_the_cut() {
+    let mut log = Log::of_segments(SEGMENT_LEN);
+    log.put_bytes(101, Buffered);
+    log.put_bytes(101, Buffered);
+    log.sync().unwrap();
+    let path = &log.live[0].path;
+    let bytes = log.disk.read_file(path).unwrap();
+    // The third is the mark of the sync.
+    for (before, frame) in frames(&log.disk, &log.live[0]).into_iter().enumerate() {
+        for (whole, missing) in [
+            (before, frame.start..frame.end - 1),
+            (before + 1, frame.end..frame.end),
+        ] {
+            log.disk.write_file(path, &bytes[..missing.end]);
+            let (seqs, lost) = saved(&log.disk, &log.live());
+            assert_eq!((seqs.len(), lost.len()), (whole.min(2), 1));
+            assert_eq!(lost[0].kind, CorruptionKind::Truncated);
+            assert_eq!(lost[0].bytes, missing.start as u64..missing.end as u64);
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Segments that are as long as the work asks for.
+
+use std::time::Duration;
+
+use ringwood_env::faulty::Operation;
+
+use super::*;
+
+const OLD: FileNumber = FileNumber::new(7);
+const SECOND: Duration = Duration::from_secs(1);
+
+fn pool() -> SegmentPool {
+    let (disk, random) = (Arc::new(FaultyDisk::new(0)), Arc::new(SeededRandom::new(0)));
+    SegmentPool::new(disk, random, Path::new(""), 64 * FIRST_LEN, 8)
+}
+
+/// A segment of the pool's length is full at `now`; how many times the first the next one is.
+fn fill(pool: &mut SegmentPool, now: Duration) -> u64 {
+    pool.note(OLD, pool.next_len());
+    pool.begun(Some(OLD), now);
+    pool.next_len() / FIRST_LEN
+}
+
+#[test]
+fn segments_last_four_seconds_and_change_fourfold_at_most() {
+    let (mut pool, mut now) = (pool(), Duration::ZERO);
+    let lens = [0, 2, 4, 0, 0, 8, 100, 100, 100].map(|lasted| {
+        now += lasted * SECOND;
+        fill(&mut pool, now)
+    });
+    assert_eq!(lens, [4, 8, 8, 32, 64, 32, 8, 2, 1]);
+}
+
+#[test]
+fn after_ten_seconds_what_was_kept_for_a_higher_rate_is_given_back() {
+    let mut pool = pool();
+    assert!(!pool.rests(10 * SECOND) && !pool.has_obsolete());
+    assert!(pool.retire(OLD, FIRST_LEN) && pool.has_obsolete());
+    assert!(pool.rests(10 * SECOND) && !pool.rests(9 * SECOND));
+    assert_eq!(pool.give_back(), [OLD]);
+
+    assert_eq!(fill(&mut pool, SECOND), 4);
+    assert!(pool.rests(11 * SECOND) && !pool.rests(10 * SECOND));
+    assert_eq!((pool.give_back(), pool.next_len()), (vec![], FIRST_LEN));
+}
+
+#[test]
+fn obsolete_segments_go_once_the_log_has_outgrown_them() {
+    let mut pool = pool();
+    assert!(pool.retire(OLD, FIRST_LEN));
+    assert_eq!(pool.misfits(), []);
+    fill(&mut pool, SECOND);
+    assert_eq!(pool.misfits(), [OLD]);
+    assert!(!pool.holds(OLD));
+}
+
+#[test]
+fn a_long_group_gets_the_shortest_segment_that_takes_it() {
+    let filling = 300 * PAGE_LEN - FRAME_HEADER_LEN;
+    for payload_len in [filling, filling + 1] {
+        let mut log = Log::of_segments(SEGMENT_LEN);
+        let segment = log
+            .pool
+            .begin(OLD, segment_len_for(payload_len))
+            .run()
+            .unwrap();
+        let len = log.disk.read_file(&segment.path).unwrap().len() as u64;
+        assert!((payload_len..payload_len + PAGE_LEN).contains(&payload_len_max(len)));
+    }
+}
+
+#[test]
+fn the_next_segment_is_due_at_a_quarter_of_this_one() {
+    let mut log = Log::of_segments(8 * PAGE_LEN as u64);
+    assert!(!log.writer.is_well_begun());
+    log.put_bytes(100, Synced);
+    assert!(log.writer.is_well_begun());
+}
+
+#[test]
+fn a_segment_is_made_without_direct_writes_but_not_past_a_failure() {
+    let mut log = Log::of_segments(SEGMENT_LEN);
+    for (call, nth) in [(Operation::Remove, 1), (Operation::Open, 2)] {
+        let failure = Failure::once(Class::Only(call), nth, Fault::Io);
+        log.disk.set_plan(FaultPlan::fail(failure));
+        assert!(log.rotate().is_err(), "{call:?}");
+    }
+    log.disk.refuse_direct(true);
+    log.rotate().unwrap();
+}

@@ -1,0 +1,86 @@
+//! Reading a segment: at the edges of what is read at once, and of the file.
+
+use ringwood_env::OpenMode;
+use ringwood_env::faulty::BadSector;
+
+use super::*;
+use crate::wal::segment_reader::{READ_LEN, SegmentReader};
+
+const LONG: u64 = 2 * READ_LEN as u64;
+
+/// Attacks wal-3: a watermark that is overlooked makes a torn tail of damage.
+#[test]
+fn a_frame_behind_a_long_hole_is_found_wherever_a_read_ends() {
+    for hole_len in (READ_LEN - 24..READ_LEN + 24).step_by(8) {
+        let mut log = Log::of_segments(LONG);
+        log.put_bytes(hole_len - FRAME_HEADER_LEN, Buffered);
+        log.put_bytes(8, Buffered);
+        spoil(&log.disk, &log.live[0], PAGE_LEN + 8);
+        let torn = log.recover().unwrap().1.torn.unwrap();
+        let end = log.writer.position().offset;
+        assert_eq!(torn.skipped_bytes, end - FIRST_FRAME, "{hole_len}");
+    }
+}
+
+#[test]
+fn nothing_is_looked_for_behind_the_mark_of_a_close() {
+    let mut log = Log::of_segments(LONG);
+    log.put_bytes(100, Synced);
+    let path = log.live[0].path.display().to_string();
+    log.disk.set_plan(FaultPlan {
+        bad_sectors: vec![BadSector {
+            path,
+            offset: LONG - 1,
+        }],
+        ..FaultPlan::default()
+    });
+    assert!(matches!(log.recover(), Err(Error::Io { .. })));
+    log.writer.close(1).unwrap();
+    assert!(log.recover().unwrap().1.clean_close);
+}
+
+#[test]
+fn a_segment_that_is_cut_before_or_while_it_is_read_is_an_error() {
+    let log = small_log();
+    let (segment, cut) = (&log.live[0], FIRST_FRAME + 10);
+    let open = || SegmentReader::open(&log.disk, segment, Vec::new());
+    let mut reader = open().unwrap();
+    let file = log.disk.open(&segment.path, OpenMode::Write).unwrap();
+    file.set_len(cut).unwrap();
+    let expected = Corruption::new(&segment.path, cut, CorruptionKind::Truncated);
+    for error in [reader.frame(FIRST_FRAME).unwrap_err(), open().unwrap_err()] {
+        assert_eq!(corruption(Err(error)), expected);
+    }
+}
+
+#[test]
+fn wal_7_a_byte_below_the_watermark_is_put_right_on_the_disk() {
+    for at in [20, FRAME_HEADER_LEN + 20] {
+        let mut log = Log::of_segments(SEGMENT_LEN);
+        log.put_bytes(100, Synced);
+        log.put_bytes(100, Synced);
+        let written = log.disk.durable_snapshot();
+        log.disk.flip(&log.live[0].path, PAGE_LEN + at, 0);
+        assert_eq!(log.recover().unwrap().0, log.groups);
+        assert!(log.disk.durable_snapshot() == written);
+    }
+}
+
+/// Attacks wal-3: a log that found no room when it was opened vouches for no more than any other.
+#[test]
+fn the_first_frame_of_a_log_that_begins_late_may_be_torn() {
+    for is_new in [false, true] {
+        let mut log = Log::of_segments(SEGMENT_LEN);
+        log.put_bytes(100, Synced);
+        let end = log.writer.position();
+        log.live[0].end = Some(end.offset);
+        log.live.retain(|_| !is_new);
+        let after = (!is_new).then_some(end);
+        log.writer = LogWriter::without_segment(FileNumber::new(2), after, SeqNo::new(2));
+        log.next_number = 3;
+        log.put_bytes(100, Synced);
+        assert_eq!(log.recover().unwrap().0.last(), log.groups.last());
+        spoil(&log.disk, &live_segment(3), PAGE_LEN + FRAME_HEADER_LEN);
+        assert!(log.recover().unwrap().1.torn.is_some());
+    }
+}

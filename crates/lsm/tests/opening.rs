@@ -1,0 +1,229 @@
+//! What opening a store finds, says, and refuses.
+
+#![allow(clippy::unwrap_used, missing_docs)]
+#![allow(clippy::disallowed_methods)] // files are put back as a person would
+
+mod store_kit;
+
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringwood_env::faulty::{Class, Failure, Fault, Operation};
+use ringwood_env::{Disk, FaultPlan, FaultyDisk, ManualClock, RealDisk};
+use ringwood_lsm::{CorruptionKind, Db, Durability, Error, KeyspaceOptions, Options, SeqNo};
+use store_kit::{after_a_crash, key, options, options_by};
+
+const DAY: Duration = Duration::from_hours(24);
+
+/// Writes a key durably, in a keyspace that is made if need be.
+fn put(db: &Db, name: &str) -> SeqNo {
+    let create = |_| db.create_keyspace(name, KeyspaceOptions::default());
+    let keyspace = db.keyspace(name).or_else(create).unwrap();
+    keyspace.put(b"key", b"value", Durability::Synced).unwrap()
+}
+
+fn closed_with_a_key() -> FaultyDisk {
+    let disk = FaultyDisk::new(0);
+    put(&Db::open(options(&disk)).unwrap(), "data");
+    disk
+}
+
+fn manifest_of(disk: &FaultyDisk) -> String {
+    let mut paths = disk.paths().into_iter();
+    paths.find(|path| path.contains("MANIFEST")).unwrap()
+}
+
+fn assert_a_record_is_missed(disk: &FaultyDisk) {
+    match Db::open(options(disk)) {
+        Err(Error::Corruption(found)) => assert_eq!(found.kind, CorruptionKind::MissingRecord),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn numbers_go_on_without_a_gap_after_a_close_in_order() {
+    let disk = closed_with_a_key();
+    for last in 1..4 {
+        drop(Db::open(options(&disk)).unwrap());
+        let db = Db::open(options(&disk)).unwrap();
+        assert_eq!(db.open_report().last_change.get(), last);
+        assert_eq!(put(&db, "data").get(), last + 1);
+    }
+}
+
+#[test]
+fn older_files_under_the_same_lock_are_told() {
+    let directory = tempfile::tempdir().unwrap();
+    let is_set_back = || {
+        let db = Db::open(Options::new(directory.path())).unwrap();
+        put(&db, "data");
+        db.open_report().is_set_back
+    };
+    let files = || {
+        let paths = fs::read_dir(&directory)
+            .unwrap()
+            .map(|one| one.unwrap().path());
+        paths.filter(|path| !path.ends_with("LOCK"))
+    };
+    assert!(!is_set_back());
+    let older: Vec<_> = files()
+        .map(|path| (fs::read(&path).unwrap(), path))
+        .collect();
+    assert!(!is_set_back());
+    files().try_for_each(fs::remove_file).unwrap();
+    for (bytes, path) in older {
+        fs::write(path, bytes).unwrap();
+    }
+    assert!(is_set_back());
+}
+
+#[test]
+fn a_manifest_from_before_a_log_that_was_written_is_refused() {
+    let disk = closed_with_a_key();
+    let older = disk.read_file(manifest_of(&disk)).unwrap();
+    put(&Db::open(options(&disk)).unwrap(), "data");
+    disk.write_file(manifest_of(&disk), older);
+    assert_a_record_is_missed(&disk);
+}
+
+#[test]
+fn a_manifest_from_before_a_keyspace_that_was_written_to_is_refused() {
+    let disk = FaultyDisk::new(0);
+    let db = Db::open(options(&disk)).unwrap();
+    let older = disk.read_file(manifest_of(&disk)).unwrap();
+    put(&db, "data");
+    let disk = after_a_crash(&disk);
+    disk.write_file(manifest_of(&disk), older);
+    assert_a_record_is_missed(&disk);
+}
+
+#[test]
+fn a_silence_of_more_than_thirty_days_is_told_and_no_time_noted_that_nothing_rests_on() {
+    let long = 30 * DAY + Duration::from_millis(1);
+    for (silence, told) in [(30 * DAY, Duration::ZERO), (long, long)] {
+        let disk = closed_with_a_key();
+        let closed_at = options(&disk).clock.wall();
+        let clock = Arc::new(ManualClock::new(closed_at));
+        clock.advance(silence);
+        let db = Db::open(options_by(&disk, &clock)).unwrap();
+        assert_eq!(db.open_report().silence, told);
+        let set_right = Db::open(options(&after_a_crash(&disk))).unwrap();
+        assert_eq!(set_right.now(), closed_at);
+    }
+}
+
+#[test]
+fn only_for_want_of_room_is_a_store_opened_without_a_log() {
+    let closed = closed_with_a_key();
+    let files_after = |failure| {
+        let disk = closed.image(0);
+        disk.set_plan(FaultPlan::fail(failure));
+        Db::open(options(&disk)).map(|_db| disk.paths())
+    };
+    // The first write is of the last record, once more.
+    let no_room = |on| Failure::for_good(on, 2, Fault::NoSpace).of(&manifest_of(&closed));
+    let files = files_after(no_room(Class::Only(Operation::Write))).unwrap();
+    assert_eq!(files, closed.paths(), "a segment that is not listed goes");
+    assert!(
+        files_after(no_room(Class::Writes)).is_err(),
+        "half a record may stay"
+    );
+    let denied = Failure::for_good(Class::Only(Operation::Create), 1, Fault::Denied);
+    assert!(files_after(denied).is_err());
+}
+
+#[test]
+fn of_directories_that_cannot_be_listed_only_others_above_the_store_are_passed() {
+    let opens = |directory, fault| {
+        let disk = FaultyDisk::new(0);
+        disk.write_file("above/other", "");
+        let failure = Failure::once(Class::Only(Operation::List), 1, fault);
+        disk.set_plan(FaultPlan::fail(failure.of(directory)));
+        let path = "above/store".into();
+        Db::open(Options {
+            path,
+            ..options(&disk)
+        })
+        .is_ok()
+    };
+    assert!(opens("above", Fault::Denied));
+    assert!(!opens("above", Fault::Io));
+    assert!(!opens("store", Fault::Denied));
+}
+
+#[test]
+fn a_store_is_made_under_a_bare_name() {
+    let directory = tempfile::tempdir().unwrap();
+    // No other test of this file has a real path that is relative.
+    std::env::set_current_dir(directory.path().parent().unwrap()).unwrap();
+    let db = Db::open(Options::new(directory.path().file_name().unwrap())).unwrap();
+    assert!(db.open_report().created);
+}
+
+#[test]
+fn a_store_that_was_never_finished_is_made_only_by_who_may_create() {
+    let disk = FaultyDisk::new(0);
+    disk.write_file("store/CURRENT.tmp", "");
+    let open = |create| {
+        Db::open(Options {
+            create,
+            ..options(&disk)
+        })
+    };
+    assert!(matches!(open(false), Err(Error::NotFound { .. })));
+    assert!(open(true).unwrap().open_report().created);
+}
+
+#[test]
+fn tables_take_half_of_the_files_that_may_be_open() {
+    let Some(allowed) = RealDisk.open_files_max() else {
+        return;
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let mut options = Options::new(directory.path());
+    options.open_tables_max = usize::try_from(allowed).unwrap();
+    let statistics = Db::open(options).unwrap().statistics();
+    assert_eq!(statistics.open_tables_max as u64, allowed / 2);
+}
+
+#[test]
+fn a_table_that_is_read_often_stays_open_while_others_come_and_go() {
+    let disk = FaultyDisk::new(0);
+    let few = Options {
+        open_tables_max: 16,
+        ..options(&disk)
+    };
+    let db = Db::open(few).unwrap();
+    for n in 0..40 {
+        put(&db, &n.to_string());
+    }
+    db.flush().unwrap();
+    let calls_of_a_get = |n: u32| {
+        let before = disk.operations();
+        db.keyspace(&n.to_string()).unwrap().get(b"key").unwrap();
+        disk.operations() - before
+    };
+    calls_of_a_get(0);
+    for other in 1..40 {
+        assert_eq!(calls_of_a_get(0), 0, "before {other}");
+        calls_of_a_get(other);
+    }
+    assert!(calls_of_a_get(1) > 0, "it was closed meanwhile");
+}
+
+#[test]
+fn a_log_longer_than_a_memtable_is_replayed_into_several() {
+    let disk = closed_with_a_key();
+    let db = Db::open(options(&disk)).unwrap();
+    let keyspace = db.keyspace("data").unwrap();
+    for n in 0..20 {
+        keyspace
+            .put(&key(n), &[7; 8000], Durability::Synced)
+            .unwrap();
+    }
+    let mut small = options(&after_a_crash(&disk));
+    small.memtable_len = Some(64 << 10);
+    let statistics = Db::open(small).unwrap().statistics();
+    assert_eq!(statistics.keyspaces[0].sealed_memtables, 2);
+}
