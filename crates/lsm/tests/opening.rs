@@ -153,6 +153,23 @@ fn of_directories_that_cannot_be_listed_only_others_above_the_store_are_passed()
 }
 
 #[test]
+fn a_store_is_read_without_its_lock_only_where_nobody_can_have_that() {
+    let opens = |fault, has_lock_file: bool| {
+        let disk = closed_with_a_key();
+        assert!(has_lock_file || disk.remove("store/LOCK"));
+        let failure = Failure::for_good(Class::Only(Operation::Lock), 1, fault);
+        disk.set_plan(FaultPlan::fail(failure));
+        Db::open(Options {
+            read_only: true,
+            ..options(&disk)
+        })
+        .is_ok()
+    };
+    assert!(opens(Fault::ReadOnly, true) && opens(Fault::Denied, false));
+    assert!(!opens(Fault::Denied, true) && !opens(Fault::Io, false));
+}
+
+#[test]
 fn a_store_is_made_under_a_bare_name() {
     let directory = tempfile::tempdir().unwrap();
     // No other test of this file has a real path that is relative.

@@ -8,7 +8,8 @@ mod store_kit;
 use std::ops::Bound::Unbounded;
 use std::path::Path;
 
-use ringwood_env::{Disk, FaultyDisk, OpenMode, SeededRandom};
+use ringwood_env::faulty::{Class, Failure, Fault};
+use ringwood_env::{Disk, FaultPlan, FaultyDisk, OpenMode, SeededRandom};
 use ringwood_lsm::{
     Compression, Db, Durability, Error, Keyspace, KeyspaceOptions, KeyspaceStatistics, Options,
     ReadOptions, ValueLogOptions, repair, verify,
@@ -182,6 +183,17 @@ fn values_1_a_log_goes_with_its_last_reader() {
     store.db.drop_keyspace("data").unwrap();
     store.work();
     assert_eq!(store.logs(), [""; 0]);
+}
+
+#[test]
+fn a_log_that_cannot_be_looked_at_is_not_taken_for_missing() {
+    let store = Store::new(SEPARATED);
+    store.put(0..3, 0);
+    let failure = Failure::once(Class::Reads, 1, Fault::Io).of(".vlog");
+    let disk = store.close();
+    disk.set_plan(FaultPlan::fail(failure));
+    let opened = Db::open(store_kit::options(&disk));
+    assert!(matches!(opened, Err(Error::Io { .. })), "{opened:?}");
 }
 
 #[test]

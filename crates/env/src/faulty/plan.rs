@@ -92,6 +92,10 @@ pub enum Fault {
     TooManyFiles,
     /// `EXDEV`: the other name lies on another file system.
     OtherFileSystem,
+    /// `EROFS`: the file system takes no changes.
+    ReadOnly,
+    /// The file system cannot do this.
+    Unsupported,
 }
 
 impl From<Fault> for io::Error {
@@ -103,6 +107,8 @@ impl From<Fault> for io::Error {
             Fault::Denied => rustix::io::Errno::ACCESS.into(),
             Fault::TooManyFiles => rustix::io::Errno::MFILE.into(),
             Fault::OtherFileSystem => rustix::io::Errno::XDEV.into(),
+            Fault::ReadOnly => rustix::io::Errno::ROFS.into(),
+            Fault::Unsupported => io::ErrorKind::Unsupported.into(),
         }
     }
 }

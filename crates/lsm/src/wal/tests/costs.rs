@@ -63,3 +63,22 @@ fn wal_6_what_is_doubtful_is_written_again_in_one_piece_and_what_is_sealed_only_
     log.live[0].end = Some(log.writer.position().offset);
     assert_eq!(calls_of(&mut log, recover), [Open, Read, Read]);
 }
+
+#[test]
+fn a_segment_is_filled_for_syncs_or_where_room_cannot_be_taken_otherwise() {
+    let writes_of_the_next = |first, fault: Option<Fault>| {
+        let mut log = Log::of_segments(SEGMENT_LEN);
+        log.put_bytes(100, first);
+        log.put_bytes(100, Buffered);
+        log.pool.expect(log.writer.durability());
+        let failure = fault.map(|fault| Failure::once(Class::Only(Operation::SetLen), 1, fault));
+        log.disk
+            .set_plan(failure.map(FaultPlan::fail).unwrap_or_default());
+        let calls = calls_of(&mut log, |log| drop(log.rotate()));
+        calls.into_iter().filter(|call| *call == Write).count()
+    };
+    assert_eq!(writes_of_the_next(Buffered, None), 1, "its header");
+    assert_eq!(writes_of_the_next(Synced, None), 2);
+    assert_eq!(writes_of_the_next(Buffered, Some(Fault::Unsupported)), 2);
+    assert_eq!(writes_of_the_next(Buffered, Some(Fault::NoSpace)), 0);
+}

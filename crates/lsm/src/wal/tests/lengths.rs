@@ -32,6 +32,15 @@ fn segments_last_four_seconds_and_change_fourfold_at_most() {
 }
 
 #[test]
+fn a_long_log_gets_longer_segments_however_slowly_it_grows() {
+    let mut pool = pool();
+    for number in 0..64 {
+        pool.note(FileNumber::new(number), FIRST_LEN);
+    }
+    assert_eq!(fill(&mut pool, 100 * SECOND), 4);
+}
+
+#[test]
 fn after_ten_seconds_what_was_kept_for_a_higher_rate_is_given_back() {
     let mut pool = pool();
     assert!(!pool.rests(10 * SECOND) && !pool.has_obsolete());

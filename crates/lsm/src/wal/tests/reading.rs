@@ -84,3 +84,13 @@ fn the_first_frame_of_a_log_that_begins_late_may_be_torn() {
         assert!(log.recover().unwrap().1.torn.is_some());
     }
 }
+
+#[test]
+fn who_follows_a_log_does_without_a_sync_only_where_nothing_is_ever_written() {
+    let log = small_log();
+    for (fault, goes_on) in [(Fault::ReadOnly, true), (Fault::Io, false)] {
+        log.disk
+            .set_plan(FaultPlan::fail(Failure::once(Class::Syncs, 1, fault)));
+        assert_eq!(Tail::sync(&log.disk, &log.live[0]).is_ok(), goes_on);
+    }
+}

@@ -472,3 +472,26 @@ fn spans_that_touch_at_an_excluded_end_do_not_overlap() {
     let longer = of(meta(3, [b"a", b"k"], [1, 1]));
     assert!(a.is_within(Span::of(&longer)) && !Span::of(&longer).is_within(a));
 }
+
+#[test]
+fn deletes_that_clear_an_eighth_of_what_lies_below_do_not_rest() {
+    let (mut upper, mut lower) = (meta(1, [b"a", b"z"], [2, 2]), meta(2, [b"a", b"z"], [1, 1]));
+    (upper.deletes, upper.entries) = (CLEARING_DELETES, CLEARING_DELETES);
+    for (times, weigh) in [(8, true), (9, false)] {
+        lower.entries = times * CLEARING_DELETES;
+        let upper = of(upper.clone());
+        let version = version(&[(5, &upper), (6, &of(lower.clone()))]);
+        let (options, running) = (small_tables(), InProgress::default());
+        let picker = Picker::new(&version, &options, &running, 0, SeqNo::MAX);
+        assert_eq!(picker.deletes_weigh(5, &upper), weigh);
+    }
+}
+
+#[test]
+fn a_version_without_work_is_left_alone_for_a_while() {
+    let [quiet, other] = [0; 2].map(|_| Arc::new(Version::default()));
+    let (mut running, until) = (InProgress::default(), std::time::Duration::from_secs(2));
+    running.note_quiet(&quiet, until);
+    assert!(running.is_quiet(&quiet, until / 2));
+    assert!(!running.is_quiet(&quiet, until) && !running.is_quiet(&other, until / 2));
+}

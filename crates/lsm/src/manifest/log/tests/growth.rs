@@ -47,3 +47,21 @@ fn a_checkpoint_that_failed_is_not_tried_again_with_every_change() {
     let due = 2 * CHECKPOINT_AFTER;
     assert!((due..due + 2 * STEP).contains(&growth(&mut manifest)));
 }
+
+#[test]
+fn a_manifest_of_an_older_format_is_written_anew_with_its_first_change() {
+    let (disk, here) = (Arc::new(FaultyDisk::new(0)), Path::new(""));
+    let path = Manifest::create(disk.clone(), here, 1).unwrap().path;
+    let older = Header {
+        format: 1,
+        key_id: 0,
+        number: FileNumber::new(1),
+    };
+    let (header, chain) = older.encode();
+    let mut bytes = header.repeat(2);
+    frame::encode_record(&mut bytes, 0, chain, &[]);
+    disk.write_file(path, bytes);
+    let open = || Manifest::open(disk.clone(), here).unwrap();
+    open().append(&[create_keyspace()]).unwrap();
+    assert_eq!(open().format, FORMAT_VERSION);
+}
