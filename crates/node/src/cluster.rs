@@ -7,7 +7,7 @@
 //! store becomes a member, `namespaces` what clients want of them. Who leads the metadata group has more
 //! duties: `voters`, `admission` of nodes that join, `settling` of incarnations that are gone, and `duties`. `moves` is
 //! what each node does of moves and rebuilding, `repairs` keeps replicas equal, `handoffs` brings them what they missed,
-//! `clocks` compares times, and `health` is what follows from silence.
+//! `audits` looks at what they hold, `clocks` compares times, and `health` is what follows from silence.
 //!
 //! # Invariants
 //! - `cluster-1`: a command is applied once, however often it is tried, and its owner is told what is true.
@@ -20,6 +20,7 @@
 //! *Not here*: sockets, threads, clocks; requests for data.
 
 mod admission;
+mod audits;
 mod clocks;
 mod duties;
 mod founding;
@@ -116,6 +117,7 @@ pub struct Cluster {
     settling: settling::Settling,
     moves: moves::Moves,
     repairs: repairs::Repairs,
+    audits: audits::Audits,
     handoff: Handoff,
     /// When who leads the metadata group has spoken last.
     heard_at: Time,
@@ -209,7 +211,11 @@ impl Cluster {
             }
             Input::TakenOver { partition, is_gap } => {
                 self.repairs.taken_over(now, partition, is_gap);
+                if is_gap {
+                    self.audits.want(partition);
+                }
             }
+            Input::Audited(result) => self.audited(now, result),
             Input::LetGone { partition, applied } => self.let_go(now, partition, applied),
             Input::Change(change) => self.metadata.handle(now, metadata::Input::Change(change)),
         }
@@ -352,6 +358,7 @@ impl Cluster {
             self.look_after_duties(now);
             self.look_after_moves(now);
             self.look_after_repairs(now);
+            self.look_after_audits(now);
             self.look_after_hints(now);
         }
     }

@@ -17,6 +17,7 @@ mod step;
 mod user_key;
 
 mod answered;
+mod audit;
 mod batch;
 mod check;
 mod coordinate;
@@ -56,6 +57,7 @@ mod statistics;
 mod welcome;
 
 pub use answered::Answered;
+pub use audit::{AuditStep, Audited, Auditor, Inquiry, Testimony};
 pub use catalog::DEFAULT_NAMESPACE;
 pub use cluster::{
     Awaited, Cluster, Effect as ClusterEffect, Input as ClusterInput, Join, Joined,

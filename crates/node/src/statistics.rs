@@ -62,6 +62,8 @@ counters! {
     siblings_refused,
     /// Puts refused because their namespace had as many bytes as it may.
     puts_over_quota,
+    /// Keys of which this node had lost versions without a sign, and an audit has put them back.
+    keys_mended,
 }
 
 /// Counts up, from any thread.

@@ -4,13 +4,14 @@
 //! writes them, an [`Entry`] is a value as it was found there, and `mint` gives writes their versions; `lead` knows how
 //! right its time is. Among replicas, `arrival` is one write, and `page`, `compare` and `run` are whole partitions;
 //! `seen` knows what of all that is here, `stock` finds out where it does not, and `siblings` keeps keys where concurrent
-//! writes all stay.
+//! writes all stay. `mend` puts back what an audit has missed here.
 
 mod arrival;
 mod compare;
 mod entry;
 mod expiry;
 mod lead;
+mod mend;
 mod mint;
 mod page;
 mod partition_store;

@@ -1,9 +1,9 @@
 //! Which writes replace which, what a replica has seen of them, and when a delete may be forgotten:
-//! rules 1 to 16 and 22 of CAUSALITY, as functions over what a replica holds.
+//! rules 1 to 16, 22 and 23 of CAUSALITY, as functions over what a replica holds.
 //!
 //! [`Clocks`] is what a replica keeps beside the data of a partition, and every rule is a method of it or
 //! stands beside: [`mint`] 1 to 3 and 6, [`store`] 4, 14 and 17's answer, [`purge`] 7, 15 and 16,
-//! [`exchange`] 8, 9 and 11, [`settle`] 14, [`start`] 22. What is to be written comes out; whoever calls
+//! [`exchange`] 8, 9 and 11, [`settle`] 14, [`start`] 22, [`audit`] 23. What is to be written comes out; whoever calls
 //! changes data and clocks in one record of its log, under the partition's lock.
 //!
 //! # Invariants
@@ -14,6 +14,7 @@
 //!
 //! *Not here*: where objects lie, who is a replica, when what is sent to whom.
 
+pub mod audit;
 pub mod exchange;
 pub mod mint;
 #[cfg(feature = "plant")]

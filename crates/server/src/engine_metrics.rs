@@ -48,6 +48,11 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
             counts.siblings_refused,
         ),
         (
+            "ringwood_cluster_keys_mended_total",
+            "Keys of which this node had lost versions without a sign, and an audit has put them back.",
+            counts.keys_mended,
+        ),
+        (
             "ringwood_keys_deleted_total",
             "Keys deleted.",
             counts.keys_deleted,

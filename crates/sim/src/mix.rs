@@ -46,6 +46,8 @@ pub struct Mix {
     pub restore_every: Moment,
     /// Mean time between two changes of who is in the cluster; 0 for none.
     pub change_every: Moment,
+    /// Mean time between two nodes that a person has repair and audit everything; 0 for none.
+    pub audit_every: Moment,
     /// Most that a node's wall clock differs, either way, in milliseconds.
     pub skew_ms_max: u64,
     /// Longest usual write to a disk.
@@ -102,6 +104,7 @@ impl Mix {
             ]),
             sloppy: random.chance(0.3),
             restore_every: often(&random, 0.3, SECOND, 20 * SECOND),
+            audit_every: often(&random, 0.4, SECOND / 2, 5 * SECOND),
             #[cfg(feature = "plant")]
             plant: None,
         }

@@ -1,5 +1,6 @@
 //! A cluster with its clients, from event to event.
 
+mod audits;
 mod cluster;
 mod faults;
 mod kept;
@@ -112,16 +113,18 @@ enum FaultKind {
     Wipe,
     Restore,
     Change,
+    Audit,
 }
 
 impl FaultKind {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Crash,
         Self::Cut,
         Self::Pause,
         Self::Wipe,
         Self::Restore,
         Self::Change,
+        Self::Audit,
     ];
 }
 
@@ -193,6 +196,10 @@ pub struct Report {
     pub changes: u64,
     /// Deleted keys that replicas forgot.
     pub purged: u64,
+    /// Spans of partitions that were audited.
+    pub audited: u64,
+    /// Records that replicas lost without a sign.
+    pub spoiled: u64,
 }
 
 /// A cluster with its clients.
@@ -350,7 +357,6 @@ impl World {
     }
 
     fn look(&mut self) -> Result<Report, (u8, String)> {
-        let report = self.sum_up();
         if let Some(broken) = self.broken.take() {
             return Err(broken);
         }
@@ -365,7 +371,8 @@ impl World {
         }
         self.check_liveness()?;
         self.check_replicas()?;
-        Ok(report)
+        self.check_audits()?;
+        Ok(self.sum_up())
     }
 
     /// Invariant 27: what was begun when all was well, and could have been ended, was done.
@@ -516,7 +523,9 @@ impl World {
 
 /// What a record says to clients: of its versions those that live. One replica may have forgotten a delete already.
 fn says(record: &Bytes) -> Option<String> {
-    let object = Object::decode(record, None).expect("a record");
+    let Ok(object) = Object::decode(record, None) else {
+        return Some("no record".to_owned());
+    };
     let sum = counter::value(&object).map(|sum| sum.to_string());
     let live = object.siblings().iter();
     let live = live.filter(|one| one.kind == ringwood_types::Kind::Live);

@@ -12,15 +12,17 @@ fn seeds() -> u64 {
 #[test]
 fn clients_of_any_world_are_told_the_truth() {
     let (mut applied, mut read, mut again, mut crashes) = (0, 0, 0, 0);
+    let mut spoiled = 0;
     for seed in 0..seeds() {
         let report = run(seed).unwrap_or_else(|violation| panic!("{violation}"));
         applied += report.applied;
         read += report.read;
         again += report.minted_again;
         crashes += report.crashes;
+        spoiled += report.spoiled;
     }
     // What worlds are there for does happen in them.
-    assert!(applied > 0 && read > 0 && again > 0 && crashes > 0);
+    assert!(applied > 0 && read > 0 && again > 0 && crashes > 0 && spoiled > 0);
 }
 
 #[test]

@@ -69,6 +69,8 @@ kinds! {
     41 Pulled, Bulk, since 1: "What a replica has of it.";
     42 HandOver => HandedOver, Bulk, since 1: "Writes that were kept for a replica.";
     43 HandedOver, Bulk, since 1: "Which of them it has now.";
+    44 Inquiry => Testimony, Bulk, since 1: "A question of an audit.";
+    45 Testimony, Bulk, since 1: "Hashes of what a replica holds, or versions.";
 }
 
 /// Numbers of kinds that are no longer sent, which mean nothing else.
@@ -305,6 +307,8 @@ mod tests {
         41 Pulled Bulk 1
         42 HandOver Bulk 1
         43 HandedOver Bulk 1
+        44 Inquiry Bulk 1
+        45 Testimony Bulk 1
     ";
 
     #[test]

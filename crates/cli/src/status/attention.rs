@@ -30,6 +30,7 @@ pub(super) fn notices(now: &Reading, before: Option<&Reading>) -> Vec<Notice> {
         leaderless(now),
         ahead(now),
         stuck(now),
+        disputed(now),
         down(now),
         silent(now),
         leapt(now),
@@ -204,6 +205,20 @@ fn stuck(now: &Reading) -> Option<Notice> {
         ),
         todo: "Start the nodes whose disks are still there. What only the others had is lost: `ringwood cluster accept-loss` \
                goes on with what is left."
+            .to_owned(),
+    })
+}
+
+fn disputed(now: &Reading) -> Option<Notice> {
+    let keys = now.cluster.keys_disputed;
+    (keys > 0).then(|| Notice {
+        grave: false,
+        what: format!(
+            "Keys in which replicas differ, with nothing that says who is right: {}.",
+            human::count(keys)
+        ),
+        todo: "This node's log names them, and `ringwood cluster where KEY` shows what each replica holds. Write them again, \
+               or delete them."
             .to_owned(),
     })
 }

@@ -67,6 +67,8 @@ pub(super) struct Cluster {
     pub(super) hint_age_seconds: Option<u64>,
     pub(super) hints_dropped: u64,
     pub(super) repair_age_seconds: Option<u64>,
+    pub(super) audit_age_seconds: Option<u64>,
+    pub(super) keys_disputed: u64,
     pub(super) leader: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) awaits: Option<String>,

@@ -16,6 +16,7 @@ use ringwood_protocol::topology::{
 };
 use ringwood_types::{ClusterId, NodeId};
 
+use super::audits::Audits;
 use super::clocks::Clocks;
 use super::duties::Duties;
 use super::moves::Moves;
@@ -183,6 +184,7 @@ impl Cluster {
             settling: Settling::default(),
             moves: Moves::default(),
             repairs: Repairs::default(),
+            audits: Audits::default(),
             handoff: Handoff::new(now, settings.streaming_throughput),
             heard_at: now,
             tick_at: now.after(TICK),

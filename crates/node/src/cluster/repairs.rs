@@ -158,6 +158,7 @@ impl Cluster {
             self.effects.push_back(Effect::Purge { partition, stable });
         }
         let mine: BTreeSet<_> = self.shared_partitions(None).into_iter().collect();
+        self.audits.keep(&mine);
         let Repairs {
             running,
             last,
@@ -302,6 +303,7 @@ impl Cluster {
             let unheard = members.iter().map(|one| one.incarnation);
             repair.unheard = Some((unheard.collect(), now.after(HEAR_WITHIN)));
         }
+        self.audits.repaired(now, partition);
         for member in members {
             self.ask_for_word(About::Partitions, member.node, [partition]);
         }

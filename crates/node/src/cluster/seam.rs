@@ -16,8 +16,9 @@ use ringwood_protocol::transfer::{Failure, Page, Source};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::message::{Join, Joined, Propose, Proposed};
+use crate::audit::Audited;
 use crate::exchange::{AskWords, Words};
-use crate::store::Stable;
+use crate::store::{KeyAt, Stable};
 
 /// What machines of the same kind say to each other. May get lost: they repeat what matters.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,6 +129,8 @@ pub enum Input {
         /// Whether nothing was in it: then some was dropped.
         is_gap: bool,
     },
+    /// What became of [`Effect::Audit`].
+    Audited(Result<Audited, Failure>),
     /// What became of [`Effect::LetGo`].
     LetGone {
         /// As it was given.
@@ -197,6 +200,14 @@ pub enum Effect {
         number: u64,
         /// Which.
         pile: Pile,
+    },
+    /// Audit a span of a partition, step by step: [`Node::audit`](crate::Node::audit). Answered by [`Input::Audited`];
+    /// there is no other before that.
+    Audit {
+        /// Which.
+        partition: PartitionId,
+        /// Behind what.
+        after: Option<KeyAt>,
     },
     /// Let go of a partition that this node is no replica of any more: [`Node::let_go`](crate::Node::let_go), answered
     /// by [`Input::LetGone`].

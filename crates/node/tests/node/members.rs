@@ -270,7 +270,7 @@ impl World {
                         node.set_namespaces(&namespaces).unwrap();
                     }
                 }
-                Effect::Unwell(_) | Effect::Addresses => {}
+                Effect::Unwell(_) | Effect::Addresses | Effect::Audit { .. } => {}
                 Effect::Decided { tag, outcome } => {
                     self.decided.insert(tag, outcome);
                 }

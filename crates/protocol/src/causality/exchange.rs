@@ -1,7 +1,7 @@
 //! Rules 8, 9 and 11: how replicas tell each other what they hold, and what absence says.
 //!
-//! A key may be applied as soon as all that the source sent of it is there: that is a message, or the audit
-//! of one leaf. The clocks are merged at the end, when every key of the partition was; a session that
+//! A key may be applied as soon as all that the source sent of it is there: that is a message.
+//! The clocks are merged at the end, when every key of the partition was; a session that
 //! breaks off before merges none. A partition may come in pages, each with a session of its own: then what is
 //! merged is the clock of the first ([`Clocks::finish_run`]), for what came later was read from states that covered it
 //! too.

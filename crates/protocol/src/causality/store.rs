@@ -126,7 +126,7 @@ impl Clocks {
 }
 
 /// Whether `one` replaces `other`, a version of the same key.
-fn replaces(one: &Sibling, other: &Sibling, conflict: Conflict) -> bool {
+pub(super) fn replaces(one: &Sibling, other: &Sibling, conflict: Conflict) -> bool {
     match conflict {
         Conflict::Siblings => one.replaces(other),
         Conflict::LastWriteWins => one.version > other.version,

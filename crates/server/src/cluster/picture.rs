@@ -24,6 +24,10 @@ pub(crate) struct Picture {
     pub(super) brake: Option<Brake>,
     /// How long ago the partition of this node's was compared with its other replicas that has waited longest.
     pub(super) repair_age: Option<Duration>,
+    /// The same of audits.
+    pub(super) audit_age: Option<Duration>,
+    /// Keys in which replicas differ, and nothing says who is right.
+    pub(super) keys_disputed: u64,
     /// Keys that repairs have brought.
     pub(super) keys_repaired: u64,
     /// What this node keeps for others.
@@ -80,6 +84,8 @@ impl Picture {
             awaits: cluster.awaits(),
             brake: cluster.brake(),
             repair_age: cluster.repair_age(time),
+            audit_age: cluster.audit_age(time),
+            keys_disputed: cluster.keys_disputed(),
             keys_repaired: cluster.keys_repaired(),
             hints: HintsWaiting::default(),
             now,
@@ -104,6 +110,8 @@ impl Picture {
             awaits: None,
             brake: None,
             repair_age: None,
+            audit_age: None,
+            keys_disputed: 0,
             keys_repaired: 0,
             hints: app.node.hints_waiting(),
             now: app.node.now(),

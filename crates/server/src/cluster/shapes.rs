@@ -39,6 +39,10 @@ pub(crate) struct ClusterReply {
     /// How long ago the partition of this node was compared with its other replicas that has waited longest; `null`: one
     /// never was since the node started.
     pub(super) repair_age_seconds: Option<u64>,
+    /// The same of audits, which compare all that is held.
+    pub(super) audit_age_seconds: Option<u64>,
+    /// Keys in which this node's last audits found replicas to differ, with nothing that says who is right. Its log names them.
+    pub(super) keys_disputed: u64,
     /// Who orders the cluster's changes; `null`: nobody known here, so that there can be none now.
     pub(super) leader: Option<String>,
     /// What this node waits for before it answers for data, if that is more than an answer of any other.

@@ -112,6 +112,8 @@ impl Picture {
             hint_age_seconds: self.hints.age(self.now).map(|age| age.as_secs()),
             hints_dropped: self.hints.dropped,
             repair_age_seconds: self.repair_age.map(|age| age.as_secs()),
+            audit_age_seconds: self.audit_age.map(|age| age.as_secs()),
+            keys_disputed: self.keys_disputed,
             leader: self.leader.map(|leader| self.name(leader)),
             awaits: (self.awaits.as_ref()).map(|awaits| self.named(&awaits.to_string())),
             brake: self.brake.map(|brake| brake.to_string()),
@@ -250,6 +252,11 @@ impl Picture {
                 summary.hints_dropped,
             ),
             (
+                "ringwood_cluster_keys_disputed",
+                "Keys in which audits found replicas to differ, with nothing that says who is right.",
+                summary.keys_disputed,
+            ),
+            (
                 "ringwood_cluster_has_leader",
                 "1: this node knows who orders the cluster's changes.",
                 u64::from(summary.leader.is_some()),
@@ -263,6 +270,14 @@ impl Picture {
             "Keys that this node lacked and has got from others, hints not among them.",
             self.keys_repaired,
         );
+        if let Some(age) = summary.audit_age_seconds {
+            page.single(
+                "ringwood_cluster_audit_age_seconds",
+                "gauge",
+                "How long ago the partition of this node was audited that has waited longest.",
+                age,
+            );
+        }
         if let Some(age) = summary.repair_age_seconds {
             page.single(
                 "ringwood_cluster_repair_age_seconds",

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ringwood_node::{
-    AskWords, Cluster, ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, HandOver,
-    HandedOver, Joined, Node, Proposed, Stopped,
+    AskWords, AuditStep, Audited, Cluster, ClusterEffect as Effect, ClusterInput as Input,
+    ClusterMessage, HandOver, HandedOver, Joined, KeyAt, Node, Proposed, Stopped,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
@@ -173,6 +173,7 @@ impl Host {
                 } => self.page(partition, number, source, path),
                 Effect::AskWords { to, number, ask } => self.ask_words(to, number, ask),
                 Effect::HandOver { number, pile } => self.hand_over(number, pile),
+                Effect::Audit { partition, after } => self.audit(partition, after),
                 Effect::Purge { partition, stable } => {
                     let node = self.learner.node.clone();
                     spawn_blocking(move || match node.purge(node.now(), partition, &stable) {
@@ -272,6 +273,15 @@ impl Host {
         });
     }
 
+    fn audit(&self, partition: PartitionId, after: Option<KeyAt>) {
+        let (node, peers) = (self.learner.node.clone(), Arc::clone(&self.peers));
+        let sender = self.sender.clone();
+        tokio::spawn(async move {
+            let result = audit(node, &peers, partition, after).await;
+            let _ = sender.send(Mail::Input(Input::Audited(result)));
+        });
+    }
+
     /// Others are reached where they are now.
     fn connect(&self) {
         for (node, address) in self.cluster.addresses() {
@@ -295,6 +305,26 @@ async fn next_page(
     let pulled = pulled.map_err(|_| Failure::Unreachable)?;
     let take = move || node.take(node.now(), &pull, &pulled);
     spawn_blocking(take).await.map_err(|_| Failure::Void)?
+}
+
+async fn audit(
+    node: Node,
+    peers: &Peers,
+    partition: PartitionId,
+    after: Option<KeyAt>,
+) -> Result<Audited, Failure> {
+    let here = node.clone();
+    let mut step = spawn_blocking(move || here.audit(here.now(), partition, after));
+    loop {
+        let (to, inquiry, auditor) = match step.await.map_err(|_| Failure::Void)?? {
+            AuditStep::Ask(to, inquiry, auditor) => (to, inquiry, auditor),
+            AuditStep::Done(audited) => return Ok(audited),
+        };
+        let testimony = peers.ask(to, &inquiry, Instant::now() + PAGE_WITHIN).await;
+        let testimony = testimony.map_err(|_| Failure::Unreachable)?;
+        let here = node.clone();
+        step = spawn_blocking(move || auditor.hear(&here, here.now(), testimony));
+    }
 }
 
 async fn hand_over(

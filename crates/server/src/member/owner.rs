@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_node::{
-    AskWords, ClusterInput as Input, ClusterMessage, HandOver, Join, Node, PeerRequest, Propose,
-    Pull,
+    AskWords, ClusterInput as Input, ClusterMessage, HandOver, Inquiry, Join, Node, PeerRequest,
+    Propose, Pull,
 };
 use ringwood_types::NodeId;
 use ringwood_wire::handshake::{Identity, Refusal};
@@ -75,6 +75,12 @@ impl Owner for Asked {
                 let node = self.node.clone();
                 let pulled = spawn_blocking(move || node.pull(&pull)).await;
                 Some(pulled.ok()?.to_vec())
+            }
+            Kind::Inquiry => {
+                let inquiry = Inquiry::decode(&payload).ok()?;
+                let node = self.node.clone();
+                let testimony = spawn_blocking(move || node.testify(&inquiry)).await;
+                Some(testimony.ok()?.to_vec())
             }
             Kind::HandOver => {
                 let hints = HandOver::decode(&payload).ok()?;

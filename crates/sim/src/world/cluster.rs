@@ -5,8 +5,9 @@ use std::time::Duration;
 use ringwood_env::Random;
 use ringwood_env::faulty::CrashMode;
 use ringwood_node::{
-    AskWords, ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, Fixed, HandOver,
-    HandedOver, HandingOver, Join, Joined, Node, Propose, Proposed, Pull, Pulled, Stopped, Words,
+    AskWords, AuditStep, Auditor, ClusterEffect as Effect, ClusterInput as Input, ClusterMessage,
+    Fixed, HandOver, HandedOver, HandingOver, Inquiry, Join, Joined, Node, Propose, Proposed, Pull,
+    Pulled, Stopped, Testimony, Words,
 };
 use ringwood_protocol::consensus::{Role, Status};
 use ringwood_protocol::handoff::Handed;
@@ -46,6 +47,7 @@ pub(super) enum Question {
     Pull(Pull),
     Words(AskWords),
     HandOver(HandOver),
+    Inquiry(Inquiry),
 }
 
 #[derive(Clone)]
@@ -55,6 +57,7 @@ pub(super) enum Answer {
     Pulled(Pulled),
     Words(Words),
     HandedOver(HandedOver),
+    Testimony(Testimony),
 }
 
 /// A question that was not answered yet.
@@ -73,6 +76,7 @@ enum About {
     Page(PartitionId, u64, Pull),
     Words(u64),
     HandOver(u64, HandingOver),
+    Audit(Box<Auditor>),
 }
 
 impl World {
@@ -179,6 +183,9 @@ impl World {
                 }
                 Err(handed) => self.soon(at, Input::Handed { number, handed }),
             },
+            Effect::Audit { partition, after } => {
+                self.audit(at, node.audit(node.now(), partition, after));
+            }
             Effect::Purge { partition, stable } => {
                 let purged = node.purge(node.now(), partition, &stable);
                 self.report.purged += purged.expect("its disk has no faults");
@@ -210,6 +217,20 @@ impl World {
             Effect::Unwell(unwell) => node.set_health(unwell),
             Effect::Decided { .. } | Effect::Addresses => {}
             Effect::Stopped(why) => self.stopped(at, why),
+        }
+    }
+
+    fn audit(&mut self, at: usize, step: Result<AuditStep, Failure>) {
+        match step {
+            Ok(AuditStep::Ask(to, inquiry, auditor)) => {
+                let question = Question::Inquiry(inquiry);
+                self.inquire(at, self.address(at, to), About::Audit(auditor), question);
+            }
+            Ok(AuditStep::Done(found)) => {
+                self.check_audited(at, &found);
+                self.soon(at, Input::Audited(Ok(found)));
+            }
+            Err(failure) => self.soon(at, Input::Audited(Err(failure))),
         }
     }
 
@@ -290,6 +311,9 @@ impl World {
             }
             Question::Join(join) => self.tell_cluster(at, Input::AskedToJoin { ask, join }),
             Question::Pull(pull) => self.reply(at, ask, Answer::Pulled(node.pull(&pull))),
+            Question::Inquiry(inquiry) => {
+                self.reply(at, ask, Answer::Testimony(node.testify(&inquiry)));
+            }
             Question::Words(words) => {
                 let words = node.words(&words).expect("its disk has no faults");
                 self.reply(at, ask, Answer::Words(words));
@@ -343,6 +367,11 @@ impl World {
             (About::Page(partition, number, _), _) => {
                 paged(partition, number, Err(Failure::Unreachable))
             }
+            (About::Audit(auditor), Some(Answer::Testimony(testimony))) => {
+                let Some(node) = self.node(at) else { return };
+                return self.audit(at, auditor.hear(&node, node.now(), testimony));
+            }
+            (About::Audit(_), _) => Input::Audited(Err(Failure::Unreachable)),
             (About::Words(number), Some(Answer::Words(words))) => {
                 let words = Some(words);
                 Input::Words { number, words }

@@ -47,6 +47,7 @@ impl World {
             FaultKind::Wipe => self.mix.wipe_every,
             FaultKind::Restore => self.mix.restore_every,
             FaultKind::Change => self.mix.change_every,
+            FaultKind::Audit => self.mix.audit_every,
         };
         if every > 0 {
             let wait = self.random.below(2 * every);
@@ -88,6 +89,7 @@ impl World {
             FaultKind::Wipe => {}
             FaultKind::Restore => self.restore(member),
             FaultKind::Change => self.change(),
+            FaultKind::Audit => self.ask_for_audit(member),
         }
         self.foresee(kind);
     }

@@ -1,0 +1,197 @@
+//! Replicas that do not hold what they have seen.
+
+use ringwood_lsm::{Batch, Durability};
+use ringwood_node::{AuditStep, Inquiry, Payload, Testimony};
+use ringwood_protocol::causality::Path;
+use ringwood_wire::Encoded;
+
+use crate::replicated::{Cluster, store};
+
+fn value(len: usize) -> Payload {
+    Payload::Put {
+        value: vec![7; len].into(),
+        content_type: String::new(),
+        deadline: None,
+    }
+}
+
+#[derive(Debug, Default)]
+struct Found {
+    mended: u64,
+    disputed: u64,
+    /// Bytes of all questions and answers.
+    moved: usize,
+}
+
+impl Cluster {
+    fn write_to_all(&self, payload: &Payload) {
+        let version = self.mint(0, b"key", payload.clone());
+        for at in 1..3 {
+            self.serve(at, b"key", store(payload, version));
+        }
+    }
+
+    /// Three replicas of so many keys.
+    fn filled(keys: usize, len: usize) -> Self {
+        let cluster = Self::replicas(3, 0);
+        for n in 0..keys {
+            cluster.mint(0, format!("user{n:012}").as_bytes(), value(len));
+        }
+        for partition in cluster.partitions() {
+            let source = cluster.source(partition, 0).incarnation;
+            for node in [1, 2].map(|at| cluster.nodes[at].node()) {
+                let page = || {
+                    let pull = node
+                        .next_page(partition, source, Path::Fast, 1 << 20)
+                        .unwrap();
+                    node.take(node.now(), &pull, &cluster.nodes[0].node().pull(&pull))
+                };
+                while page().unwrap().ended.is_none() {}
+            }
+        }
+        cluster
+    }
+
+    /// Changes what is stored, behind the back of a node.
+    fn spoil(&self, at: usize, key: &[u8], record: Option<&[u8]>) {
+        let engine = self.nodes[at].node().engine();
+        let (data, mut batch) = (engine.keyspace("data").unwrap().id(), Batch::new());
+        match record {
+            Some(record) => batch.put(data, key, record).unwrap(),
+            None => batch.delete(data, key).unwrap(),
+        }
+        engine.write(&batch, Durability::Buffered).unwrap();
+    }
+
+    fn purge_at(&self, nodes: &[usize]) {
+        for &at in nodes {
+            let partitions = self.partitions().into_iter();
+            assert_eq!(partitions.map(|one| self.purge(at, one)).sum::<u64>(), 1);
+        }
+    }
+
+    /// Every node audits everything. `meanwhile` hears of each question that is answered, while the answer is on its way.
+    fn audit(&self, mut meanwhile: impl FnMut(&Inquiry)) -> Found {
+        let mut found = Found::default();
+        for node in self.nodes.iter().map(|world| world.node()) {
+            for partition in self.partitions() {
+                let mut step = node.audit(node.now(), partition, None);
+                loop {
+                    step = match step.unwrap() {
+                        AuditStep::Ask(to, inquiry, auditor) => {
+                            let (witness, asked) =
+                                (self.nodes[self.at(to)].node(), inquiry.to_vec());
+                            let said = witness.testify(&Inquiry::decode(&asked).unwrap()).to_vec();
+                            found.moved += asked.len() + said.len();
+                            meanwhile(&inquiry);
+                            auditor.hear(node, node.now(), Testimony::decode(&said).unwrap())
+                        }
+                        AuditStep::Done(span) => {
+                            found.mended += span.mended;
+                            found.disputed += span.disputed;
+                            if span.up_to.is_none() {
+                                break;
+                            }
+                            node.audit(node.now(), partition, span.up_to)
+                        }
+                    };
+                }
+            }
+        }
+        found
+    }
+}
+
+#[test]
+fn audit_1_one_key_in_a_thousand_is_mended_for_less_than_twice_its_bytes() {
+    let cluster = Cluster::filled(30_000, 1000);
+    let (right, mut differing) = (cluster.content(0), 0);
+    for (n, (key, record)) in right.iter().step_by(1000).enumerate() {
+        let changed = [&record[..record.len() - 1], b"!"].concat();
+        let wrong = [None, Some(&changed[..]), Some(b"no record")];
+        cluster.spoil(n % 3, key, wrong[n / 3 % 3]);
+        differing += key.len() + record.len();
+    }
+    assert_eq!(
+        cluster.repair(0, cluster.partitions()[0]),
+        0,
+        "clocks know nothing of it"
+    );
+    let (found, again) = (cluster.audit(|_| {}), cluster.audit(|_| {}));
+    println!("{differing} bytes differ: {found:?}, and then {again:?}");
+    assert_eq!((found.mended, found.disputed), (30, 0));
+    assert!((0..3).all(|at| cluster.content(at) == right));
+    assert!(found.moved <= 2 * differing && again.moved < 1000);
+}
+
+#[test]
+fn more_than_a_span_that_is_lost_comes_back() {
+    let cluster = Cluster::filled(300, 64 << 10);
+    let right = cluster.content(0);
+    right
+        .iter()
+        .for_each(|(key, _)| cluster.spoil(1, key, None));
+    assert_eq!(cluster.audit(|_| {}).mended, 300);
+    assert!((0..3).all(|at| cluster.content(at) == right));
+}
+
+#[test]
+fn a_lost_delete_is_taken_back_while_anybody_has_it_and_its_value_never_spreads() {
+    let cluster = Cluster::replicas(3, 0);
+    cluster.write_to_all(&value(1));
+    let (key, old) = cluster.content(0).remove(0);
+    cluster.write_to_all(&Payload::Delete);
+    cluster.purge_at(&[1]);
+    cluster.spoil(0, &key, Some(&old));
+    assert_eq!(cluster.audit(|_| {}).mended, 1);
+    assert_eq!(cluster.content(0), cluster.content(2));
+
+    // Now it looks just like the last copy of a write.
+    cluster.purge_at(&[0, 2]);
+    cluster.spoil(0, &key, Some(&old));
+    assert_eq!(cluster.audit(|_| {}).disputed, 1);
+    assert_eq!([0, 1, 2].map(|at| cluster.content(at).len()), [1, 0, 0]);
+    cluster.write_to_all(&Payload::Delete);
+    assert_eq!(cluster.audit(|_| {}).disputed, 0);
+}
+
+/// And audit-2.
+#[test]
+fn mend_1_what_is_written_or_deleted_at_any_moment_of_an_audit_stays_so() {
+    for moment in 0..6 {
+        for later in [value(2), Payload::Delete] {
+            let cluster = Cluster::replicas(3, 0);
+            cluster.write_to_all(&value(1));
+            cluster.spoil(0, &cluster.content(0)[0].0, None);
+            let (mut answers, mut right) = (0.., Vec::new());
+            cluster.audit(|_| {
+                if answers.next() == Some(moment) {
+                    cluster.write_to_all(&later);
+                    if later == Payload::Delete {
+                        cluster.purge_at(&[0, 1, 2]);
+                    }
+                    right = cluster.content(1);
+                }
+            });
+            assert!(
+                (0..3).all(|at| cluster.content(at) == right),
+                "{moment}: {later:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_question_with_any_byte_changed_is_refused_or_answered() {
+    let cluster = Cluster::filled(10, 1);
+    cluster.spoil(0, &cluster.content(0)[0].0, None);
+    let found = cluster.audit(|inquiry| {
+        let bytes = inquiry.to_vec();
+        for (at, byte) in (0..bytes.len()).flat_map(|at| [0, 1, 255].map(|byte| (at, byte))) {
+            let changed = [&bytes[..at], &[byte], &bytes[at + 1..]].concat();
+            let _ =
+                Inquiry::decode(&changed).map(|changed| cluster.nodes[1].node().testify(&changed));
+        }
+    });
+    assert_eq!(found.mended, 1);
+}

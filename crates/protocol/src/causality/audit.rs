@@ -1,0 +1,181 @@
+//! Rule 23: what a replica takes back that it has seen, and does not hold as it should.
+//!
+//! All other rules believe clocks. Here one has lied, and absence says nothing: whoever lacks a version may have lost
+//! it, or have purged a delete that its holder has lost. So nothing goes but for what replaces it, and where no version
+//! shows who is right, most replicas do.
+
+use alloc::vec::Vec;
+
+use ringwood_types::{Clock, Object, Sibling, counter};
+
+use super::Conflict;
+use super::store::replaces;
+
+/// What is wrong with a key at one replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Verdict {
+    /// What it has to take back.
+    pub lost: Vec<Sibling>,
+    /// Replicas differ, and nothing says who is right.
+    pub is_disputed: bool,
+}
+
+/// Whether all replicas that have seen a version of `object` hold it, unless it is replaced: none may have purged it.
+#[must_use]
+pub fn is_audited(object: &Object, sibling: &Sibling, now_ms: u64) -> bool {
+    !sibling.is_dead(now_ms) || counter::is_needed(object, sibling)
+}
+
+/// Judges what a replica `held` of a key when it had `seen` so much, by what all `others` held after that. All are
+/// whole, and in one epoch.
+#[must_use]
+pub fn judge(
+    (held, seen): (&Object, &Clock),
+    others: &[Object],
+    conflict: Conflict,
+    now_ms: u64,
+) -> Verdict {
+    let all = || others.iter().chain([held]).flat_map(Object::siblings);
+    let most_hold = |one: &Sibling| 2 * all().filter(|any| *any == one).count() > others.len() + 1;
+    let forms = |one: &Sibling| {
+        let dot = one.dot();
+        all().filter(move |any| any.dot() == dot)
+    };
+    // Bytes that differ under one name have changed somewhere, and with them perhaps what they replace.
+    let is_sound = |one: &Sibling| most_hold(one) || forms(one).all(|form| form == one);
+    let mut verdict = Verdict::default();
+    let mut mended = held.clone();
+    // Deletes come last: whether a counter needs one depends on the sums that come back.
+    let mut theirs: Vec<_> = others.iter().flat_map(Object::siblings).collect();
+    theirs.sort_by_key(|one| one.is_dead(now_ms));
+    for one in theirs {
+        let is_there = mended.siblings().contains(one);
+        let is_replaced = || all().any(|any| replaces(any, one, conflict) && is_sound(any));
+        // What was not seen comes by repair.
+        if is_there || !seen.covers(one.dot()) || is_replaced() {
+            continue;
+        }
+        let replaces_held = (held.siblings().iter())
+            .any(|old| old.dot() == one.dot() || replaces(one, old, conflict));
+        let is_missed = is_audited(&mended, one, now_ms);
+        if !is_sound(one) {
+            verdict.is_disputed |= !forms(one).any(most_hold);
+        } else if replaces_held || is_missed && most_hold(one) {
+            restore(&mut mended, one.clone(), conflict);
+            verdict.lost.push(one.clone());
+        } else {
+            verdict.is_disputed |= is_missed;
+        }
+    }
+    verdict
+}
+
+/// Puts a version back that was [lost](Verdict::lost).
+pub fn restore(held: &mut Object, lost: Sibling, conflict: Conflict) {
+    held.retain(|old| conflict == Conflict::Siblings && !lost.replaces(old));
+    held.insert(lost);
+}
+
+#[cfg(test)]
+mod tests {
+    use ringwood_types::{Dot, Hlc, Incarnation, Kind, Past, Version};
+
+    use super::*;
+
+    const CONFLICTS: [Conflict; 2] = [Conflict::LastWriteWins, Conflict::Siblings];
+
+    /// All that a key is in its life, with what was seen by then: put, put, deleted, purged, put.
+    fn life() -> [(Object, Clock); 6] {
+        let dot = |counter| Dot {
+            incarnation: Incarnation::new(1),
+            counter,
+        };
+        let (put, delete) = (Some(Kind::Live), Some(Kind::Tombstone));
+        [
+            (0, None),
+            (1, put),
+            (2, put),
+            (3, delete),
+            (3, None),
+            (4, put),
+        ]
+        .map(|(last, kind)| {
+            let mut past = Past::new();
+            (1..last).for_each(|counter| past.add_all_to(dot(counter)));
+            let (time, dot_of_last) = (Hlc::at(last), dot(last));
+            let bare = Sibling::tombstone(
+                Version {
+                    time,
+                    dot: dot_of_last,
+                },
+                past,
+            );
+            let held = kind.map(|kind| Sibling { kind, ..bare });
+            (held.into_iter().collect(), (1..=last).map(dot).collect())
+        })
+    }
+
+    fn shown(object: &Object) -> Option<&Sibling> {
+        object.latest().filter(|one| !one.is_dead(0))
+    }
+
+    #[test]
+    fn honest_replicas_are_left_alone_however_far_each_has_come() {
+        let life = life();
+        for (conflict, n) in CONFLICTS
+            .into_iter()
+            .flat_map(|one| (0..216).map(move |n| (one, n)))
+        {
+            let stages = [n % 6, n / 6 % 6, n / 36];
+            // Nobody purges before all have seen the delete.
+            if stages[0] == 4 && stages.iter().any(|&stage| stage < 3) {
+                continue;
+            }
+            let [(held, seen), (one, _), (other, _)] = stages.map(|stage| life[stage].clone());
+            let verdict = judge((&held, &seen), &[one, other], conflict, 0);
+            assert_eq!(verdict, Verdict::default(), "{stages:?}");
+        }
+    }
+
+    /// Invariants 1 and 10: every stage of a life, with one replica of two to five at any stage before.
+    #[test]
+    fn one_that_went_back_is_mended_or_disputed_and_misleads_nobody() {
+        let life = life();
+        let pairs = (0..6).flat_map(|right| (0..right).map(move |wrong| (right, wrong)));
+        for (conflict, (right, wrong)) in pairs.flat_map(|pair| CONFLICTS.map(|one| (one, pair))) {
+            let ((right, seen), (wrong, _)) = (&life[right], &life[wrong]);
+            for count in 1..5 {
+                let mut others = alloc::vec![right.clone(); count];
+                let of_wrong = judge((wrong, seen), &others, conflict, 0);
+                others[0] = wrong.clone();
+                let of_right = judge((right, seen), &others, conflict, 0);
+                assert_eq!(of_right.lost, []);
+                let mut mended = wrong.clone();
+                for lost in of_wrong.lost {
+                    restore(&mut mended, lost, conflict);
+                }
+                let differs = shown(&mended) != shown(right);
+                assert_eq!(differs, of_wrong.is_disputed || of_right.is_disputed);
+                assert!(!differs || right.is_empty() || wrong.is_empty() && count == 1);
+            }
+        }
+    }
+
+    #[test]
+    fn a_version_whose_time_has_changed_beats_nothing() {
+        let (right, seen) = &life()[2];
+        let mut changed = right.siblings()[0].clone();
+        changed.version.time = Hlc::at(99);
+        let changed = Object::from(changed);
+        let of = |held, others: &[Object]| judge((held, seen), others, CONFLICTS[0], 0);
+        assert_eq!(
+            of(&changed, &[right.clone(), right.clone()]).lost,
+            right.siblings()
+        );
+        assert_eq!(
+            of(right, &[changed.clone(), right.clone()]),
+            Verdict::default()
+        );
+        assert!(of(right, core::slice::from_ref(&changed)).is_disputed);
+    }
+}

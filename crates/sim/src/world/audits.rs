@@ -1,0 +1,91 @@
+//! Audits: while disks keep what they were given, none may find anything, whatever else goes wrong. At the end replicas
+//! lose versions without a sign, and audits must bring them back.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::Unbounded;
+
+use ringwood_lsm::{Batch, Durability, ReadOptions};
+use ringwood_node::{Audited, ClusterInput as Input, Node};
+
+use super::{World, says};
+use crate::queue::{Moment, SECOND};
+
+/// How long all nodes take to repair and audit everything.
+const AUDITED_WITHIN: Moment = 5 * SECOND;
+
+/// Records by their keys, as they lie in an engine.
+type Content = BTreeMap<Vec<u8>, Vec<u8>>;
+
+impl World {
+    /// As `ringwood cluster repair` does.
+    pub(super) fn ask_for_audit(&mut self, at: usize) {
+        let view = self.members[at].serving().and_then(Node::view);
+        for partition in view.iter().flat_map(|view| view.ring().partitions().iter()) {
+            let is_gap = true;
+            self.tell_cluster(at, Input::TakenOver { partition, is_gap });
+        }
+    }
+
+    pub(super) fn check_audited(&mut self, at: usize, found: &Audited) {
+        self.report.audited += 1;
+        if found.disputed > 0 || found.mended > 0 && self.report.spoiled == 0 {
+            let what = format!("n{at} does not hold what it has seen: {found:?}");
+            self.broken.get_or_insert((12, what));
+        }
+    }
+
+    /// Invariant 22: of each key that three hold, one loses its record, or a bit of its value.
+    pub(super) fn check_audits(&mut self) -> Result<(), (u8, String)> {
+        let right = self.contents();
+        for (key, record) in right.iter().flatten().collect::<BTreeMap<_, _>>() {
+            let holds = |at: &usize| right[*at].get(key) == Some(record);
+            let holders: Vec<usize> = (0..right.len()).filter(holds).collect();
+            if holders.len() >= 3 {
+                self.spoil(*self.random.pick(&holders), key, record.clone());
+            }
+        }
+        (0..right.len()).for_each(|at| self.ask_for_audit(at));
+        self.live_until(self.now + AUDITED_WITHIN);
+        for (at, (right, held)) in right.iter().zip(self.contents()).enumerate() {
+            for key in right.keys().chain(held.keys()) {
+                let [right, held] = [right, &held].map(|of| says(&of.get(key)?.clone().into()));
+                if right != held {
+                    return Err((22, format!("audited, n{at} holds {held:?} for {right:?}")));
+                }
+            }
+        }
+        self.broken.take().map_or(Ok(()), Err)
+    }
+
+    fn spoil(&mut self, at: usize, key: &[u8], mut record: Vec<u8>) {
+        self.report.spoiled += 1;
+        self.tell(|| format!("n{at} loses {} without a sign", key.escape_ascii()));
+        let engine = self.members[at].serving().expect("it holds it").engine();
+        let data = engine.keyspace("data").expect("a node's").id();
+        let mut batch = Batch::new();
+        let is_live = says(&record.clone().into()).is_some();
+        *record.last_mut().expect("a record") ^= 1;
+        let changed = match is_live && self.random.chance(0.5) {
+            true => batch.put(data, key, &record),
+            false => batch.delete(data, key),
+        };
+        let written = changed.and_then(|()| engine.write(&batch, Durability::Synced));
+        written.expect("faults are over");
+    }
+
+    fn contents(&self) -> Vec<Content> {
+        let read = |node: &Node| -> ringwood_lsm::Result<Content> {
+            let data = node.engine().keyspace("data")?;
+            let all = data.range((Unbounded, Unbounded), &ReadOptions::default())?;
+            let entries = all.entries();
+            entries
+                .map(|entry| entry.map(|(key, record)| (key, record.to_vec())))
+                .collect()
+        };
+        let read = |node| read(node).expect("faults are over");
+        let members = self.members.iter();
+        members
+            .map(|one| one.serving().map(read).unwrap_or_default())
+            .collect()
+    }
+}
