@@ -30,6 +30,10 @@ use crate::error::OpenError;
 const SNAPSHOT_EVERY: u64 = 256;
 /// When the engine is asked again that has held a batch back.
 const WRITE_AGAIN: Duration = Duration::from_millis(10);
+/// The same, where its disk is full.
+const LOOK_FOR_ROOM: Duration = Duration::from_millis(250);
+/// Batches that wait are written as one, up to so many bytes.
+const TOGETHER_LEN: usize = 64 << 10;
 
 /// This node's part in the metadata group.
 pub struct Metadata {
@@ -45,10 +49,11 @@ pub struct Metadata {
     next_proposal: u64,
     /// What this node's own proposals came to, until the group says so.
     outcomes: BTreeMap<Index, topology::Outcome>,
-    /// Batches that the engine has held back, in their order, until this time.
+    /// Batches that wait for the one before them, or for the engine until this time.
     held_back: VecDeque<Held>,
     write_at: Time,
-    writing: VecDeque<(u64, Vec<(NodeId, Message)>)>,
+    /// INVARIANT metadata-1: one at a time. A full disk may refuse a batch and take the next.
+    writing: Option<Held>,
     effects: VecDeque<Effect>,
     /// It takes no part any more: its log could not be written, or not be understood.
     stopped: bool,
@@ -205,7 +210,7 @@ impl Metadata {
             outcomes: BTreeMap::new(),
             held_back: VecDeque::new(),
             write_at: now,
-            writing: VecDeque::new(),
+            writing: None,
             effects: VecDeque::new(),
             stopped: false,
         };
@@ -244,7 +249,8 @@ impl Metadata {
     /// When [`Input::Wake`] is wanted, if nothing comes before.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        let write_at = self.held_back.front().map(|_| self.write_at);
+        let is_held_back = self.writing.is_none() && !self.held_back.is_empty();
+        let write_at = is_held_back.then_some(self.write_at);
         let deadlines = self.group.next_deadline().into_iter().chain(write_at);
         deadlines.min().filter(|_| !self.stopped)
     }
@@ -284,16 +290,16 @@ impl Metadata {
             .handle(now, consensus::Input::Propose { id, data });
     }
 
-    /// INVARIANT metadata-1: batches complete in their order, so what stands first is what was written.
     fn written(&mut self, now: Time, number: u64, result: Result<(), Error>) {
+        let Some(held) = self.writing.take_if(|held| held.number == number) else {
+            return;
+        };
         if let Err(error) = result {
-            return self.stop(&format_args!("its log cannot be written: {error}"));
+            return self.not_written(now, held, &error);
         }
-        while let Some((_, messages)) = self.writing.pop_front_if(|(one, _)| *one <= number) {
-            let sends = messages.into_iter();
-            self.effects
-                .extend(sends.map(|(to, message)| Effect::Send { to, message }));
-        }
+        let sends = held.then_send.into_iter();
+        self.effects
+            .extend(sends.map(|(to, message)| Effect::Send { to, message }));
         self.group
             .handle(now, consensus::Input::Persisted { number });
     }
@@ -307,7 +313,7 @@ impl Metadata {
                 consensus::Effect::Send { to, message } => {
                     self.effects.push_back(Effect::Send { to, message });
                 }
-                consensus::Effect::Persist(persist) => self.persist(now, persist),
+                consensus::Effect::Persist(persist) => self.persist(persist),
                 consensus::Effect::Apply(entries) => self.apply(now, &entries),
                 consensus::Effect::Resolved { id, outcome } => self.resolve(id, outcome),
                 // Nobody asks for reads: who needs the latest topology proposes.
@@ -319,7 +325,7 @@ impl Metadata {
         }
     }
 
-    fn persist(&mut self, now: Time, persist: Persist) {
+    fn persist(&mut self, persist: Persist) {
         if let Some(snapshot) = &persist.snapshot
             && snapshot.index > self.applied
         {
@@ -330,47 +336,53 @@ impl Metadata {
             (self.applied, self.snapshot_at) = (snapshot.index, snapshot.index);
             self.tell();
         }
-        let durability = match persist.sync {
-            true => Durability::Synced,
-            false => Durability::Buffered,
-        };
-        // Also on a full disk: who removes what may have to be decided.
-        let mut batch = Batch::new().essential();
-        if let Err(error) = self.log.add(&persist, &mut batch) {
+        let has_room = |last: &mut Held| last.batch.encoded_len() < TOGETHER_LEN;
+        let mut held = self
+            .held_back
+            .pop_back_if(has_room)
+            .unwrap_or_else(|| Held {
+                number: persist.number,
+                // Also on a full disk: who removes what may have to be decided.
+                batch: Batch::new().essential(),
+                durability: Durability::Buffered,
+                then_send: Vec::new(),
+            });
+        if let Err(error) = self.log.add(&persist, &mut held.batch) {
             return self.stop(&format_args!("its log cannot be written: {error}"));
         }
-        self.held_back.push_back(Held {
-            number: persist.number,
-            batch,
-            durability,
-            then_send: persist.then_send,
-        });
-        if self.held_back.len() == 1 {
-            self.write(now);
+        if persist.sync {
+            held.durability = Durability::Synced;
+        }
+        held.number = persist.number;
+        held.then_send.extend(persist.then_send);
+        self.held_back.push_back(held);
+    }
+
+    /// Gives the engine what is to be written next.
+    fn write(&mut self, now: Time) {
+        let is_free = self.writing.is_none() && !self.stopped;
+        let Some(held) = self.held_back.pop_front_if(|_| is_free) else {
+            return;
+        };
+        match self.db.submit(&held.batch, held.durability) {
+            Ok(ticket) => {
+                let number = held.number;
+                self.writing = Some(held);
+                self.effects.push_back(Effect::Write { number, ticket });
+            }
+            Err(error) => self.not_written(now, held, &error),
         }
     }
 
-    /// Gives the engine what is to be written, as far as it takes it: while its background work is behind, the group
-    /// waits as it does for a slow disk.
-    fn write(&mut self, now: Time) {
-        while let Some(held) = self.held_back.front() {
-            match self.db.submit(&held.batch, held.durability) {
-                Ok(ticket) => {
-                    let Held {
-                        number, then_send, ..
-                    } = self.held_back.pop_front().expect("it was looked at");
-                    self.writing.push_back((number, then_send));
-                    self.effects.push_back(Effect::Write { number, ticket });
-                }
-                Err(Error::Stalled | Error::Blocked { .. }) => {
-                    self.write_at = now.after(WRITE_AGAIN);
-                    return;
-                }
-                Err(error) => {
-                    return self.stop(&format_args!("its log cannot be written: {error}"));
-                }
-            }
-        }
+    /// While the engine's background work is behind, or its disk is full, the group waits as it does for a slow disk.
+    fn not_written(&mut self, now: Time, held: Held, error: &Error) {
+        let wait = match error {
+            _ if error.is_disk_full() => LOOK_FOR_ROOM,
+            Error::Stalled | Error::Blocked { .. } => WRITE_AGAIN,
+            _ => return self.stop(&format_args!("its log cannot be written: {error}")),
+        };
+        self.held_back.push_front(held);
+        self.write_at = now.after(wait);
     }
 
     /// INVARIANT metadata-2

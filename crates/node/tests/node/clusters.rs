@@ -510,6 +510,8 @@ fn nothing_is_forgotten_while_a_read_may_miss_it() {
 fn who_is_ahead_of_the_others_mints_nothing() {
     let mut world = World::of(24, 3);
     world.steps(8000, World::is_complete);
+    let epoch = |world: &World, at| world.topology(at).unwrap().epoch();
+    world.steps(100, |world| epoch(world, 1) == epoch(world, 0));
     let mint = || ReplicaRequest::Mint {
         payload: put(),
         above: Hlc::ZERO,

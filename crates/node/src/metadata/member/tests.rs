@@ -175,7 +175,10 @@ impl World {
             return;
         };
         while let Some(job) = db.next_job() {
-            db.run(job).unwrap();
+            if let Err(error) = db.run(job) {
+                assert!(error.is_disk_full(), "{error}");
+                break;
+            }
         }
         for (number, ticket) in std::mem::take(&mut self.machines[at].writing) {
             assert!(ticket.is_done(), "all jobs have run");
@@ -341,6 +344,32 @@ fn a_member_waits_for_an_engine_that_holds_writes_back() {
     world.handle(0, Input::Propose(Request { id, command }));
     world.steps_until(1000, |world| world.decided.contains_key(&id));
     assert!(matches!(world.decided[&id], Decided::Outcome(Ok(_))));
+}
+
+#[test]
+fn a_member_whose_disk_was_full_goes_on_and_has_left_nothing_out() {
+    let mut world = World::new(6, 1);
+    world.steps_until(1000, |world| world.leader().is_some());
+    // Opened without a free byte, the engine has no log to write to.
+    let (now, machine) = (world.now, &mut world.machines[0]);
+    machine.disk.crash(CrashMode::LoseAll);
+    (machine.member, machine.writing, machine.epoch) = (None, Vec::new(), 0);
+    machine.disk.set_capacity(Some(0));
+    machine.start(node(0), 1, now);
+    (0..500).for_each(|_| world.step());
+    assert_eq!(world.leader(), None, "its vote is not written");
+    world.machines[0].disk.set_capacity(None);
+    world.steps_until(1000, |world| world.leader().is_some());
+    let id = CommandId {
+        proposer: node(0),
+        number: 1,
+    };
+    let command = Command::AddNode { node: new_node(11) };
+    world.handle(0, Input::Propose(Request { id, command }));
+    world.steps_until(1000, |world| world.decided.contains_key(&id));
+    let (db, _) = world.machines[0].member.as_ref().unwrap();
+    let stored = Metadata::recall(db.keyspace("system").unwrap()).unwrap();
+    assert_eq!(stored.unwrap().nodes().count(), 2);
 }
 
 /// Enough commands that snapshots are cut and sent, to members that were away.
