@@ -67,6 +67,7 @@ fn every_defect_of_the_protocol_is_found() {
         (Plant::OwnCopyAtOnce, 100),
         (Plant::OwnVoteAtOnce, 50),
         (Plant::ApplyBeforeDurable, 50),
+        (Plant::ApplyBeforeCommit, 50),
         (Plant::TermNotAwaited, 50),
     ] {
         must_find(&format!("{defect:?}"), budget, |plan| {

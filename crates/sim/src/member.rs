@@ -1,11 +1,12 @@
 //! One node: its disk, its clock, and while it is up the node itself and its part in the cluster.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use ringwood_env::faulty::{CrashMode, FaultyDisk};
 use ringwood_env::{ManualClock, SeededRandom, UnixMillis};
 use ringwood_lsm::Ticket;
-use ringwood_node::{Cluster, Deferred, Fixed, Node, NodeConfig, PeerReply, Site};
+use ringwood_node::{Cluster, Deferred, Fixed, Node, NodeConfig, NodeError, PeerReply, Site};
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Namespace, View};
 use ringwood_types::{NodeId, PartitionCount};
@@ -31,6 +32,12 @@ pub(crate) struct Member {
     pub(crate) life: u64,
     pub(crate) paused_until: Moment,
     pub(crate) disk_is_slow: bool,
+    /// Bits of its tables have flipped.
+    pub(crate) is_rotten: bool,
+    /// Its disk was full, or rotten, at some time: otherwise nothing may fail there.
+    may_fail: bool,
+    /// By how much its wall clock has leapt.
+    pub(crate) leap_ms: i64,
     /// What waits for the disk.
     pub(crate) persisting: Vec<(Ticket, Waiting)>,
     pub(crate) disk_is_busy: bool,
@@ -105,6 +112,9 @@ impl Member {
             life: 0,
             paused_until: 0,
             disk_is_slow,
+            is_rotten: false,
+            may_fail: false,
+            leap_ms: 0,
             persisting: Vec::new(),
             disk_is_busy: false,
             disk,
@@ -117,16 +127,20 @@ impl Member {
     }
 
     /// Comes up with what its disk has; where that is nothing, as a member of the cluster that has welcomed it, or as
-    /// the first of a new one.
+    /// the first of a new one. On a disk with faults it may stay down.
     pub(crate) fn start(&mut self, now: Moment, joins: Option<Fixed>) {
         self.show(now);
         self.life += 1;
         self.newcomer = None;
         self.is_spare = false;
         self.config.joins = joins;
-        let node = Node::open(self.config.clone()).expect("its disk has no faults");
+        let Some(node) = self.unless_faulty(Node::open(self.config.clone())) else {
+            return;
+        };
         let cluster = Cluster::open(&node, self.site.clone(), Time::from_micros(now));
-        let cluster = cluster.expect("its disk has no faults");
+        let Some(cluster) = self.unless_faulty(cluster) else {
+            return;
+        };
         self.up = Some(Up {
             node,
             cluster,
@@ -167,8 +181,9 @@ impl Member {
 
     /// Makes a copy of the disk of a member, as it is after a power cut.
     pub(crate) fn copy_disk(&mut self, seed: u64) {
-        if self.is_up() {
+        if self.is_up() && !self.is_rotten {
             let copy = self.disk.image(seed);
+            copy.set_capacity(None);
             copy.crash(CrashMode::LoseAll);
             self.copy = Some(copy);
         }
@@ -185,6 +200,35 @@ impl Member {
     fn use_disk(&mut self, disk: FaultyDisk) {
         self.config.engine.disk = Arc::new(disk.clone());
         self.disk = disk;
+        self.is_rotten = false;
+    }
+
+    /// Others take all room that its disk has, or give it back.
+    pub(crate) fn fill_disk(&mut self, is_full: bool) {
+        self.may_fail |= is_full;
+        self.disk.set_capacity(is_full.then_some(0));
+    }
+
+    /// Writes out what is in memory, and flips a bit in some of its tables.
+    pub(crate) fn rot(&mut self, random: &SeededRandom) {
+        (self.is_rotten, self.may_fail) = (true, true);
+        if let Some(up) = &self.up {
+            self.unless_faulty(up.node.engine().flush());
+        }
+        for path in self.disk.paths() {
+            let len = self.disk.read_file(&path).map_or(0, |bytes| bytes.len());
+            if path.ends_with(".sst") && len > 0 && random.chance(0.5) {
+                self.disk.flip(&path, random.index(len), 0);
+            }
+        }
+    }
+
+    /// What was done, unless a fault of its disk was in the way.
+    pub(crate) fn unless_faulty<T>(&self, done: Result<T, impl Debug>) -> Option<T> {
+        match self.may_fail {
+            true => done.ok(),
+            false => Some(done.expect("its disk has no faults")),
+        }
     }
 
     pub(crate) fn is_up(&self) -> bool {
@@ -205,7 +249,9 @@ impl Member {
         self.shown = self.shown.max(now);
         self.clock
             .advance_monotonic(std::time::Duration::from_micros(passed));
-        self.clock.set_wall(WALL_START + self.skew_ms + now / MILLI);
+        let wall = WALL_START + self.skew_ms + now / MILLI;
+        self.clock
+            .set_wall(wall.saturating_add_signed(self.leap_ms));
     }
 
     /// Does all the work in the background that there is.
@@ -214,21 +260,23 @@ impl Member {
             return;
         };
         while let Some(job) = node.engine().next_job() {
-            node.engine().run(job).expect("its disk has no faults");
+            if self.unless_faulty(node.engine().run(job)).is_none() {
+                return; // it is offered again at once
+            }
         }
     }
 }
 
 impl Up {
-    /// Tells the node what was decided.
-    pub(crate) fn learn(&mut self) {
-        let News { view, namespaces } = std::mem::take(&mut self.news);
-        if let Some(namespaces) = namespaces {
-            let told = self.node.set_namespaces(&namespaces);
-            told.expect("its disk has no faults");
+    /// Tells the node what was decided. What it cannot take stays news.
+    pub(crate) fn learn(&mut self) -> Result<(), NodeError> {
+        if let Some(namespaces) = &self.news.namespaces {
+            self.node.set_namespaces(namespaces)?;
         }
-        if let Some(view) = view {
-            self.node.set_view(view).expect("its disk has no faults");
+        if let Some(view) = &self.news.view {
+            self.node.set_view(Arc::clone(view))?;
         }
+        self.news = News::default();
+        Ok(())
     }
 }

@@ -48,6 +48,14 @@ pub struct Mix {
     pub change_every: Moment,
     /// Mean time between two nodes that a person has repair and audit everything; 0 for none.
     pub audit_every: Moment,
+    /// Mean time between two disks that others fill to the last byte; 0 for none.
+    pub fill_every: Moment,
+    /// Mean time between two disks that rot, each while all else is whole; 0 for none.
+    pub rot_every: Moment,
+    /// Mean time between two leaps of wall clocks; 0 for none.
+    pub leap_every: Moment,
+    /// Mean time between two nodes that die and are removed, each while all else is whole; 0 for none.
+    pub death_every: Moment,
     /// Most that a node's wall clock differs, either way, in milliseconds.
     pub skew_ms_max: u64,
     /// Longest usual write to a disk.
@@ -105,6 +113,10 @@ impl Mix {
             sloppy: random.chance(0.3),
             restore_every: often(&random, 0.3, SECOND, 20 * SECOND),
             audit_every: often(&random, 0.4, SECOND / 2, 5 * SECOND),
+            fill_every: often(&random, 0.25, SECOND, 20 * SECOND),
+            rot_every: often(&random, 0.25, SECOND, 20 * SECOND),
+            leap_every: often(&random, 0.25, SECOND, 20 * SECOND),
+            death_every: often(&random, 0.25, SECOND, 20 * SECOND),
             #[cfg(feature = "plant")]
             plant: None,
         }

@@ -11,6 +11,12 @@ pub enum Plant {
     PartitionLeftOut,
     /// Scans take a part of what a replica has for all of it.
     BoundIgnored,
+    /// The last hint of a page is dropped, and passes for handed over.
+    HintDropped,
+    /// Repair leaves out the keys of its first page.
+    RangeSkipped,
+    /// Who is to leave a partition lets go of it once it has sent its last page.
+    CleanedUpEarly,
     /// A coordinator's.
     Coordinator(CoordinatorPlant),
 }

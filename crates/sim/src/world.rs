@@ -3,8 +3,11 @@
 mod audits;
 mod cluster;
 mod faults;
+mod held;
 mod kept;
 mod nodes;
+#[cfg(feature = "plant")]
+mod planted;
 mod requests;
 mod story;
 
@@ -101,6 +104,14 @@ enum Event {
     },
     /// They get through again.
     Mend { cut: Vec<(usize, usize)> },
+    /// A full disk has room again.
+    Room { member: usize },
+    /// A clock is set right.
+    SetClock { member: usize },
+    /// A person gives a node whose disk rots an empty one.
+    ReplaceDisk { member: usize },
+    /// A person looks whether a dead node is removed, and asks for that again.
+    Remove { node: NodeId },
     /// The next fault of a kind is drawn.
     Next(FaultKind),
 }
@@ -114,10 +125,14 @@ enum FaultKind {
     Restore,
     Change,
     Audit,
+    Fill,
+    Rot,
+    Leap,
+    Death,
 }
 
 impl FaultKind {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 11] = [
         Self::Crash,
         Self::Cut,
         Self::Pause,
@@ -125,6 +140,10 @@ impl FaultKind {
         Self::Restore,
         Self::Change,
         Self::Audit,
+        Self::Fill,
+        Self::Rot,
+        Self::Leap,
+        Self::Death,
     ];
 }
 
@@ -192,6 +211,14 @@ pub struct Report {
     pub wiped: u64,
     /// Disks that were older ones.
     pub restored: u64,
+    /// Disks that were full for a while.
+    pub filled: u64,
+    /// Disks in whose tables bits have flipped.
+    pub rotten: u64,
+    /// Clocks that leapt.
+    pub leaps: u64,
+    /// Nodes that died, and were removed.
+    pub removed: u64,
     /// Nodes that came or went.
     pub changes: u64,
     /// Deleted keys that replicas forgot.
@@ -233,6 +260,8 @@ pub struct World {
     known: BTreeMap<(usize, u64), Known>,
     /// What each client does not know to be counted.
     uncertain: Vec<Option<OpId>>,
+    /// Who has died for good, and is not removed yet.
+    dead: Option<NodeId>,
     healing: bool,
     finishing: bool,
     report: Report,
@@ -274,6 +303,7 @@ impl World {
             running: BTreeMap::new(),
             history: History::default(),
             next_call: 0,
+            dead: None,
             healing: true,
             finishing: false,
             report: Report::default(),
@@ -297,6 +327,9 @@ impl World {
     fn live_on(&mut self) -> Result<Report, (u8, String)> {
         self.form()?;
         self.live_until(self.began + self.mix.faults_for);
+        if let Some(broken) = self.broken.take() {
+            return Err(broken);
+        }
         self.heal();
         // What was wanted before may still be decided.
         self.live_until(self.now + CHANGES_WITHIN);
@@ -516,6 +549,10 @@ impl World {
                     self.cut.remove(&link);
                 }
             }
+            Event::Room { member } => self.members[member].fill_disk(false),
+            Event::SetClock { member } => self.members[member].leap_ms = 0,
+            Event::ReplaceDisk { member } => self.replace_disk(member),
+            Event::Remove { node } => self.remove(node),
             Event::Next(kind) => self.strike(kind),
         }
     }

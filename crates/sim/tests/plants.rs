@@ -1,4 +1,5 @@
-//! Worlds find what is planted, within a stated number of seeds.
+//! Worlds find what is planted, within a stated number of seeds. `RINGWOOD_SIM_FINDS` goes on until so many have: that
+//! tells how much luck it takes.
 #![allow(clippy::unwrap_used)]
 
 use ringwood_protocol::coordinator::plant::Plant as Coordinator;
@@ -7,10 +8,13 @@ use ringwood_sim::run_planted;
 
 /// A defect, and how many seeds it may take. Of the coordinators' three need more luck than that, a thousand seeds and
 /// more: the smaller worlds of `ringwood_protocol` are for them.
-const PLANTS: [(Plant, u64); 8] = [
+const PLANTS: [(Plant, u64); 11] = [
     (Plant::AnswerBeforeSync, 200),
     (Plant::PartitionLeftOut, 200),
     (Plant::BoundIgnored, 200),
+    (Plant::HintDropped, 200),
+    (Plant::RangeSkipped, 200),
+    (Plant::CleanedUpEarly, 200),
     (Plant::Coordinator(Coordinator::OlderIgnored), 200),
     (Plant::Coordinator(Coordinator::MintedAgainBehind), 200),
     (Plant::Coordinator(Coordinator::AnswersCarried), 200),
@@ -21,10 +25,14 @@ const PLANTS: [(Plant, u64); 8] = [
 #[test]
 fn every_planted_defect_is_found() {
     let mut alive = Vec::new();
+    let wanted = std::env::var("RINGWOOD_SIM_FINDS").map_or(1, |finds| finds.parse().unwrap());
     for (plant, budget) in PLANTS {
-        match (0..budget).find_map(|seed| run_planted(seed, plant).err()) {
-            Some(found) => println!("{plant:?}: {found}"),
-            None => alive.push((plant, budget)),
+        let finds = (0..budget).filter_map(|seed| run_planted(seed, plant).err());
+        let told = finds
+            .take(wanted)
+            .inspect(|found| println!("{plant:?}: {found}"));
+        if told.count() == 0 {
+            alive.push((plant, budget));
         }
     }
     assert!(

@@ -449,7 +449,10 @@ impl Group {
         } else {
             self.durable
         };
-        let ready = self.hard.commit.min(durable);
+        let ready = match self.planted.has(Plant::ApplyBeforeCommit) {
+            true => durable,
+            false => self.hard.commit.min(durable),
+        };
         if ready <= self.handed {
             return;
         }

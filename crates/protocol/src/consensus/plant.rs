@@ -24,6 +24,8 @@ pub enum Plant {
     OwnVoteAtOnce,
     /// What was applied is what is committed, durable here or not.
     ApplyBeforeDurable,
+    /// What is durable here is applied, committed or not.
+    ApplyBeforeCommit,
     /// Messages of a term leave before the term is durable.
     TermNotAwaited,
     /// A configuration stays when its entry is cut off.

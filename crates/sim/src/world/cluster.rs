@@ -188,11 +188,11 @@ impl World {
             }
             Effect::Purge { partition, stable } => {
                 let purged = node.purge(node.now(), partition, &stable);
-                self.report.purged += purged.expect("its disk has no faults");
+                self.report.purged += self.members[at].unless_faulty(purged).unwrap_or(0);
             }
             Effect::LetGo { partition } => {
                 let epoch = node.view().map(|view| view.epoch());
-                let gone = node.let_go(partition).expect("its disk has no faults");
+                let gone = self.members[at].unless_faulty(node.let_go(partition)) == Some(true);
                 let applied = epoch.filter(|_| gone);
                 self.soon(at, Input::LetGone { partition, applied });
             }
@@ -310,16 +310,26 @@ impl World {
                 self.tell_cluster(at, Input::AskedToPropose { ask, from, propose });
             }
             Question::Join(join) => self.tell_cluster(at, Input::AskedToJoin { ask, join }),
-            Question::Pull(pull) => self.reply(at, ask, Answer::Pulled(node.pull(&pull))),
+            Question::Pull(pull) => {
+                let pulled = node.pull(&pull);
+                #[cfg(feature = "plant")]
+                let pulled = self.planted_page(&node, &pull, pulled);
+                self.reply(at, ask, Answer::Pulled(pulled));
+            }
             Question::Inquiry(inquiry) => {
                 self.reply(at, ask, Answer::Testimony(node.testify(&inquiry)));
             }
             Question::Words(words) => {
-                let words = node.words(&words).expect("its disk has no faults");
-                self.reply(at, ask, Answer::Words(words));
+                if let Some(words) = self.members[at].unless_faulty(node.words(&words)) {
+                    self.reply(at, ask, Answer::Words(words));
+                }
             }
             Question::HandOver(hints) => {
-                let taken = node.take_over(node.now(), &hints);
+                let arrived = &hints;
+                #[cfg(feature = "plant")]
+                let arrived = &self.planted_hints(arrived);
+                let taken = node.take_over(node.now(), arrived);
+                self.check_taken(at, &hints, &taken);
                 if taken.taken.is_some() {
                     let (partition, is_gap) = (hints.partition, hints.hints.is_empty());
                     self.tell_cluster(at, Input::TakenOver { partition, is_gap });
@@ -362,6 +372,9 @@ impl World {
             (About::Page(partition, number, pull), Some(Answer::Pulled(pulled))) => {
                 let Some(node) = self.node(at) else { return };
                 let result = node.take(node.now(), &pull, &pulled);
+                if result.is_ok_and(|page| page.ended.is_some()) {
+                    self.check_held(at);
+                }
                 paged(partition, number, result)
             }
             (About::Page(partition, number, _), _) => {
@@ -433,6 +446,11 @@ impl World {
 
     pub(super) fn come_up(&mut self, at: usize, joins: Option<Fixed>) {
         self.members[at].start(self.now, joins);
+        if !self.members[at].is_up() {
+            return self
+                .queue
+                .push(self.now + SECOND, Event::Start { member: at });
+        }
         self.tell(|| format!("n{at} is up"));
         self.carry_out(at);
     }
@@ -441,7 +459,12 @@ impl World {
         if self.members[at].life == life
             && let Some(up) = &mut self.members[at].up
         {
-            up.learn();
+            let learned = up.learn();
+            if self.members[at].unless_faulty(learned).is_none() {
+                self.queue
+                    .push(self.now + SECOND, Event::Learn { member: at, life });
+            }
+            self.check_held(at);
         }
     }
 
@@ -486,6 +509,12 @@ impl World {
         let Some(topology) = self.topology() else {
             return Some("nobody knows what the cluster is".to_owned());
         };
+        if let Some(dead) = self.dead {
+            return Some(format!("the dead {:?} is not removed", topology.node(dead)));
+        }
+        if let Some(at) = self.members.iter().position(|one| one.is_rotten) {
+            return Some(format!("n{at} has damaged tables"));
+        }
         let epoch = topology.epoch();
         for (at, member) in self.members.iter().enumerate() {
             let view = member.serving().and_then(Node::view);

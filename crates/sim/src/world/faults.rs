@@ -9,6 +9,11 @@ use super::{Event, FaultKind, World};
 use crate::history::{FIRST_KEPT, Kept, Kind};
 use crate::queue::{MILLI, Moment, SECOND};
 
+/// A store follows such a leap, and its time stands still until it has come: that is over while all heals.
+const LEAP_AHEAD_MS_MAX: u64 = 5000;
+/// A store that is made meanwhile follows the clock when it is set right. After more than an hour it wants a restart.
+const LEAP_BACK_MS_MAX: u64 = 50 * 60 * 1000;
+
 impl World {
     pub(super) fn heal(&mut self) {
         self.tell(|| "faults are over".to_owned());
@@ -17,6 +22,9 @@ impl World {
         for member in 0..self.members.len() {
             self.members[member].paused_until = 0;
             self.members[member].disk_is_slow = false;
+            self.members[member].leap_ms = 0;
+            self.members[member].fill_disk(false);
+            self.replace_disk(member);
             self.start(member);
         }
     }
@@ -48,6 +56,10 @@ impl World {
             FaultKind::Restore => self.mix.restore_every,
             FaultKind::Change => self.mix.change_every,
             FaultKind::Audit => self.mix.audit_every,
+            FaultKind::Fill => self.mix.fill_every,
+            FaultKind::Rot => self.mix.rot_every,
+            FaultKind::Leap => self.mix.leap_every,
+            FaultKind::Death => self.mix.death_every,
         };
         if every > 0 {
             let wait = self.random.below(2 * every);
@@ -82,7 +94,7 @@ impl World {
                 self.queue.push(self.now, Event::Cut { cut, lasts });
             }
             // What two of three have lost is lost: a disk may go only while all else is whole.
-            FaultKind::Wipe if self.is_whole() && !self.members[member].is_spare => {
+            FaultKind::Wipe if self.can_lose(member) => {
                 self.report.wiped += 1;
                 self.begin_anew(member);
             }
@@ -90,6 +102,10 @@ impl World {
             FaultKind::Restore => self.restore(member),
             FaultKind::Change => self.change(),
             FaultKind::Audit => self.ask_for_audit(member),
+            FaultKind::Fill => self.fill(member, lasts),
+            FaultKind::Rot => self.rot(member, lasts),
+            FaultKind::Leap => self.leap(member, lasts),
+            FaultKind::Death => self.die(member, lasts),
         }
         self.foresee(kind);
     }
@@ -98,7 +114,7 @@ impl World {
     fn restore(&mut self, member: usize) {
         if !self.members[member].is_copied() {
             self.members[member].copy_disk(self.random.next_u64());
-        } else if self.is_whole() && !self.members[member].votes_alone() {
+        } else if self.can_lose(member) {
             self.report.restored += 1;
             // A volume that is put back looks as it always did: it is found out by those who are there.
             let by_files = self.random.chance(0.5).then(|| self.random.next_u64());
@@ -113,6 +129,94 @@ impl World {
         }
     }
 
+    fn fill(&mut self, member: usize, lasts: Moment) {
+        if self.members[member].is_up() {
+            self.report.filled += 1;
+            self.tell(|| format!("n{member} has a full disk, for {lasts} µs"));
+            self.members[member].fill_disk(true);
+            self.queue.push(self.now + lasts, Event::Room { member });
+        }
+    }
+
+    /// Whether the cluster can do without what a member has.
+    fn can_lose(&self, member: usize) -> bool {
+        let one = &self.members[member];
+        one.is_up() && !one.votes_alone() && self.is_whole()
+    }
+
+    /// A node goes on with damaged tables, until a person notices.
+    fn rot(&mut self, member: usize, lasts: Moment) {
+        if self.can_lose(member) {
+            self.report.rotten += 1;
+            self.tell(|| format!("n{member} has damaged tables, for {lasts} µs"));
+            self.members[member].rot(&self.random);
+            self.queue
+                .push(self.now + lasts, Event::ReplaceDisk { member });
+        }
+    }
+
+    pub(super) fn replace_disk(&mut self, member: usize) {
+        if self.members[member].is_rotten {
+            self.begin_anew(member);
+        }
+    }
+
+    /// One clock at a time is wrong: nodes go by most others.
+    fn leap(&mut self, member: usize, lasts: Moment) {
+        if self.members.iter().any(|one| one.leap_ms != 0) {
+            return;
+        }
+        let by = match self.random.chance(0.5) {
+            true => self.random.below(LEAP_AHEAD_MS_MAX).cast_signed(),
+            false => -self.random.below(LEAP_BACK_MS_MAX).cast_signed(),
+        };
+        self.report.leaps += 1;
+        self.tell(|| format!("the clock of n{member} leaps by {by} ms, for {lasts} µs"));
+        self.members[member].leap_ms = by;
+        self.queue
+            .push(self.now + lasts, Event::SetClock { member });
+    }
+
+    /// A node of more than three never comes back; after a while a person removes it.
+    fn die(&mut self, member: usize, unnoticed_for: Moment) {
+        let others = self.members.iter().filter(|one| one.is_up()).count() > 3;
+        let Some(node) = self
+            .node(member)
+            .filter(|_| others && self.can_lose(member))
+        else {
+            return;
+        };
+        let node = node.identity().node;
+        self.report.removed += 1;
+        self.tell(|| format!("n{member} dies"));
+        self.running.retain(|_, running| running.at.0 != member);
+        self.members[member].crash(CrashMode::LoseAll);
+        self.members[member].is_spare = true;
+        self.dead = Some(node);
+        let end = self.began + self.mix.faults_for;
+        self.queue
+            .push(end.min(self.now + unnoticed_for), Event::Remove { node });
+    }
+
+    pub(super) fn remove(&mut self, node: NodeId) {
+        let known = self.topology().and_then(|topology| topology.node(node));
+        match known.map(|known| known.state) {
+            Some(NodeState::Removed) => return self.dead = None,
+            Some(NodeState::PermanentlyFailed) => {
+                self.propose(Command::Remove { node, fewer: true })
+            }
+            Some(NodeState::Joined | NodeState::Leaving) => {
+                self.propose(Command::MarkPermanentlyFailed {
+                    node,
+                    by_operator: true,
+                })
+            }
+            Some(NodeState::Removing) | None => {}
+        }
+        self.queue
+            .push(self.now + 500 * MILLI, Event::Remove { node });
+    }
+
     /// A spare node joins, or a member is to leave.
     fn change(&mut self) {
         let spares = self.members.iter().enumerate();
@@ -121,7 +225,8 @@ impl World {
             .map(|(at, _)| at)
             .collect();
         if self.random.chance(0.5) {
-            if !spares.is_empty() {
+            // Under the name of a dead member it would be that one.
+            if !spares.is_empty() && self.dead.is_none() {
                 self.report.changes += 1;
                 self.begin_anew(*self.random.pick(&spares));
             }

@@ -50,6 +50,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         &[
             "ringwood-node",
             "ringwood-protocol",
+            "ringwood-wire",
             "ringwood-lsm",
             "ringwood-env",
             "ringwood-types",

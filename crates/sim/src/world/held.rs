@@ -1,0 +1,79 @@
+//! Looks into replicas, at the moments when they may lose something: the next write of the key would hide it from clients.
+
+use ringwood_node::{HandOver, HandedOver, KeyRequest, Node, PeerRequest, ReplicaRequest};
+use ringwood_protocol::causality::Path;
+use ringwood_types::{Clock, Incarnation, Object, PartitionId, RecordHead, Routing};
+use ringwood_wire::Encoded;
+
+use super::{NAMESPACE, World, key_name};
+use crate::history::{Kind, Told};
+
+impl World {
+    /// Invariants 5 and 12: a replica that is read holds the acknowledged writes that it has seen, or later ones.
+    pub(super) fn check_held(&mut self, at: usize) {
+        let node = self.members[at]
+            .serving()
+            .filter(|_| self.report.spoiled == 0);
+        let lost = (0..self.mix.keys).find_map(|key| self.lost(node?, key));
+        if let Some(lost) = lost {
+            self.broken.get_or_insert((12, format!("n{at} {lost}")));
+        }
+    }
+
+    fn lost(&self, node: &Node, key: u64) -> Option<String> {
+        let view = node.view()?;
+        let (partition, replicas) = view.route(&key_name(key), Routing::WholeKey);
+        let is_read = replicas
+            .readers()
+            .as_slice()
+            .contains(&node.identity().node);
+        let seen = seen(node, partition).filter(|_| is_read)?;
+        let data = node.engine().keyspace("data").ok()?;
+        let held = data.get(&stored_key(partition, key)).ok()?;
+        let held = held.map(|record| RecordHead::decode(&record).expect("a record").version);
+        let minted = self.history.minted.iter().rev();
+        for (&version, &op) in minted.take_while(|(version, _)| Some(**version) > held) {
+            let op = self.history.op(op);
+            if op.key != key || !seen.covers(version.dot) {
+                continue;
+            }
+            if op.kind == Kind::Delete && held.is_none() {
+                return None; // it may be purged
+            }
+            if op.told == Told::Applied(version) {
+                return Some(format!("has seen {op:?}, and holds {held:?}"));
+            }
+        }
+        None
+    }
+
+    /// Invariant 14: hints go once this is answered, so their replica has seen what they bring.
+    pub(super) fn check_taken(&mut self, at: usize, sent: &HandOver, answer: &HandedOver) {
+        let Some(seen) = self.node(at).and_then(|node| seen(&node, sent.partition)) else {
+            return;
+        };
+        for (hint, &is_taken) in sent.hints.iter().zip(answer.taken.iter().flatten()) {
+            if let Ok(PeerRequest::Key(KeyRequest { request, .. })) = PeerRequest::decode(hint)
+                && let ReplicaRequest::Store { record, .. } = request
+                && let Some(latest) = Object::decode(&record, None).expect("a record").latest()
+                && is_taken
+                && !seen.covers(latest.dot())
+            {
+                let what = format!("n{at} has not seen {}, whose hint goes", latest.version);
+                self.broken.get_or_insert((14, what));
+            }
+        }
+    }
+}
+
+/// What a replica has seen, as it would tell any source. Nothing is written for that.
+fn seen(node: &Node, partition: PartitionId) -> Option<Clock> {
+    let pull = node.next_page(partition, Incarnation::new(0), Path::Fast, 0);
+    pull.ok().map(|pull| pull.seen)
+}
+
+/// Where a key of the first namespace lies in an engine.
+pub(super) fn stored_key(partition: PartitionId, key: u64) -> Vec<u8> {
+    let (namespace, partition) = (NAMESPACE.get().to_be_bytes(), partition.get().to_be_bytes());
+    [&namespace[..], &partition, &key_name(key)].concat()
+}

@@ -1,0 +1,54 @@
+//! What planted defects make of hints and pages.
+
+use ringwood_lsm::{Batch, Durability};
+use ringwood_node::{HandOver, Node, Pull, Pulled};
+use ringwood_protocol::causality::Path;
+use ringwood_types::PartitionId;
+
+use super::World;
+use super::held::stored_key;
+use crate::plant::Plant;
+
+impl World {
+    pub(super) fn planted_hints(&self, sent: &HandOver) -> HandOver {
+        let mut arrived = sent.clone();
+        if self.mix.plant == Some(Plant::HintDropped)
+            && let [first, .., last] = &mut arrived.hints[..]
+        {
+            last.clone_from(first);
+        }
+        arrived
+    }
+
+    pub(super) fn planted_page(&self, source: &Node, pull: &Pull, mut pulled: Pulled) -> Pulled {
+        let Pulled::Page(page) = &mut pulled else {
+            return pulled;
+        };
+        match (self.mix.plant, pull.path) {
+            (Some(Plant::RangeSkipped), Path::Fast) if pull.after.is_none() => page.items.clear(),
+            (Some(Plant::CleanedUpEarly), Path::Full) if page.up_to.is_none() => {
+                self.clean_up(source, pull.partition)
+            }
+            _ => {}
+        }
+        pulled
+    }
+
+    fn clean_up(&self, node: &Node, partition: PartitionId) {
+        let at = self
+            .topology()
+            .and_then(|topology| topology.partition(partition));
+        if at.and_then(|at| at.transition.as_ref()?.leaves) != Some(node.identity().node) {
+            return;
+        }
+        let data = node.engine().keyspace("data").expect("a node's").id();
+        let mut batch = Batch::new();
+        for key in 0..self.mix.keys {
+            batch
+                .delete(data, &stored_key(partition, key))
+                .expect("a short key");
+        }
+        // On a disk with faults the defect has no chance.
+        let _ = node.engine().write(&batch, Durability::Synced);
+    }
+}
