@@ -509,8 +509,15 @@ impl Node {
         NodeStatistics {
             parked_scans,
             parked_scans_len,
+            writes_discarded: self.shared.store.discarded.get(),
             ..self.shared.counters.read()
         }
+    }
+
+    /// Requests that it has coordinated and that did not get enough replicas, by the names of operation and reason.
+    #[must_use]
+    pub fn quorum_failures(&self) -> BTreeMap<(&'static str, &'static str), u64> {
+        self.shared.counters.quorum_failures.get()
     }
 
     /// Bytes of keys and values at which a page ends; and the values of a batch, whose further gets are

@@ -1,6 +1,12 @@
 //! What a node counts about itself.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use ringwood_protocol::coordinator::{read, write};
+
+use crate::error::ReplicasWhy;
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
@@ -9,6 +15,8 @@ macro_rules! counters {
         #[non_exhaustive]
         pub struct NodeStatistics {
             $($(#[$doc])* pub $name: u64,)*
+            /// Writes that came here when a later one of their key had, where the last write wins.
+            pub writes_discarded: u64,
             /// Scans that are kept warm between two pages, now.
             pub parked_scans: u64,
             /// Bytes that they hold, now.
@@ -18,12 +26,13 @@ macro_rules! counters {
         #[derive(Debug, Default)]
         pub(crate) struct Counters {
             $(pub(crate) $name: Counter,)*
+            pub(crate) quorum_failures: QuorumFailures,
         }
 
         impl Counters {
             pub(crate) fn read(&self) -> NodeStatistics {
                 NodeStatistics {
-                    $($name: self.$name.0.load(Ordering::Relaxed),)*
+                    $($name: self.$name.get(),)*
                     ..NodeStatistics::default()
                 }
             }
@@ -71,7 +80,43 @@ counters! {
 pub(crate) struct Counter(AtomicU64);
 
 impl Counter {
+    pub(crate) fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn add(&self, n: usize) {
         self.0.fetch_add(n as u64, Ordering::Relaxed);
+    }
+}
+
+/// Requests that did not get enough replicas, by operation and reason.
+#[derive(Debug, Default)]
+pub(crate) struct QuorumFailures(Mutex<BTreeMap<(&'static str, &'static str), u64>>);
+
+impl QuorumFailures {
+    pub(crate) fn add(&self, why: ReplicasWhy) {
+        use ReplicasWhy::{Read, Write};
+        let names = match why {
+            Read(read::Why::Impossible(_)) => ("read", "impossible"),
+            Read(read::Why::TooFewUp(_)) => ("read", "too_few_up"),
+            Read(read::Why::TooFewAnswered) => ("read", "too_few_answered"),
+            Read(read::Why::NotRepaired) => ("read", "not_repaired"),
+            Read(read::Why::Deadline) => ("read", "deadline"),
+            Write(write::Why::Impossible(_)) => ("write", "impossible"),
+            Write(write::Why::TooFewUp { .. }) => ("write", "too_few_up"),
+            Write(write::Why::NobodyMints) => ("write", "nobody_mints"),
+            Write(write::Why::TooFewAnswered) => ("write", "too_few_answered"),
+            Write(write::Why::Deadline) => ("write", "deadline"),
+            Write(write::Why::Contended) => ("write", "contended"),
+        };
+        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *counts.entry(names).or_default() += 1;
+    }
+
+    pub(crate) fn get(&self) -> BTreeMap<(&'static str, &'static str), u64> {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 }

@@ -8,6 +8,15 @@ use crate::metrics::{Page, seconds};
 /// Writes what the node and its engine count.
 pub(crate) fn render(node: &Node, page: &mut Page) {
     render_node(&node.statistics(), page);
+    page.family(
+        "ringwood_quorum_failures_total",
+        "counter",
+        "Requests that did not get enough replicas, by operation and reason.",
+    );
+    for ((operation, reason), count) in node.quorum_failures() {
+        let labels = format!("operation=\"{operation}\",reason=\"{reason}\"");
+        page.sample("", &labels, count);
+    }
     let engine = node.engine().statistics();
     render_resources(&engine, page);
     render_log(&engine, page);
@@ -51,6 +60,11 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
             "ringwood_cluster_keys_mended_total",
             "Keys of which this node had lost versions without a sign, and an audit has put them back.",
             counts.keys_mended,
+        ),
+        (
+            "ringwood_lww_discarded_total",
+            "Writes that came to this replica when a later one of their key had.",
+            counts.writes_discarded,
         ),
         (
             "ringwood_keys_deleted_total",

@@ -33,8 +33,7 @@ pub(crate) struct Metrics {
 #[repr(align(128))]
 struct Stripe {
     requests: [[AtomicU64; CLASSES]; ACTIONS],
-    latency: [[AtomicU64; BUCKETS]; ACTIONS],
-    latency_us: [AtomicU64; ACTIONS],
+    latency: [Histogram; ACTIONS],
     errors: [AtomicU64; CODES],
 }
 
@@ -42,8 +41,7 @@ impl Default for Stripe {
     fn default() -> Self {
         Self {
             requests: [const { [const { AtomicU64::new(0) }; CLASSES] }; ACTIONS],
-            latency: [const { [const { AtomicU64::new(0) }; BUCKETS] }; ACTIONS],
-            latency_us: [const { AtomicU64::new(0) }; ACTIONS],
+            latency: std::array::from_fn(|_| Histogram::default()),
             errors: [const { AtomicU64::new(0) }; CODES],
         }
     }
@@ -54,10 +52,8 @@ impl Metrics {
     pub(crate) fn request(&self, action: Action, status: u16, took: Duration) {
         let stripe = self.stripe();
         let class = usize::from(status / 100).clamp(2, 5) - 2;
-        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         stripe.requests[action as usize][class].fetch_add(1, Relaxed);
-        stripe.latency[action as usize][bucket(us)].fetch_add(1, Relaxed);
-        stripe.latency_us[action as usize].fetch_add(us, Relaxed);
+        stripe.latency[action as usize].add(took);
     }
 
     /// Counts a problem that was told to a client.
@@ -109,7 +105,11 @@ impl Metrics {
             "From the whole head of a request to its answer.",
         );
         for action in Action::ALL {
-            self.render_latency(page, action);
+            let parts = self
+                .stripes
+                .each_ref()
+                .map(|stripe| &stripe.latency[action as usize]);
+            Histogram::render(&parts, &format!("operation=\"{}\"", action.name()), page);
         }
         page.family(
             "ringwood_http_errors_total",
@@ -141,16 +141,31 @@ impl Metrics {
             self.requests_at_work.load(Relaxed),
         );
     }
+}
 
-    fn render_latency(&self, page: &mut Page, action: Action) {
+/// How long things took.
+#[derive(Debug, Default)]
+pub(crate) struct Histogram {
+    buckets: [AtomicU64; BUCKETS],
+    us: AtomicU64,
+}
+
+impl Histogram {
+    pub(crate) fn add(&self, took: Duration) {
+        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        self.buckets[bucket(us)].fetch_add(1, Relaxed);
+        self.us.fetch_add(us, Relaxed);
+    }
+
+    /// Writes the sum of `parts` as samples of the metric begun last, unless nothing was counted.
+    pub(crate) fn render(parts: &[&Self], labels: &str, page: &mut Page) {
         let mut total = 0;
         let counts: Vec<u64> = (0..BUCKETS)
-            .map(|at| self.sum(|stripe| &stripe.latency[action as usize][at]))
+            .map(|at| parts.iter().map(|one| one.buckets[at].load(Relaxed)).sum())
             .collect();
         if counts.iter().all(|&count| count == 0) {
             return;
         }
-        let operation = format!("operation=\"{}\"", action.name());
         for (at, count) in counts.into_iter().enumerate() {
             total += count;
             let bound = if at + 1 == BUCKETS {
@@ -158,11 +173,11 @@ impl Metrics {
             } else {
                 seconds(bound_us(at))
             };
-            page.sample("_bucket", &format!("{operation},le=\"{bound}\""), total);
+            page.sample("_bucket", &format!("{labels},le=\"{bound}\""), total);
         }
-        let us = self.sum(|stripe| &stripe.latency_us[action as usize]);
-        page.sample("_sum", &operation, seconds(us));
-        page.sample("_count", &operation, total);
+        let us = parts.iter().map(|one| one.us.load(Relaxed)).sum();
+        page.sample("_sum", labels, seconds(us));
+        page.sample("_count", labels, total);
     }
 }
 

@@ -119,6 +119,9 @@ impl Ring {
     }
 
     pub(crate) fn render(&self, page: &mut Page) {
+        if let (Some(peers), Some(view)) = (self.peers.get(), self.node.view()) {
+            peers.render(&view, page);
+        }
         page.single(
             "ringwood_http_blocking_queue",
             "gauge",

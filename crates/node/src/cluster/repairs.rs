@@ -123,6 +123,12 @@ impl Cluster {
             .age(now, self.shared_partitions(None).into_iter())
     }
 
+    /// How long ago each partition was repaired that has been since this node started.
+    pub fn repair_ages(&self, now: Time) -> impl Iterator<Item = (PartitionId, Duration)> + '_ {
+        let last = self.repairs.last.iter();
+        last.map(move |(&partition, &at)| (partition, now.since(at)))
+    }
+
     /// What this node holds together with `other`, or with anybody.
     pub(super) fn shared_partitions(&self, other: Option<NodeId>) -> Vec<PartitionId> {
         let Some(topology) = self.metadata.topology() else {

@@ -420,6 +420,7 @@ impl Asked {
         }
         let failures = failures.into_iter();
         let failures = failures.map(|(node, failure)| (self.node.name_of(node), failure));
+        self.node.shared.counters.quorum_failures.add(why);
         NodeError::Replicas(Box::new(ReplicasError {
             why,
             outcome,

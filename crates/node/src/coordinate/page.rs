@@ -203,8 +203,10 @@ impl PageOverReplicas {
         } = gap;
         let replicas = self.node.standing(partition);
         let failures = self.scan.failures();
+        let why = ReplicasWhy::Read(why);
+        self.node.shared.counters.quorum_failures.add(why);
         NodeError::Replicas(Box::new(ReplicasError {
-            why: ReplicasWhy::Read(why),
+            why,
             outcome: Outcome::NotApplied,
             answered,
             of: replicas.map_or(0, |standing| standing.replicas().nodes().len()),

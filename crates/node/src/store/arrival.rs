@@ -193,7 +193,7 @@ impl PartitionStore {
         if arrivals.iter().all(is_tombstone) {
             batch = batch.essential();
         }
-        let (mut answer, mut is_new) = (Answer::Held, false);
+        let (mut answer, mut is_new, mut discarded) = (Answer::Held, false, 0);
         for arrival in arrivals {
             let version = arrival.version;
             if let Some(ticket) = seen.under_way(version.dot) {
@@ -222,6 +222,7 @@ impl PartitionStore {
                 .store_lww(newest, version, hybrid, Way::Message);
             answer = Answer::of_all([answer, stored.answer.ok_or(NotTaken::Closed)?]);
             is_new |= stored.is_new;
+            discarded += usize::from(stored.is_new && !stored.is_written);
             if stored.is_written {
                 let record = &[arrival.record];
                 batch.put_parts(self.data.id(), key.as_ref(), record, arrival.deadline)?;
@@ -237,6 +238,9 @@ impl PartitionStore {
         let known = known.with(arrivals.iter().map(|arrival| arrival.version.dot));
         known.write(&self.system, partition, &mut batch)?;
         let ticket = minting.submit(&self.db, &mut batch, Durability::Synced)?;
+        if discarded > 0 {
+            self.discarded.add(discarded);
+        }
         let seen = minting.seen(partition);
         for arrival in arrivals {
             let key = StoredKey::new(namespace.id(), partition, arrival.key);

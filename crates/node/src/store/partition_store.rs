@@ -17,6 +17,7 @@ use ringwood_types::{Dot, Epoch, Hlc, NamespaceId, PartitionId, Record, Ring, Ve
 
 use crate::error::{NodeError, Outcome};
 use crate::namespace::{Namespace, State};
+use crate::statistics::Counter;
 
 use super::entry::Entry;
 use super::lead::Lead;
@@ -90,6 +91,8 @@ pub(crate) struct PartitionStore {
     pub(super) data: Keyspace,
     ring: Ring,
     pub(super) mint: Mint,
+    /// Writes that lost as they arrived.
+    pub(crate) discarded: Counter,
     /// Held by whoever takes stock: it reads a whole partition.
     pub(super) stocktaking: Mutex<()>,
     /// When memtables were last written out for the sake of a full namespace, on the monotonic clock.
@@ -104,6 +107,7 @@ impl PartitionStore {
             data,
             ring,
             mint,
+            discarded: Counter::default(),
             stocktaking: Mutex::new(()),
             made_room: Mutex::new(None),
         }

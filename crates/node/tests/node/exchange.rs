@@ -310,3 +310,13 @@ fn a_late_message_brings_nothing_back_to_whoever_joins() {
     assert_eq!(cluster.content(0).len(), 60);
     assert!(cluster.content(0) == cluster.content(2));
 }
+
+#[test]
+fn a_write_that_loses_as_it_arrives_is_counted_once() {
+    let cluster = Cluster::replicas(2, 0);
+    let [earlier, later] = [(); 2].map(|()| cluster.mint(0, b"key", value("v")));
+    for version in [later, earlier, earlier, later] {
+        cluster.serve(1, b"key", store(&value("v"), version));
+    }
+    assert_eq!(cluster.nodes[1].node().statistics().writes_discarded, 1);
+}

@@ -8,7 +8,7 @@ use ringwood_node::{Awaited, Cluster, HintsWaiting, Site};
 use ringwood_protocol::Time;
 use ringwood_protocol::membership::{Brake, State};
 use ringwood_protocol::topology::{self, NodeState, Partition, Refused, Topology};
-use ringwood_types::NodeId;
+use ringwood_types::{NodeId, PartitionId};
 
 use crate::app::App;
 use crate::error::{Code, Problem, Result, code_of_refused};
@@ -28,6 +28,8 @@ pub(crate) struct Picture {
     pub(super) audit_age: Option<Duration>,
     /// Keys in which replicas differ, and nothing says who is right.
     pub(super) keys_disputed: u64,
+    /// How long ago each was repaired.
+    pub(super) repair_ages: BTreeMap<PartitionId, Duration>,
     /// Keys that repairs have brought.
     pub(super) keys_repaired: u64,
     /// What this node keeps for others.
@@ -86,6 +88,7 @@ impl Picture {
             repair_age: cluster.repair_age(time),
             audit_age: cluster.audit_age(time),
             keys_disputed: cluster.keys_disputed(),
+            repair_ages: cluster.repair_ages(time).collect(),
             keys_repaired: cluster.keys_repaired(),
             hints: HintsWaiting::default(),
             now,
@@ -112,6 +115,7 @@ impl Picture {
             repair_age: None,
             audit_age: None,
             keys_disputed: 0,
+            repair_ages: BTreeMap::new(),
             keys_repaired: 0,
             hints: app.node.hints_waiting(),
             now: app.node.now(),

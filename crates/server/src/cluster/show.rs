@@ -270,6 +270,19 @@ impl Picture {
             "Keys that this node lacked and has got from others, hints not among them.",
             self.keys_repaired,
         );
+        self.render_ages(&summary, page);
+    }
+
+    fn render_ages(&self, summary: &ClusterReply, page: &mut Page) {
+        page.family(
+            "ringwood_partition_repair_age_seconds",
+            "gauge",
+            "How long ago a partition of this node was compared with its other replicas.",
+        );
+        for (partition, age) in &self.repair_ages {
+            let labels = format!("partition=\"{}\"", partition.get());
+            page.sample("", &labels, age.as_secs());
+        }
         if let Some(age) = summary.audit_age_seconds {
             page.single(
                 "ringwood_cluster_audit_age_seconds",

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use ringwood_protocol::coordinator::Failure;
+use ringwood_protocol::topology::View;
 use ringwood_types::NodeId;
 use ringwood_wire::frame::Class;
 use ringwood_wire::{Encoded, Kind, Question};
@@ -12,6 +13,7 @@ use tokio::time::Instant;
 
 use super::PeerConfig;
 use super::link::Link;
+use crate::metrics::{Histogram, Page};
 
 /// The other nodes, as this one asks them.
 #[derive(Debug)]
@@ -27,6 +29,8 @@ pub struct Peers {
 struct Node {
     address: Arc<str>,
     links: [Link; Class::ALL.len()],
+    /// Of what it was asked as a replica.
+    latency: Histogram,
 }
 
 impl Node {
@@ -69,7 +73,14 @@ impl Peers {
             )
         });
         // Connections to where it was end here.
-        nodes.insert(node, Arc::new(Node { address, links }));
+        nodes.insert(
+            node,
+            Arc::new(Node {
+                address,
+                links,
+                latency: Histogram::default(),
+            }),
+        );
     }
 
     /// Waits until another node says that a later process runs as this one, and gives that one's generation.
@@ -107,8 +118,12 @@ impl Peers {
         }
         let node = self.node(to).ok_or(Failure::Unreachable)?;
         let link = node.link(Q::KIND);
-        let answer = link.ask(Q::KIND, question.to_vec(), deadline).await?;
-        Q::Answer::decode(&answer).map_err(|cause| {
+        let began = Instant::now();
+        let answer = link.ask(Q::KIND, question.to_vec(), deadline).await;
+        if Q::KIND == Kind::Replica && matches!(answer, Ok(_) | Err(Failure::Silent)) {
+            node.latency.add(began.elapsed());
+        }
+        Q::Answer::decode(&answer?).map_err(|cause| {
             tracing::warn!(node = %to, kind = %Q::ANSWER, %cause, "an answer cannot be read");
             // What it means is not known; that the question was taken is.
             Failure::Silent
@@ -120,6 +135,20 @@ impl Peers {
     pub fn tell(&self, to: NodeId, kind: Kind, payload: Vec<u8>) {
         if let Some(node) = self.node(to) {
             node.link(kind).tell(kind, payload);
+        }
+    }
+
+    /// Writes how long the members of `view` take to answer.
+    pub(crate) fn render(&self, view: &View, page: &mut Page) {
+        page.family(
+            "ringwood_peer_request_duration_seconds",
+            "histogram",
+            "From a question to another replica to its answer, or until none can come, by node.",
+        );
+        for member in view.nodes().iter().filter(|one| one.state.lives()) {
+            if let Some(node) = self.node(member.id) {
+                Histogram::render(&[&node.latency], &format!("peer={:?}", member.name), page);
+            }
         }
     }
 

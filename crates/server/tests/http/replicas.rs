@@ -283,3 +283,20 @@ async fn ring_3_a_write_reaches_all_replicas_without_its_client() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn metrics_tell_how_long_each_peer_takes_and_why_quorums_fail() {
+    let mut members = three().await;
+    let mut client = members[0].client().await;
+    assert_eq!(client.put("/kv/k?w=3", b"v").await.status, 204);
+    members[2].cut_off().await;
+    assert_eq!(client.get("/kv/k?r=3").await.status, 503);
+    let page = String::from_utf8(client.get("/metrics").await.body).unwrap();
+    for sample in [
+        r#"ringwood_peer_request_duration_seconds_count{peer="n2"}"#,
+        r#"ringwood_peer_request_duration_seconds_count{peer="n3"}"#,
+        r#"ringwood_quorum_failures_total{operation="read",reason="too_few_answered"}"#,
+    ] {
+        assert!(page.contains(sample), "{sample} is missing in\n{page}");
+    }
+}
