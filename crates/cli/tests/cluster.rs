@@ -384,3 +384,43 @@ fn holders(node: &Server, key: &str) -> Vec<String> {
     });
     names
 }
+
+#[test]
+fn nodes_audit_each_other_and_know_of_each_other_s_tenants_and_troubles() {
+    let directory = tempfile::tempdir().unwrap();
+    let start = |name, join| start(directory.path(), name, join);
+    let (first, peers) = start("n1", None);
+    let _others = ["n2", "n3"].map(|name| start(name, Some(&peers)));
+    wait_until("all have three replicas", || {
+        let now = summary(&first);
+        now["partitions_under_replicated"] == 0 && now["moves"] == 0
+    });
+    assert_eq!(first.run(&["cluster", "repair"]).code, 0);
+
+    // It holds nothing, so only others can tell it.
+    let (empty, _) = start("n4", Some(&peers));
+    let set = first.run(&["namespace", "set", "default", "--bytes-max", "1"]);
+    assert_eq!(set.code, 0, "{set:?}");
+    wait_until("the quota holds there", || {
+        empty.run(&["put", "key", "value"]).code != 0 && {
+            let metrics = empty.run(&["-o", "json", "status"]).json()["metrics"].take();
+            metrics["ringwood_puts_over_quota_total"].as_f64() > Some(0.0)
+        }
+    });
+    wait_until("all is audited", || {
+        summary(&first)["audit_age_seconds"].is_u64()
+    });
+    let all = first.run(&["-o", "json", "status"]).out;
+    assert!(
+        all.contains("ringwood_partition_repair_age_seconds{"),
+        "{all}"
+    );
+
+    std::fs::rename(directory.path().join("n2"), directory.path().join("gone")).unwrap();
+    wait_until("a failed store shows at another node", || {
+        first
+            .run(&["status"])
+            .out
+            .contains("n2 answers, but its store has failed")
+    });
+}

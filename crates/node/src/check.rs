@@ -27,7 +27,8 @@ impl Shared {
         };
         // The time of requests stands still while the wall clock is set back.
         let now = self.clock.monotonic();
-        let taken = namespace.requests.take(limit, cost, now);
+        let share = namespace.share.ask(limit, cost);
+        let taken = namespace.requests.take(share, cost, now);
         taken.map_err(|retry_after| {
             self.counters.requests_limited.add(1);
             NodeError::RateLimited {

@@ -53,6 +53,7 @@ use ringwood_types::{NamespaceId, NodeId, PartitionId};
 
 use crate::metadata::{self, Decided, Metadata};
 use crate::node::Node;
+use crate::report::{Fill, Report};
 use crate::starts::Starts;
 use crate::welcome::Welcome;
 
@@ -274,9 +275,24 @@ impl Cluster {
         self.detector.members()
     }
 
-    /// Partitions that this node gets from others, and how far that is.
-    pub fn filling(&self) -> impl Iterator<Item = (PartitionId, transfer::Progress)> + '_ {
-        self.moves.progress()
+    /// How this node is, for whoever asks.
+    #[must_use]
+    pub fn report(&self, now: Time) -> Report {
+        let fill = |(partition, progress): (PartitionId, transfer::Progress)| {
+            let millis = now.since(progress.since).as_millis().max(1);
+            let rate = u64::try_from(u128::from(progress.len) * 1000 / millis);
+            Fill {
+                partition,
+                len: progress.len,
+                rate: rate.unwrap_or(u64::MAX),
+                left: progress.left,
+            }
+        };
+        Report {
+            trouble: self.trouble(),
+            fills: self.moves.progress().map(fill).collect(),
+            usage: self.node.usage(),
+        }
     }
 
     /// Why nobody is given up at the moment, if that is so.

@@ -27,6 +27,7 @@ mod handoff;
 mod page;
 mod persisting;
 mod replica;
+mod report;
 
 mod node;
 
@@ -88,6 +89,7 @@ pub use replica::{
     Deferred, Found, GroupRequest, Keep, KeyRequest, Marked, Payload, PeerReply, PeerRequest,
     RangePart, RangeRequest, ReplicaRequest, Serving, WriteGroup,
 };
+pub use report::{AskReport, Fill, Report, Usage};
 pub use request::{
     BatchItem, Consistency, KeyReply, NamespacePage, Page, PageEntry, Put, Reply, Request, Scan,
     Ttl,

@@ -11,7 +11,7 @@ use ringwood_types::NamespaceId;
 use crate::error::NodeError;
 
 pub use policy::{ConflictPolicy, Mode, Policy, PolicyChange, TTL_SECONDS_MAX};
-use quota::{Tally, TokenBucket};
+use quota::{Share, Tally, TokenBucket};
 
 /// A namespace as it was when it was looked up.
 #[derive(Clone, Debug)]
@@ -23,6 +23,7 @@ pub struct Namespace {
     pub(crate) life: Arc<Life>,
     /// One for all policies with the same rate.
     pub(crate) requests: Arc<TokenBucket>,
+    pub(crate) share: Arc<Share>,
     /// One for all policies too.
     pub(crate) bytes: Arc<Tally>,
 }
@@ -64,20 +65,22 @@ impl Namespace {
             policy,
             life: Arc::default(),
             requests: Arc::default(),
+            share: Arc::default(),
             bytes: Arc::default(),
         }
     }
 
     /// The same with another policy.
     pub(crate) fn with_policy(&self, policy: Policy) -> Self {
-        let requests = if policy.requests_per_second == self.policy.requests_per_second {
-            Arc::clone(&self.requests)
+        let (requests, share) = if policy.requests_per_second == self.policy.requests_per_second {
+            (Arc::clone(&self.requests), Arc::clone(&self.share))
         } else {
-            Arc::default() // debts are of the old rate
+            Default::default() // debts and shares are of the old rate
         };
         Self {
             policy,
             requests,
+            share,
             ..self.clone()
         }
     }
@@ -98,6 +101,13 @@ impl Namespace {
     #[must_use]
     pub fn policy(&self) -> &Policy {
         &self.policy
+    }
+
+    /// Counts what a write adds to it, where it has a quota.
+    pub(crate) fn count_bytes(&self, len: usize) {
+        if self.policy.bytes_max.is_some() {
+            self.bytes.add(len);
+        }
     }
 
     /// Fails once the namespace is dropped, or may be.

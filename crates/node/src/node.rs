@@ -472,6 +472,7 @@ impl Node {
             (self.shared.on_rest)();
         }
         let mut limited = catalog.list();
+        limited.iter().for_each(|one| one.share.measure(time));
         limited.retain(|namespace| namespace.policy().bytes_max.is_some());
         if !limited.is_empty() {
             store.measure(&limited, time);

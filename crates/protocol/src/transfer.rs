@@ -42,6 +42,8 @@ pub struct Page {
     pub keys: u64,
     /// Bytes that came.
     pub len: u64,
+    /// Bytes of the run that are still to come, where its source can guess that.
+    pub left: Option<u64>,
     /// How long the destination's disk wants to be left alone.
     pub rest: Duration,
     /// With the last page of a run: who sent it, and what it had applied before the first.
@@ -124,6 +126,8 @@ pub struct Progress {
     pub keys: u64,
     /// Bytes that came by now.
     pub len: u64,
+    /// Bytes that are still to come, of all sources that are needed, where that can be guessed.
+    pub left: Option<u64>,
     /// Whom it asks.
     pub from: Option<NodeId>,
 }
@@ -153,6 +157,8 @@ struct Asked {
     source: Source,
     counts: usize,
     path: Path,
+    /// Bytes that came from it.
+    len: u64,
     failures: u32,
     failing_since: Option<Time>,
     /// It was pulled from to the end.
@@ -166,6 +172,7 @@ impl Asked {
             source,
             counts,
             path,
+            len: 0,
             failures: 0,
             failing_since: None,
             witness: None,
@@ -195,6 +202,7 @@ impl Transfer {
                 since: now,
                 keys: 0,
                 len: 0,
+                left: None,
                 from: None,
             },
             is_over: false,
@@ -285,6 +293,19 @@ impl Transfer {
         (source.failures, source.failing_since) = (0, None);
         // INVARIANT transfer-1.
         source.witness = page.ended.filter(|one| one.applied >= self.since);
+        source.len += page.len;
+        let (len, counts) = (source.len, source.counts);
+        // Each further source has about as much.
+        let others = self.sources.iter().enumerate();
+        let done = others.filter(|(at, one)| *at != self.at && one.witness.is_some());
+        let counts = counts + done.map(|(_, one)| one.counts).sum::<usize>();
+        let further = self.needed.saturating_sub(counts) as u64;
+        let of_all = |left: u64| {
+            left.saturating_add(len)
+                .saturating_mul(further)
+                .saturating_add(left)
+        };
+        self.progress.left = page.left.map(of_all);
     }
 
     fn failed(&mut self, now: Time) {

@@ -60,6 +60,7 @@ fn last_page(source: Source, applied: Epoch) -> Result<Page, Failure> {
     Ok(Page {
         keys: 10,
         len: 1000,
+        left: Some(0),
         rest: Duration::ZERO,
         ended: Some(Witness {
             incarnation,
@@ -285,4 +286,23 @@ fn late_answers_are_ignored() {
     transfer.handle(now, Input::Asked { number, result });
     assert!(matches!(transfer.poll_effect(), Some(Effect::Done(_))));
     assert_eq!(transfer.progress().keys, 10);
+}
+
+#[test]
+fn what_is_left_counts_the_sources_that_are_still_to_be_asked() {
+    let cluster = Cluster::of(3);
+    let task = Task::repair(&cluster.topology, P0, node(1)).unwrap();
+    let mut transfer = Transfer::new(Time::ZERO, task, FAST_ENOUGH, 0);
+    for (of_run, of_all) in [(1000, 3000), (0, 2000), (1000, 1000), (0, 0)] {
+        let Some(Effect::Ask { number, source, .. }) = transfer.poll_effect() else {
+            panic!("{transfer:?}")
+        };
+        let result = last_page(source, cluster.epoch()).map(|page| Page {
+            left: Some(of_run),
+            ended: page.ended.filter(|_| of_run == 0),
+            ..page
+        });
+        transfer.handle(Time::ZERO, Input::Asked { number, result });
+        assert_eq!(transfer.progress().left, Some(of_all));
+    }
 }

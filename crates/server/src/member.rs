@@ -3,7 +3,7 @@
 //! How to read it: [`Joining`] (in `join`) is the way in: from an address to listen on to an open node, by way of a
 //! member where there is a cluster to join. [`Member`] (here) is what the rest of the program knows of the cluster.
 //! `host` is the task that owns [`Cluster`], this node's part in it, and does what that wants; `owner` answers what
-//! other nodes ask.
+//! other nodes ask, and `reports` asks them how they are.
 //!
 //! # Invariants
 //! - `join-1`: no request for data is served before this node knows what its cluster is: it is no replica alone.
@@ -13,6 +13,7 @@
 mod host;
 mod join;
 mod owner;
+mod reports;
 
 use std::sync::Arc;
 use std::time::Duration;

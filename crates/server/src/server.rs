@@ -223,6 +223,7 @@ impl Server {
             () = shutdown => {}
             () = self.accept(&places) => {}
             () = self.sweep() => {}
+            () = self.share_quotas() => {}
         }
         drop(self.listener);
         let open = most - places.available_permits();
@@ -282,6 +283,14 @@ impl Server {
         self.app.metrics.connections_refused.fetch_add(1, Relaxed);
         // A new connection's buffer has room for this; if not, closing must say it.
         let _ = stream.try_write(&farewell(self.app.limits.connections));
+    }
+
+    /// A node that is alone has its quotas to itself.
+    async fn share_quotas(&self) {
+        match self.app.member.get() {
+            Some(member) => member.share_quotas().await,
+            None => std::future::pending().await,
+        }
     }
 
     /// Lets the node forget, once a second, what clients did not come back for, and looks how it is.

@@ -71,6 +71,8 @@ kinds! {
     43 HandedOver, Bulk, since 1: "Which of them it has now.";
     44 Inquiry => Testimony, Bulk, since 1: "A question of an audit.";
     45 Testimony, Bulk, since 1: "Hashes of what a replica holds, or versions.";
+    46 AskReport => Report, Background, since 1: "How are you?";
+    47 Report, Background, since 1: "What troubles a node, what it is being filled with, and what tenants take of it.";
 }
 
 /// Numbers of kinds that are no longer sent, which mean nothing else.
@@ -309,6 +311,8 @@ mod tests {
         43 HandedOver Bulk 1
         44 Inquiry Bulk 1
         45 Testimony Bulk 1
+        46 AskReport Background 1
+        47 Report Background 1
     ";
 
     #[test]

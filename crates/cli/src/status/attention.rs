@@ -30,6 +30,7 @@ pub(super) fn notices(now: &Reading, before: Option<&Reading>) -> Vec<Notice> {
         leaderless(now),
         ahead(now),
         stuck(now),
+        troubled(now),
         disputed(now),
         down(now),
         silent(now),
@@ -206,6 +207,20 @@ fn stuck(now: &Reading) -> Option<Notice> {
         todo: "Start the nodes whose disks are still there. What only the others had is lost: `ringwood cluster accept-loss` \
                goes on with what is left."
             .to_owned(),
+    })
+}
+
+/// Of other nodes: what is wrong with this one is told at length.
+fn troubled(now: &Reading) -> Option<Notice> {
+    let mut others = now.members.iter().filter(|one| one.id != now.node.node);
+    let (member, trouble) = others.find_map(|one| Some((one, one.trouble.as_ref()?)))?;
+    Some(Notice {
+        grave: false,
+        what: format!("{} answers, but {trouble}.", member.name),
+        todo: format!(
+            "`ringwood status --url {}` says what to do.",
+            member.client_address
+        ),
     })
 }
 

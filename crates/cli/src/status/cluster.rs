@@ -6,7 +6,7 @@ use crate::human;
 use crate::terminal::{Line, Style};
 
 use super::items::{LABEL, plural};
-use super::reading::{Cluster, Member, Reading};
+use super::reading::{Cluster, Member, Progress, Reading};
 
 /// Nodes that have a line; those that need attention come first.
 const NODES_SHOWN: usize = 16;
@@ -25,6 +25,12 @@ pub(super) fn lines(now: &Reading, width: usize) -> Vec<Line> {
         .with(Style::Bold, format!("{:<LABEL$}", "cluster"))
         .then(summary(&now.cluster, &members));
     let mut lines = vec![Line::new(), about.fitted(width)];
+    lines.extend(
+        now.cluster
+            .progress
+            .iter()
+            .map(|one| copying(one).fitted(width)),
+    );
     let shown = &members[..members.len().min(NODES_SHOWN)];
     let columns = columns(shown);
     let rows = shown.iter().map(|member| row(now, member, &columns));
@@ -37,7 +43,7 @@ pub(super) fn lines(now: &Reading, width: usize) -> Vec<Line> {
 }
 
 fn is_well(member: &Member) -> bool {
-    member.state == HEALTHY && !member.leaving
+    member.state == HEALTHY && !member.leaving && member.trouble.is_none()
 }
 
 /// How many there are and how many are well, and what is being done.
@@ -77,6 +83,19 @@ fn summary(cluster: &Cluster, members: &[&Member]) -> Line {
         .with(Style::Plain, waits.unwrap_or_default())
 }
 
+fn copying(progress: &Progress) -> Line {
+    let rate = human::bytes(progress.bytes_per_second);
+    let left = progress
+        .bytes_left
+        .zip(progress.seconds_left)
+        .map(|(bytes, seconds)| {
+            let time = human::span(Duration::from_secs(seconds));
+            format!(", about {} and {time} left", human::bytes(bytes))
+        });
+    let left = left.unwrap_or_default();
+    Line::new().with(Style::Plain, format!("{:LABEL$}copying {rate}/s{left}", ""))
+}
+
 /// Columns of name, state and zone.
 fn columns(members: &[&Member]) -> [usize; 3] {
     let widest = |text: fn(&Member) -> String| {
@@ -95,6 +114,7 @@ fn columns(members: &[&Member]) -> [usize; 3] {
 fn state(member: &Member) -> String {
     let state = member.state.replace('_', " ");
     match member.leaving && member.state == HEALTHY {
+        _ if member.trouble.is_some() => "in trouble".to_owned(),
         true => "leaving".to_owned(),
         false => state,
     }
@@ -118,7 +138,7 @@ fn row(now: &Reading, member: &Member, columns: &[usize; 3]) -> Line {
     });
     let why = match is_well(member) {
         true => String::new(),
-        false => format!(": {}", member.why),
+        false => format!(": {}", member.trouble.as_ref().unwrap_or(&member.why)),
     };
     Line::new()
         .with(Style::Plain, format!("  {:<name$}", member.name))

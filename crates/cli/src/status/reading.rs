@@ -38,6 +38,8 @@ pub(super) struct Reading {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct Node {
+    /// Its id.
+    pub(super) node: String,
     pub(super) version: String,
     pub(super) data_dir: String,
     pub(super) state: State,
@@ -74,16 +76,29 @@ pub(super) struct Cluster {
     pub(super) awaits: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) brake: Option<String>,
+    /// From `/v1/cluster/moves`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) progress: Option<Progress>,
+}
+
+/// How far moves and rebuilding are.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(super) struct Progress {
+    pub(super) bytes_left: Option<u64>,
+    pub(super) bytes_per_second: u64,
+    pub(super) seconds_left: Option<u64>,
 }
 
 /// A node, as `/v1/cluster/nodes` lists it.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct Member {
+    pub(super) id: String,
     pub(super) name: String,
     pub(super) state: String,
     pub(super) why: String,
     pub(super) since: Option<u64>,
+    pub(super) trouble: Option<String>,
     pub(super) leaving: bool,
     pub(super) zone: String,
     pub(super) weight: u64,
@@ -346,12 +361,19 @@ fn ask_cluster(client: &Client) -> Result<(Cluster, Vec<Member>), ClientError> {
     struct Members {
         nodes: Vec<Member>,
     }
+    #[derive(Deserialize)]
+    struct Moves {
+        progress: Option<Progress>,
+    }
     let asked = client.get_json::<Cluster>("/v1/cluster");
-    let cluster = match asked {
+    let mut cluster = match asked {
         Ok(cluster) if cluster.cluster.is_some() => cluster,
         Ok(_) | Err(ClientError::Refused(_)) => return Ok(Default::default()),
         Err(error) => return Err(error),
     };
+    if cluster.moves + cluster.rebuilding > 0 {
+        cluster.progress = client.get_json::<Moves>("/v1/cluster/moves")?.progress;
+    }
     let Members { nodes } = client.get_json("/v1/cluster/nodes")?;
     Ok((cluster, nodes))
 }

@@ -58,6 +58,7 @@ fn reading(state: State, metrics: &str) -> Reading {
         url: "http://127.0.0.1:7400".to_owned(),
         ready: true,
         node: Node {
+            node: "this".to_owned(),
             version: "0.1.0".to_owned(),
             data_dir: "/var/lib/ringwood".to_owned(),
             state,
@@ -376,6 +377,23 @@ fn a_cluster_says_who_needs_attention_first() {
     assert_eq!(lines[at.unwrap()..][..2], expected, "{lines:#?}");
     page(&now, None, 80);
     assert!(!text(&now, None, 80).contains("accept-loss"));
+    now.members[0].trouble = Some("its disk is full".to_owned());
+    now.members[0].id = "another".to_owned();
+    now.cluster.keys_disputed = 2;
+    now.cluster.progress = Some(super::reading::Progress {
+        bytes_left: Some(600 << 20),
+        bytes_per_second: 20 << 20,
+        seconds_left: Some(30),
+    });
+    let told = text(&now, None, 120);
+    for part in [
+        "n1 answers, but its disk is full.",
+        "n1 in trouble",
+        "who is right: 2.",
+        "MiB/s, about 600 MiB and 30 s left",
+    ] {
+        assert!(told.contains(part), "{part}: {told}");
+    }
     now.cluster.partitions_stuck = 49;
     let told = text(&now, None, 80);
     assert!(

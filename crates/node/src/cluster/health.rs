@@ -49,6 +49,24 @@ impl Cluster {
         }
     }
 
+    /// What is wrong with this node that no detector finds, as it answers all the same.
+    pub(super) fn trouble(&self) -> Option<String> {
+        let engine = self.node.engine();
+        Some(if let Some(failure) = engine.failure() {
+            format!("its store has failed: {failure}")
+        } else if let Some(awaited) = self.awaits() {
+            format!("it waits: {awaited}")
+        } else if engine.is_disk_full() {
+            "its disk is full".to_owned()
+        } else if self.metadata.has_stopped() {
+            "it hears of no changes until it is started again".to_owned()
+        } else if !self.node.knows_its_cluster() {
+            "it waits to hear from its cluster".to_owned()
+        } else {
+            return None;
+        })
+    }
+
     fn note_health(&mut self, node: NodeId, state: State) {
         let health = match state {
             State::Healthy | State::Removed => None,

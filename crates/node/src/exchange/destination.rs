@@ -91,10 +91,10 @@ impl Shared {
             Some(_) => self.store.go_on(&run, before.as_ref())?,
             None => self.store.end(&run, before.as_ref(), &page.session, now)?,
         }
-        let len = |item: &Item| (item.place.key.len() + item.record.len()) as u64;
         Ok(Page {
             keys: page.items.len() as u64,
-            len: page.items.iter().map(len).sum(),
+            len: page.items.iter().map(Item::len).sum(),
+            left: page.left,
             rest: self.store.db().write_delay().unwrap_or_default(),
             ended: run.after.is_none().then_some(run.source),
         })

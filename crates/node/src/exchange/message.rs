@@ -7,6 +7,7 @@
 //! Pulled   1 | PulledPage, or 2 | why not u8
 //! PulledPage  source: incarnation u64, applied epoch varint | epoch varint | path u8 | destination u64
 //!          | seen clock | purged clock | hybrid time u64 | Item … behind their number u32 | up to flag, [KeyAt]
+//!          | bytes left flag, [varint]
 //! Item     KeyAt | deadline flag, [milliseconds varint] | record bytes
 //! KeyAt    namespace u32 | key bytes
 //! ```
@@ -81,6 +82,8 @@ pub struct PulledPage {
     pub items: Vec<Item>,
     /// The last key that was looked at. `None`: that was the end.
     pub up_to: Option<KeyAt>,
+    /// Bytes that come behind it, where that can be guessed.
+    pub left: Option<u64>,
 }
 
 encoded_fields!(PulledPage {
@@ -88,7 +91,8 @@ encoded_fields!(PulledPage {
     epoch,
     session,
     items,
-    up_to
+    up_to,
+    left
 });
 
 /// A key as a source has it, a tombstone and what has expired too.
@@ -100,6 +104,13 @@ pub struct Item {
     pub deadline: Option<UnixMillis>,
     /// As it is stored.
     pub record: Bytes,
+}
+
+impl Item {
+    /// Bytes that it counts for.
+    pub(super) fn len(&self) -> u64 {
+        (self.place.key.len() + self.record.len()) as u64
+    }
 }
 
 impl Encoded for Pulled {
@@ -219,6 +230,7 @@ mod tests {
                     hybrid: Hlc::from_bits(hybrid),
                 },
                 items,
+                left: up_to.as_ref().map(|_| hybrid),
                 up_to,
             })
         });

@@ -91,9 +91,28 @@ impl Shared {
             },
             epoch: stint.epoch,
             session: clocks.session(pull.path, pull.destination, hybrid),
+            left: self.left_behind(pull, &items, up_to.as_ref()),
             items,
             up_to,
         })
+    }
+
+    /// Tables are compressed, and hold what was replaced: what lies behind a page gives as much for its bytes there as the
+    /// page did. `None`: the page came from memory.
+    fn left_behind(&self, pull: &Pull, items: &[Item], up_to: Option<&KeyAt>) -> Option<u64> {
+        if up_to.is_none() {
+            return Some(0);
+        }
+        let namespaces = self.catalog.by_id();
+        let behind = |after| {
+            self.store
+                .len_behind(&namespaces, pull.partition, after)
+                .ok()
+        };
+        let (before, after) = (behind(pull.after.as_ref())?, behind(up_to)?);
+        let sent: u64 = items.iter().map(Item::len).sum();
+        sent.checked_mul(after)?
+            .checked_div(before.checked_sub(after)?)
     }
 
     /// What is wanted of the partition behind `pull.after`, and the last key that was looked at if there are more.

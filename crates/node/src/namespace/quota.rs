@@ -1,8 +1,9 @@
 //! What a namespace has taken of its quotas: requests a second, and bytes.
 //!
-//! A namespace without quotas pays one look at its policy.
+//! A namespace without quotas pays one look at its policy. Quotas are the cluster's: what others take is told here
+//! now and then (`report`), and no request waits for that.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 const SECOND: u64 = 1_000_000_000;
@@ -43,11 +44,57 @@ impl TokenBucket {
     }
 }
 
+/// This node's part of a rate.
+#[derive(Debug, Default)]
+pub(crate) struct Share {
+    /// Requests since `since`, also those that were refused.
+    asked: AtomicU64,
+    /// Monotonic milliseconds.
+    since: AtomicU64,
+    /// Requests a second before that.
+    demand: AtomicU64,
+    /// Requests a second that are left to other nodes.
+    elsewhere: AtomicU64,
+}
+
+impl Share {
+    /// Counts a request, and gives how much of `limit` is this node's.
+    pub(crate) fn ask(&self, limit: u64, cost: u64) -> u64 {
+        self.asked.fetch_add(cost, Relaxed);
+        limit.saturating_sub(self.elsewhere.load(Relaxed)).max(1)
+    }
+
+    /// Ends a time of counting; `now` is monotonic.
+    pub(crate) fn measure(&self, now: Duration) {
+        let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        let passed = now.saturating_sub(self.since.swap(now, Relaxed)).max(1);
+        let asked = self.asked.swap(0, Relaxed).saturating_mul(1000);
+        self.demand.store(asked.div_ceil(passed), Relaxed);
+    }
+
+    pub(crate) fn demand(&self) -> u64 {
+        self.demand.load(Relaxed)
+    }
+
+    /// Leaves each other node what it is asked for, but no more than this one keeps.
+    pub(crate) fn divide(&self, limit: u64, mut demands: Vec<u64>) {
+        demands.sort_unstable();
+        let mut left = limit;
+        for (at, &demand) in demands.iter().enumerate() {
+            let nodes = (demands.len() - at + 1) as u64;
+            left -= demand.min(left / nodes);
+        }
+        self.elsewhere.store(limit - left, Relaxed);
+    }
+}
+
 /// How many bytes a namespace has, as far as is known: what was measured last, and what was put since.
 #[derive(Debug)]
 pub(crate) struct Tally {
     measured: AtomicU64,
     put: AtomicU64,
+    /// By how much one copy of all of it in the cluster is more than what is here.
+    elsewhere: AtomicI64,
     /// So much was written since its tables were merged: as much of them may be superfluous.
     written: AtomicU64,
     /// What marked the state of the store when `put` began to count.
@@ -59,6 +106,7 @@ impl Default for Tally {
         Self {
             measured: AtomicU64::new(0),
             put: AtomicU64::new(0),
+            elsewhere: AtomicI64::new(0),
             // Nobody knows what was written before the start.
             written: AtomicU64::new(u64::MAX / 2),
             since: AtomicU64::new(0),
@@ -67,7 +115,19 @@ impl Default for Tally {
 }
 
 impl Tally {
+    /// In the whole cluster, each key once.
     pub(crate) fn bytes(&self) -> u64 {
+        self.here()
+            .saturating_add_signed(self.elsewhere.load(Relaxed))
+    }
+
+    pub(crate) fn set_in_cluster(&self, bytes: u64) {
+        let more = bytes.checked_signed_diff(self.here());
+        self.elsewhere.store(more.unwrap_or(i64::MAX), Relaxed);
+    }
+
+    /// On this node.
+    pub(crate) fn here(&self) -> u64 {
         self.measured
             .load(Relaxed)
             .saturating_add(self.put.load(Relaxed))

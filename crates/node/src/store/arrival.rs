@@ -226,6 +226,7 @@ impl PartitionStore {
             if stored.is_written {
                 let record = &[arrival.record];
                 batch.put_parts(self.data.id(), key.as_ref(), record, arrival.deadline)?;
+                namespace.count_bytes(key.as_ref().len() + arrival.record.len());
             }
         }
         if !is_new {

@@ -77,6 +77,29 @@ impl PartitionStore {
         Ok((told, ticket))
     }
 
+    /// Bytes that tables have of a partition behind `after`, roughly. Waits for the disk.
+    pub(crate) fn len_behind(
+        &self,
+        namespaces: &[Arc<Namespace>],
+        partition: PartitionId,
+        after: Option<&KeyAt>,
+    ) -> Result<u64, NodeError> {
+        let mut len = 0;
+        for id in namespaces.iter().map(|one| one.id()) {
+            let key: &[u8] = match after {
+                Some(after) if after.namespace > id => continue,
+                Some(after) if after.namespace == id => &after.key,
+                _ => &[],
+            };
+            let (start, (_, end)) = (
+                StoredKey::new(id, partition, key),
+                partition_range(id, partition),
+            );
+            len += self.data.approximate_len(start.as_ref(), &end)?;
+        }
+        Ok(len)
+    }
+
     /// Goes through what `snapshot` has of a partition behind `after`, tombstones and what has expired too,
     /// until `visit` has enough. `namespaces` are sorted.
     pub(crate) fn walk<E: From<NodeError>>(

@@ -105,7 +105,7 @@ impl PartitionStore {
             }
             false => self.put_object(&key, &object, &mut batch)?,
         }
-        count(namespace, &key, draft.sibling.value.len());
+        namespace.count_bytes(key.as_ref().len() + draft.sibling.value.len());
         known.write(&self.system, partition, &mut batch)?;
         if let Some(id) = &id {
             let until = Some(now.saturating_add(REMEMBERED_MS));
@@ -156,7 +156,7 @@ impl PartitionStore {
         }
         if let Some(object) = &stored.object {
             self.put_object(&key, object, &mut batch)?;
-            count(namespace, &key, arrival.record.len());
+            namespace.count_bytes(key.as_ref().len() + arrival.record.len());
         }
         let known = known.with(stored.dots.iter().copied());
         known.write(&self.system, partition, &mut batch)?;
@@ -271,13 +271,6 @@ fn counted_before(stored: &[u8]) -> Result<Version, NotTaken> {
     match RecordHead::decode(stored) {
         Ok(head) => Ok(head.version),
         Err(_) => Err(NotTaken::Malformed),
-    }
-}
-
-/// Counts what a write adds to its namespace, where that has a quota.
-fn count(namespace: &Namespace, key: &StoredKey, len: usize) {
-    if namespace.policy().bytes_max.is_some() {
-        namespace.bytes.add(key.as_ref().len() + len);
     }
 }
 

@@ -320,3 +320,29 @@ fn a_write_that_loses_as_it_arrives_is_counted_once() {
     }
     assert_eq!(cluster.nodes[1].node().statistics().writes_discarded, 1);
 }
+
+#[test]
+fn a_page_says_about_how_much_is_behind_it() {
+    let cluster = Cluster::replicas(2, 0);
+    for n in 0..4000 {
+        let payload = Payload::Put {
+            value: format!("{n:500}").into(),
+            content_type: String::new(),
+            deadline: None,
+        };
+        cluster.mint(0, format!("key {n}").as_bytes(), payload);
+    }
+    let (from, to) = (cluster.nodes[0].node(), cluster.nodes[1].node());
+    from.engine().flush().unwrap();
+    let partition = cluster.partitions()[0];
+    let source = cluster.source(partition, 0).incarnation;
+    let [first, rest] = [300_000, u32::MAX].map(|len| {
+        let pull = to.next_page(partition, source, Path::Full, len).unwrap();
+        to.take(to.now(), &pull, &from.pull(&pull)).unwrap()
+    });
+    assert!(
+        first.left.unwrap().abs_diff(rest.len) < rest.len / 4,
+        "{first:?}, {rest:?}"
+    );
+    assert_eq!(rest.left, Some(0));
+}

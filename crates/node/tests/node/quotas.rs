@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use ringwood_env::{Random, SeededRandom};
 use ringwood_node::{
-    BatchItem, DEFAULT_NAMESPACE as NS, NodeError, Policy, PolicyChange, Put, Request, Step,
+    BatchItem, DEFAULT_NAMESPACE as NS, NodeError, Payload, Policy, PolicyChange, Put, Request,
+    Step,
 };
 
+use crate::replicated::{Cluster, store};
 use crate::world::{World, bytes, put};
 
 fn rated(per_second: u64) -> Policy {
@@ -272,4 +274,77 @@ fn a_full_namespace_that_is_written_to_does_not_flush_every_second() {
     }
     let flushed = world.node().engine().statistics().flushes - before;
     assert!((1..=11 * KEYSPACES).contains(&flushed), "{flushed}");
+}
+
+impl Cluster {
+    fn limit(&self, change: &str) {
+        let change: PolicyChange = serde_json::from_str(change).unwrap();
+        for world in &self.nodes {
+            world.node().update_namespace(NS, &change).unwrap();
+        }
+    }
+
+    /// A second passes, and all hear what the others take.
+    fn share_quotas(&self) {
+        for world in &self.nodes {
+            world.pass(1);
+            world.node().sweep(world.node().now());
+        }
+        for (at, world) in self.nodes.iter().enumerate() {
+            let others = (0..self.nodes.len()).filter(|&other| other != at);
+            let usage = others.map(|other| (self.id(other), self.nodes[other].node().usage()));
+            world.node().share_quotas(&usage.collect());
+        }
+    }
+
+    /// Whether a node would bring a put to its replicas.
+    fn admits(&self, at: usize) -> bool {
+        match self.nodes[at].put(NS, put("new", "v")) {
+            Err(NodeError::HasReplicas) => true,
+            Err(NodeError::RateLimited { .. } | NodeError::QuotaExceeded { .. }) => false,
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_rate_is_the_clusters_whichever_nodes_are_asked() {
+    let cluster = Cluster::replicas(3, 0);
+    cluster.limit(r#"{"requests_per_second":90}"#);
+    cluster.share_quotas();
+    for (asked, passed) in [
+        ([200, 200, 200], [30, 30, 30]),
+        ([200, 10, 200], [40, 10, 40]),
+        ([0, 200, 0], [0, 90, 0]),
+    ] {
+        let second = || {
+            let passed = [0, 1, 2].map(|at| (0..asked[at]).filter(|_| cluster.admits(at)).count());
+            cluster.share_quotas();
+            passed
+        };
+        second();
+        assert_eq!(second(), passed);
+    }
+}
+
+#[test]
+fn bytes_count_once_in_a_cluster_also_at_a_node_that_has_none_of_them() {
+    let cluster = Cluster::replicas(2, 1);
+    cluster.limit(r#"{"bytes_max":100000}"#);
+    cluster.share_quotas();
+    let random = SeededRandom::new(1);
+    for (key, has_room) in [(b"a", true), (b"b", false)] {
+        let value = (0..8000)
+            .flat_map(|_| random.next_u64().to_le_bytes())
+            .collect();
+        let payload = Payload::Put {
+            value,
+            content_type: String::new(),
+            deadline: None,
+        };
+        let version = cluster.mint(0, key, payload.clone());
+        cluster.serve(1, key, store(&payload, version));
+        cluster.share_quotas();
+        assert_eq!([0, 1, 2].map(|at| cluster.admits(at)), [has_room; 3]);
+    }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_env::UnixMillis;
-use ringwood_node::{Awaited, Cluster, HintsWaiting, Site};
+use ringwood_node::{Awaited, Cluster, HintsWaiting, Report, Site};
 use ringwood_protocol::Time;
 use ringwood_protocol::membership::{Brake, State};
 use ringwood_protocol::topology::{self, NodeState, Partition, Refused, Topology};
@@ -121,6 +121,19 @@ impl Picture {
             now: app.node.now(),
             seen: BTreeMap::from([(me, Seen::itself(app))]),
             is_clustered: false,
+        }
+    }
+
+    /// What the nodes that answer say of themselves.
+    pub(super) async fn reports(&self, app: &App) -> BTreeMap<NodeId, Report> {
+        let healthy = self
+            .seen
+            .iter()
+            .filter(|(_, seen)| seen.state == State::Healthy);
+        let healthy: Vec<NodeId> = healthy.map(|(&node, _)| node).collect();
+        match app.member.get() {
+            Some(member) => member.reports(&healthy).await,
+            None => BTreeMap::new(),
         }
     }
 

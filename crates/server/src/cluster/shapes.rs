@@ -70,6 +70,8 @@ pub(crate) struct NodeRow {
     pub(super) why: String,
     /// Since when, in milliseconds since the Unix epoch, as this node has noticed it.
     pub(super) since: Option<UnixMillis>,
+    /// What it says itself is wrong with it, though it answers: a store that has failed, a full disk, that it waits.
+    pub(super) trouble: Option<String>,
     /// Whether it is on its way out.
     pub(super) leaving: bool,
     /// What fails together with it; empty for none.
@@ -109,6 +111,20 @@ pub(crate) struct PartitionRow {
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct MovesReply {
     pub(super) moves: Vec<MoveRow>,
+    /// Of all moves, and of replicas that are rebuilt; `null`: nothing is being copied.
+    pub(super) progress: Option<Progress>,
+}
+
+/// How far copying has come.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Progress {
+    /// Of what is being copied now.
+    pub(super) bytes_copied: u64,
+    /// A guess; `null`: there is none yet.
+    pub(super) bytes_left: Option<u64>,
+    pub(super) bytes_per_second: u64,
+    /// At that rate.
+    pub(super) seconds_left: Option<u64>,
 }
 
 /// A partition on its way.
@@ -121,6 +137,8 @@ pub(crate) struct MoveRow {
     pub(super) to: Option<String>,
     /// `waiting`, `copying`, `copied`, `reading_new`, `cleaning_up` or `going_back`.
     pub(super) stage: &'static str,
+    /// While it is being copied.
+    pub(super) progress: Option<Progress>,
     /// Where it is to be when all is done, by name.
     pub(super) wanted: Vec<String>,
 }

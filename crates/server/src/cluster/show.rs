@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use hyper::StatusCode;
+use ringwood_node::{Fill, Report};
 use ringwood_protocol::membership::State;
 use ringwood_protocol::topology::{self, NodeState, Partition, Stage};
 use ringwood_types::{NodeId, PartitionId};
 
 use super::Picture;
 use super::shapes::{
-    ClusterReply, MoveRow, MovesReply, NodeRow, NodesReply, PartitionRow, PartitionsReply,
+    ClusterReply, MoveRow, MovesReply, NodeRow, NodesReply, PartitionRow, PartitionsReply, Progress,
 };
 use crate::app::FullResponse;
 use crate::call::Call;
@@ -26,9 +27,10 @@ pub(crate) async fn summary(call: Call<'_>) -> Result<FullResponse> {
 pub(crate) async fn nodes(call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let picture = Picture::take(call.app).await?;
-    let loads = picture.loads();
+    let (loads, reports) = (picture.loads(), picture.reports(call.app).await);
     let nodes = picture.topology.nodes();
-    let mut nodes: Vec<NodeRow> = nodes.map(|node| picture.node_row(node, &loads)).collect();
+    let rows = nodes.map(|node| picture.node_row(node, &loads, reports.get(&node.id)));
+    let mut nodes: Vec<NodeRow> = rows.collect();
     nodes.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(json::respond(StatusCode::OK, &NodesReply { nodes }))
 }
@@ -47,12 +49,15 @@ pub(crate) async fn partitions(call: Call<'_>) -> Result<FullResponse> {
 pub(crate) async fn moves(call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let picture = Picture::take(call.app).await?;
+    let reports = picture.reports(call.app).await.into_values();
+    let fills: Vec<Fill> = reports.flat_map(|report| report.fills).collect();
     let moving = picture
         .partitions()
         .filter(|(_, one)| picture.is_moving(one));
-    let moves = moving.map(|(id, one)| picture.move_row(id, one));
+    let moves = moving.map(|(id, one)| picture.move_row(id, one, &fills));
     let reply = MovesReply {
         moves: moves.collect(),
+        progress: Progress::of(&fills, picture.replicas_to_begin()),
     };
     Ok(json::respond(StatusCode::OK, &reply))
 }
@@ -140,7 +145,13 @@ impl Picture {
         loads
     }
 
-    fn node_row(&self, node: &topology::Node, loads: &BTreeMap<NodeId, Held>) -> NodeRow {
+    fn node_row(
+        &self,
+        node: &topology::Node,
+        loads: &BTreeMap<NodeId, Held>,
+        report: Option<&Report>,
+    ) -> NodeRow {
+        let trouble = report.and_then(|report| report.trouble.as_ref());
         let seen = self.seen(node.id);
         let held = loads.get(&node.id).copied().unwrap_or_default();
         let why = seen.map_or("the cluster agreed on it", |seen| &seen.why);
@@ -150,6 +161,7 @@ impl Picture {
             state: self.state(node).name(),
             why: self.named(why),
             since: seen.map(|seen| seen.since),
+            trouble: trouble.map(|trouble| self.named(trouble)),
             leaving: !matches!(node.state, NodeState::Joined),
             zone: node.zone.clone(),
             weight: node.weight,
@@ -172,7 +184,21 @@ impl Picture {
         }
     }
 
-    fn move_row(&self, id: PartitionId, partition: &Partition) -> MoveRow {
+    /// Replicas that are planned, and wait for their turn.
+    fn replicas_to_begin(&self) -> usize {
+        let of = |at: &Partition| {
+            let is_new = |node: &&NodeId| at.members().all(|one| one.node != **node);
+            at.wanted.iter().filter(is_new).count()
+        };
+        self.topology.partitions().iter().map(of).sum()
+    }
+
+    fn move_row(&self, id: PartitionId, partition: &Partition, fills: &[Fill]) -> MoveRow {
+        let fills: Vec<Fill> = fills
+            .iter()
+            .filter(|one| one.partition == id)
+            .copied()
+            .collect();
         let moves = partition.transition.as_ref();
         let joins = moves.and_then(|moves| moves.joins);
         let leaves = moves.and_then(|moves| moves.leaves);
@@ -189,6 +215,7 @@ impl Picture {
                 Some(Stage::Cleanup) => "cleaning_up",
                 Some(Stage::Back) => "going_back",
             },
+            progress: Progress::of(&fills, 0),
             wanted: wanted.map(|node| self.name(node)).collect(),
         }
     }

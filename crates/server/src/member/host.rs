@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringwood_node::{
     AskWords, AuditStep, Audited, Cluster, ClusterEffect as Effect, ClusterInput as Input,
-    ClusterMessage, HandOver, HandedOver, Joined, KeyAt, Node, Proposed, Stopped,
+    ClusterMessage, HandOver, HandedOver, Joined, KeyAt, Node, Proposed, Report, Stopped,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
@@ -41,6 +41,7 @@ pub(super) enum Mail {
         within: Duration,
         answer: oneshot::Sender<Option<Outcome>>,
     },
+    AskedToReport(oneshot::Sender<Report>),
     Look(Box<dyn FnOnce(&Cluster) + Send>),
 }
 
@@ -128,6 +129,8 @@ impl Host {
                     until,
                 }
             }
+            // Whoever asked may be gone by now.
+            Mail::AskedToReport(answer) => return drop(answer.send(self.cluster.report(now))),
             Mail::Look(look) => return look(&self.cluster),
         };
         self.cluster.handle(now, input);

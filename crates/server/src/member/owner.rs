@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_node::{
-    AskWords, ClusterInput as Input, ClusterMessage, HandOver, Inquiry, Join, Node, PeerRequest,
-    Propose, Pull,
+    AskReport, AskWords, ClusterInput as Input, ClusterMessage, HandOver, Inquiry, Join, Node,
+    PeerRequest, Propose, Pull,
 };
 use ringwood_types::NodeId;
 use ringwood_wire::handshake::{Identity, Refusal};
@@ -85,6 +85,10 @@ impl Owner for Asked {
             Kind::HandOver => {
                 let hints = HandOver::decode(&payload).ok()?;
                 Some(take_over(&self.node, &self.mail, hints).await?.to_vec())
+            }
+            Kind::AskReport => {
+                AskReport::decode(&payload).ok()?;
+                Some(self.by_host(Mail::AskedToReport).await?.to_vec())
             }
             Kind::Word => {
                 let ask = AskWords::decode(&payload).ok()?;
