@@ -201,7 +201,11 @@ fn no_version_is_given_twice_after_a_write_that_found_no_room() {
 
 #[test]
 fn a_node_at_rest_writes_its_memtables_out() {
-    let world = World::with(|config| config.engine.memory_budget = 128 << 20);
+    let world = World::with(|config| {
+        config.engine.memory_budget = 128 << 20;
+        // The engine's own would write memtables out too, to trim a log at rest, whenever they happen to look.
+        config.engine.threads = 0;
+    });
     let held = |world: &World| -> usize {
         let keyspaces = world.node().engine().statistics().keyspaces;
         keyspaces.iter().map(|one| one.memtable_bytes).sum()
@@ -229,6 +233,7 @@ fn a_node_at_rest_writes_its_memtables_out() {
         let data = keyspaces.iter().find(|one| one.name == "data");
         data.unwrap().memtable_entries
     };
+    world.work();
     let at_rest = of_data(&world);
     world.set(NS, "one more", "is not worth a table");
     sweep_for(&world, 100);
