@@ -565,3 +565,49 @@ fn no_move_waits_for_a_dead_node() {
         });
     }
 }
+
+/// The fixture is what `ringwood serve` left, alone, of a namespace `shop`, a put of `kept` and a delete of `deleted`. It is
+/// never made anew: a later format gets another.
+#[test]
+fn the_directory_of_a_single_node_becomes_the_first_of_a_cluster() {
+    let mut world = World::new(1);
+    let disk = FaultyDisk::new(1);
+    disk.write_file(
+        "store/CURRENT",
+        include_bytes!("../fixtures/alone-1/CURRENT"),
+    );
+    disk.write_file(
+        "store/MANIFEST-000001",
+        include_bytes!("../fixtures/alone-1/MANIFEST-000001"),
+    );
+    disk.write_file(
+        "store/000002.log",
+        include_bytes!("../fixtures/alone-1/000002.log"),
+    );
+    (world.machines[0].disk, world.partitions) = (disk, 256);
+    let second = world.add_machine();
+    for machine in &world.machines {
+        machine.clock.set_wall(1_798_200_000_000); // the day after it was made
+    }
+    world.restart(0);
+    world.steps(1000, |world| world.serves(0));
+    world.join(second, 0).unwrap();
+    world.steps(8000, |world| {
+        let partitions = world
+            .topology(second)
+            .map(|known| known.partitions().iter());
+        partitions.is_some_and(|mut all| {
+            all.all(|one| one.replicas.len() == 2 && one.transition.is_none())
+        })
+    });
+    assert!(
+        world
+            .found(second, "kept")
+            .unwrap()
+            .record
+            .ends_with(b"value")
+    );
+    assert_eq!(world.found(second, "deleted"), None);
+    let (node, _) = world.machines[second].up.as_ref().unwrap();
+    node.namespace("shop").unwrap();
+}

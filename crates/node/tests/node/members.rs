@@ -57,6 +57,8 @@ pub(crate) struct World {
     pub(crate) words_lost: u32,
     /// How often anything was let go of that all had seen deleted.
     pub(crate) purges: u32,
+    /// Of nodes that start from now on.
+    pub(crate) partitions: u32,
 }
 
 pub(crate) fn site(at: usize) -> Site {
@@ -87,6 +89,7 @@ impl World {
             joined: BTreeMap::new(),
             words_lost: 0,
             purges: 0,
+            partitions: 64,
         };
         world.add_machine();
         world.start(0, None);
@@ -113,7 +116,7 @@ impl World {
         config.engine.threads = 0;
         config.engine.memory_budget = 4 << 20;
         config.engine.log_segment_len = 1 << 20;
-        config.partitions = PartitionCount::new(64);
+        config.partitions = PartitionCount::new(self.partitions);
         config
     }
 
