@@ -245,6 +245,7 @@ async fn send(
     let mut next = first;
     let mut beat = interval(Pulse::BEAT);
     loop {
+        stream::let_others_queue().await;
         while let Some(one) = next {
             put(&one, calls, &mut bytes);
             next = match bytes.len() < WRITE_LEN {

@@ -301,6 +301,7 @@ async fn send_answers(write: &mut OwnedWriteHalf, mut owed: mpsc::Receiver<Owed>
     let mut bytes = Vec::new();
     while let Some(first) = owed.recv().await {
         first.frame.write(&mut bytes);
+        stream::let_others_queue().await;
         while bytes.len() < WRITE_LEN
             && let Ok(next) = owed.try_recv()
         {

@@ -151,6 +151,12 @@ pub(super) async fn shake(
         .unwrap_or(Err(Broken::TooSlow))
 }
 
+/// Lets the tasks run that are ready, before a write. The runtime runs a task next that was just woken: without this, of
+/// requests that one sync has completed each would be sent by a call of its own.
+pub(super) async fn let_others_queue() {
+    tokio::task::yield_now().await;
+}
+
 /// Writes and clears `bytes`, however long that takes: as long as the other side takes some of them now and then.
 pub(super) async fn write(to: &mut OwnedWriteHalf, bytes: &mut Vec<u8>) -> Result<(), Broken> {
     let mut rest = &bytes[..];
