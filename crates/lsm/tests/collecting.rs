@@ -220,3 +220,35 @@ fn a_missing_value_log_stops_no_compaction() {
         work(&db);
     }
 }
+
+#[test]
+fn space_3_deletes_on_a_full_disk_gather_no_values() {
+    let disk = FaultyDisk::new(1);
+    let db = Db::open(options(&disk)).unwrap();
+    let uncompressed = KeyspaceOptions {
+        compression: Compression::None,
+        bottom_compression: Compression::None,
+        ..KeyspaceOptions::default()
+    };
+    let data = db.create_keyspace("data", uncompressed).unwrap();
+    for i in 0..1000 {
+        data.put(&key(2 * i), &LONG, Buffered).unwrap();
+        work(&db);
+    }
+    data.compact().unwrap();
+    // A few that will be thin among them.
+    data.put(&key(1), &LONG, Buffered).unwrap();
+    data.put(&key(1997), &LONG, Buffered).unwrap();
+    db.flush().unwrap();
+    work(&db);
+    db.close().unwrap();
+    let before = files(&disk, ".vlog");
+    disk.set_capacity(Some(used(&disk) * 12 / 10));
+    let (db, data) = open(options(&disk));
+    assert!(db.is_disk_full());
+    data.delete(&key(3), Synced).unwrap();
+    db.flush().unwrap();
+    work(&db);
+    assert_eq!(db.statistics().keyspaces[0].l0_sublevels, 0);
+    assert_eq!(files(&disk, ".vlog"), before);
+}

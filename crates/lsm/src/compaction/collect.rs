@@ -46,6 +46,8 @@ impl Picker<'_> {
         let logs = self.version.value_logs().iter();
         let mut due: Vec<_> = logs
             .filter(|log| log.garbage() > share && !self.running.is_damaged(log.number))
+            // Emptied by half, it would only have taken room.
+            .filter(|log| self.room.is_none_or(|room| log.live_len < room))
             .filter(|log| log.tables_len / TABLES_PER_GARBAGE_MAX <= log.garbage_len())
             .collect();
         due.sort_by(|a, b| a.cost().total_cmp(&b.cost()));

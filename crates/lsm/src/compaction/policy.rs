@@ -37,7 +37,7 @@ const CLEARING_ONE_IN: u64 = 8;
 const ASK_AGAIN_MS: u64 = 3_600_000;
 
 /// What a pick is made from.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Picker<'a> {
     pub(super) version: &'a Version,
     pub(super) options: &'a KeyspaceOptions,
@@ -50,6 +50,8 @@ pub(crate) struct Picker<'a> {
     pub(super) room: Option<u64>,
     /// Before a table's deletes are driven down by themselves it rests this long.
     rest_ms: u64,
+    /// Whether values move on the way of other work. That takes room long before it gives any.
+    tidies: bool,
 }
 
 impl<'a> Picker<'a> {
@@ -71,6 +73,7 @@ impl<'a> Picker<'a> {
             shape: Shape::of(version, options),
             room: None,
             rest_ms: REST_MS,
+            tidies: true,
         }
     }
 
@@ -103,6 +106,14 @@ impl<'a> Picker<'a> {
     /// all that lies above the lowest level, where it may hide something. To be asked again as
     /// [`pick`](Self::pick) is.
     pub(crate) fn pick_for_room(&self) -> Option<CompactionPlan> {
+        Self {
+            tidies: false,
+            ..self.clone()
+        }
+        .pick_what_frees()
+    }
+
+    fn pick_what_frees(&self) -> Option<CompactionPlan> {
         let removes = |table: &Table| table.deletes > 0 || table.range_deletes > 0;
         self.pick_where(CompactionKind::Tombstones, |level, table| {
             (level < BOTTOM && removes(table)) || self.deletes_weigh(level, table)
@@ -376,7 +387,7 @@ impl<'a> Picker<'a> {
             return None;
         }
         plan.drained = self.should_drain(&plan);
-        if self.room.is_some_and(|room| plan.input_len() > room) {
+        if !self.tidies || self.room.is_some_and(|room| plan.input_len() > room) {
             plan.drained = self.must_drain(&plan);
         }
         let fits = |room| self.running.expected_len(&plan, self.now_ms) <= room;

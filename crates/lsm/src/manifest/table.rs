@@ -1,6 +1,5 @@
 //! A table or value log that exists, and its file's end.
 
-use std::mem;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -124,9 +123,13 @@ impl<M: FileMeta> Drop for LiveFile<M> {
 pub(crate) struct ObsoleteFiles(Mutex<Vec<DataFile>>);
 
 impl ObsoleteFiles {
-    /// Takes all that wait.
+    /// Takes the first few that wait. To remove a long file takes tens of milliseconds, and whoever does it may be
+    /// wanted for a flush meanwhile.
     pub(crate) fn take(&self) -> Vec<DataFile> {
-        mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        const AT_ONCE: usize = 4;
+        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let len = waiting.len().min(AT_ONCE);
+        waiting.drain(..len).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
