@@ -491,7 +491,9 @@ impl Node {
                 continue;
             }
             let written = bytes.written();
-            if written >= limit / WORTH_MERGING && store.compact(&namespace) {
+            if written >= limit.min(bytes.here()).max(WORTH_MERGING) / WORTH_MERGING
+                && store.compact(&namespace)
+            {
                 bytes.merged(written);
             }
         }

@@ -30,6 +30,8 @@ pub(super) struct Audits {
 #[derive(Debug, Default)]
 struct Audit {
     due: Time,
+    /// Whether somebody has asked for one since this round began.
+    is_wanted: bool,
     /// What has come of the spans of this round; one that breaks off goes on behind them.
     round: Audited,
     /// When the last round ended, and how many keys it left disputed.
@@ -39,7 +41,8 @@ struct Audit {
 impl Audits {
     /// The partition is audited behind its next repair.
     pub(super) fn want(&mut self, partition: PartitionId) {
-        self.partitions.entry(partition).or_default().due = Time::ZERO;
+        let audit = self.partitions.entry(partition).or_default();
+        (audit.due, audit.is_wanted) = (Time::ZERO, true);
     }
 
     /// The partition was repaired from all its other replicas.
@@ -59,6 +62,7 @@ impl Audits {
         let partition = *self.queue.front().filter(|_| is_free)?;
         self.is_running = true;
         let audit = self.partitions.entry(partition).or_default();
+        audit.is_wanted &= audit.round.up_to.is_some();
         Some((partition, audit.round.up_to.clone()))
     }
 }
@@ -107,10 +111,12 @@ impl Cluster {
         let Audited {
             mended, disputed, ..
         } = std::mem::take(&mut audit.round);
-        audit.last = Some((now, disputed));
+        // A dispute that a second round finds again waits for a person.
+        let before = audit.last.replace((now, disputed));
+        let is_settled = disputed == 0 || before.is_some_and(|(_, before)| before == disputed);
         if mended > 0 {
             tracing::warn!(%partition, keys = mended, "this node had lost versions without a sign, and has them again: look at its disk and its memory");
-        } else if disputed == 0 {
+        } else if is_settled && !audit.is_wanted {
             audit.due = now.after(AUDIT_EVERY);
         }
     }

@@ -52,6 +52,8 @@ pub struct Metadata {
     /// Batches that wait for the one before them, or for the engine until this time.
     held_back: VecDeque<Held>,
     write_at: Time,
+    /// Its disk is full. It is as a process that stands still: another takes the lead, and nothing piles up here.
+    is_paused: bool,
     /// INVARIANT metadata-1: one at a time. A full disk may refuse a batch and take the next.
     writing: Option<Held>,
     effects: VecDeque<Effect>,
@@ -210,6 +212,7 @@ impl Metadata {
             outcomes: BTreeMap::new(),
             held_back: VecDeque::new(),
             write_at: now,
+            is_paused: false,
             writing: None,
             effects: VecDeque::new(),
             stopped: false,
@@ -225,12 +228,13 @@ impl Metadata {
             return;
         }
         match input {
+            Input::Written { number, result } => self.written(now, number, result),
+            _ if self.is_paused => {}
             Input::Wake => self.group.handle(now, consensus::Input::Wake),
             Input::Received { from, message } => {
                 let input = consensus::Input::Received { from, message };
                 self.group.handle(now, input);
             }
-            Input::Written { number, result } => self.written(now, number, result),
             Input::Propose(request) => self.propose(now, &request),
             Input::Change(change) => {
                 let id = self.proposal();
@@ -251,7 +255,8 @@ impl Metadata {
     pub fn next_deadline(&self) -> Option<Time> {
         let is_held_back = self.writing.is_none() && !self.held_back.is_empty();
         let write_at = is_held_back.then_some(self.write_at);
-        let deadlines = self.group.next_deadline().into_iter().chain(write_at);
+        let of_group = self.group.next_deadline().filter(|_| !self.is_paused);
+        let deadlines = of_group.into_iter().chain(write_at);
         deadlines.min().filter(|_| !self.stopped)
     }
 
@@ -297,6 +302,7 @@ impl Metadata {
         if let Err(error) = result {
             return self.not_written(now, held, &error);
         }
+        self.is_paused = false;
         let sends = held.then_send.into_iter();
         self.effects
             .extend(sends.map(|(to, message)| Effect::Send { to, message }));
@@ -374,13 +380,14 @@ impl Metadata {
         }
     }
 
-    /// While the engine's background work is behind, or its disk is full, the group waits as it does for a slow disk.
+    /// While the engine's background work is behind the group waits as it does for a slow disk.
     fn not_written(&mut self, now: Time, held: Held, error: &Error) {
         let wait = match error {
             _ if error.is_disk_full() => LOOK_FOR_ROOM,
             Error::Stalled | Error::Blocked { .. } => WRITE_AGAIN,
             _ => return self.stop(&format_args!("its log cannot be written: {error}")),
         };
+        self.is_paused |= error.is_disk_full();
         self.held_back.push_front(held);
         self.write_at = now.after(wait);
     }

@@ -30,7 +30,7 @@ const KEYS_AT_ONCE: usize = 256;
 /// Bytes after which a record ends too.
 const LEN_AT_ONCE: usize = 256 << 10;
 /// A version whose time comes within so long is not taken before. For a later one no move or rebuilding can wait: it is
-/// taken, and where it is minted over, the audit brings it back.
+/// taken, and where it is minted over, replicas differ until an audit has judged the key.
 const AWAITED_MS: u64 = 60_000;
 
 /// What another replica has of a key, or that it has nothing.

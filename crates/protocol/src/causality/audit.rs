@@ -58,8 +58,13 @@ pub fn judge(
         let replaces_held = (held.siblings().iter())
             .any(|old| old.dot() == one.dot() || replaces(one, old, conflict));
         let is_missed = is_audited(&mended, one, now_ms);
+        // It may be another key's, whose bytes have changed.
+        let is_outvoted = !most_hold(one)
+            && (held.siblings().iter()).any(|old| replaces(one, old, conflict) && most_hold(old));
         if !is_sound(one) {
             verdict.is_disputed |= !forms(one).any(most_hold);
+        } else if is_outvoted {
+            verdict.is_disputed = true;
         } else if replaces_held || is_missed && most_hold(one) {
             restore(&mut mended, one.clone(), conflict);
             verdict.lost.push(one.clone());
@@ -158,6 +163,20 @@ mod tests {
                 assert_eq!(differs, of_wrong.is_disputed || of_right.is_disputed);
                 assert!(!differs || right.is_empty() || wrong.is_empty() && count == 1);
             }
+        }
+    }
+
+    #[test]
+    fn what_one_alone_holds_replaces_nothing_that_most_do() {
+        let [_, (right, _), (stray, seen), ..] = life();
+        for conflict in CONFLICTS {
+            let verdict = judge(
+                (&right, &seen),
+                &[stray.clone(), right.clone()],
+                conflict,
+                0,
+            );
+            assert!(verdict.lost.is_empty() && verdict.is_disputed);
         }
     }
 

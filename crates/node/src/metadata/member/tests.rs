@@ -372,6 +372,28 @@ fn a_member_whose_disk_was_full_goes_on_and_has_left_nothing_out() {
     assert_eq!(stored.unwrap().nodes().count(), 2);
 }
 
+#[test]
+fn a_leader_whose_disk_is_full_leaves_the_lead_to_another() {
+    let mut world = World::new(5, 3);
+    world.drop = 0.0;
+    world.grow();
+    let full = world.leader().unwrap();
+    world.machines[full].disk.set_capacity(Some(0));
+    let (db, _) = world.machines[full].member.as_ref().unwrap();
+    let system = db.keyspace("system").unwrap();
+    while system.delete(b"nothing", Durability::Synced).is_ok() {}
+    let id = CommandId {
+        proposer: node(full),
+        number: 1,
+    };
+    let command = Command::AddNode { node: new_node(11) };
+    world.handle(full, Input::Propose(Request { id, command }));
+    world.steps_until(2000, |world| {
+        let role = |at: usize| world.machines[at].member.as_ref().unwrap().1.status().role;
+        (0..3).any(|at| at != full && role(at) == Role::Leader)
+    });
+}
+
 /// Enough commands that snapshots are cut and sent, to members that were away.
 #[test]
 fn a_member_that_was_away_catches_up_by_a_snapshot() {
