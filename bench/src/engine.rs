@@ -1,13 +1,14 @@
 //! The engines behind one small interface, tuned alike.
 //!
 //! All: LZ4 on every level, Bloom filters of 10 bits, 4 KiB blocks, 64 MiB memtables, two background
-//! threads, the same bytes for caches and memtables together, the system's allocator.
+//! threads, the same bytes of cache whatever memtables take, the system's allocator.
 
 use std::fmt;
 use std::path::Path;
 
 use anyhow::{Result, anyhow};
 use clap::ValueEnum;
+use ringwood_lsm::{KeyspaceOptions, ValueLogOptions};
 
 const MIB: usize = 1 << 20;
 /// Memtables: one that fills and up to three that are written out.
@@ -17,18 +18,31 @@ const MEMTABLES: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum EngineName {
     Ringwood,
+    /// Ringwood without value logs.
+    Inline,
+    /// Ringwood with every value in one.
+    Separated,
     Rocksdb,
+    /// RocksDB with every value in a blob file.
+    Blobdb,
     Fjall,
 }
 
 impl EngineName {
-    pub const ALL: [Self; 3] = [Self::Ringwood, Self::Rocksdb, Self::Fjall];
-
     /// Opens a database with `cache_len` bytes for blocks.
     pub fn open(self, directory: &Path, cache_len: usize) -> Result<Box<dyn Engine>> {
+        let usual = KeyspaceOptions::default().value_log;
+        let all = Some(ValueLogOptions {
+            value_len_min: 1,
+            ..ValueLogOptions::default()
+        });
         Ok(match self {
-            Self::Ringwood => Box::new(Ringwood::open(directory, cache_len)?),
-            Self::Rocksdb => Box::new(Rocks::open(directory, cache_len)?),
+            Self::Ringwood => Box::new(Ringwood::open(directory, cache_len, usual)?),
+            Self::Inline => Box::new(Ringwood::open(directory, cache_len, None)?),
+            Self::Separated => Box::new(Ringwood::open(directory, cache_len, all)?),
+            Self::Rocksdb | Self::Blobdb => {
+                Box::new(Rocks::open(directory, cache_len, self == Self::Blobdb)?)
+            }
             Self::Fjall => Box::new(Fjall::open(directory, cache_len)?),
         })
     }
@@ -36,17 +50,15 @@ impl EngineName {
 
 impl fmt::Display for EngineName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Ringwood => "ringwood",
-            Self::Rocksdb => "rocksdb",
-            Self::Fjall => "fjall",
-        })
+        f.pad(self.to_possible_value().expect("none is hidden").get_name())
     }
 }
 
 pub trait Engine: Send + Sync {
     /// `durable`: on the disk before it returns. Otherwise the system has it.
     fn put(&self, key: &[u8], value: &[u8], durable: bool) -> Result<()>;
+
+    fn delete(&self, key: &[u8]) -> Result<()>;
 
     /// Whether the key is there; its value is looked at.
     fn get(&self, key: &[u8]) -> Result<bool>;
@@ -70,23 +82,40 @@ struct Ringwood {
 }
 
 impl Ringwood {
-    fn open(directory: &Path, cache_len: usize) -> Result<Self> {
-        use ringwood_lsm::{Db, KeyspaceOptions, Options};
+    fn open(
+        directory: &Path,
+        cache_len: usize,
+        value_log: Option<ValueLogOptions>,
+    ) -> Result<Self> {
+        use ringwood_lsm::{Db, Options};
         let db = Db::open(Options {
             memory_budget: cache_len + MEMTABLES * MEMTABLE_LEN,
+            cache_len_max: Some(cache_len),
             memtable_len: Some(MEMTABLE_LEN),
             threads: 2,
             ..Options::new(directory)
         })?;
         let keyspace = match db.keyspace("bench") {
             Ok(keyspace) => keyspace,
-            Err(_) => db.create_keyspace("bench", KeyspaceOptions::default())?,
+            Err(_) => db.create_keyspace(
+                "bench",
+                KeyspaceOptions {
+                    value_log,
+                    ..KeyspaceOptions::default()
+                },
+            )?,
         };
         Ok(Self { db, keyspace })
     }
 }
 
 impl Engine for Ringwood {
+    fn delete(&self, key: &[u8]) -> Result<()> {
+        self.keyspace
+            .delete(key, ringwood_lsm::Durability::Buffered)?;
+        Ok(())
+    }
+
     fn put(&self, key: &[u8], value: &[u8], durable: bool) -> Result<()> {
         use ringwood_lsm::Durability::{Buffered, Synced};
         self.keyspace
@@ -120,10 +149,13 @@ impl Engine for Ringwood {
         self.db.flush()?;
         loop {
             let before = self.db.statistics();
-            std::thread::sleep(std::time::Duration::from_millis(300));
+            std::thread::sleep(std::time::Duration::from_millis(100));
             let after = self.db.statistics();
             let debt: u64 = after.keyspaces.iter().map(|one| one.compaction_debt).sum();
-            if before.compactions == after.compactions && debt == 0 {
+            let is_idle = [&before, &after]
+                .iter()
+                .all(|then| then.memory.contains(&("compactions", 0)));
+            if before.compactions == after.compactions && debt == 0 && is_idle {
                 return Ok(());
             }
         }
@@ -135,11 +167,12 @@ struct Rocks {
 }
 
 impl Rocks {
-    fn open(directory: &Path, cache_len: usize) -> Result<Self> {
+    fn open(directory: &Path, cache_len: usize, has_blobs: bool) -> Result<Self> {
         use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DataBlockIndexType, Options};
         let mut table = BlockBasedOptions::default();
         // Estimated charge 0: the cache sizes its table as it fills.
-        table.set_block_cache(&Cache::new_hyper_clock_cache(cache_len, 0));
+        let cache = Cache::new_hyper_clock_cache(cache_len, 0);
+        table.set_block_cache(&cache);
         table.set_block_size(4096);
         table.set_bloom_filter(10.0, false);
         table.set_cache_index_and_filter_blocks(true);
@@ -157,6 +190,13 @@ impl Rocks {
         options.set_level_compaction_dynamic_level_bytes(true);
         options.set_max_open_files(4096);
         options.set_target_file_size_base(64 << 20);
+        if has_blobs {
+            options.set_enable_blob_files(true);
+            options.set_blob_file_size(64 << 20);
+            options.set_blob_compression_type(DBCompressionType::Lz4);
+            options.set_enable_blob_gc(true);
+            options.set_blob_cache(&cache);
+        }
         Ok(Self {
             db: rocksdb::DB::open(&options, directory)?,
         })
@@ -164,6 +204,10 @@ impl Rocks {
 }
 
 impl Engine for Rocks {
+    fn delete(&self, key: &[u8]) -> Result<()> {
+        Ok(self.db.delete(key)?)
+    }
+
     fn put(&self, key: &[u8], value: &[u8], durable: bool) -> Result<()> {
         let mut options = rocksdb::WriteOptions::default();
         options.set_sync(durable);
@@ -223,6 +267,10 @@ impl Fjall {
 }
 
 impl Engine for Fjall {
+    fn delete(&self, key: &[u8]) -> Result<()> {
+        Ok(self.keyspace.remove(key)?)
+    }
+
     fn put(&self, key: &[u8], value: &[u8], durable: bool) -> Result<()> {
         self.keyspace.insert(key, value)?;
         if durable {

@@ -1,24 +1,28 @@
 //! Ringwood side by side with RocksDB and fjall: one command, alternating rounds, honest tables.
 //!
-//! Every engine runs every row in a process of its own, so that caches, allocators and resident
+//! Every engine runs every part of a table in a process of its own, so that caches, allocators and resident
 //! memory do not leak from one to the next; rounds go round the engines, so that a busy minute of the
 //! machine hits all of them. Figures are medians over rounds, and ratios to RocksDB of the same run.
 
 mod amplification;
+mod cliffs;
 mod engine;
 mod memory;
 mod rows;
+mod setup;
 mod workload;
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
-use clap::{Parser, Subcommand};
-use ringwood_bench_report::engines::{About, Measured, Run};
+use anyhow::{Result, ensure};
+use clap::{Args, Parser, Subcommand, ValueEnum};
+use ringwood_bench_report::engines::{About, Run, Table};
 
 use crate::engine::EngineName;
-use crate::rows::Row;
+use crate::rows::{Part, Trial};
+use crate::setup::Setup;
 
 #[derive(Parser)]
 #[command(about = "Ringwood side by side with RocksDB and fjall")]
@@ -30,26 +34,7 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Action {
     /// Runs the rows on every engine in turn and writes JSON, a page and plots.
-    Engines {
-        /// Rounds; figures are their medians.
-        #[arg(long, default_value_t = 3)]
-        rounds: usize,
-        /// Entries in the data set.
-        #[arg(long, default_value_t = 500_000)]
-        entries: u64,
-        /// Only rows whose name contains this.
-        #[arg(long)]
-        only: Option<String>,
-        /// Only these engines.
-        #[arg(long, value_enum, value_delimiter = ',')]
-        engines: Option<Vec<EngineName>>,
-        /// Where databases are made; removed afterwards.
-        #[arg(long)]
-        scratch: Option<PathBuf>,
-        /// The directory of the documents: results go to `benchmarks/` in it.
-        #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs"))]
-        docs: PathBuf,
-    },
+    Engines(Comparison),
     /// Loads, compacts, scans and reads five million pairs within 512 MiB and prints the peak RSS.
     Memory {
         #[arg(long, default_value_t = 5_000_000)]
@@ -59,60 +44,70 @@ enum Action {
         #[arg(long)]
         scratch: Option<PathBuf>,
     },
-    /// One row on one engine, in this process: what `engines` starts, and what to profile.
-    Row {
-        #[arg(value_enum)]
-        engine: EngineName,
-        row: String,
-        #[arg(long, default_value_t = 500_000)]
-        entries: u64,
-        /// Repeats reads and scans so often.
-        #[arg(long, default_value_t = 1)]
-        times: u64,
-        #[arg(long)]
-        directory: PathBuf,
+    /// Times an iterator over thousands of tables, a put beside thousands of keyspaces, a get through filters that do not fit.
+    Cliffs {
+        #[arg(long, default_value = "target")]
+        scratch: PathBuf,
+    },
+    /// One part on one engine, in this process: what `engines` starts, and what to profile.
+    Part {
+        part: Part,
+        #[command(flatten)]
+        trial: TrialArguments,
     },
     /// Writes to an engine until it is killed. Not for hand use.
     #[command(hide = true)]
-    WriteUntilKilled {
-        #[arg(value_enum)]
-        engine: EngineName,
-        directory: PathBuf,
-    },
+    WriteUntilKilled(TrialArguments),
+}
+
+#[derive(Args)]
+struct Comparison {
+    /// Rounds; figures are their medians.
+    #[arg(long, default_value_t = 5)]
+    rounds: usize,
+    /// Tables to measure; the others keep their figures.
+    #[arg(long, value_parser = Setup::named, value_delimiter = ',', default_value = "everything-fits,equal-cache")]
+    tables: Vec<Setup>,
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "life,in-order,durable,reopen"
+    )]
+    parts: Vec<Part>,
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "ringwood,rocksdb,blobdb,fjall"
+    )]
+    engines: Vec<EngineName>,
+    /// Milliseconds for each row that has no end of its own.
+    #[arg(long, default_value_t = 2000)]
+    millis: u64,
+    /// Where databases are made, and removed afterwards.
+    #[arg(long, default_value = "target")]
+    scratch: PathBuf,
+    /// The directory of the documents: results go to `benchmarks/` in it.
+    #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs"))]
+    docs: PathBuf,
+}
+
+#[derive(Args)]
+struct TrialArguments {
+    engine: EngineName,
+    #[arg(value_parser = Setup::named)]
+    table: Setup,
+    directory: PathBuf,
+    /// Milliseconds for each row that has no end of its own.
+    #[arg(long, default_value_t = 2000)]
+    millis: u64,
 }
 
 fn main() -> Result<()> {
     match Arguments::parse().command {
-        Action::Engines {
-            rounds,
-            entries,
-            only,
-            engines,
-            scratch,
-            docs,
-        } => {
-            let scratch = scratch.unwrap_or_else(|| PathBuf::from("target/engines-scratch"));
-            let engines = engines.unwrap_or_else(|| EngineName::ALL.to_vec());
-            let mut run = Run::begin(rounds, entries);
-            for row in Row::all().filter(|row| matches(row, only.as_deref())) {
-                for round in 0..rounds {
-                    // Each round begins with another engine.
-                    for turn in 0..engines.len() {
-                        let engine = engines[(round + turn) % engines.len()];
-                        let measured = in_child(engine, &row, entries, &scratch)?;
-                        eprintln!("{:<22} {engine:<9} {}", row.name, measured.summary());
-                        let about = About {
-                            name: row.name,
-                            unit: row.unit,
-                            more_is_better: row.more_is_better,
-                        };
-                        run.add(about, &engine.to_string(), measured);
-                    }
-                }
-            }
-            std::fs::remove_dir_all(&scratch).ok();
-            ringwood_bench_report::keep(&docs, &run)
-        }
+        Action::Engines(comparison) => comparison
+            .tables
+            .iter()
+            .try_for_each(|setup| comparison.measure(*setup)),
         Action::Memory {
             entries,
             budget_mib,
@@ -121,49 +116,75 @@ fn main() -> Result<()> {
             let scratch = scratch.unwrap_or_else(|| PathBuf::from("target/memory-scratch"));
             memory::run(entries, budget_mib, &scratch)
         }
-        Action::Row {
-            engine,
-            row,
-            entries,
-            times,
-            directory,
-        } => {
-            let row = Row::all()
-                .find(|known| known.name == row)
-                .context("no such row")?;
-            let measured = row.run(engine, entries, times, &directory)?;
-            println!("{}", serde_json::to_string(&measured)?);
-            Ok(())
-        }
-        Action::WriteUntilKilled { engine, directory } => {
-            rows::write_until_killed(engine, &directory)
+        Action::Cliffs { scratch } => cliffs::run(&scratch),
+        Action::Part { part, trial } => trial.trial().run(part),
+        Action::WriteUntilKilled(trial) => trial.trial().write_until_killed(),
+    }
+}
+
+impl TrialArguments {
+    fn trial(&self) -> Trial<'_> {
+        Trial {
+            engine: self.engine,
+            setup: self.table,
+            time: Duration::from_millis(self.millis),
+            directory: &self.directory,
         }
     }
 }
 
-fn matches(row: &Row, only: Option<&str>) -> bool {
-    only.is_none_or(|only| row.name.contains(only))
-}
-
-fn in_child(
-    engine: EngineName,
-    row: &Row,
-    entries: u64,
-    scratch: &std::path::Path,
-) -> Result<Measured> {
-    let directory = scratch.join(format!("{engine}-{}", row.name));
-    std::fs::remove_dir_all(&directory).ok();
-    std::fs::create_dir_all(&directory)?;
-    let output = Command::new(std::env::current_exe()?)
-        .args(["row", &engine.to_string(), row.name])
-        .args(["--entries", &entries.to_string()])
-        .arg("--directory")
-        .arg(&directory)
-        .stderr(Stdio::inherit())
-        .output()?;
-    std::fs::remove_dir_all(&directory).ok();
-    if !output.status.success() {
-        bail!("{engine} failed in {}: {}", row.name, output.status);
+impl Comparison {
+    /// Measures one table, and keeps it among the others.
+    fn measure(&self, setup: Setup) -> Result<()> {
+        let mut table = Table::begin(
+            setup.name,
+            format!("{setup}, {} ms a row", self.millis),
+            self.rounds,
+        );
+        for part in &self.parts {
+            for round in 0..self.rounds {
+                // Each round begins with another engine.
+                for engine in self
+                    .engines
+                    .iter()
+                    .cycle()
+                    .skip(round)
+                    .take(self.engines.len())
+                {
+                    eprintln!("{}: {part:?}, round {}, {engine}", setup.name, round + 1);
+                    for line in self.in_child(*part, *engine, setup)?.lines() {
+                        let (about, figure): (About, f64) = serde_json::from_str(line)?;
+                        table.add(about, &engine.to_string(), figure);
+                    }
+                }
+            }
+        }
+        let mut run = match std::fs::read(self.docs.join("benchmarks/engines.json")) {
+            Ok(kept) => serde_json::from_slice(&kept)?,
+            Err(_) => Run::default(),
+        };
+        run.put(table);
+        ringwood_bench_report::keep(&self.docs, &run)
     }
-    Ok(serde_json::from_slice(&output.stdout)?)
+
+    fn in_child(&self, part: Part, engine: EngineName, setup: Setup) -> Result<String> {
+        let directory = self
+            .scratch
+            .join(format!("engines-scratch-{}", std::process::id()));
+        std::fs::create_dir_all(&directory)?;
+        let name = part.to_possible_value().expect("none is hidden");
+        let output = Command::new(std::env::current_exe()?)
+            .args(["part", name.get_name(), &engine.to_string(), setup.name])
+            .arg(&directory)
+            .args(["--millis", &self.millis.to_string()])
+            .stderr(Stdio::inherit())
+            .output()?;
+        std::fs::remove_dir_all(&directory)?;
+        ensure!(
+            output.status.success(),
+            "{engine} failed in {part:?}: {}",
+            output.status
+        );
+        Ok(String::from_utf8(output.stdout)?)
+    }
 }

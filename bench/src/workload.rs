@@ -70,12 +70,12 @@ pub fn shuffled(i: u64, n: u64) -> u64 {
 }
 
 /// A value that LZ4 makes about half as long.
-pub fn fill_value(draw: &mut Draw, value: &mut [u8; VALUE_LEN]) {
-    let (random, rest) = value.split_at_mut(VALUE_LEN / 2);
+pub fn fill_value(draw: &mut Draw, value: &mut [u8]) {
+    let (random, rest) = value.split_at_mut(value.len().div_ceil(2));
     for chunk in random.chunks_mut(8) {
         chunk.copy_from_slice(&draw.next().to_le_bytes()[..chunk.len()]);
     }
-    rest.copy_from_slice(random);
+    rest.copy_from_slice(&random[..rest.len()]);
 }
 
 /// Zipfian choices below `n`, scattered over the keys (Gray et al., theta 0.99).

@@ -32,19 +32,19 @@ const LOADS: [Load; 5] = [
     Load {
         name: "get, 1 connection",
         connections: 1,
-        least_ratio: Some(0.75),
+        least_ratio: Some(0.80),
         script: Script::GetOne,
     },
     Load {
         name: "get, 50 connections",
         connections: 50,
-        least_ratio: Some(0.75),
+        least_ratio: Some(0.80),
         script: Script::GetOne,
     },
     Load {
         name: "get of many keys, 50 connections",
         connections: 50,
-        least_ratio: Some(0.75),
+        least_ratio: Some(0.80),
         script: Script::GetMany,
     },
     Load {
@@ -56,7 +56,7 @@ const LOADS: [Load; 5] = [
     Load {
         name: "durable put, 64 connections",
         connections: 64,
-        least_ratio: Some(0.45),
+        least_ratio: Some(0.50),
         script: Script::Put,
     },
 ];

@@ -10,95 +10,117 @@ use crate::{Results, machine, median, number};
 /// What the table compares, in its order; others may stand in the figures.
 const RINGWOOD: &str = "ringwood";
 const ROCKSDB: &str = "rocksdb";
-const FJALL: &str = "fjall";
-
-/// One run of one row on one engine.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Measured {
-    pub figure: f64,
-    /// Latencies in microseconds, and whatever else the row has to say.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub details: BTreeMap<String, f64>,
-}
-
-impl Measured {
-    pub fn of(figure: f64) -> Self {
-        Self {
-            figure,
-            details: BTreeMap::new(),
-        }
-    }
-
-    pub fn detail(&mut self, name: &str, value: f64) {
-        self.details.insert(name.to_owned(), value);
-    }
-
-    pub fn summary(&self) -> String {
-        let mut text = number(self.figure);
-        for (name, value) in &self.details {
-            let _ = write!(text, "  {name} {}", number(*value));
-        }
-        text
-    }
-}
+const COLUMNS: [(&str, &str); 6] = [
+    (RINGWOOD, "Ringwood"),
+    ("inline", "all inline"),
+    ("separated", "all separated"),
+    (ROCKSDB, "RocksDB"),
+    ("blobdb", "BlobDB"),
+    ("fjall", "fjall"),
+];
 
 /// What a row is about.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct About {
-    pub name: &'static str,
-    pub unit: &'static str,
+    pub name: String,
+    pub unit: String,
     pub more_is_better: bool,
 }
 
-/// All rounds of all rows.
-#[derive(Debug, Serialize, Deserialize)]
+/// All tables, each as it was last measured.
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Run {
+    tables: Vec<Table>,
+}
+
+/// All rounds of all rows, on one kind of data.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Table {
+    name: String,
+    setup: String,
     machine: String,
-    versions: BTreeMap<String, String>,
     rounds: usize,
-    entries: u64,
     rows: Vec<RowResult>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 struct RowResult {
-    name: String,
-    unit: String,
-    more_is_better: bool,
-    rounds: BTreeMap<String, Vec<Measured>>,
+    #[serde(flatten)]
+    about: About,
+    rounds: BTreeMap<String, Vec<f64>>,
 }
 
 impl Run {
-    pub fn begin(rounds: usize, entries: u64) -> Self {
-        let versions = [
-            ("ringwood", env!("CARGO_PKG_VERSION")),
-            ("rocksdb crate", "0.25.0"),
-            ("fjall", "3.1.13"),
-        ];
-        let owned = |(name, version): (&str, &str)| (name.to_owned(), version.to_owned());
+    /// Adds a table, in the place of one with its name.
+    pub fn put(&mut self, table: Table) {
+        match self.tables.iter_mut().find(|old| old.name == table.name) {
+            Some(old) => *old = table,
+            None => self.tables.push(table),
+        }
+    }
+}
+
+impl Table {
+    pub fn begin(name: &str, setup: String, rounds: usize) -> Self {
         Self {
+            name: name.to_owned(),
+            setup,
             machine: machine(),
-            versions: versions.into_iter().map(owned).collect(),
             rounds,
-            entries,
             rows: Vec::new(),
         }
     }
 
-    pub fn add(&mut self, about: About, engine: &str, measured: Measured) {
-        if self.rows.last().is_none_or(|last| last.name != about.name) {
+    pub fn add(&mut self, about: About, engine: &str, figure: f64) {
+        let known = self.rows.iter().position(|row| row.about == about);
+        let at = known.unwrap_or_else(|| {
             self.rows.push(RowResult {
-                name: about.name.to_owned(),
-                unit: about.unit.to_owned(),
-                more_is_better: about.more_is_better,
+                about,
                 rounds: BTreeMap::new(),
             });
-        }
-        let last = self.rows.last_mut().expect("one was just made sure of");
-        last.rounds
+            self.rows.len() - 1
+        });
+        self.rows[at]
+            .rounds
             .entry(engine.to_owned())
             .or_default()
-            .push(measured);
+            .push(figure);
+    }
+
+    fn page(&self) -> String {
+        let has_run = |engine: &str| self.rows.iter().any(|row| row.rounds.contains_key(engine));
+        let (engines, titles): (Vec<_>, Vec<_>) = COLUMNS
+            .into_iter()
+            .filter(|(engine, _)| has_run(engine))
+            .unzip();
+        let mut page = format!(
+            "\n## {}\n\n{}; medians, rounds: {}; {}.\n\n| row | unit | {} | Ringwood / RocksDB |\n|{}\n",
+            self.name,
+            self.setup,
+            self.rounds,
+            self.machine,
+            titles.join(" | "),
+            "---|".repeat(titles.len() + 3),
+        );
+        for row in &self.rows {
+            let cell = |engine: &&str| row.median(engine).map_or("–".to_owned(), number);
+            let cells = engines.iter().map(cell).collect::<Vec<_>>().join(" | ");
+            let ratio = row
+                .ratio()
+                .map_or("–".to_owned(), |ratio| format!("{ratio:.2}"));
+            let About {
+                name,
+                unit,
+                more_is_better,
+            } = &row.about;
+            let note = if *more_is_better {
+                ""
+            } else {
+                " (less is better)"
+            };
+            let _ = writeln!(page, "| {name} | {unit}{note} | {cells} | **{ratio}** |");
+        }
+        page
     }
 }
 
@@ -106,48 +128,27 @@ impl Results for Run {
     const NAME: &'static str = "engines";
 
     fn page(&self) -> String {
-        let mut page = format!(
-            "# Engines\n\n{} entries of 1,000 B, {} rounds, medians; {}.\n\n\
-             | row | unit | Ringwood | RocksDB | fjall | Ringwood / RocksDB |\n|---|---|---|---|---|---|\n",
-            self.entries, self.rounds, self.machine
-        );
-        for row in &self.rows {
-            let cell = |engine| row.median(engine).map_or("–".to_owned(), number);
-            let ratio = row
-                .ratio()
-                .map_or("–".to_owned(), |ratio| format!("{ratio:.2}"));
-            let note = if row.more_is_better {
-                ""
-            } else {
-                " (less is better)"
-            };
-            let _ = writeln!(
-                page,
-                "| {} | {}{note} | {} | {} | {} | **{ratio}** |",
-                row.name,
-                row.unit,
-                cell(RINGWOOD),
-                cell(ROCKSDB),
-                cell(FJALL),
-            );
-        }
-        page.push_str("\n![Ringwood against RocksDB](engines.svg)\n");
-        page
+        let tables: String = self.tables.iter().map(Table::page).collect();
+        format!(
+            "# Engines\n\n![Ringwood against RocksDB, in the first table](engines.svg)\n{tables}"
+        )
     }
 
     /// Bars of the ratio to RocksDB, so that longer is always better.
     fn plot(&self) -> Option<String> {
         let ratios: Vec<_> = self
+            .tables
+            .first()?
             .rows
             .iter()
             .filter_map(|row| {
                 let ratio = row.ratio()?;
-                let longer_is_better = if row.more_is_better {
+                let longer_is_better = if row.about.more_is_better {
                     ratio
                 } else {
                     1.0 / ratio
                 };
-                Some((&row.name, longer_is_better))
+                Some((&row.about.name, longer_is_better))
             })
             .collect();
         let height = 24 * ratios.len() + 40;
@@ -181,7 +182,7 @@ impl Results for Run {
 impl RowResult {
     fn median(&self, engine: &str) -> Option<f64> {
         let rounds = self.rounds.get(engine)?;
-        Some(median(rounds.iter().map(|one| one.figure).collect()))
+        Some(median(rounds.clone()))
     }
 
     fn ratio(&self) -> Option<f64> {

@@ -141,14 +141,16 @@ mod tests {
     #[test]
     fn what_is_kept_is_what_its_figures_render_to() {
         let directory = std::env::temp_dir().join(format!("kept-{}", std::process::id()));
-        let mut run = engines::Run::begin(1, 10);
+        let mut table = engines::Table::begin("small", "ten entries".into(), 1);
         let row = engines::About {
-            name: "fill",
-            unit: "ops/s",
+            name: "fill".into(),
+            unit: "ops/s".into(),
             more_is_better: true,
         };
-        run.add(row, "ringwood", engines::Measured::of(3.0));
-        run.add(row, "rocksdb", engines::Measured::of(2.0));
+        table.add(row.clone(), "ringwood", 3.0);
+        table.add(row, "rocksdb", 2.0);
+        let mut run = engines::Run::default();
+        run.put(table);
         keep(&directory, &run).unwrap();
         let read = |name: &str| fs::read_to_string(directory.join("benchmarks").join(name));
         let files = rendered("engines", &read("engines.json").unwrap()).unwrap();
