@@ -319,6 +319,7 @@ fn key_of(option: &str) -> &str {
         "block_len" => "storage.block_len",
         "compression" => "storage.compression",
         "filter_bits_per_key" => "storage.filter_bits_per_key",
+        "garbage_percent" => "storage.value_garbage_percent",
         "table_len" => "storage.table_len",
         "log_segment_len" => "storage.log_segment_len",
         "memory_budget" | "memtable_len" => "storage.memory_budget",
