@@ -243,7 +243,7 @@ fn space_3_deletes_on_a_full_disk_gather_no_values() {
     work(&db);
     db.close().unwrap();
     let before = files(&disk, ".vlog");
-    disk.set_capacity(Some(used(&disk) * 12 / 10));
+    disk.set_capacity(Some(used(&disk) * 11 / 10));
     let (db, data) = open(options(&disk));
     assert!(db.is_disk_full());
     data.delete(&key(3), Synced).unwrap();

@@ -45,12 +45,12 @@ mod tests {
     use super::*;
     use crate::tidy::source::tree;
 
-    const FIGURES: &str = r#"{
-        "machine": "m", "versions": {}, "rounds": 1, "entries": 2,
+    const FIGURES: &str = r#"{"tables": [{
+        "name": "small", "setup": "two entries", "machine": "m", "rounds": 1,
         "rows": [{"name": "fill", "unit": "ops/s", "more_is_better": true, "rounds": {
-            "ringwood": [{"figure": 4.0}], "rocksdb": [{"figure": 2.0}]
+            "ringwood": [4.0], "rocksdb": [2.0]
         }}]
-    }"#;
+    }]}"#;
 
     fn found(page: &str, plot: &str) -> Vec<String> {
         let files = [
@@ -66,7 +66,7 @@ mod tests {
     fn a_page_that_was_written_in_is_found() {
         let files = rendered("engines", FIGURES).expect("figures");
         let (page, plot) = (&files[0].1, &files[1].1);
-        assert!(page.contains("| fill | ops/s | 4.00 | 2.00 | – | **2.00** |"));
+        assert!(page.contains("| fill | ops/s | 4.00 | 2.00 | **2.00** |"));
         assert_eq!(found(page, plot), [""; 0]);
         let row = page.lines().position(|line| line.starts_with("| fill"));
         let line = row.expect("the row is there") + 1;
