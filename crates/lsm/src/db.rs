@@ -283,7 +283,8 @@ impl Db {
     /// Makes a copy that can be opened as a store of its own, in a directory that is empty or not there
     /// yet. On the same file system tables are linked, which costs little time and space; elsewhere they
     /// are copied, at the rate of background work. Holds every write acknowledged before, and is one
-    /// moment; writes go on meanwhile. Durable on return.
+    /// moment; writes go on meanwhile. Durable on return. Files are not checked: what is damaged here is
+    /// damaged in the copy, where [`Db::verify`] finds it.
     ///
     /// # Errors
     /// [`Error::CheckpointTarget`]: nothing was made. [`Error::CheckpointNotMade`]: what there was of it
