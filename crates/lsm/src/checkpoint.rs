@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 
 use ringwood_env::{Disk, LatchedDisk, OpenMode};
 
-use crate::error::{Error, Result, TargetProblem};
+use crate::error::{Corruption, CorruptionKind, Error, Result, TargetProblem};
 use crate::files::DataFile;
 use crate::locks::lock;
 use crate::manifest::{Manifest, State};
@@ -187,20 +187,23 @@ impl Target {
         moment: &Moment,
         progress: &mut dyn FnMut(CheckpointProgress),
     ) -> Result<()> {
-        let tables = moment.state.data_files();
-        let mut lens = Vec::with_capacity(tables.len());
-        for file in &tables {
+        let mut files = moment.state.data_files();
+        for (file, len) in &mut files {
             let path = file.path(&store.options.path);
-            let len = store.options.disk.file_len(&path);
-            lens.push(len.map_err(|error| Error::io("look at", &path, error))?);
+            let found = store.options.disk.file_len(&path);
+            let found = found.map_err(|error| Error::io("look at", &path, error))?;
+            if found < *len {
+                return Err(Corruption::new(&path, found, CorruptionKind::Truncated).into());
+            }
+            *len = found;
         }
         let mut now = CheckpointProgress {
-            tables: tables.len() as u64,
-            bytes: lens.iter().sum(),
+            tables: files.len() as u64,
+            bytes: files.values().sum(),
             ..CheckpointProgress::default()
         };
         progress(now);
-        for (file, len) in tables.into_iter().zip(lens) {
+        for (file, len) in files {
             if self.put_file(store, file, &mut |bytes| {
                 let now = CheckpointProgress {
                     bytes_done: now.bytes_done + bytes,

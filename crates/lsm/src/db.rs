@@ -283,8 +283,8 @@ impl Db {
     /// Makes a copy that can be opened as a store of its own, in a directory that is empty or not there
     /// yet. On the same file system tables are linked, which costs little time and space; elsewhere they
     /// are copied, at the rate of background work. Holds every write acknowledged before, and is one
-    /// moment; writes go on meanwhile. Durable on return. Files are not checked: what is damaged here is
-    /// damaged in the copy, where [`Db::verify`] finds it.
+    /// moment; writes go on meanwhile. Durable on return. It fails for a file that is missing, or too short for what
+    /// is needed of it. Other damage is copied: [`Db::verify`] finds it.
     ///
     /// # Errors
     /// [`Error::CheckpointTarget`]: nothing was made. [`Error::CheckpointNotMade`]: what there was of it
@@ -543,6 +543,12 @@ impl Keyspace {
             return Err(Error::InvertedRange);
         }
         self.inner.store.approximate_len(&self.keyspace, start, end)
+    }
+
+    /// Whether a range was deleted since the last flush: its room is not given back before the next.
+    #[must_use]
+    pub fn has_unflushed_range_deletes(&self) -> bool {
+        self.keyspace.view().active.table.ranges().is_some()
     }
 
     /// Writes out what is in memory and merges all tables of the keyspace into its lowest level, which

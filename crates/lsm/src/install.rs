@@ -10,6 +10,8 @@
 //! - install-4: when it is unknown whether the manifest has a change, files of both outcomes stay.
 //! - install-5: what other keyspaces have in the log only is durable before a flush is named: after a
 //!   power cut nothing is kept of which something older, in another keyspace, is lost.
+//! - install-6: so is the log of a flush that has deletes or deadlines. Compactions leave no trace of those, and a
+//!   repair without a manifest would find in the log only what they have removed.
 
 use std::sync::Arc;
 
@@ -108,9 +110,8 @@ impl Store {
         memtables: &[Arc<LoggedMemtable>],
         made: Compacted,
     ) -> Result<()> {
-        // INVARIANT install-5.
         if !is_planted(Plant::FlushBeforeLogSync) {
-            self.sync_log_beside(keyspace)?;
+            self.sync_log_beside(keyspace, &made.tables)?;
         }
         let last_seq = memtables
             .iter()

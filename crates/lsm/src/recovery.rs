@@ -748,8 +748,8 @@ fn remove_leftovers(
     for entry in names.map_err(|error| Error::io("list", &options.path, error))? {
         let leftover = match FileKind::parse(&entry.name) {
             Some(FileKind::Temporary) => true,
-            Some(FileKind::Table(number)) => !named.contains(&DataFile::Table(number)),
-            Some(FileKind::ValueLog(number)) => !named.contains(&DataFile::ValueLog(number)),
+            Some(FileKind::Table(number)) => !named.contains_key(&DataFile::Table(number)),
+            Some(FileKind::ValueLog(number)) => !named.contains_key(&DataFile::ValueLog(number)),
             Some(FileKind::Log(number)) if state.logs.contains(&number) => {
                 segments.note(number, entry.len);
                 false

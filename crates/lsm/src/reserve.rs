@@ -7,7 +7,9 @@
 //! more of it than that. It is whole again before puts are taken.
 //!
 //! # Invariants
-//! - reserve-1: a delete is refused for want of room only when nothing is held any more.
+//! - reserve-1: a delete is refused for want of room only when nothing is held any more, or by `reserve-2`.
+//! - reserve-2: the log does not take the room that writing its memtables out needs. Deletes that come faster than
+//!   that is done are refused until it is.
 //!
 //! It holds no data: whatever fails here is told, and does no harm. Where a file system cannot allocate, there is
 //! none.
@@ -25,6 +27,9 @@ use crate::wal::FIRST_LEN;
 /// The reserve is this part of the store, or as much as is in memory.
 const STORE_PARTS: u64 = 64;
 const LEN_MAX: u64 = 256 << 20;
+/// Of a small store it is this part, up to so many bytes: log segments and tables do not get smaller with it.
+const SMALL_STORE_PARTS: u64 = 4;
+const SMALL_LEN_MAX: u64 = 2 << 20;
 
 /// The file that holds room.
 #[derive(Debug)]
@@ -61,7 +66,8 @@ impl Reserve {
 
     /// Notes how much a store of `store_len` bytes needs, with `in_memory_len` that are not written out.
     pub(crate) fn measure(&self, store_len: u64, in_memory_len: u64) {
-        let wanted = (store_len / STORE_PARTS).max(in_memory_len);
+        let least = (store_len / SMALL_STORE_PARTS).min(SMALL_LEN_MAX);
+        let wanted = (store_len / STORE_PARTS).max(in_memory_len).max(least);
         // In few steps, up and down.
         let wanted = wanted.clamp(FIRST_LEN, LEN_MAX).next_power_of_two();
         self.wanted.store(wanted, Ordering::Relaxed);

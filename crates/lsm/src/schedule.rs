@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringwood_env::Clock;
 
-use crate::compaction::{CompactionPlan, InProgress, ManualCompaction, ManualStep};
+use crate::compaction::{CompactionKind, CompactionPlan, InProgress, ManualCompaction, ManualStep};
 use crate::error::{Error, Result};
 use crate::files::FileKind;
 use crate::jobs::{Job, ManualJob, MarkKind, Marks, Role, Sealed, Work, WorkKind};
@@ -112,7 +112,11 @@ impl Store {
             let picker = self.picker(keyspace, &view.version, running);
             let plan = match room {
                 Some(room) if is_short || self.limits.pressure.must_stop() => {
-                    picker.within(room).pick_for_room()
+                    let for_flushes = picker.clone().within(self.room_with_reserve() / 2);
+                    picker
+                        .within(room)
+                        .pick_for_room()
+                        .or_else(|| for_flushes.pick_intra_l0())
                 }
                 Some(room) => picker.without_rest().within(room).pick(),
                 None => picker.pick(),
@@ -214,14 +218,20 @@ impl Store {
         self.counters.job_failures.add(1);
         if error.is_disk_full() {
             self.limits.space.note_full();
-            // Until memtables are written out, no log can go.
-            if matches!(work, Work::Flush(_)) {
-                self.limits.reserve.give_up_half();
-            }
         }
+        // Until memtables are written out no log can go, and while L0 is too deep nothing can be deleted.
+        let serves_deletes = match work {
+            Work::Compact(_, plan) => plan.kind == CompactionKind::IntraL0,
+            _ => matches!(work, Work::Flush(_)),
+        };
+        let has_more_room =
+            error.is_disk_full() && serves_deletes && self.limits.reserve.give_up_half();
         tracing::error!(%error, "background work failed; it is tried again");
         let mut marks = self.jobs.lock();
         marks.note_failure(work.kind(), error);
+        if has_more_room {
+            return;
+        }
         set_damaged_table_aside(&mut marks, work, error);
         if let Work::Compact(keyspace, plan) = work
             && error.is_disk_full()

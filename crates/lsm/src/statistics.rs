@@ -76,6 +76,8 @@ pub(crate) struct Counters {
     pub(crate) compaction_read_bytes: Counter,
     pub(crate) compaction_written_bytes: Counter,
     pub(crate) job_failures: Counter,
+    /// What the last `verify` has found.
+    pub(crate) damage_verified: Mutex<Vec<Corruption>>,
     /// Of the one that is being made.
     pub(crate) checkpoint_progress: Mutex<Option<CheckpointProgress>>,
 }
@@ -145,7 +147,7 @@ pub struct Statistics {
     pub compaction_written_bytes: u64,
     /// Background work that failed; it was or will be tried again.
     pub job_failures: u64,
-    /// Damaged tables that compactions met and leave alone until the store is opened again.
+    /// Tables and value logs in which compactions, or the last [`Db::verify`](crate::Db::verify), have met damage.
     pub damaged_tables: Vec<Corruption>,
     /// Whether only reads and deletes go on for want of room on the disk.
     pub disk_full: bool,

@@ -117,7 +117,13 @@ impl Store {
     /// Why writers who are stopped would wait for ever, if so.
     fn blocked(&self) -> Option<Error> {
         let stopped_for = self.limits.pressure.stopped_for(&*self.clock)?;
-        let cause = (stopped_for >= STOP_PATIENCE).then(|| self.jobs.failing())??;
+        if stopped_for < STOP_PATIENCE {
+            return None;
+        }
+        // INVARIANT space-3: work that would not fit is not begun, and so does not fail.
+        let Some(cause) = self.jobs.failing() else {
+            return self.limits.space.is_short().then(|| self.disk_full());
+        };
         Some(Error::Blocked {
             cause: Arc::new(cause),
         })
@@ -154,11 +160,14 @@ impl Store {
         }
         // Deletes go on: they are what makes space.
         if self.limits.space.is_short() && !batch.makes_room() && !self.look_for_space() {
-            return Err(Error::DiskFull {
-                path: self.options.path.clone(),
-            });
+            return Err(self.disk_full());
         }
         Ok(())
+    }
+
+    fn disk_full(&self) -> Error {
+        let path = self.options.path.clone();
+        Error::DiskFull { path }
     }
 
     /// Whether the keyspace is one of this store's, and was not dropped. One that is dropped after this

@@ -1,13 +1,15 @@
 //! Takes the picture of an open store that operators see, and measures parts of it.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use ringwood_env::Disk;
 
 use crate::compaction;
 use crate::cursor::ReadTier;
-use crate::error::Result;
+use crate::error::{Corruption, Result};
 use crate::keyspaces::OpenKeyspace;
+use crate::locks::lock;
 use crate::manifest::LEVELS;
 use crate::statistics::{KeyspaceStatistics, LevelStatistics, Statistics};
 use crate::store::Store;
@@ -27,7 +29,7 @@ impl Store {
         // end, and others take these locks in another order.
         let log_segments = self.manifest().state().logs.len();
         let log_disk_bytes = self.log.disk_len();
-        let damaged_tables = self.jobs.damaged_tables();
+        let damaged_tables = self.damaged_files();
         let memory = reserved
             .into_iter()
             .chain([("cache", cache.used)])
@@ -70,9 +72,19 @@ impl Store {
             clock_behind_ms: self.clock.behind_ms(),
         }
     }
-}
 
-impl Store {
+    /// The damage that is known of tables and value logs in use, once for each.
+    fn damaged_files(&self) -> Vec<Corruption> {
+        let mut known = self.jobs.damaged_tables();
+        known.extend_from_slice(&lock(&self.counters.damage_verified));
+        if !known.is_empty() {
+            let files = self.manifest().state().data_files().into_keys();
+            let mut in_use: BTreeSet<_> = files.map(|file| file.path(&self.options.path)).collect();
+            known.retain(|damage| in_use.remove(&damage.file));
+        }
+        known
+    }
+
     /// Bytes of tables that hold what lies from `start` up to `end`, give or take a block at either end
     /// of each run.
     pub(crate) fn approximate_len(

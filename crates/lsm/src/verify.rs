@@ -16,6 +16,7 @@ use crate::cursor::{BlockRead, Cursor};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::{self, FileKind, FileNumber};
 use crate::key::InternalKey;
+use crate::locks::lock;
 use crate::manifest::{KeyspaceState, Manifest, ObsoleteFiles, Reading, State, Table, Version};
 use crate::options::Options;
 use crate::recovery::{self, TornLog};
@@ -111,6 +112,7 @@ impl Store {
             }
             Err(error) => check.problem(error)?,
         }
+        lock(&self.counters.damage_verified).clone_from(&check.report.problems);
         Ok(check.report)
     }
 

@@ -5,7 +5,9 @@
 mod store_kit;
 
 use ringwood_env::{CrashMode, FaultPlan, FaultyDisk};
-use ringwood_lsm::{Db, Durability, Error, RepairReport, repair, verify};
+use ringwood_lsm::{
+    Db, Durability, Error, Keyspace, KeyspaceOptions, RepairReport, repair, verify,
+};
 use store_kit::{Expected, KEYS, closed_store, key, options, read_everything};
 
 /// What may happen to a file.
@@ -296,4 +298,70 @@ fn what_cannot_be_repaired_is_refused() {
     let db = Db::open(options(&disk)).unwrap();
     assert!(matches!(repair(&options(&disk)), Err(Error::Locked { .. })));
     drop(db);
+}
+
+/// The put is in the log, and neither it nor its delete is in any table.
+#[test]
+fn what_a_compaction_has_dropped_does_not_come_back_from_the_log() {
+    let ends: [fn(&Keyspace) -> _; 3] = [
+        |data| data.delete(b"k", Durability::Buffered),
+        |data| data.delete_range(b"k", b"l", Durability::Buffered),
+        |data| data.put_expiring(b"k", b"gone", 5, Durability::Buffered),
+    ];
+    for end in ends {
+        let disk = FaultyDisk::new(1);
+        let db = Db::open(options(&disk)).unwrap();
+        let data = db
+            .create_keyspace("data", KeyspaceOptions::default())
+            .unwrap();
+        data.put(b"a", b"stays", Durability::Synced).unwrap();
+        data.put(b"k", b"goes", Durability::Synced).unwrap();
+        end(&data).unwrap();
+        data.compact().unwrap();
+        while let Some(job) = db.next_job() {
+            db.run(job).unwrap();
+        }
+        ringwood_env::Disk::sync_dir(&disk, store_kit::PATH.as_ref()).unwrap();
+        let left = store_kit::after_a_crash(&disk);
+        for path in files_of(&left, "MANIFEST") {
+            left.remove(&path);
+        }
+        assert!(repair(&options(&left)).unwrap().manifest_rebuilt);
+        let db = Db::open(options(&left)).unwrap();
+        assert!(db.keyspace("data").unwrap().get(b"k").unwrap().is_none());
+    }
+}
+
+#[test]
+fn a_file_that_was_cut_short_is_not_backed_up_in_silence() {
+    for kind in [".sst", ".vlog"] {
+        let (disk, _) = closed_store();
+        let path = files_of(&disk, kind).remove(0);
+        damage(&disk, &path, "cut", 40);
+        let db = Db::open(options(&disk)).unwrap();
+        let said = db.checkpoint("/copy".as_ref()).unwrap_err().to_string();
+        assert!(
+            said.contains(&path) && said.contains("ends too early"),
+            "{said}"
+        );
+        assert!(files(&disk).iter().all(|path| !path.contains("copy")));
+    }
+}
+
+#[test]
+fn what_verify_has_found_is_shown_while_the_file_is_in_use() {
+    let (disk, _) = closed_store();
+    let path = files_of(&disk, ".sst").remove(0);
+    damage(&disk, &path, "flip", 40);
+    let db = Db::open(options(&disk)).unwrap();
+    for _ in 0..2 {
+        assert_eq!(
+            db.verify().unwrap().problems,
+            db.statistics().damaged_tables
+        );
+    }
+    for name in db.keyspaces() {
+        db.drop_keyspace(&name).unwrap();
+    }
+    assert_eq!(db.statistics().damaged_tables, []);
 }

@@ -35,9 +35,6 @@ use crate::welcome::Welcome;
 pub(crate) const SYSTEM: &str = "system";
 pub(crate) const DATA: &str = "data";
 const HINTS: &str = "hints";
-/// A full namespace is merged when such a part of what it may have was written since that was done last: by so much it may
-/// get smaller.
-const WORTH_MERGING: u64 = 8;
 /// Whose cursors lists of namespaces have: ids of namespaces begin with 1.
 const NO_NAMESPACE: NamespaceId = NamespaceId::new(0);
 
@@ -474,12 +471,13 @@ impl Node {
         let mut limited = catalog.list();
         limited.iter().for_each(|one| one.share.measure(time));
         limited.retain(|namespace| namespace.policy().bytes_max.is_some());
+        store.write_out_for_room(&limited, time);
         if !limited.is_empty() {
-            store.measure(&limited, time);
+            store.measure(&limited);
         }
     }
 
-    /// Gives namespaces room that are at their quota of bytes, where much was written since that was done last. It may take
+    /// Gives namespaces room that are at their quota of bytes, by merging their tables where that is due. It may take
     /// long, and is to be called now and then by a thread that has nothing else to do.
     pub fn make_room(&self) {
         let Shared { catalog, store, .. } = &*self.shared;
@@ -490,11 +488,9 @@ impl Node {
             if bytes.bytes() < limit || bytes.is_guessed() {
                 continue;
             }
-            let written = bytes.written();
-            if written >= limit.min(bytes.here()).max(WORTH_MERGING) / WORTH_MERGING
-                && store.compact(&namespace)
-            {
-                bytes.merged(written);
+            let (written, now) = (bytes.written(), self.shared.clock.monotonic());
+            if bytes.is_merging_due(limit, now) && store.compact(&namespace) {
+                bytes.merged(written, now);
             }
         }
     }

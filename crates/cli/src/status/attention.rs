@@ -85,7 +85,7 @@ fn damaged(now: &Reading) -> Option<Notice> {
     (tables > 0 || read > 0.0).then(|| Notice {
         grave: true,
         what: format!(
-            "Data on the disk is damaged: {tables} tables cannot be merged, {} requests met it.",
+            "Data on the disk is damaged: found in {tables} files, met by {} requests.",
             human::count(human::whole(read))
         ),
         todo: format!(

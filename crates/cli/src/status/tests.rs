@@ -255,7 +255,7 @@ fn what_needs_attention_says_what_to_do() {
     for (more, what, todo) in [
         (
             "ringwood_damaged_tables 2\n",
-            "is damaged: 2 tables",
+            "is damaged: found in 2 files",
             "ringwood verify /var/lib/ringwood",
         ),
         (

@@ -116,11 +116,14 @@ impl<'a> Picker<'a> {
         all as f64 / leaving.max(1) as f64
     }
 
-    /// Makes one sublevel of many, where tables pile up and the base level is busy.
+    /// Makes one sublevel of many, where tables pile up and the base level is busy, or there is no room to rewrite it.
     ///
     /// The tables are all those of a stretch of time: whatever is not among them is older than them
     /// all or newer than them all, and so stays below or above the outcome.
-    pub(super) fn pick_intra_l0(&self) -> Option<CompactionPlan> {
+    pub(crate) fn pick_intra_l0(&self) -> Option<CompactionPlan> {
+        if self.version.sublevels().len() < self.options.l0_trigger + INTRA_EXCESS {
+            return None;
+        }
         let sublevels = self.version.sublevels().iter().enumerate();
         let mut tables: Vec<_> = sublevels
             .flat_map(|(sublevel, run)| run.tables().iter().map(move |table| (sublevel, table)))
@@ -150,11 +153,6 @@ impl<'a> Picker<'a> {
         let chosen = tables[begin..end].iter();
         let inputs = vec![(0, chosen.map(|(_, table)| Arc::clone(table)).collect())];
         self.admitted(CompactionKind::IntraL0, inputs, 0)
-    }
-
-    /// Whether L0 has piled up so far that compacting it within itself helps.
-    pub(super) fn l0_piles_up(&self) -> bool {
-        self.version.sublevels().len() >= self.options.l0_trigger + INTRA_EXCESS
     }
 }
 

@@ -135,8 +135,7 @@ impl<'a> Picker<'a> {
             if level > 0 {
                 return self.pick_level(level);
             }
-            let intra = || self.l0_piles_up().then(|| self.pick_intra_l0()).flatten();
-            self.pick_l0().or_else(intra)
+            self.pick_l0().or_else(|| self.pick_intra_l0())
         })
     }
 

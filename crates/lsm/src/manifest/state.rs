@@ -185,12 +185,15 @@ impl State {
         edits
     }
 
-    /// Every table, and every value log that one points into.
-    pub(crate) fn data_files(&self) -> BTreeSet<DataFile> {
-        let mut files = BTreeSet::new();
+    /// Every table, and every value log that one points into, with the bytes that each has at least.
+    pub(crate) fn data_files(&self) -> BTreeMap<DataFile, u64> {
+        let mut files = BTreeMap::new();
         for (_, table) in self.keyspaces.values().flat_map(|one| one.tables.values()) {
-            files.insert(DataFile::Table(table.number));
-            files.extend(table.references.logs().map(DataFile::ValueLog));
+            files.insert(DataFile::Table(table.number), table.len);
+            for (log, len) in table.references.iter() {
+                let sum = files.entry(DataFile::ValueLog(log)).or_default();
+                *sum = len.saturating_add(*sum);
+            }
         }
         files
     }

@@ -13,13 +13,14 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use ringwood_env::Clock;
 
 use super::Store;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::files::{self, FileNumber};
 use crate::key::SeqNo;
 use crate::keyspaces::OpenKeyspace;
 use crate::locks::lock;
 use crate::manifest::{Edit, Manifest};
 use crate::plant::{Pause, Plant, is_planted, pause};
+use crate::sstable::TableMeta;
 use crate::view::LoggedMemtable;
 use crate::wal::{Frame, LogWriter, SegmentPool, segment_len_for};
 
@@ -175,8 +176,9 @@ impl Store {
         needed.min()
     }
 
-    /// INVARIANT install-5: makes durable what other keyspaces have in the log only. Writers go on for most of it.
-    pub(crate) fn sync_log_beside(&self, flushed: &OpenKeyspace) -> Result<()> {
+    /// INVARIANT install-5, install-6: makes the log durable where the tables `made` of a keyspace ask for that. Writers go
+    /// on for most of it.
+    pub(crate) fn sync_log_beside(&self, flushed: &OpenKeyspace, made: &[TableMeta]) -> Result<()> {
         let synced = Some(self.commit.synced());
         let is_at_risk = |other: &Arc<OpenKeyspace>| {
             other.id != flushed.id
@@ -185,8 +187,15 @@ impl Store {
                     .memtables()
                     .any(|one| one.table.last_seq() > synced)
         };
+        let removes = |table: &TableMeta| {
+            Some(table.last_seq) > synced
+                && (table.deletes + table.range_deletes > 0 || table.deadlines.is_some())
+        };
         // A log that is kept for feeds must have all that tables have.
-        if self.log_len_kept() == 0 && !self.contents.keyspaces.all().values().any(is_at_risk) {
+        if self.log_len_kept() == 0
+            && !made.iter().any(removes)
+            && !self.contents.keyspaces.all().values().any(is_at_risk)
+        {
             return Ok(());
         }
         // The second time for what was written during the first.
@@ -218,14 +227,15 @@ impl Store {
             drop(log);
             lock(&self.log.segments).expect(durability.unwrap_or_default());
             let len = segment_len_for(frame.payload_len());
+            if self.limits.space.is_short() {
+                self.check_room_for_segment(len)?;
+            }
             match self.leave_segment(len) {
                 Err(error) if error.is_disk_full() => {
                     self.limits.space.note_full();
                     // INVARIANT reserve-1
                     if !self.limits.reserve.give_up_half() {
-                        return Err(Error::DiskFull {
-                            path: self.options.path.clone(),
-                        });
+                        return Err(self.disk_full());
                     }
                 }
                 left => left?,

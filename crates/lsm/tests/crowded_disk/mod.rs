@@ -437,3 +437,38 @@ fn a_quota_that_is_raised_is_noticed() {
     let more = store.fill();
     assert!(more > 2500, "{more} values of {}", store.stored.len());
 }
+
+/// The store has rested, so it keeps little aside; each delete takes a page of log, and they come in no order.
+#[test]
+fn reserve_2_the_log_leaves_room_to_write_deletes_out() {
+    for (capacity, value_len, at_once) in [
+        (12, 1_000, 16),
+        (12, 3_000, 5_000),
+        (48, 3_000, 50),
+        (24, 20_000, 300),
+    ] {
+        let mut store = Store::new(capacity * MIB, value_len);
+        while store.next * (value_len as u64) < capacity * MIB / 2 && store.put() {
+            store.work();
+        }
+        store.db().flush().unwrap();
+        (0..3).for_each(|_| store.rest());
+        store.crowd();
+        for number in 0..store.next {
+            if store.try_delete(number) != End::Deleted {
+                store.rest();
+                let end = store.try_delete(number);
+                assert_eq!(
+                    end,
+                    End::Deleted,
+                    "{number} of {value_len} bytes on {capacity} MiB"
+                );
+            }
+            if number % at_once == 0 {
+                store.work();
+                store.clock.advance(Duration::from_millis(20));
+            }
+        }
+        store.empty();
+    }
+}

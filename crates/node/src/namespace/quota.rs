@@ -16,6 +16,14 @@ const _: () = assert!(
     "every request has a price"
 );
 
+/// A full namespace is merged when such a part of what it may have was written since that was done last: by so much it may
+/// get smaller.
+const WORTH_MERGING: u64 = 8;
+/// A delete is short, however much it removes. So anything that was written is reason enough, as long as merging takes no more
+/// bytes a second than these, and is not done more often.
+const MERGED_PER_SECOND: u64 = 4 << 20;
+const MERGED_EVERY_SECONDS: u64 = 10;
+
 /// A token bucket that holds one second's worth, full when it is made.
 #[derive(Debug, Default)]
 pub(crate) struct TokenBucket {
@@ -97,6 +105,8 @@ pub(crate) struct Tally {
     elsewhere: AtomicI64,
     /// So much was written since its tables were merged: as much of them may be superfluous.
     written: AtomicU64,
+    /// When that was, in monotonic seconds.
+    merged_at: AtomicU64,
     /// What marked the state of the store when `put` began to count.
     since: AtomicU64,
 }
@@ -109,6 +119,7 @@ impl Default for Tally {
             elsewhere: AtomicI64::new(0),
             // Nobody knows what was written before the start.
             written: AtomicU64::new(u64::MAX / 2),
+            merged_at: AtomicU64::new(0),
             since: AtomicU64::new(0),
         }
     }
@@ -148,8 +159,18 @@ impl Tally {
         self.written.load(Relaxed)
     }
 
+    /// Whether its tables should be merged, where it has reached `limit`; `now` is monotonic.
+    pub(crate) fn is_merging_due(&self, limit: u64, now: Duration) -> bool {
+        let (written, here) = (self.written(), self.here());
+        let waited = now.as_secs().saturating_sub(self.merged_at.load(Relaxed));
+        written > 0
+            && (written >= limit.min(here) / WORTH_MERGING
+                || waited >= (here / MERGED_PER_SECOND).max(MERGED_EVERY_SECONDS))
+    }
+
     /// Its tables were merged, with so much of what was written.
-    pub(crate) fn merged(&self, written: u64) {
+    pub(crate) fn merged(&self, written: u64, now: Duration) {
+        self.merged_at.store(now.as_secs(), Relaxed);
         self.written.fetch_sub(written, Relaxed);
     }
 

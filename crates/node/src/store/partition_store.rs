@@ -26,7 +26,7 @@ use super::stored_key::{StoredKey, namespace_range};
 
 /// Smaller memtables are not written out at rest: each would leave a small table.
 const WORTH_WRITING_LEN: usize = 4 << 20;
-/// Memtables are written out so often at most for namespaces that are full: what is deleted there goes on coming.
+/// Memtables are written out so often at most for the sake of room: deletes go on coming.
 const MAKE_ROOM_EVERY: Duration = Duration::from_secs(10);
 
 /// In the system keyspace: the last epoch of the whole that was entered, u64 little-endian.
@@ -95,7 +95,7 @@ pub(crate) struct PartitionStore {
     pub(crate) discarded: Counter,
     /// Held by whoever takes stock: it reads a whole partition.
     pub(super) stocktaking: Mutex<()>,
-    /// When memtables were last written out for the sake of a full namespace, on the monotonic clock.
+    /// When memtables were last written out for the sake of room, on the monotonic clock.
     made_room: Mutex<Option<Duration>>,
 }
 
@@ -265,10 +265,8 @@ impl PartitionStore {
                 let head = record.head();
                 let parts = [&head[..], content_type.as_bytes(), value];
                 batch.put_parts(self.data.id(), key.as_ref(), &parts, deadline)?;
-                if namespace.policy().bytes_max.is_some() {
-                    let len: usize = parts.iter().map(|part| part.len()).sum();
-                    namespace.bytes.add(key.as_ref().len() + len);
-                }
+                let len: usize = parts.iter().map(|part| part.len()).sum();
+                namespace.count_bytes(key.as_ref().len() + len);
                 Ok(Written::Put { version, deadline })
             }
             Change::Delete => {
@@ -279,9 +277,7 @@ impl PartitionStore {
                         batch.put(self.data.id(), key.as_ref(), &tombstone)?;
                     }
                 }
-                if namespace.policy().bytes_max.is_some() {
-                    namespace.bytes.add(key.as_ref().len());
-                }
+                namespace.count_bytes(key.as_ref().len());
                 Ok(Written::Deleted { version })
             }
         }
@@ -328,8 +324,8 @@ impl PartitionStore {
         }
     }
 
-    /// Brings the tallies of namespaces up to date; `now` is monotonic.
-    pub(crate) fn measure(&self, namespaces: &[Arc<Namespace>], now: Duration) {
+    /// Brings the tallies of namespaces up to date.
+    pub(crate) fn measure(&self, namespaces: &[Arc<Namespace>]) {
         // ORDER: a flush that ends from here on is seen the next time.
         let flushes = self.db.statistics().flushes;
         for namespace in namespaces {
@@ -342,6 +338,11 @@ impl PartitionStore {
                 }
             }
         }
+    }
+
+    /// Writes memtables out where that leads to room: for one of these namespaces that is full, or after a namespace or a
+    /// partition was dropped. `now` is monotonic.
+    pub(crate) fn write_out_for_room(&self, namespaces: &[Arc<Namespace>], now: Duration) {
         // What deletes have made of puts that are in memory shows in tables only.
         let is_held_up = |one: &Arc<Namespace>| {
             let limit = one.policy().bytes_max;
@@ -350,7 +351,8 @@ impl PartitionStore {
         let made_room = self.made_room.lock();
         let mut made_room = made_room.unwrap_or_else(PoisonError::into_inner);
         let is_due = made_room.is_none_or(|last| now >= last + MAKE_ROOM_EVERY);
-        if is_due && namespaces.iter().any(is_held_up) {
+        if is_due && (namespaces.iter().any(is_held_up) || self.data.has_unflushed_range_deletes())
+        {
             *made_room = Some(now);
             if let Err(error) = self.db.flush() {
                 tracing::warn!(%error, "cannot write memtables out");

@@ -262,6 +262,37 @@ fn a_full_namespace_that_is_emptied_has_room_again_by_itself() {
     }
 }
 
+/// Deletes are short, and here they are few among the changes of others.
+#[test]
+fn a_few_deletes_make_room_in_a_full_namespace() {
+    let random = SeededRandom::new(1);
+    let (world, _) = with_full_namespace(&random);
+    rest(&world, 100);
+    for n in 0..40 {
+        world.delete("full", format!("{n}"));
+        world.set("default", format!("{n}"), "one");
+        world.set("default", format!("{n}+"), "another");
+    }
+    rest(&world, 15);
+    assert!(fill(&world, &random) >= 30);
+}
+
+#[test]
+fn a_dropped_namespace_gives_its_room_back_though_nobody_writes() {
+    let (mut world, _) = with_full_namespace(&SeededRandom::new(1));
+    rest(&world, 100);
+    world.config.engine.threads = 1;
+    world.restart();
+    world.node().drop_namespace("full").unwrap();
+    world.config.engine.threads = 0;
+    world.restart();
+    rest(&world, 75);
+    let keyspaces = world.node().engine().statistics().keyspaces;
+    let levels = keyspaces.iter().flat_map(|keyspace| &keyspace.levels);
+    let left: u64 = levels.map(|level| level.bytes).sum();
+    assert!(left < 30_000, "{left}");
+}
+
 #[test]
 fn a_full_namespace_that_is_written_to_does_not_flush_every_second() {
     let random = SeededRandom::new(1);

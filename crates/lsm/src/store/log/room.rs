@@ -215,6 +215,25 @@ impl Store {
         }
     }
 
+    /// On a full disk, before the log goes on in a segment of at least `len` bytes: that will be a short one.
+    /// INVARIANT reserve-2.
+    pub(super) fn check_room_for_segment(&self, len: u64) -> Result<()> {
+        let unwanted = lock(&self.log.segments).give_back();
+        self.discard_logs(unwanted);
+        // For the segment, and for writing out what it will hold as well.
+        let wanted = 2 * len.max(FIRST_LEN) + self.unflushed_len() as u64;
+        let has_spare = lock(&self.log.segments).has_spare(len);
+        if has_spare || !self.has_unflushed() || self.room_with_reserve() >= wanted {
+            return Ok(());
+        }
+        Err(self.disk_full())
+    }
+
+    /// Bytes that could be written at all.
+    pub(crate) fn room_with_reserve(&self) -> u64 {
+        self.free_space().saturating_add(self.limits.reserve.len())
+    }
+
     /// A fresh segment of at least `len` bytes: the spare, or one made now, while the writer waits.
     fn next_segment(&self, len: u64) -> Result<Segment> {
         loop {
@@ -245,10 +264,11 @@ impl Store {
         lock(&self.log.segments).begun(previous, self.clock.monotonic());
         self.log.spare_due.store(false, Ordering::Relaxed);
         self.log.grew.store(true, Ordering::Relaxed);
-        match previous {
-            Some(_) => Ok(()),
-            None => self.release_needless_logs(),
+        // Otherwise the next flush does it, in the record that it writes anyway.
+        if previous.is_none() || self.limits.space.is_short() && !self.has_unflushed() {
+            self.release_needless_logs()?;
         }
+        Ok(())
     }
 
     /// Gives up the logs that nothing needs, if there is room to say so.
@@ -325,9 +345,10 @@ impl Store {
 
     /// Seals the memtables that hold the oldest part of a log that has grown too long.
     pub(in crate::store) fn bound_log(&self, token: &Token<'_>) {
-        let len_max = match self.limits.space.is_short() {
+        let is_short = self.limits.space.is_short();
+        let len_max = match is_short {
             // Each delete that comes now takes log, of the room that is kept free.
-            true => self.limits.share.kept_for_deletes(),
+            true => (self.room_with_reserve() / 2).min(self.limits.share.kept_for_deletes()),
             false => self.limits.share.log_len_max(&self.options),
         };
         if self.live_log_len() <= len_max {
@@ -335,7 +356,9 @@ impl Store {
         }
         let needed = self.first_needed_log(&[]);
         for keyspace in self.contents.keyspaces.all().values() {
-            if keyspace.view().active.first_log() == Some(needed) {
+            if keyspace.view().active.first_log() == Some(needed)
+                && (!is_short || is_sealed_for_room(keyspace))
+            {
                 self.seal_memtable(keyspace, token);
             }
         }
