@@ -14,7 +14,7 @@
 
 mod arena;
 mod cursor;
-mod filter;
+mod index;
 mod skiplist;
 #[cfg(test)]
 mod tests;
@@ -148,9 +148,7 @@ impl Memtable {
     ///
     /// Range deletes are not looked at; see [`Memtable::range_tombstones`].
     pub(crate) fn get(self: &Arc<Self>, user: &[u8], at: SeqNo) -> Option<(SeqNo, Kind, Slice)> {
-        self.list
-            .may_contain(user)
-            .then(|| cursor::get(self, user, at))?
+        cursor::get(self, user, at)
     }
 
     /// A cursor over the point entries; it stands nowhere yet.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::Memtable;
 use super::skiplist::{Entry, Position};
-use crate::bytes::equal;
 use crate::cursor::Cursor;
 use crate::error::Result;
 use crate::key::{InternalKey, Kind, SeqNo};
@@ -39,11 +38,8 @@ pub(super) fn get(
     user: &[u8],
     at: SeqNo,
 ) -> Option<(SeqNo, Kind, Slice)> {
-    let entry = memtable.list.at_or_behind(InternalKey::seek_to(user, at))?;
+    let entry = memtable.list.get(user, at)?;
     let key = entry.key();
-    if !equal(key.user, user) {
-        return None;
-    }
     // SAFETY: the entry was just found in this list.
     let value = unsafe { pin_value(memtable, entry.position()) };
     Some((key.seq(), key.kind(), value))

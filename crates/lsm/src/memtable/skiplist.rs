@@ -18,6 +18,7 @@
 //!   except for its links.
 //! - list-2: whoever is linked on one level is linked on all levels below.
 //! - list-3: on every level, keys strictly ascend.
+//! - list-4: the index knows every user key, and of each at most its newest entry.
 #![allow(unsafe_code)]
 
 use std::cmp::Ordering::{Equal, Less};
@@ -29,9 +30,9 @@ use std::sync::OnceLock;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::arena::{ALIGN, Arena};
-use super::filter::KeyFilter;
-use crate::bytes::{compare, head};
-use crate::key::InternalKey;
+use super::index::{self, KeyIndex};
+use crate::bytes::{compare, equal, head};
+use crate::key::{InternalKey, SeqNo};
 use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 
@@ -40,8 +41,8 @@ const HEIGHT_MAX: usize = 12;
 /// Values up to this length lie behind their key: about what is left of its last cache line.
 const SHORT_VALUE_LEN: usize = 64;
 
-/// A list of so many bytes gets a filter: a smaller one is searched quickly, and is not worth its memory.
-const FILTERED_FROM: usize = 8 * KeyFilter::LEN;
+/// A list of so many bytes gets an index: a smaller one is searched quickly, and is not worth its memory.
+const INDEXED_FROM: usize = 5 * index::LEN;
 
 /// The fixed part of an entry. Links lie before it, the key and a short value behind.
 #[repr(C)]
@@ -65,7 +66,7 @@ pub(super) struct SkipList {
     /// What the arenas last said, to be read without it.
     allocated: AtomicUsize,
     filled: AtomicUsize,
-    filter: OnceLock<KeyFilter>,
+    index: OnceLock<KeyIndex<Node>>,
     /// Before every entry, of full height.
     head: NonNull<Node>,
     /// Levels in use, at least one.
@@ -124,7 +125,7 @@ impl SkipList {
                 values,
                 finger: [head; HEIGHT_MAX],
             }),
-            filter: OnceLock::new(),
+            index: OnceLock::new(),
             head,
             height: AtomicUsize::new(1),
         }
@@ -132,7 +133,7 @@ impl SkipList {
 
     /// Bytes taken from the allocator.
     pub(super) fn allocated(&self) -> usize {
-        self.allocated.load(Ordering::Relaxed) + self.filter.get().map_or(0, |_| KeyFilter::LEN)
+        self.allocated.load(Ordering::Relaxed) + self.index.get().map_or(0, |_| index::LEN)
     }
 
     /// Bytes of them that entries take.
@@ -140,11 +141,19 @@ impl SkipList {
         self.filled.load(Ordering::Relaxed)
     }
 
-    /// Whether it may have a change to `user`. False is certain.
-    pub(super) fn may_contain(&self, user: &[u8]) -> bool {
-        self.filter
-            .get()
-            .is_none_or(|filter| filter.may_contain(user))
+    /// The newest change to `user` at or before `at`.
+    pub(super) fn get(&self, user: &[u8], at: SeqNo) -> Option<Entry<'_>> {
+        let is_wanted =
+            |entry: &Entry<'_>| equal(entry.key().user, user) && entry.key().seq() <= at;
+        let guessed = match self.index.get() {
+            Some(index) => self.entry(index.guess(user)?),
+            None => None,
+        };
+        let search = || self.at_or_behind(InternalKey::seek_to(user, at));
+        // INVARIANT list-4
+        guessed
+            .filter(is_wanted)
+            .or_else(|| search().filter(is_wanted))
     }
 
     /// Adds an entry; other threads see it whole or not yet.
@@ -157,12 +166,6 @@ impl SkipList {
             values,
             finger,
         } = &mut *self.writer.lock().expect("inserting does not panic");
-        if self.filled() >= FILTERED_FROM {
-            let entries = || std::iter::successors(self.first(), |entry| self.after(*entry));
-            self.filter
-                .get_or_init(|| KeyFilter::of(entries().map(|entry| entry.key().user)))
-                .add(key.user);
-        }
         let height = tower_height(key);
         let node = Node::allocate(nodes, values, key, value, height);
         self.allocated
@@ -190,6 +193,28 @@ impl SkipList {
             link.store(node.as_ptr(), Ordering::Release);
             finger[level] = node;
         }
+        if self.filled() >= INDEXED_FROM {
+            self.note_next(self.index.get_or_init(|| self.index_all()), gaps[0].before);
+        }
+    }
+
+    fn index_all(&self) -> KeyIndex<Node> {
+        let (index, mut node) = (KeyIndex::new(), self.head);
+        while let Some(next) = self.note_next(&index, node) {
+            node = next;
+        }
+        index
+    }
+
+    /// Gives the node behind `before`, and notes it where it is the first of its user key. INVARIANT list-4.
+    fn note_next(&self, index: &KeyIndex<Node>, before: NonNull<Node>) -> Option<NonNull<Node>> {
+        let entry = self.entry(self.next(before, 0))?;
+        let user = entry.key().user;
+        let before = self.entry(before.as_ptr()).filter(|_| before != self.head);
+        if before.is_none_or(|before| !equal(before.key().user, user)) {
+            index.note(user, entry.node.as_ptr());
+        }
+        Some(entry.node)
     }
 
     pub(super) fn first(&self) -> Option<Entry<'_>> {

@@ -124,6 +124,38 @@ proptest! {
     }
 }
 
+/// Changes come in no order, before and after there is an index; among so many keys some share a shortcut.
+#[test]
+fn list_4_gets_by_the_index_find_what_a_search_does() {
+    let keys: u64 = if cfg!(miri) { 20 } else { 3000 };
+    let user = |n: u64| n.to_string().trim_start_matches('0').to_owned();
+    let memtable = Memtable::new();
+    for seq in [20, 40, 10, 0, 30, 50, 15] {
+        if seq == 0 {
+            let large = InternalKey::new(b"large", SeqNo::new(1), Kind::Put);
+            memtable.insert(large, &vec![0; 4 << 20]);
+            continue;
+        }
+        for user in (0..keys).filter(|n| (n + seq) % 7 < 3).map(user) {
+            let key = InternalKey::new(user.as_bytes(), SeqNo::new(seq), Kind::Put);
+            memtable.insert(key, user.as_bytes());
+        }
+    }
+    let mut cursor = memtable.cursor();
+    for user in (0..2 * keys).map(user) {
+        for at in [5, 15, 39, 40, 99].map(SeqNo::new) {
+            let user = user.as_bytes();
+            cursor.seek(InternalKey::seek_to(user, at)).unwrap();
+            let is_there = cursor.valid() && cursor.key().user == user;
+            let searched = is_there.then(|| (cursor.key().seq(), user.to_vec()));
+            let got = memtable
+                .get(user, at)
+                .map(|(seq, _, value)| (seq, value.to_vec()));
+            assert_eq!(got, searched);
+        }
+    }
+}
+
 #[test]
 fn seeks_find_an_entry_itself() {
     let memtable = Memtable::new();
