@@ -257,3 +257,26 @@ fn no_older_value_shows_for_one_that_a_repair_lost() {
         }
     }
 }
+
+#[test]
+fn writers_who_outrun_the_flush_are_slowed_before_they_are_stopped() {
+    let store = Store::new(SEPARATED);
+    let data = |name| {
+        store
+            .db
+            .create_keyspace(name, KeyspaceOptions::default())
+            .unwrap()
+    };
+    let put = |into: &Keyspace| into.put(b"k", &[7; 20_000], Durability::Buffered).unwrap();
+    while store.statistics().sealed_memtables < 2 {
+        put(&store.data);
+    }
+    assert_eq!(store.db.write_delay(), None);
+    // A millisecond's worth, as the clock stands still.
+    for name in ["a", "b", "c", "d"] {
+        put(&data(name));
+    }
+    assert_eq!(store.db.write_delay().unwrap().as_millis(), 1);
+    store.work();
+    assert_eq!(store.db.write_delay(), None);
+}

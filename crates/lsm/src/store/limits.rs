@@ -19,6 +19,11 @@ use crate::space::{Share, Space};
 
 /// Memtables that may wait to be written out before writes must wait for them.
 const SEALED_MAX: usize = 3;
+/// With one less, writes are held to this. The flush has its next memtable already, so little is lost by it, and one of the
+/// default length takes a second to fill: writers wait a millisecond now and then, not for a whole flush at once.
+const BEHIND_A_FLUSH: WritePressure = WritePressure::Delay {
+    bytes_per_second: 64 << 20,
+};
 
 pub(crate) struct Limits {
     pub(crate) budget: Arc<MemoryBudget>,
@@ -57,12 +62,17 @@ impl Limits {
         // INVARIANT limits-1.
         let _turn = lock(&self.pressure_update);
         let keyspaces = keyspaces.all();
-        let wanted = keyspaces.values().map(|keyspace| {
+        let wanted = keyspaces.values().flat_map(|keyspace| {
             let view = keyspace.view();
-            match view.sealed.len() >= SEALED_MAX {
-                true => WritePressure::Stop,
-                false => compaction::pressure(&view.version, &keyspace.options),
-            }
+            let by_memtables = match SEALED_MAX.saturating_sub(view.sealed.len()) {
+                0 => WritePressure::Stop,
+                1 => BEHIND_A_FLUSH,
+                _ => WritePressure::None,
+            };
+            [
+                by_memtables,
+                compaction::pressure(&view.version, &keyspace.options),
+            ]
         });
         self.pressure.update(wanted, clock.monotonic());
     }
