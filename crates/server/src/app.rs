@@ -138,34 +138,32 @@ impl App {
                     .too_slow("the write is still on its way to the disk")
                     .with_outcome(Some(Outcome::Unknown))),
             },
-            Step::Replicated(request) => {
-                self.over_replicas(deadline, |now, until| request.begin(now, until))
-                    .await
-            }
-            Step::ReplicatedPage(page) => {
-                self.over_replicas(deadline, |now, until| page.begin(now, until))
-                    .await
-            }
-            Step::ReplicatedBatch(batch) => {
-                self.over_replicas(deadline, |now, until| batch.begin(now, until))
-                    .await
-            }
+            Step::Replicated(request) => Ok(self
+                .over_replicas(deadline, |now, until| request.begin(now, until))
+                .await?),
+            Step::ReplicatedPage(page) => Ok(self
+                .over_replicas(deadline, |now, until| page.begin(now, until))
+                .await?),
+            Step::ReplicatedBatch(batch) => Ok(self
+                .over_replicas(deadline, |now, until| batch.begin(now, until))
+                .await?),
             Step::Blocking(_) => unreachable!("it has waited for the disk"),
         }
     }
 
-    /// Begins what goes over replicas, and waits for its answer.
-    async fn over_replicas<C>(
+    /// Begins what goes over replicas.
+    fn over_replicas<C>(
         &self,
         deadline: Deadline,
         begin: impl FnOnce(Time, Time) -> C,
-    ) -> Result<Reply>
+    ) -> impl Future<Output = C::Outcome>
     where
         C: Coordinate<Outcome = Result<Reply, NodeError>> + Send + 'static,
     {
         let (now, until) = (Instant::now(), deadline.until);
         let coordinator = begin(self.ring.time(now), self.ring.time(until));
-        Ok(self.ring.drive(coordinator, until).await?)
+        // Coordinators are large: in place they would be part of every request, and be copied with it.
+        Box::pin(self.ring.drive(coordinator, until))
     }
 
     /// Runs what may wait for the disk on a thread that may.
