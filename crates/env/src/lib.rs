@@ -5,9 +5,10 @@
 //! (`feature = "faulty"`) loses, tears, reorders and flips what a real machine may, from a seed.
 //!
 //! Read in this order: [`disk`] (the contract), [`clock`], [`random`], then [`real`], [`latch`]
-//! and `faulty`.
+//! and `faulty`. [`Counter`] is how all crates count what they do.
 
 pub mod clock;
+mod counter;
 pub mod disk;
 #[cfg(feature = "faulty")]
 pub mod faulty;
@@ -18,6 +19,7 @@ pub mod real;
 #[cfg(feature = "faulty")]
 pub use clock::ManualClock;
 pub use clock::{Clock, SystemClock, UnixMillis};
+pub use counter::{Counter, Striped};
 pub use disk::{DirEntry, Disk, DiskFile, DiskLock, OpenMode};
 #[cfg(feature = "faulty")]
 pub use faulty::{CrashMode, FaultPlan, FaultyDisk};

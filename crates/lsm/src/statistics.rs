@@ -1,24 +1,11 @@
 //! What the store counts, and the picture of it that operators see.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use ringwood_env::Counter;
+
 use crate::error::Corruption;
-
-/// A count that many threads add to.
-#[derive(Debug, Default)]
-pub(crate) struct Counter(AtomicU64);
-
-impl Counter {
-    pub(crate) fn add(&self, n: u64) {
-        self.0.fetch_add(n, Ordering::Relaxed);
-    }
-
-    pub(crate) fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-}
 
 /// Upper bounds of a [`Latency`]'s buckets, in microseconds; the last bucket has none.
 pub const LATENCY_BOUNDS_US: [u64; 14] = [
@@ -67,7 +54,7 @@ pub(crate) struct Counters {
     pub(crate) log_waits: Counter,
     /// Submissions refused for want of speed.
     pub(crate) stalls: Counter,
-    /// Each get counts in one of these: threads that read at once wait for each other here.
+    /// Each get counts in one of these.
     pub(crate) gets_from_memtable: Counter,
     pub(crate) gets_from_tables: Counter,
     pub(crate) flushes: Counter,

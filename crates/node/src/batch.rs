@@ -271,10 +271,10 @@ impl<'a> Plan<'a> {
         let unprocessed =
             |result: &&Option<ItemResult>| matches!(result, Some(Err(NodeError::Unprocessed)));
         counters.batches.add(1);
-        counters.keys_put.add(puts);
-        counters.keys_deleted.add(self.writes.len() - puts);
+        counters.keys_put.add(puts as u64);
+        counters.keys_deleted.add((self.writes.len() - puts) as u64);
         let unprocessed = self.results.iter().filter(unprocessed).count();
-        counters.items_unprocessed.add(unprocessed);
+        counters.items_unprocessed.add(unprocessed as u64);
     }
 }
 

@@ -121,7 +121,7 @@ fn fill_page(
         len += entry.key.len() + entry.entry.as_ref().map_or(0, |entry| entry.value().len());
         entries.push(entry);
     }
-    shared.counters.entries_listed.add(entries.len());
+    shared.counters.entries_listed.add(entries.len() as u64);
     let cursor = match entries.last() {
         Some(last) if merge.has_more() => {
             let at = Position {

@@ -1,9 +1,9 @@
 //! What a node counts about itself.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use ringwood_env::Counter;
 use ringwood_protocol::coordinator::{read, write};
 
 use crate::error::ReplicasWhy;
@@ -73,20 +73,6 @@ counters! {
     puts_over_quota,
     /// Keys of which this node had lost versions without a sign, and an audit has put them back.
     keys_mended,
-}
-
-/// Counts up, from any thread.
-#[derive(Debug, Default)]
-pub(crate) struct Counter(AtomicU64);
-
-impl Counter {
-    pub(crate) fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn add(&self, n: usize) {
-        self.0.fetch_add(n as u64, Ordering::Relaxed);
-    }
 }
 
 /// Requests that did not get enough replicas, by operation and reason.

@@ -3,15 +3,15 @@
 //! Every thread counts in one of a few stripes, so that counting is an uncontended addition; a
 //! scrape adds the stripes up.
 
-use std::cell::Cell;
 use std::fmt::{Display, Write};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use ringwood_env::Striped;
+
 use crate::error::Code;
 use crate::route::Action;
 
-const STRIPES: usize = 8;
 const ACTIONS: usize = Action::ALL.len();
 const CODES: usize = Code::ALL.len();
 /// 2xx, 3xx, 4xx, 5xx.
@@ -23,14 +23,13 @@ const FIRST_BUCKET_LOG2_US: u32 = 3;
 /// What the server counts.
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
-    stripes: [Stripe; STRIPES],
+    stripes: Striped<Stripe>,
     pub(crate) connections: AtomicUsize,
     pub(crate) connections_refused: AtomicU64,
     pub(crate) requests_at_work: AtomicUsize,
 }
 
 #[derive(Debug)]
-#[repr(align(128))]
 struct Stripe {
     requests: [[AtomicU64; CLASSES]; ACTIONS],
     latency: [Histogram; ACTIONS],
@@ -50,7 +49,7 @@ impl Default for Stripe {
 impl Metrics {
     /// Counts a request that was answered with `status`.
     pub(crate) fn request(&self, action: Action, status: u16, took: Duration) {
-        let stripe = self.stripe();
+        let stripe = self.stripes.own();
         let class = usize::from(status / 100).clamp(2, 5) - 2;
         stripe.requests[action as usize][class].fetch_add(1, Relaxed);
         stripe.latency[action as usize].add(took);
@@ -58,7 +57,7 @@ impl Metrics {
 
     /// Counts a problem that was told to a client.
     pub(crate) fn problem(&self, code: Code) {
-        self.stripe().errors[code as usize].fetch_add(1, Relaxed);
+        self.stripes.own().errors[code as usize].fetch_add(1, Relaxed);
     }
 
     /// How often a problem was told to clients.
@@ -67,17 +66,10 @@ impl Metrics {
         self.sum(|stripe| &stripe.errors[code as usize])
     }
 
-    fn stripe(&self) -> &Stripe {
-        static NEXT: AtomicUsize = AtomicUsize::new(0);
-        thread_local! {
-            static MINE: Cell<usize> = Cell::new(NEXT.fetch_add(1, Relaxed) % STRIPES);
-        }
-        &self.stripes[MINE.get()]
-    }
-
     fn sum(&self, counter: impl Fn(&Stripe) -> &AtomicU64) -> u64 {
         self.stripes
-            .iter()
+            .all()
+            .into_iter()
             .map(|stripe| counter(stripe).load(Relaxed))
             .sum()
     }
@@ -107,7 +99,7 @@ impl Metrics {
         for action in Action::ALL {
             let parts = self
                 .stripes
-                .each_ref()
+                .all()
                 .map(|stripe| &stripe.latency[action as usize]);
             Histogram::render(&parts, &format!("operation=\"{}\"", action.name()), page);
         }

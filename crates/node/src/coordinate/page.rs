@@ -124,7 +124,7 @@ impl PageOverReplicas {
             RangeOutcome::Refused(gap) => return Err(self.error(gap)),
         };
         let shared = &self.node.shared;
-        shared.counters.entries_listed.add(keys.len());
+        shared.counters.entries_listed.add(keys.len() as u64);
         let context = self.context(&keys)?;
         let entries = keys.into_iter().map(|(key, found)| self.entry(key, &found));
         let at = up_to.map(|last| Position {

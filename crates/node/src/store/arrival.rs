@@ -240,7 +240,7 @@ impl PartitionStore {
         known.write(&self.system, partition, &mut batch)?;
         let ticket = minting.submit(&self.db, &mut batch, Durability::Synced)?;
         if discarded > 0 {
-            self.discarded.add(discarded);
+            self.discarded.add(discarded as u64);
         }
         let seen = minting.seen(partition);
         for arrival in arrivals {

@@ -8,7 +8,7 @@ use std::ops::{Bound, Range};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ringwood_env::UnixMillis;
+use ringwood_env::{Counter, UnixMillis};
 use ringwood_lsm::{
     Batch, Db, Durability, Found, Iter, Keyspace, ReadOptions, ReadTier, Snapshot, Ticket,
 };
@@ -17,7 +17,6 @@ use ringwood_types::{Dot, Epoch, Hlc, NamespaceId, PartitionId, Record, Ring, Ve
 
 use crate::error::{NodeError, Outcome};
 use crate::namespace::{Namespace, State};
-use crate::statistics::Counter;
 
 use super::entry::Entry;
 use super::lead::Lead;
