@@ -44,6 +44,11 @@ pub fn table_block(bytes: &[u8]) {
     crate::sstable::fuzz::payload(bytes);
 }
 
+/// Reads arbitrary bytes as pointers and as the value they point to: an error, or the same for a get and a scan.
+pub fn value_log(bytes: &[u8]) {
+    crate::sstable::fuzz::value_log(bytes);
+}
+
 /// Edits a small table as `edits` say, makes its checksums match again, and reads it: an error or any
 /// answers.
 pub fn table_edited(edits: &[u8]) {

@@ -10,14 +10,18 @@ use ringwood_env::{Disk, DiskFile};
 use super::block::{Block, BlockCursor, DataBlock};
 use super::file::TableFile;
 use super::filter::{Filter, filter_hash};
-use super::format::{BLOCK_HEADER_LEN, BlockHandle, BlockHeader, FOOTER_LEN, append_block};
+use super::format::{
+    BLOCK_HEADER_LEN, BlockHandle, BlockHeader, BlockKind, Encoding, FOOTER_LEN, append_block,
+};
 use super::index::IndexBlock;
 use super::meta::TableOwner;
 use super::payload::Payload;
+use super::pointer::{Pointer, References};
 use super::properties::TableProperties;
 use super::reader::TableReader;
 use super::salvage::salvage_file;
 use super::tombstones::parse_tombstones;
+use super::value_log::{StoredValue, ValueLogReader, Window};
 use super::writer::{TableOptions, TableWriter};
 use crate::batch::KeyspaceNumber;
 use crate::cache::BlockCache;
@@ -105,6 +109,43 @@ pub(crate) fn payload(bytes: &[u8]) {
         while moved.is_ok() && cursor.valid() {
             moved = cursor.prev();
         }
+    }
+}
+
+/// Follows pointers into a value log whose one block has a right checksum. The first bytes say how that is encoded, to which
+/// length, and where the pointers lead.
+pub(crate) fn value_log(bytes: &[u8]) {
+    if let Some(references) = References::decode(bytes) {
+        assert_eq!(References::decode(&references.encode()), Some(references));
+    }
+    let [encoding, low, high, stored @ ..] = bytes else {
+        return;
+    };
+    let encoding = [Encoding::Raw, Encoding::Lz4, Encoding::Zstd][usize::from(encoding % 3)];
+    let raw_len = u16::from_le_bytes([*low, *high]).into();
+    let mut file = Vec::new();
+    append_block(
+        &mut file,
+        NUMBER,
+        0,
+        BlockKind::Value,
+        encoding,
+        raw_len,
+        stored,
+    );
+    let whole = BlockHandle {
+        offset: 0,
+        len: super::format::len_u32(file.len()),
+    };
+    let disk = FaultyDisk::new(0);
+    disk.write_file("fuzz.vlog", file);
+    let log = ValueLogReader::open(&disk, Path::new("fuzz.vlog"), NUMBER).expect("it is there");
+    let pointers = (0..stored.len().min(32)).filter_map(|len| Pointer::decode(&stored[..len]));
+    let value = |read: Result<StoredValue<'_>>| read.ok()?.unpack().ok()?.into_value();
+    let mut window = Window::default();
+    for at in pointers.map(|pointer| pointer.block).chain([whole]) {
+        let alone = value(log.read(ReadTier::Disk, at));
+        assert_eq!(alone, value(log.read_through(&mut window, at)));
     }
 }
 

@@ -366,5 +366,6 @@ proptest! {
     #[test]
     fn arbitrary_payloads_are_read_or_refused(payload in proptest::collection::vec(any::<u8>(), 0..200)) {
         fuzz::payload(&payload);
+        fuzz::value_log(&payload);
     }
 }
