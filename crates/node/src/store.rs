@@ -6,6 +6,7 @@
 //! `seen` knows what of all that is here, `stock` finds out where it does not, and `siblings` keeps keys where concurrent
 //! writes all stay. `mend` puts back what an audit has missed here.
 
+mod ahead;
 mod arrival;
 mod compare;
 mod entry;

@@ -54,7 +54,8 @@ impl Hlc {
     }
 
     /// The time so many steps later: the logical part carries over into the milliseconds.
-    const fn later(self, steps: u64) -> Self {
+    #[must_use]
+    pub const fn later(self, steps: u64) -> Self {
         Self(self.0.saturating_add(steps))
     }
 }

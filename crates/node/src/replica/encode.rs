@@ -22,7 +22,7 @@
 //!                 | left out: count u32, (partition u16, Failure) …
 //!               8 Kept
 //!               9 Minted a sibling: version | the key's record to the end
-//! Failure       why u8, with 3 Fenced: epoch varint, with 6 AboveLimit: time u64
+//! Failure       why u8, with 3 Fenced: epoch varint, with 6 AboveLimit and 11 KeyAhead: time u64
 //! Deadline      flag, [milliseconds varint]
 //! ```
 //! Values and records come last, and say nowhere how long they are: the frame around them does.
@@ -420,10 +420,11 @@ fn write_failure(failure: Failure, to: &mut Writer) {
         Failure::DiskFailed => 8,
         Failure::TooManyVersions => 9,
         Failure::Overflow => 10,
+        Failure::KeyAhead(_) => 11,
     });
     match failure {
         Failure::Fenced(epoch) => epoch.write(to),
-        Failure::AboveLimit(time) => time.write(to),
+        Failure::AboveLimit(time) | Failure::KeyAhead(time) => time.write(to),
         _ => {}
     }
 }
@@ -440,6 +441,7 @@ fn read_failure(from: &mut Reader<'_>) -> Option<Failure> {
         8 => Failure::DiskFailed,
         9 => Failure::TooManyVersions,
         10 => Failure::Overflow,
+        11 => Failure::KeyAhead(Hlc::read(from)?),
         _ => return None,
     })
 }
@@ -579,6 +581,7 @@ mod tests {
             Just(Failure::Overflow),
             any::<u64>().prop_map(|epoch| Failure::Fenced(Epoch::new(epoch))),
             hlc().prop_map(Failure::AboveLimit),
+            hlc().prop_map(Failure::KeyAhead),
         ]
     }
 

@@ -248,7 +248,7 @@ impl Shared {
             } => {
                 let write = write_of(partition, &asked.key, payload);
                 let times = (*above, *limit);
-                self.mint(&namespace, &[write], asked.epoch, times, now)
+                self.mint(&namespace, &[write], asked.epoch, times, now, tier)
             }
             ReplicaRequest::MintSibling(draft) => {
                 let at = (partition, &asked.key[..]);
@@ -319,7 +319,7 @@ impl Shared {
                 let writes = writes.iter();
                 let writes = writes.map(|(key, payload)| write_of(partition, key, payload));
                 let writes: Vec<_> = writes.collect();
-                self.mint(&namespace, &writes, epoch, (above, limit), now)
+                self.mint(&namespace, &writes, epoch, (above, limit), now, tier)
             }
             WriteGroup::Store { last } => {
                 let Some(records) = records(last, writes) else {
@@ -344,13 +344,16 @@ impl Shared {
         epoch: Epoch,
         times: (Hlc, Hlc),
         now: UnixMillis,
+        tier: ReadTier,
     ) -> Result<Served, NotTaken> {
         // INVARIANT clocks-1.
         if self.store.lead().is_too_long(self.store.own_time(now)) {
             // Of no limit that anybody would raise: another mints.
             return Err(NotTaken::AboveLimit(Hlc::from_bits(u64::MAX)));
         }
-        let (ticket, last) = self.store.mint(namespace, writes, epoch, times, now)?;
+        let (ticket, last) = self
+            .store
+            .mint(namespace, writes, epoch, times, now, tier)?;
         Ok(Served::Persisting(ticket, PeerReply::Minted(last)))
     }
 
@@ -493,6 +496,7 @@ fn write_of<'a>(partition: PartitionId, key: &'a [u8], payload: &'a Payload) -> 
 pub(super) fn why(not_taken: &NotTaken) -> Failure {
     match not_taken {
         NotTaken::AboveLimit(time) => Failure::AboveLimit(*time),
+        NotTaken::KeyAhead(time) => Failure::KeyAhead(*time),
         NotTaken::Fenced(epoch) => Failure::Fenced(*epoch),
         NotTaken::TooManyVersions => Failure::TooManyVersions,
         NotTaken::Overflow => Failure::Overflow,

@@ -60,6 +60,11 @@ fn decode(record: &[u8]) -> Result<Object, RecordError> {
     Object::decode(&Bytes::copy_from_slice(record), None)
 }
 
+/// Whether a time that is too far ahead of the clock is not so of what its key holds.
+fn is_near(time: Hlc, held: Hlc, skew: SkewTooLarge) -> bool {
+    time.millis().saturating_sub(held.millis()) <= skew.limit_ms
+}
+
 /// Whether something may be minted that was asked for in `epoch`, `here` being that of the partition (`serve-1`).
 pub(super) fn check_epoch(epoch: Epoch, here: Epoch) -> Result<(), NotTaken> {
     match epoch.cmp(&here) {
@@ -83,6 +88,8 @@ pub(crate) enum Arrived {
 pub(crate) enum NotTaken {
     /// It would be later than the limit: this is the time here.
     AboveLimit(Hlc),
+    /// Its key has a version of this time, which is beyond the limit and this node's clock.
+    KeyAhead(Hlc),
     /// Its time is too far ahead of this node's clock.
     Skew(SkewTooLarge),
     /// It was asked in an earlier epoch than the partition's here, which is this.
@@ -115,7 +122,7 @@ impl<E: Into<NodeError>> From<E> for NotTaken {
 }
 
 impl PartitionStore {
-    /// Gives writes to one partition, at least one, their versions, later than `above` and not later than `limit`,
+    /// Gives writes to one partition, at least one, their versions, above the first of `times` and not above the second,
     /// and queues them together for the log. Answers the last version: [`in_group`] gives the others. A delete
     /// leaves a tombstone.
     ///
@@ -126,19 +133,16 @@ impl PartitionStore {
         namespace: &Namespace,
         writes: &[Write<'_>],
         epoch: Epoch,
-        (above, limit): (Hlc, Hlc),
+        times: (Hlc, Hlc),
         now: UnixMillis,
+        tier: ReadTier,
     ) -> Result<(Ticket, Version), NotTaken> {
         let partition = writes.first().ok_or(NotTaken::Malformed)?.partition;
         let mut minting = self.mint.lock(&[partition]);
         // INVARIANT serve-1: under the lock, which whoever enters another epoch takes.
         check_epoch(epoch, minting.stint(partition).epoch)?;
         namespace.check_alive()?;
-        minting.observe(above, now).map_err(NotTaken::Skew)?;
-        let last = minting.versions(partition, writes.len(), now);
-        if last.time > limit {
-            return Err(NotTaken::AboveLimit(last.time));
-        }
+        let last = self.name(&mut minting, namespace, writes, times, now, tier)?;
         let versioned = || writes.iter().zip(in_group(last, writes.len()));
         let mut batch = Batch::new();
         if writes
@@ -169,6 +173,59 @@ impl PartitionStore {
         Ok((ticket, last))
     }
 
+    /// The last of the versions for `writes`, later than all that they replace.
+    fn name(
+        &self,
+        minting: &mut Minting<'_>,
+        namespace: &Namespace,
+        writes: &[Write<'_>],
+        (above, limit): (Hlc, Hlc),
+        now: UnixMillis,
+        tier: ReadTier,
+    ) -> Result<Version, NotTaken> {
+        let partition = writes[0].partition;
+        let mut held = Hlc::ZERO;
+        // INVARIANT ahead-1.
+        if minting.may_hold_later(now) {
+            for write in writes {
+                held =
+                    held.max(self.time_held(minting, namespace, (partition, write.key), tier)?);
+            }
+        }
+        let floor = above.max(held);
+        if let Err(skew) = minting.observe(floor, now) {
+            // INVARIANT ahead-2: the times of a group are in a row.
+            if writes.len() > 1 || !is_near(floor, held, skew) {
+                return Err(NotTaken::Skew(skew));
+            }
+            if floor >= limit {
+                return Err(NotTaken::KeyAhead(floor));
+            }
+            minting.hold(floor.later(1), now);
+        }
+        let last = minting.versions(partition, writes.len(), now);
+        match last.time.max(floor.later(1)) {
+            time if time > limit => Err(NotTaken::AboveLimit(time)),
+            time => Ok(Version { time, ..last }),
+        }
+    }
+
+    /// The latest time of a key whose partition is locked, with what is under way to it.
+    fn time_held(
+        &self,
+        minting: &mut Minting<'_>,
+        namespace: &Namespace,
+        (partition, key): (PartitionId, &[u8]),
+        tier: ReadTier,
+    ) -> Result<Hlc, NodeError> {
+        let key = StoredKey::new(namespace.id(), partition, key);
+        // ORDER: what is no longer under way is visible.
+        let under_way = minting.seen(partition).latest(key.as_ref());
+        let stored = self.object(&key, partition, tier)?;
+        let latest = under_way.max(stored.latest().map(|one| one.version));
+        Ok(latest.map_or(Hlc::ZERO, |version| version.time))
+    }
+
     /// Stores what another replica minted together, at least one write, all of it in one record: but for what is
     /// here already, and where something later is. Answers what rule 17 asks, for all of it.
     ///
@@ -184,7 +241,7 @@ impl PartitionStore {
     ) -> Result<Arrived, NotTaken> {
         let last = arrivals.last().ok_or(NotTaken::Malformed)?;
         let partition = last.partition;
-        let mut minting = self.lock_for(namespace, last, epoch, now)?;
+        let mut minting = self.lock_for(namespace, last, epoch, now, tier)?;
         let hybrid = minting.time();
         let seen = minting.seen(partition);
         let known = seen.known();
@@ -257,6 +314,7 @@ impl PartitionStore {
         arrival: &Arrival<'_>,
         epoch: Epoch,
         now: UnixMillis,
+        tier: ReadTier,
     ) -> Result<Minting<'_>, NotTaken> {
         let partition = arrival.partition;
         let mut minting = self.mint.lock(&[partition]);
@@ -267,8 +325,15 @@ impl PartitionStore {
         }
         minting.expect(partition, epoch);
         namespace.check_alive()?;
-        let observed = minting.observe(arrival.version.time, now);
-        observed.map_err(NotTaken::Skew)?;
+        let time = arrival.version.time;
+        if let Err(skew) = minting.observe(time, now) {
+            // INVARIANT ahead-2.
+            let held = self.time_held(&mut minting, namespace, (partition, arrival.key), tier)?;
+            if !is_near(time, held, skew) {
+                return Err(NotTaken::Skew(skew));
+            }
+            minting.hold(time, now);
+        }
         Ok(minting)
     }
 
@@ -343,7 +408,7 @@ mod tests {
             let (now, times) = (node.now(), (Hlc::ZERO, Hlc::at(u64::MAX)));
             let store = &node.shared.store;
             let epoch = Epoch::new(1);
-            let minted = store.mint(&namespace, &[write], epoch, times, now);
+            let minted = store.mint(&namespace, &[write], epoch, times, now, ReadTier::Disk);
             let (ticket, version) = minted.unwrap();
             ticket.wait().unwrap();
             version.dot
@@ -395,7 +460,7 @@ mod tests {
         let at = |epoch| {
             let (epoch, now) = (Epoch::new(epoch), node.now());
             let times = (Hlc::ZERO, Hlc::at(u64::MAX));
-            let minted = store.mint(&namespace, &writes, epoch, times, now);
+            let minted = store.mint(&namespace, &writes, epoch, times, now, ReadTier::Disk);
             let stored = store.store(&namespace, &[arrival], epoch, now, ReadTier::Disk);
             let here = |not_taken| match not_taken {
                 NotTaken::Fenced(epoch) => Some(epoch),

@@ -4,8 +4,6 @@
 //! - `compare-1` (9): a key is written or removed only if nothing is under way to it that wins (`seen-2`).
 //! - `compare-2` (14): nothing is applied that was asked for in an earlier epoch. Its source may be gone by now, and what
 //!   it minted be settled.
-//! - `compare-3` (9, 13): the time here is past what is taken, for a minter does not look at what it replaces. A source whose
-//!   clock is ahead tells the others' time for its own, so versions are looked at themselves, up to `AWAITED_MS`.
 //!
 //! *Not here*: which keys these are, and when the clocks are merged (`run`).
 
@@ -15,7 +13,7 @@ use std::sync::Arc;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Durability, ReadOptions, ReadTier, Ticket};
 use ringwood_protocol::causality::{Received, Session};
-use ringwood_types::{Dot, Epoch, Hlc, Version};
+use ringwood_types::{Dot, Epoch, Version};
 
 use super::arrival::{Arrival, NotTaken};
 use super::partition_store::PartitionStore;
@@ -29,9 +27,6 @@ use crate::namespace::Namespace;
 const KEYS_AT_ONCE: usize = 256;
 /// Bytes after which a record ends too.
 const LEN_AT_ONCE: usize = 256 << 10;
-/// A version whose time comes within so long is not taken before. For a later one no move or rebuilding can wait: it is
-/// taken, and where it is minted over, replicas differ until an audit has judged the key.
-const AWAITED_MS: u64 = 60_000;
 
 /// What another replica has of a key, or that it has nothing.
 pub(crate) struct Comparison<'a> {
@@ -117,14 +112,8 @@ impl<'a> Comparing<'a> {
         if stint.incarnation != Some(session.destination) || stint.epoch != self.epoch {
             return Err(NotTaken::Void);
         }
-        // INVARIANT compare-3.
-        let times = self
-            .open
-            .iter()
-            .filter_map(|one| Some(one.arrival?.version.time));
-        let soon = times.filter(|time| time.millis() <= self.now.saturating_add(AWAITED_MS));
         minting
-            .observe(soon.fold(session.hybrid, Hlc::max), self.now)
+            .observe(session.hybrid, self.now)
             .map_err(NotTaken::Skew)?;
         let seen = minting.seen(run.partition);
         let mut changes = Changes::default();
@@ -149,6 +138,10 @@ impl<'a> Comparing<'a> {
         let dots = written.iter().map(|(_, version)| version.dot);
         let known = seen.known().with(dots.filter(|&dot| is_noted(dot)));
         known.write(&store.system, run.partition, &mut batch)?;
+        // INVARIANT ahead-1: the source's time may be before what it holds.
+        for (_, version) in &written {
+            minting.hold(version.time, self.now);
+        }
         let ticket = minting.submit(&store.db, &mut batch, Durability::Buffered)?;
         let seen = minting.seen(run.partition);
         for (key, version) in written {

@@ -54,6 +54,7 @@ impl PartitionStore {
         };
         let mut batch = Batch::new();
         batch.put_parts(self.data.id(), key.as_ref(), &[&record], mended.deadline())?;
+        minting.hold(latest.version.time, self.db.now());
         let ticket = minting.submit(&self.db, &mut batch, Durability::Buffered)?;
         let seen = minting.seen(partition);
         seen.queue(key.as_ref(), latest.version, true, &ticket);

@@ -10,7 +10,7 @@
 //!   become visible after it.
 //! - `mint-2`: within a partition, counters and times grow in the order of the log: versions are
 //!   given out and submitted under the partition's lock. So of two writes to a key the later version
-//!   is the one that stays.
+//!   is the one that stays. A key that is ahead has times of its own, which grow too (`ahead-1`).
 //! - `mint-3`: marks only grow in the log, and memory never takes one for durable whose write has not
 //!   succeeded.
 //!
@@ -37,6 +37,7 @@ use ringwood_types::{
     Dot, Epoch, Hlc, HybridClock, Incarnation, PartitionCount, PartitionId, SkewTooLarge, Version,
 };
 
+use super::ahead::Ahead;
 use super::expiry::Elsewhere;
 use super::lead::Lead;
 use super::seen::Seen;
@@ -59,6 +60,7 @@ pub(crate) struct Mint {
     first: Incarnation,
     system: Keyspace,
     hybrid: HybridClock,
+    ahead: Ahead,
     pub(crate) lead: Lead,
     time_reserved_ms: u64,
     /// What of `time` is durable, to be read without its lock.
@@ -182,6 +184,7 @@ impl Mint {
         let skew_max_ms = u64::try_from(skew_max.as_millis()).unwrap_or(u64::MAX);
         Ok(Self {
             first: incarnation,
+            ahead: Ahead::open(&system)?,
             system,
             hybrid: HybridClock::starting_after(Hlc::at(time_mark), skew_max_ms),
             lead: Lead::new(clock, skew_max_ms),
@@ -228,6 +231,7 @@ impl Mint {
             mint: self,
             locked: partitions.iter().map(lock).collect(),
             time_needed: 0,
+            ahead: None,
         }
     }
 
@@ -343,6 +347,8 @@ pub(crate) struct Minting<'a> {
     locked: Vec<Locked<'a>>,
     /// Milliseconds that the time mark must be above.
     time_needed: u64,
+    /// The latest time that the write brings and this node's does not follow.
+    ahead: Option<Hlc>,
 }
 
 struct Locked<'a> {
@@ -396,6 +402,23 @@ impl<'a> Minting<'a> {
         Ok(())
     }
 
+    /// The write that is submitted next brings a version of that time, however late it is (`ahead-1`).
+    pub(super) fn hold(&mut self, time: Hlc, now: UnixMillis) {
+        if self.observe(time, now).is_err() {
+            self.ahead = self.ahead.max(Some(time));
+        }
+    }
+
+    /// Whether something may be held that is later than the next version.
+    pub(super) fn may_hold_later(&self, now: UnixMillis) -> bool {
+        self.mint.ahead.mark() >= self.mint.own_time(now)
+    }
+
+    /// Nothing is minted before the present time, also after a restart, once the write that is submitted next is durable.
+    pub(super) fn promise(&mut self) {
+        self.time_needed = self.time_needed.max(self.mint.hybrid.last().millis());
+    }
+
     /// The latest time that this node knows of, as others are told of it.
     pub(super) fn time(&self) -> Hlc {
         self.mint.lead.told(self.mint.hybrid.last())
@@ -410,7 +433,7 @@ impl<'a> Minting<'a> {
         now: UnixMillis,
     ) -> Version {
         let version = self.version(partition, now);
-        let above = latest.map_or(0, |latest| latest.time.to_bits() + 1);
+        let above = latest.map_or(0, |latest| latest.time.later(1).to_bits());
         let time = self.mint.lead.told(version.time).to_bits().max(above);
         Version {
             time: Hlc::from_bits(time),
@@ -476,6 +499,10 @@ impl<'a> Minting<'a> {
         let moves_dots = self.move_dot_marks(batch)?;
         let mint = self.mint;
         let moving_time = mint.move_time_mark(self.time_needed, batch)?;
+        let _raising = match self.ahead {
+            Some(time) => Some(mint.ahead.raise(time, &mint.system, batch)?),
+            None => None,
+        };
         // INVARIANT mint-1.
         let durability = if moves_dots || moving_time.is_some() {
             Durability::Synced
@@ -540,6 +567,8 @@ pub(crate) fn take_time_back(
     // Also on a full disk: the engine's time was taken back by now.
     let mut batch = Batch::new().essential();
     batch.put(system.id(), TIME, &now.to_le_bytes())?;
+    // INVARIANT ahead-1: what was minted meanwhile stays.
+    drop(Ahead::open(system)?.raise(Hlc::at(mark), system, &mut batch)?);
     db.write(&batch, Durability::Synced)?;
     Ok(Some(mark))
 }

@@ -68,6 +68,7 @@ impl PartitionStore {
     pub(crate) fn say(&self, partition: PartitionId) -> Result<(Told, Ticket), NodeError> {
         let mut minting = self.mint.lock(&[partition]);
         let told = Told::now(&mut minting, partition);
+        minting.promise();
         let mut batch = Batch::new();
         // With a delete it is taken on a full disk too: what is there can be read to others.
         batch.delete(self.system.id(), NEVER_SET)?;

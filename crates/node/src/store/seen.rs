@@ -121,6 +121,16 @@ impl Seen {
         Some(self.under_way.iter().find(wins)?.ticket.clone())
     }
 
+    /// The latest write of a key that is under way.
+    pub(super) fn latest(&self, stored_key: &[u8]) -> Option<Version> {
+        let of_key = |one: &&UnderWay| *one.stored_key == *stored_key;
+        self.under_way
+            .iter()
+            .filter(of_key)
+            .map(|one| one.version)
+            .max()
+    }
+
     /// Another number than before where something was written since that the clock does not list.
     pub(super) fn unnoted(&self) -> u64 {
         self.unnoted

@@ -129,7 +129,7 @@ impl PartitionStore {
     ) -> Result<Arrived, NotTaken> {
         let partition = arrival.partition;
         let incoming = arrival.object(partition)?;
-        let mut minting = self.lock_for(namespace, &arrival, epoch, now)?;
+        let mut minting = self.lock_for(namespace, &arrival, epoch, now, tier)?;
         let hybrid = minting.time();
         let key = StoredKey::new(namespace.id(), partition, arrival.key);
         let seen = minting.seen(partition);

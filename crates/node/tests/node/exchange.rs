@@ -6,7 +6,7 @@ use ringwood_node::{
 };
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::coordinator::write::Answer;
-use ringwood_protocol::transfer::{Failure, Task};
+use ringwood_protocol::transfer::Task;
 use ringwood_types::{Dot, Hlc, Incarnation, Record, Routing, Version};
 
 use crate::replicated::{Cluster, content, mint, store};
@@ -345,20 +345,4 @@ fn a_page_says_about_how_much_is_behind_it() {
         "{first:?}, {rest:?}"
     );
     assert_eq!(rest.left, Some(0));
-}
-
-#[test]
-fn compare_3_a_version_that_is_ahead_is_taken_when_its_time_has_come() {
-    let cluster = Cluster::replicas(2, 0);
-    cluster.nodes[0].pass(3);
-    cluster.mint(0, b"key", value("ahead"));
-    let partition = cluster.topology.ring().partition(b"key", Routing::WholeKey);
-    let mut answer = cluster.ask(1, partition, (cluster.source(partition, 0), Path::Fast));
-    let Pulled::Page(page) = &mut answer.1 else {
-        panic!("{answer:?}")
-    };
-    page.session.hybrid = Hlc::at(START); // it has found out that it is ahead
-    assert_eq!(cluster.take(1, &answer), Err(Failure::Skew));
-    cluster.nodes[1].pass(3);
-    assert_eq!(cluster.take(1, &answer).unwrap().keys, 1);
 }

@@ -1,6 +1,7 @@
 //! A node as its users meet it: requests through `Node::step` over a disk in memory.
 #![allow(clippy::unwrap_used)] // helpers too stop at the first surprise
 
+mod ahead;
 mod audits;
 mod batches;
 mod clusters;

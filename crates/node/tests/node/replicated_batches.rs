@@ -17,7 +17,7 @@ use crate::replicated::Cluster;
 type Results = Vec<Result<KeyReply, NodeError>>;
 
 /// Does a batch at a node, while `down` answers nobody; questions are answered in an order that `choices` draws.
-fn run(
+pub(crate) fn run(
     cluster: &Cluster,
     at: usize,
     items: Vec<BatchItem>,

@@ -19,6 +19,8 @@ pub enum Failure {
     Overloaded,
     /// It would have to mint above the limit: its hybrid time.
     AboveLimit(Hlc),
+    /// The same, because the key has a version of this time, which a wrong clock has left.
+    KeyAhead(Hlc),
     /// It will not, for a reason of its own: no owner, being rebuilt, a time too far ahead.
     Refused,
     /// Its disk failed meanwhile. It may have done it.
@@ -46,6 +48,7 @@ impl fmt::Display for Failure {
             Self::DiskFull => f.write_str("its disk is full"),
             Self::Overloaded => f.write_str("overloaded"),
             Self::AboveLimit(_) => f.write_str("its clock is too far ahead"),
+            Self::KeyAhead(_) => f.write_str("the key has a version from a clock that was ahead"),
             Self::Refused => f.write_str("refused"),
             Self::DiskFailed => f.write_str("its disk failed"),
             Self::TooManyVersions => f.write_str("the key has too many siblings"),

@@ -176,6 +176,10 @@ impl Write {
                     self.raised.insert(place);
                     return self.ask(now, ask.by, time);
                 }
+                Failure::KeyAhead(time) if !self.answered && !self.raised.contains(place) => {
+                    self.raised.insert(place);
+                    return self.ask(now, ask.by, time);
+                }
                 _ => self.tried.insert(place),
             }
         }

@@ -1,0 +1,81 @@
+//! Versions of a time that has not come: a wrong clock has left them.
+
+use ringwood_env::faulty::CrashMode;
+use ringwood_node::{BatchItem, Payload, PeerReply, ReplicaRequest, reset_clock};
+use ringwood_protocol::coordinator::Failure;
+use ringwood_types::{Hlc, RecordHead, Version};
+
+use crate::replicated::{Cluster, store};
+use crate::replicated_batches::run;
+use crate::world::{START, put};
+
+const YEAR_MS: u64 = 365 * 24 * 3_600_000;
+
+impl Cluster {
+    /// The first of three replicas has deleted `key` a year from now. Its clock is right again, and repair has done its work.
+    fn after_a_wrong_clock() -> (Self, Version) {
+        let mut cluster = Self::replicas(3, 0);
+        cluster.nodes[0].stop();
+        cluster.nodes[0].clock.set_wall(START + YEAR_MS);
+        cluster.nodes[0].start();
+        cluster.tell_all();
+        let ahead = cluster.mint(0, b"key", Payload::Delete);
+        cluster.nodes[0].stop();
+        cluster.nodes[0].clock.set_wall(START);
+        reset_clock(&cluster.nodes[0].config.engine).unwrap();
+        cluster.nodes[0].start();
+        cluster.tell_all();
+        for partition in cluster.partitions() {
+            cluster.repair(1, partition);
+            cluster.repair(2, partition);
+        }
+        (cluster, ahead)
+    }
+
+    /// Whether a client's puts are acknowledged.
+    fn puts(&self, at: usize, keys: &[&str]) -> bool {
+        let items = keys.iter().map(|key| BatchItem::Put(put(key, "later")));
+        let results = run(self, at, items.collect(), None, &mut (0..));
+        results.iter().all(Result::is_ok)
+    }
+
+    fn version(&self, at: usize, key: &str) -> Version {
+        match self.serve(at, key.as_bytes(), ReplicaRequest::Read) {
+            PeerReply::Found(Some(found)) => RecordHead::decode(&found.record).unwrap().version,
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+/// Invariant 28.
+#[test]
+fn ahead_1_a_later_write_beats_a_version_that_is_a_year_ahead() {
+    for (at, crashes) in [(0, false), (1, false), (1, true)] {
+        let (mut cluster, ahead) = Cluster::after_a_wrong_clock();
+        if crashes {
+            cluster.nodes[at].crash(CrashMode::LoseAll);
+            cluster.tell_all();
+        }
+        let mut last = ahead;
+        for _ in 0..2 {
+            let is_acknowledged = cluster.puts(at, &["key"]);
+            assert!(cluster.version(at, "key") > last && is_acknowledged);
+            last = cluster.version(at, "key");
+        }
+    }
+}
+
+#[test]
+fn ahead_2_a_wrong_time_stays_with_its_key() {
+    let (cluster, ahead) = Cluster::after_a_wrong_clock();
+    assert!(!cluster.puts(1, &["key", "a", "b", "c", "d"]));
+    assert_eq!(cluster.version(1, "key"), ahead);
+    assert!(cluster.puts(1, &["key"]) && cluster.puts(1, &["other"]));
+    assert!(cluster.version(1, "other").time.millis() < START + 1000);
+    for (key, years) in [("other", 1), ("key", 2)] {
+        let time = Hlc::at(START + years * YEAR_MS);
+        let stray = store(&Payload::Delete, Version { time, ..ahead });
+        let answer = cluster.serve(1, key.as_bytes(), stray);
+        assert_eq!(answer, PeerReply::Failed(Failure::Refused));
+    }
+}
