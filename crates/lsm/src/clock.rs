@@ -4,11 +4,11 @@
 //! would expire everything for good, in one reading. So the wall clock is followed only as far as
 //! `leap_max` beyond what monotonic time says has passed since the last reading that was believed;
 //! beyond that the store's time goes on at the pace of monotonic time, until the wall clock comes
-//! back into reach or the store is opened again.
+//! back into reach, is confirmed, or the store is opened again.
 //!
 //! # Invariants
 //! - clock-1: no reading is less than one before it.
-//! - clock-2: a reading is at most `leap_max` ahead of the first believed one and twice what has passed since.
+//! - clock-2: a reading is at most `leap_max` ahead of the first believed (or last confirmed) one and twice what has passed since.
 //!
 //! What the clock says when the store is opened is believed: a machine may have been off for years. One
 //! that lies further than `leap_max` behind what the store knows is wrong at that moment (there are
@@ -84,6 +84,14 @@ impl ForwardClock {
     pub(crate) fn behind_ms(&self) -> u64 {
         let (now, machine) = self.both();
         now - machine
+    }
+
+    /// Believes a reading of the wall clock, however far that has leapt.
+    pub(crate) fn confirm(&self, wall: UnixMillis) {
+        self.believe(&mut lock(&self.believed), wall, self.inner.monotonic());
+        if self.held_back_ms.swap(0, Ordering::Relaxed) > 0 {
+            tracing::info!("the machine's clock is confirmed, and followed again");
+        }
     }
 
     /// What to make of a reading that lies beyond what can be followed without a look.

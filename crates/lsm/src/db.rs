@@ -370,6 +370,12 @@ impl Db {
         self.inner.store.clock.wall()
     }
 
+    /// Says that `wall`, which the machine's clock has shown just now, is right: it is followed from there on, however far
+    /// it has leapt. What expires by that is gone for good, so it takes another witness than that clock.
+    pub fn confirm_clock(&self, wall: UnixMillis) {
+        self.inner.store.clock.confirm(wall);
+    }
+
     /// Whether a value with this deadline has expired at `now`, which is [`Db::now`] or before. Once this
     /// was said, it is so for good: gone over a restart, too.
     ///

@@ -108,7 +108,8 @@ impl Shared {
         }
         let content_type = put.content_type.as_deref().unwrap_or_default();
         check_content_type(content_type)?;
-        let deadline = deadline(put.ttl, policy, now)?;
+        // INVARIANT clocks-2.
+        let deadline = deadline(put.ttl, policy, self.store.lead().not_behind(now))?;
         let partition = self.store.partition(namespace, &put.key);
         let context = time_read(put.context.as_deref(), (namespace.id(), partition))?;
         self.check_room(namespace, put, tier)?;

@@ -170,10 +170,11 @@ impl Node {
     }
 
     /// The time to pass to [`Node::step`]: never goes back, whatever the machine's clock does, so
-    /// that what has expired stays expired.
+    /// that what has expired stays expired. But where that is ahead of most other nodes' time, it is theirs (`clocks-2`).
     #[must_use]
     pub fn now(&self) -> UnixMillis {
-        self.shared.store.db().now()
+        let store = &self.shared.store;
+        store.lead().not_ahead(store.db().now())
     }
 
     /// Where it keeps its data.
@@ -262,7 +263,7 @@ impl Node {
     #[must_use]
     pub fn lead(&self) -> Duration {
         let store = &self.shared.store;
-        store.lead().of(store.own_time(self.now()))
+        store.lead().of(store.own_time())
     }
 
     /// By how much its clock is behind most other nodes' time, as far as it knows. What they write has later versions all

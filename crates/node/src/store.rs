@@ -27,6 +27,7 @@ pub(crate) use arrival::{Arrival, Arrived, NotTaken};
 pub(crate) use compare::{Comparing, Comparison};
 pub use entry::Entry;
 pub(crate) use expiry::Elsewhere;
+pub(crate) use lead::Heard;
 pub(crate) use mint::{Mint, Stint, in_group, take_time_back};
 pub(crate) use page::Told;
 pub(crate) use partition_store::{Change, PartitionStore, Write, Written};

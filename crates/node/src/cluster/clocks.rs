@@ -1,11 +1,14 @@
 //! How far this node's time is ahead of the others'. They refuse versions of a time that is far ahead of theirs; once
 //! it has come, such a version would beat all that was written since.
 //!
-//! Whatever a node is asked for, it says its time along. What passes on the way makes this node look behind, never ahead.
+//! Whatever a node is asked for, it says its own time along, never what it has heard: or a wrong time would outlive its clock.
+//! What passes on the way makes no node look wrong.
 //!
 //! # Invariants
 //! - `clocks-1` (28): where the last write wins, a node whose time is ahead of most others' by more than they take mints
 //!   nothing; and one that has just come up does nothing before it has heard the time of some.
+//! - `clocks-2` (19): a clock that most nodes call wrong gives no deadline, and nothing expires early by it.
+//! - `clocks-3` (27): a leap of the machine's clock is followed, however long, where it leads no further than the others' time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,11 +19,12 @@ use ringwood_types::{Hlc, NodeId, PartitionId};
 use super::seam::Effect;
 use super::{About, Asking, Cluster};
 use crate::exchange::AskWords;
+use crate::store::Heard;
 
 /// How often one of the others is asked, if only for that; and while this node's time seems to be ahead.
 const ASK_EVERY: Duration = Duration::from_secs(5);
 const ASK_AGAIN: Duration = Duration::from_millis(200);
-/// How many of the others are heard before it serves; at most half of them.
+/// How many of the others are heard before it serves; at most half of them, if they agree with it.
 const HEARD_FIRST: usize = 2;
 /// Then it serves, though nobody answers: they are down.
 const HEAR_WITHIN: Duration = Duration::from_secs(3);
@@ -30,8 +34,7 @@ const HEAR_WITHIN: Duration = Duration::from_secs(3);
 pub(super) struct Clocks {
     /// When this node came up.
     since: Time,
-    /// The others' times, each less this machine's monotonic one when they were asked, in milliseconds.
-    heard: BTreeMap<NodeId, i64>,
+    heard: BTreeMap<NodeId, Heard>,
     /// Who was asked last: the next one comes next.
     last: Option<NodeId>,
     asked: Time,
@@ -55,13 +58,6 @@ impl Clocks {
     pub(super) const fn are_known(&self) -> bool {
         self.are_known
     }
-
-    /// What most others' time is not past.
-    fn theirs(&self) -> Option<i64> {
-        let mut theirs: Vec<i64> = self.heard.values().copied().collect();
-        theirs.sort_unstable();
-        theirs.get(theirs.len() / 2).copied()
-    }
 }
 
 impl Cluster {
@@ -84,11 +80,13 @@ impl Cluster {
     }
 
     pub(super) fn heard_time(&mut self, of: NodeId, asked: Duration, time: Hlc) {
-        let passed = u64::try_from(asked.as_millis()).unwrap_or(u64::MAX);
-        let theirs = i64::try_from(time.millis()).ok();
-        let theirs = theirs.and_then(|theirs| theirs.checked_sub_unsigned(passed));
-        if let Some(theirs) = theirs.filter(|_| of != self.me) {
-            self.clocks.heard.insert(of, theirs);
+        let less = |passed: Duration| {
+            let passed = i64::try_from(passed.as_millis()).unwrap_or(i64::MAX);
+            time.millis().cast_signed() - passed
+        };
+        if of != self.me {
+            let (earliest, latest) = (less(self.node.shared.clock.monotonic()), less(asked));
+            self.clocks.heard.insert(of, Heard { earliest, latest });
             self.note_lead();
         }
     }
@@ -100,7 +98,12 @@ impl Cluster {
         let others: Vec<NodeId> = others.map(|node| node.id).collect();
         let clocks = &mut self.clocks;
         clocks.heard.retain(|node, _| others.contains(node));
-        let enough = others.len().div_ceil(2).min(HEARD_FIRST);
+        let store = &self.node.shared.store;
+        // Of two that differ a third says who is right.
+        let enough = match store.lead().is_off(store.own_time()) {
+            true => others.len().min(HEARD_FIRST),
+            false => others.len().div_ceil(2).min(HEARD_FIRST),
+        };
         let is_late = now.since(clocks.since) >= HEAR_WITHIN;
         clocks.are_known |= topology.is_some() && (clocks.heard.len() >= enough || is_late);
         let every = match (clocks.are_known, clocks.is_ahead) {
@@ -122,10 +125,15 @@ impl Cluster {
     /// INVARIANT clocks-1.
     fn note_lead(&mut self) {
         let store = &self.node.shared.store;
-        if let Some(theirs) = self.clocks.theirs() {
-            store.lead().set(theirs);
+        store.lead().set(self.clocks.heard.values());
+        // INVARIANT clocks-3. ORDER: a store that follows the machine's clock is not behind what that has shown before.
+        let wall = self.node.shared.clock.wall();
+        let is_held_back = store.db().now() < wall;
+        if is_held_back && !self.clocks.heard.is_empty() && !store.lead().is_too_long(Hlc::at(wall))
+        {
+            store.db().confirm_clock(wall);
         }
-        let time = store.own_time(self.node.now());
+        let time = store.own_time();
         let is_ahead = store.lead().is_too_long(time);
         if std::mem::replace(&mut self.clocks.is_ahead, is_ahead) == is_ahead {
             return;

@@ -36,7 +36,7 @@ pub struct Words {
     pub words: Vec<Word>,
     /// No hint is held here of an incarnation that was gone in this epoch (CAUSALITY rule 14).
     pub clear: Epoch,
-    /// What time it is here.
+    /// What time it is here, whatever others say.
     pub time: Hlc,
     /// How far the disk here has come.
     pub mark: DiskMark,
@@ -156,7 +156,7 @@ impl Node {
         Words {
             words,
             clear,
-            time: self.hybrid_time(self.now()),
+            time: Hlc::at(self.engine().now()),
             mark: self.disk_mark(),
             told: self.shared.disk_marks.heard(asked.disk),
             living,

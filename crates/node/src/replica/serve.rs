@@ -347,7 +347,7 @@ impl Shared {
         tier: ReadTier,
     ) -> Result<Served, NotTaken> {
         // INVARIANT clocks-1.
-        if self.store.lead().is_too_long(self.store.own_time(now)) {
+        if self.store.lead().is_too_long(self.store.own_time()) {
             // Of no limit that anybody would raise: another mints.
             return Err(NotTaken::AboveLimit(Hlc::from_bits(u64::MAX)));
         }

@@ -148,8 +148,8 @@ impl PartitionStore {
         self.mint.time(now)
     }
 
-    pub(crate) fn own_time(&self, now: UnixMillis) -> Hlc {
-        self.mint.own_time(now)
+    pub(crate) fn own_time(&self) -> Hlc {
+        self.mint.own_time(self.db.now())
     }
 
     pub(crate) fn lead(&self) -> &Lead {

@@ -108,7 +108,7 @@ impl PartitionStore {
         namespace.count_bytes(key.as_ref().len() + draft.sibling.value.len());
         known.write(&self.system, partition, &mut batch)?;
         if let Some(id) = &id {
-            let until = Some(now.saturating_add(REMEMBERED_MS));
+            let until = Some(self.db.now().saturating_add(REMEMBERED_MS));
             batch.put_parts(self.system.id(), id, &[&Record::tombstone(version)], until)?;
         }
         let ticket = minting.submit(&self.db, &mut batch, Durability::Synced)?;

@@ -4,6 +4,7 @@
 mod ahead;
 mod audits;
 mod batches;
+mod clocks;
 mod clusters;
 mod exchange;
 mod gone;

@@ -1,0 +1,98 @@
+//! One clock of three is wrong.
+
+use std::time::Duration;
+
+use ringwood_env::faulty::FaultyDisk;
+use ringwood_node::{
+    Consistency, Coordinate, DEFAULT_NAMESPACE, Effect, KeyReply, Node, PeerRequest, Put, Reply,
+    Request, Step, Ttl,
+};
+
+use crate::members::World;
+use crate::world::{START, put};
+
+const HOUR_MS: u64 = 3_600_000;
+
+impl World {
+    fn node(&self, at: usize) -> &Node {
+        &self.machines[at].up.as_ref().unwrap().0
+    }
+
+    /// What a client is answered that asks a node about `key`.
+    fn request(&self, at: usize, request: Request) -> KeyReply {
+        let node = self.node(at);
+        let Step::Replicated(step) = node.step(node.now(), Consistency::default(), request) else {
+            panic!("it has replicas")
+        };
+        let mut coordinator = step.begin(self.now, self.now.after(Duration::from_secs(9)));
+        loop {
+            match coordinator.poll_effect().unwrap() {
+                Effect::Ask {
+                    to,
+                    tag,
+                    request: PeerRequest::Key(asked),
+                } => {
+                    let reply = self.asked_by(at, self.machine(to), "key", asked.request);
+                    coordinator.told(self.now, tag, reply);
+                }
+                Effect::Reply(Ok(Reply::Key(reply))) => return reply,
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn clocks_2_a_time_to_live_goes_by_the_time_of_most_nodes() {
+    for (wrong, others) in [(START + HOUR_MS / 2, START), (START, START + HOUR_MS / 2)] {
+        let mut world = World::of(24, 3);
+        world.steps(8000, World::at_rest);
+        for (machine, wall) in world.machines.iter().zip([others, wrong, others]) {
+            machine.clock.set_wall(wall);
+        }
+        (0..3000).for_each(|_| world.step());
+        world.restart(1);
+        world.steps(2000, |world| world.serves(1));
+        let namespace = || world.node(1).namespace(DEFAULT_NAMESPACE).unwrap();
+        let put = Put {
+            ttl: Ttl::Seconds(60),
+            ..put("key", "value")
+        };
+        let stored = world.request(
+            1,
+            Request::Put {
+                namespace: namespace(),
+                put,
+                durability: None,
+            },
+        );
+        let KeyReply::Stored { deadline, .. } = stored else {
+            panic!("{stored:?}")
+        };
+        assert_eq!(deadline, Some(others + 60_000));
+        let found = world.request(
+            1,
+            Request::Get {
+                namespace: namespace(),
+                key: "key".into(),
+            },
+        );
+        assert!(matches!(found, KeyReply::Entry(_)), "{found:?}");
+    }
+}
+
+/// Found in simulated worlds: it refused all that others wrote, and was never rebuilt.
+#[test]
+fn clocks_3_a_store_that_was_made_hours_behind_follows_when_its_clock_is_set() {
+    let mut world = World::of(24, 3);
+    world.steps(8000, World::at_rest);
+    world.machines[2].up = None;
+    world.machines[2].disk = FaultyDisk::new(1);
+    world.machines[2].clock.set_wall(START - 3 * HOUR_MS);
+    world.join(2, 0).unwrap();
+    for wall in [START, START + 3 * HOUR_MS] {
+        world.machines[2].clock.set_wall(wall);
+        (0..2000).for_each(|_| world.step());
+        assert_eq!(world.node(2).engine().now(), START, "as far as the others");
+    }
+}
