@@ -8,6 +8,7 @@
 
 mod ahead;
 mod arrival;
+mod ceiling;
 mod compare;
 mod entry;
 mod expiry;

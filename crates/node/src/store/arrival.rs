@@ -143,6 +143,7 @@ impl PartitionStore {
         check_epoch(epoch, minting.stint(partition).epoch)?;
         namespace.check_alive()?;
         let last = self.name(&mut minting, namespace, writes, times, now, tier)?;
+        minting.confine_to(writes.iter().map(|write| write.key));
         let versioned = || writes.iter().zip(in_group(last, writes.len()));
         let mut batch = Batch::new();
         if writes
@@ -242,6 +243,10 @@ impl PartitionStore {
         let last = arrivals.last().ok_or(NotTaken::Malformed)?;
         let partition = last.partition;
         let mut minting = self.lock_for(namespace, last, epoch, now, tier)?;
+        minting.confine_to(arrivals.iter().map(|one| one.key));
+        let is_latest = arrivals
+            .iter()
+            .all(|one| minting.is_above_ceiling(partition, one.key, one.version.time));
         let hybrid = minting.time();
         let seen = minting.seen(partition);
         let known = seen.known();
@@ -257,7 +262,11 @@ impl PartitionStore {
                 return Ok(Arrived::Behind(ticket));
             }
             let key = StoredKey::new(namespace.id(), partition, arrival.key);
-            let newest = self.newest(&key, partition, tier)?;
+            // INVARIANT ceiling-1: whether an older version is held or none makes no difference.
+            let newest = match is_latest {
+                true => None,
+                false => self.newest(&key, partition, tier)?,
+            };
             let is_later_one = |Version { dot, .. }| {
                 dot.incarnation == version.dot.incarnation
                     && version.dot.counter < dot.counter

@@ -38,6 +38,7 @@ use ringwood_types::{
 };
 
 use super::ahead::Ahead;
+use super::ceiling::{Ceiling, Slots};
 use super::expiry::Elsewhere;
 use super::lead::Lead;
 use super::seen::Seen;
@@ -80,6 +81,7 @@ struct Counter {
     /// The last that the log knew of at the start.
     logged: Dot,
     mark: Mark,
+    ceiling: Ceiling,
     /// Knows under which incarnation this node mints.
     seen: Seen,
 }
@@ -177,6 +179,7 @@ impl Mint {
                     last: mark,
                     logged,
                     mark: Mark::at(mark),
+                    ceiling: Ceiling::at(time_mark),
                     seen,
                 }))
             })
@@ -232,6 +235,7 @@ impl Mint {
             locked: partitions.iter().map(lock).collect(),
             time_needed: 0,
             ahead: None,
+            slots: None,
         }
     }
 
@@ -349,6 +353,8 @@ pub(crate) struct Minting<'a> {
     time_needed: u64,
     /// The latest time that the write brings and this node's does not follow.
     ahead: Option<Hlc>,
+    /// The keys that the write is for, if it says so.
+    slots: Option<Slots>,
 }
 
 struct Locked<'a> {
@@ -412,6 +418,22 @@ impl<'a> Minting<'a> {
     /// Whether something may be held that is later than the next version.
     pub(super) fn may_hold_later(&self, now: UnixMillis) -> bool {
         self.mint.ahead.mark() >= self.mint.own_time(now)
+    }
+
+    /// The write that is submitted next changes no other keys than these (`ceiling-1`).
+    pub(super) fn confine_to<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
+        self.slots = Some(Slots::of(keys));
+    }
+
+    /// Whether a time is surely later than all that a key has, in any namespace.
+    pub(super) fn is_above_ceiling(
+        &mut self,
+        partition: PartitionId,
+        key: &[u8],
+        time: Hlc,
+    ) -> bool {
+        time.millis() > self.locked(partition).shared.ceiling.of(key)
+            && time > self.mint.ahead.mark()
     }
 
     /// Nothing is minted before the present time, also after a restart, once the write that is submitted next is durable.
@@ -512,6 +534,7 @@ impl<'a> Minting<'a> {
         let ticket = db.submit(batch, durability)?;
         for locked in &mut self.locked {
             locked.shared.last = locked.last;
+            locked.shared.ceiling.raise(self.slots, self.time_needed);
             if let Some(mark) = locked.moved {
                 locked.shared.mark.queue(mark, &ticket);
             }

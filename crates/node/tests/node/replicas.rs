@@ -377,3 +377,32 @@ fn a_view_that_is_behind_changes_nothing() {
     world.node().set_view(first).unwrap();
     assert_eq!(world.node().view().unwrap().epoch(), later.epoch());
 }
+
+#[test]
+fn ceiling_1_a_write_looks_at_its_key_only_where_that_may_be_later() {
+    let mut world = replica();
+    let looks = |world: &World, key: &str, counter, millis| {
+        let gets = || world.node().engine().statistics().gets;
+        let before = gets();
+        settle(
+            world,
+            serve(world, key.to_owned(), arrives(counter, START + millis, "")),
+        );
+        gets() > before
+    };
+    assert!(!looks(&world, "key", 1, 100));
+    assert!(!looks(&world, "key", 9, 101));
+    assert!(looks(&world, "key", 2, 101), "within a millisecond");
+    // Each is earlier than all before it.
+    let overtaken = (10..50).filter(|n| looks(&world, &n.to_string(), *n, 100 - n));
+    assert!(overtaken.count() < 10);
+    let view = world.node().view().unwrap();
+    world.crash(ringwood_env::CrashMode::LoseAll);
+    world.node().set_view(view).unwrap();
+    assert!(looks(&world, "key", 3, 100), "after a crash");
+    assert_eq!(found(&world, "key").unwrap().dot.counter, 9);
+
+    let own = minted(&settle(&world, serve(&world, "key", mint(put("own")))));
+    assert!(looks(&world, "key", 4, own.time.millis() - START));
+    assert!(!looks(&world, "key", 5, 450));
+}
