@@ -44,14 +44,18 @@ impl Client {
     }
 
     /// An error as long as not all nodes have what they are to have.
-    pub(crate) fn whole(&mut self) -> Result<()> {
+    pub(crate) fn whole(&mut self, nodes: usize) -> Result<()> {
         // Members of etcd are one from the start, or do not answer.
         if let Self::Ringwood(http) = self {
             let cluster: serde_json::Value =
                 serde_json::from_slice(&http.ask("GET", "/v1/cluster", b"")?)?;
             let counts = ["partitions_under_replicated", "rebuilding", "moves"];
-            let is_whole = counts.iter().all(|count| cluster[count] == 0);
-            ensure!(is_whole && cluster["nodes"]["healthy"] == 3, "{cluster}");
+            // A node alone lacks replicas for good.
+            let is_whole = nodes == 1 || counts.iter().all(|count| cluster[count] == 0);
+            ensure!(
+                is_whole && cluster["nodes"]["healthy"] == nodes,
+                "{cluster}"
+            );
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Three processes that are one store, ended with their handle.
+//! Processes that are one store, ended with their handle.
 
 use std::fs::File;
 use std::net::{SocketAddr, TcpListener};
@@ -32,14 +32,25 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts three nodes and waits until all have data that one was given. All of it lies in `directory`.
     pub(crate) fn start(program: Program, binary: &Path, directory: &Path) -> Result<Self> {
-        let addresses = free_addresses()?;
-        let peers = free_addresses()?;
+        Self::start_with(program, binary, directory, NODES, &[])
+    }
+
+    /// The same for so many nodes, each with these flags.
+    pub(crate) fn start_with(
+        program: Program,
+        binary: &Path,
+        directory: &Path,
+        nodes: usize,
+        flags: &[&str],
+    ) -> Result<Self> {
+        let addresses = free_addresses(nodes)?;
+        let peers = free_addresses(nodes)?;
         let mut cluster = Self {
             program,
             nodes: Vec::new(),
             addresses,
         };
-        for at in 0..NODES {
+        for at in 0..nodes {
             let mut command = Command::new(binary);
             match program {
                 Program::Ringwood => {
@@ -47,6 +58,7 @@ impl Cluster {
                 }
                 Program::Etcd => etcd(&mut command, at, &cluster.addresses, &peers, directory),
             }
+            command.args(flags);
             let log = File::create(directory.join(format!("{program:?}-{at}.log")))?;
             let node = command.stdout(log.try_clone()?).stderr(log).spawn();
             let node = node.with_context(|| format!("{} does not start", binary.display()))?;
@@ -57,11 +69,28 @@ impl Cluster {
     }
 
     pub(crate) fn connect(&self, node: usize, patience: Duration) -> Result<Client> {
-        Client::connect(self.program, self.addresses[node % NODES], patience)
+        Client::connect(
+            self.program,
+            self.addresses[node % self.nodes.len()],
+            patience,
+        )
     }
 
     pub(crate) fn pid(&self, node: usize) -> u32 {
         self.nodes[node].id()
+    }
+
+    /// What all nodes have taken of the processors so far, in the kernel too.
+    pub(crate) fn cpu_time(&self) -> Result<Duration> {
+        let mut ticks = 0;
+        for node in &self.nodes {
+            let status = std::fs::read_to_string(format!("/proc/{}/stat", node.id()))?;
+            let (_, behind_name) = status.rsplit_once(") ").context("a process has a name")?;
+            for field in behind_name.split(' ').skip(11).take(2) {
+                ticks += field.parse::<u64>()?;
+            }
+        }
+        Ok(Duration::from_millis(10 * ticks))
     }
 
     fn until_whole(&self) -> Result<()> {
@@ -69,9 +98,9 @@ impl Cluster {
         let works = |node| -> Result<()> {
             let mut client = self.connect(node, Duration::from_secs(5))?;
             client.put("ready", b"yes")?;
-            client.whole()
+            client.whole(self.nodes.len())
         };
-        while let Some(error) = (0..NODES).find_map(|node| works(node).err()) {
+        while let Some(error) = (0..self.nodes.len()).find_map(|node| works(node).err()) {
             ensure!(
                 begun.elapsed() < PATIENCE,
                 "{:?} is not up: {error:#}",
@@ -96,8 +125,8 @@ impl Drop for Cluster {
 }
 
 /// Addresses that nobody has at the moment.
-fn free_addresses() -> Result<Vec<SocketAddr>> {
-    let listeners: Vec<TcpListener> = (0..NODES)
+fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
+    let listeners: Vec<TcpListener> = (0..count)
         .map(|_| TcpListener::bind("127.0.0.1:0"))
         .collect::<Result<_, _>>()?;
     let addresses = listeners.iter().map(TcpListener::local_addr);

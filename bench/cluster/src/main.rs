@@ -2,15 +2,17 @@
 //!
 //! ```console
 //! $ cargo run --release -- speed
+//! $ cargo run --release -- cost
 //! $ cargo run --release -- availability
 //! ```
 //!
 //! How to read it: `cluster` starts the processes, `client` speaks to them (`http` to Ringwood, `grpc` to etcd, each
-//! what it is made for), `load` is what both get, and `speed` and `availability` are what is measured.
+//! what it is made for), `load` is what both get, and `speed`, `cost` and `availability` are what is measured.
 
 mod availability;
 mod client;
 mod cluster;
+mod cost;
 mod grpc;
 mod http;
 mod load;
@@ -38,6 +40,8 @@ struct Arguments {
 enum What {
     /// Puts and gets a second, and how long they take, beside `etcd`, which must be installed.
     Speed(speed::Arguments),
+    /// What a put takes of the processors: alone, replicated, and over ten times the memory.
+    Cost(cost::Arguments),
     /// How many requests fail, and how long others take, when one node is killed, stopped, or has a slow disk.
     Availability(availability::Arguments),
 }
@@ -47,6 +51,7 @@ fn main() -> Result<()> {
     let data = tempfile::tempdir_in(&arguments.directory)?;
     match arguments.what {
         What::Speed(what) => speed::measure(&what, &arguments.binary, data.path()),
+        What::Cost(what) => cost::measure(&what, &arguments.binary, data.path()),
         What::Availability(what) => availability::measure(&what, &arguments.binary, data.path()),
     }
 }

@@ -1,0 +1,79 @@
+//! What replicas add to a put: three nodes beside one, and puts over old values beside puts of new keys.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use ringwood_bench_report::{machine, median, number};
+
+use crate::cluster::{Cluster, Program};
+use crate::load;
+
+const CONNECTIONS: usize = 64;
+
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Rounds; in each, all rows are measured.
+    #[arg(long, default_value_t = 5)]
+    rounds: u64,
+    /// Seconds of each row in each round.
+    #[arg(long, default_value_t = 3)]
+    seconds: u64,
+    /// Each node's memory budget in MiB. Ten times as much is stored first.
+    #[arg(long, default_value_t = 32)]
+    budget_mib: u64,
+}
+
+/// Prints a table, for `docs/benchmarks.md`.
+pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) -> Result<()> {
+    let keys = 10 * 1024 * arguments.budget_mib;
+    let start = |nodes: usize| -> Result<Cluster> {
+        let directory = directory.join(nodes.to_string());
+        std::fs::create_dir(&directory)?;
+        let flags = ["--memory-budget", &format!("{}MiB", arguments.budget_mib)];
+        let cluster = Cluster::start_with(Program::Ringwood, binary, &directory, nodes, &flags)?;
+        load::fill(&cluster, CONNECTIONS, keys)?;
+        Ok(cluster)
+    };
+    let (one, three) = (start(1)?, start(3)?);
+    let mut rows = [
+        ("one node, overwrites", &one, keys, Vec::new()),
+        ("three nodes, overwrites", &three, keys, Vec::new()),
+        ("three nodes, new keys", &three, u64::MAX, Vec::new()),
+    ];
+    for round in 0..arguments.rounds {
+        for (_, cluster, keys, rounds) in &mut rows {
+            rounds.push(run(cluster, *keys, round, arguments.seconds)?);
+        }
+    }
+    println!("{}, medians of {} rounds\n", machine(), arguments.rounds);
+    println!("| | puts a second | µs of processor each |\n|---|---|---|");
+    for (name, .., rounds) in rows {
+        let (rates, micros): (Vec<_>, Vec<_>) = rounds.into_iter().unzip();
+        println!(
+            "| {name} | {} | {} |",
+            number(median(rates)),
+            number(median(micros))
+        );
+    }
+    Ok(())
+}
+
+/// Puts keys drawn from so many: how many a second, and how many microseconds the nodes take for each.
+fn run(cluster: &Cluster, keys: u64, round: u64, seconds: u64) -> Result<(f64, f64)> {
+    let before = cluster.cpu_time()?;
+    let until = Instant::now() + Duration::from_secs(seconds);
+    let puts = load::each_connection(CONNECTIONS, |number| {
+        let mut client = cluster.connect(number, load::PATIENCE)?;
+        let (mut draw, mut puts) = (round << 32 | number as u64, 0.0);
+        while Instant::now() < until {
+            draw = load::next(draw);
+            client.put(&load::name(draw % keys), &load::value(draw))?;
+            puts += 1.0;
+        }
+        Ok(puts)
+    })?;
+    let puts: f64 = puts.into_iter().sum();
+    let taken = cluster.cpu_time()? - before;
+    Ok((puts / seconds as f64, taken.as_secs_f64() * 1e6 / puts))
+}
