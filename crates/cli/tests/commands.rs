@@ -636,10 +636,12 @@ fn a_directory_that_cannot_be_written_is_verified() {
             .arg(env!("CARGO_BIN_EXE_ringwood"))
             .env("RINGWOOD_URL", &server.url))
     };
-    let used = verify();
-    if used.out.is_empty() {
+    let mut probe = Command::new("unshare");
+    probe.args(["-m", "sh", "-c", line, "sh"]);
+    if run(probe.arg(&data).arg("true")).code != 0 {
         return;
     }
+    let used = verify();
     assert_eq!(
         (used.code, used.json()["status"].as_str()),
         (0, Some("clean")),

@@ -58,7 +58,7 @@ pub(crate) fn make(
 struct Moment {
     state: State,
     /// Keep the tables' files.
-    _views: Vec<Arc<View>>,
+    views: Vec<Arc<View>>,
 }
 
 /// INVARIANT checkpoint-1.
@@ -78,7 +78,7 @@ fn capture(store: &Store) -> Result<Moment> {
     state.fork(&*store.options.random);
     let moment = Moment {
         state,
-        _views: keyspaces.values().map(|one| one.view_owned()).collect(),
+        views: keyspaces.values().map(|one| one.view_owned()).collect(),
     };
     drop(manifest);
     drop(held);
@@ -188,6 +188,17 @@ impl Target {
         progress: &mut dyn FnMut(CheckpointProgress),
     ) -> Result<()> {
         let mut files = moment.state.data_files();
+        // The manifest knows what is pointed to in a value log, and not how much garbage lies between.
+        for usage in moment
+            .views
+            .iter()
+            .flat_map(|view| view.version.value_logs().iter())
+        {
+            files.insert(
+                DataFile::ValueLog(usage.number),
+                usage.log.len.max(usage.live_len),
+            );
+        }
         for (file, len) in &mut files {
             let path = file.path(&store.options.path);
             let found = store.options.disk.file_len(&path);

@@ -283,8 +283,9 @@ impl Db {
     /// Makes a copy that can be opened as a store of its own, in a directory that is empty or not there
     /// yet. On the same file system tables are linked, which costs little time and space; elsewhere they
     /// are copied, at the rate of background work. Holds every write acknowledged before, and is one
-    /// moment; writes go on meanwhile. Durable on return. It fails for a file that is missing, or too short for what
-    /// is needed of it. Other damage is copied: [`Db::verify`] finds it.
+    /// moment; writes go on meanwhile. Durable on return. It fails for a file that is missing, or known to be
+    /// cut short. Other damage is copied, and [`Db::verify`] finds it; so is a value log that lost less than its garbage while the
+    /// store was closed.
     ///
     /// # Errors
     /// [`Error::CheckpointTarget`]: nothing was made. [`Error::CheckpointNotMade`]: what there was of it

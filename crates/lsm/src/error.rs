@@ -72,7 +72,7 @@ pub enum Error {
 
     /// No space for new data. The write was not applied; reads and deletes go on, and writes resume by
     /// themselves when space returns.
-    #[error("the disk of {} is full but for the room that compactions need; deletes go on, and make room", path.display())]
+    #[error("the disk of {} is full; deletes make room, and are taken as long as there is any to write them down", path.display())]
     DiskFull {
         /// The store's directory.
         path: PathBuf,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringwood_env::Clock;
 
-use crate::compaction::{CompactionKind, CompactionPlan, InProgress, ManualCompaction, ManualStep};
+use crate::compaction::{CompactionPlan, InProgress, ManualCompaction, ManualStep};
 use crate::error::{Error, Result};
 use crate::files::FileKind;
 use crate::jobs::{Job, ManualJob, MarkKind, Marks, Role, Sealed, Work, WorkKind};
@@ -15,10 +15,6 @@ use crate::store::Store;
 
 /// How long work rests after a failure, and how often idle workers look at the disk's room.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-
-/// After so long a compaction for which there was too little room is tried again with as little: what held
-/// changes back, say a snapshot, may be gone.
-const TOO_LARGE_FOR_MS: u64 = 60_000;
 
 /// A caller who runs jobs by hand and waits for one goes past so many failures of others.
 const IDLE_FAILURES_MAX: u32 = 16;
@@ -112,11 +108,11 @@ impl Store {
             let picker = self.picker(keyspace, &view.version, running);
             let plan = match room {
                 Some(room) if is_short || self.limits.pressure.must_stop() => {
-                    let for_flushes = picker.clone().within(self.room_with_reserve() / 2);
+                    let pressed = picker.clone().within(self.room_with_reserve() / 2);
                     picker
                         .within(room)
                         .pick_for_room()
-                        .or_else(|| for_flushes.pick_intra_l0())
+                        .or_else(|| pressed.pick_as_last_resort())
                 }
                 Some(room) => picker.without_rest().within(room).pick(),
                 None => picker.pick(),
@@ -219,13 +215,13 @@ impl Store {
         if error.is_disk_full() {
             self.limits.space.note_full();
         }
-        // Until memtables are written out no log can go, and while L0 is too deep nothing can be deleted.
-        let serves_deletes = match work {
-            Work::Compact(_, plan) => plan.kind == CompactionKind::IntraL0,
+        // Until memtables are written out no log can go. A compaction has of the reserve only where little else is free.
+        let may_use_reserve = match work {
+            Work::Compact(..) => self.free_space() < self.limits.reserve.len() / 2,
             _ => matches!(work, Work::Flush(_)),
         };
         let has_more_room =
-            error.is_disk_full() && serves_deletes && self.limits.reserve.give_up_half();
+            error.is_disk_full() && may_use_reserve && self.limits.reserve.give_up_half();
         tracing::error!(%error, "background work failed; it is tried again");
         let mut marks = self.jobs.lock();
         marks.note_failure(work.kind(), error);
@@ -237,8 +233,7 @@ impl Store {
             && error.is_disk_full()
             && let Some(running) = marks.compacting.get_mut(&keyspace.id)
         {
-            let now = self.clock.wall();
-            running.note_too_large(plan, now, now.saturating_add(TOO_LARGE_FOR_MS));
+            running.note_too_large(plan, self.clock.wall());
         }
         let rest_until = match work {
             Work::Compact(..) => &mut marks.compactions_rest_until,

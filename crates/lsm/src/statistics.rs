@@ -134,7 +134,7 @@ pub struct Statistics {
     pub compaction_written_bytes: u64,
     /// Background work that failed; it was or will be tried again.
     pub job_failures: u64,
-    /// Tables and value logs in which compactions, or the last [`Db::verify`](crate::Db::verify), have met damage.
+    /// Files in use in which compactions, or the last [`Db::verify`](crate::Db::verify), have met damage.
     pub damaged_tables: Vec<Corruption>,
     /// Whether only reads and deletes go on for want of room on the disk.
     pub disk_full: bool,

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::path::PathBuf;
 
 use ringwood_env::Disk;
 
 use crate::compaction;
 use crate::cursor::ReadTier;
 use crate::error::{Corruption, Result};
+use crate::files;
 use crate::keyspaces::OpenKeyspace;
 use crate::locks::lock;
 use crate::manifest::LEVELS;
@@ -73,16 +75,32 @@ impl Store {
         }
     }
 
-    /// The damage that is known of tables and value logs in use, once for each.
+    /// The damage that is known of files in use, once for each.
     fn damaged_files(&self) -> Vec<Corruption> {
         let mut known = self.jobs.damaged_tables();
         known.extend_from_slice(&lock(&self.counters.damage_verified));
         if !known.is_empty() {
-            let files = self.manifest().state().data_files().into_keys();
-            let mut in_use: BTreeSet<_> = files.map(|file| file.path(&self.options.path)).collect();
+            let mut in_use = self.files_in_use();
             known.retain(|damage| in_use.remove(&damage.file));
         }
         known
+    }
+
+    fn files_in_use(&self) -> BTreeSet<PathBuf> {
+        let (manifest, directory) = (self.manifest(), &self.options.path);
+        let data = manifest
+            .state()
+            .data_files()
+            .into_keys()
+            .map(|file| file.path(directory));
+        let logs = manifest
+            .state()
+            .logs
+            .iter()
+            .map(|log| files::log_path(directory, *log));
+        data.chain(logs)
+            .chain([manifest.path().to_owned(), directory.join(files::CURRENT)])
+            .collect()
     }
 
     /// Bytes of tables that hold what lies from `start` up to `end`, give or take a block at either end

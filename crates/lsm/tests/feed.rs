@@ -7,9 +7,10 @@ mod store_kit;
 use std::collections::BTreeMap;
 use std::ops::Bound::Unbounded;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
-use ringwood_env::{CrashMode, Disk, FaultyDisk, OpenMode, SeededRandom};
+use ringwood_env::faulty::{Class, Delay};
+use ringwood_env::{CrashMode, Disk, FaultPlan, FaultyDisk, OpenMode, SeededRandom};
 use ringwood_lsm::Durability::{Buffered, Synced};
 use ringwood_lsm::{
     ChangeFeed, Db, Error, Keyspace, KeyspaceOptions, Operation, Options, ReadOptions, SeqNo,
@@ -435,4 +436,51 @@ fn space_2_a_full_disk_keeps_no_log_for_feeds() {
         }
         work(&db);
     }
+}
+
+#[test]
+fn feed_2_a_buffered_write_behind_a_synced_one_is_not_given_unsynced() {
+    let disk = FaultyDisk::new(1);
+    let (db, data) = open(options(&disk));
+    data.put(b"synced", b"", Synced).unwrap();
+    data.put(b"buffered", &LONG, Buffered).unwrap();
+    let given = db.changes(SeqNo::ZERO).poll().unwrap();
+    let (_db, left) = open(options(&after_a_crash(&disk)));
+    assert_eq!(given.len(), copy_of(&left).len());
+}
+
+#[test]
+fn a_follower_is_told_deadlines() {
+    let (db, data) = open(options(&FaultyDisk::new(1)));
+    data.put_expiring(b"k", b"v", 1 << 50, Synced).unwrap();
+    let given = db.changes(SeqNo::ZERO).poll().unwrap().remove(0);
+    assert_eq!(
+        given.operation,
+        Operation::PutExpiring(b"v".to_vec(), 1 << 50)
+    );
+}
+
+#[test]
+fn older_log_may_go_while_a_feed_reads_it() {
+    let disk = FaultyDisk::new(1);
+    let (db, data) = open(keeping(&disk, 70_000));
+    for i in 0..100 {
+        data.put(&key(i), &LONG, Synced).unwrap();
+    }
+    let beside = Mutex::new(Some(db.clone()));
+    disk.on_delay(move |_| {
+        let db = beside.lock().unwrap().take();
+        db.inspect(|db| db.flush().unwrap());
+    });
+    disk.set_plan(FaultPlan {
+        delays: vec![Delay {
+            on: Class::Any,
+            suffix: ".log",
+            chance: 1.0,
+            by: std::time::Duration::from_secs(1),
+        }],
+        ..FaultPlan::default()
+    });
+    assert_eq!(db.changes(SeqNo::new(99)).poll().unwrap().len(), 1);
+    assert_eq!(db.statistics().flushes, 1);
 }

@@ -2,11 +2,11 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use ringwood_env::faulty::{Class, Failure, Fault, FaultPlan, Operation};
+use ringwood_env::faulty::{Class, Delay, Failure, Fault, FaultPlan, Operation};
 use ringwood_env::{Disk, FaultyDisk, ManualClock};
 use ringwood_lsm::{
     Batch, Compression, Db, Durability, Error, Keyspace, KeyspaceOptions, Options, ReadOptions,
@@ -139,18 +139,42 @@ fn a_flush_hears_of_its_own_failures_only() {
         .db
         .create_keyspace("other", KeyspaceOptions::default())
         .unwrap();
-    for n in 0..40_u64 {
-        other
-            .put(&n.to_be_bytes(), &[1; 100], Durability::Buffered)
-            .unwrap();
+    let put_both = || {
+        site.put(0).unwrap();
+        other.put(b"key", b"value", Durability::Buffered).unwrap();
+    };
+    for _ in 0..8 {
+        put_both();
         site.db.flush().unwrap();
     }
-    // Compactions of the other keyspace cannot read their inputs, and are tried again and again.
-    site.put(0).unwrap();
     let unreadable = Failure::for_good(Class::Only(Operation::Read), 1, Fault::Io).of(".sst");
-    site.disk.set_plan(FaultPlan::fail(unreadable));
-    site.db.flush().unwrap();
-    site.db.checkpoint(Path::new("copy")).unwrap();
+    site.disk.set_plan(FaultPlan {
+        delays: vec![Delay {
+            on: Class::Writes,
+            suffix: ".sst",
+            chance: 1.0,
+            by: Duration::from_secs(1),
+        }],
+        ..FaultPlan::fail(unreadable)
+    });
+    for wait in [Db::flush, |db: &Db| db.checkpoint(Path::new("copy"))] {
+        put_both();
+        // A compaction cannot read its inputs while the first of the two tables is written.
+        let job = loop {
+            match site.db.next_job().unwrap() {
+                job if format!("{job:?}").contains("compact") => break job,
+                job => site.db.run(job).unwrap(),
+            }
+        };
+        let beside = Mutex::new(Some((site.db.clone(), job)));
+        site.disk.on_delay(move |_| {
+            if let Some((db, job)) = beside.lock().unwrap().take() {
+                db.run(job).unwrap_err();
+            }
+        });
+        wait(&site.db).unwrap();
+    }
+    assert_eq!(site.db.statistics().job_failures, 2);
     site.mend();
     site.check_all(1);
 }

@@ -4,7 +4,10 @@
 
 mod store_kit;
 
-use ringwood_env::{CrashMode, FaultPlan, FaultyDisk};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringwood_env::{CrashMode, FaultPlan, FaultyDisk, ManualClock};
 use ringwood_lsm::{
     Db, Durability, Error, Keyspace, KeyspaceOptions, RepairReport, repair, verify,
 };
@@ -306,9 +309,11 @@ fn what_a_compaction_has_dropped_does_not_come_back_from_the_log() {
     let ends: [fn(&Keyspace) -> _; 3] = [
         |data| data.delete(b"k", Durability::Buffered),
         |data| data.delete_range(b"k", b"l", Durability::Buffered),
-        |data| data.put_expiring(b"k", b"gone", 5, Durability::Buffered),
+        |data| data.put_expiring(b"k", b"gone", 1_060_000, Durability::Buffered),
     ];
     for end in ends {
+        let clock = Arc::new(ManualClock::new(1_000_000));
+        let options = |disk: &FaultyDisk| store_kit::options_by(disk, &clock);
         let disk = FaultyDisk::new(1);
         let db = Db::open(options(&disk)).unwrap();
         let data = db
@@ -317,6 +322,8 @@ fn what_a_compaction_has_dropped_does_not_come_back_from_the_log() {
         data.put(b"a", b"stays", Durability::Synced).unwrap();
         data.put(b"k", b"goes", Durability::Synced).unwrap();
         end(&data).unwrap();
+        db.flush().unwrap();
+        clock.advance(Duration::from_secs(120));
         data.compact().unwrap();
         while let Some(job) = db.next_job() {
             db.run(job).unwrap();
@@ -363,5 +370,17 @@ fn what_verify_has_found_is_shown_while_the_file_is_in_use() {
     for name in db.keyspaces() {
         db.drop_keyspace(&name).unwrap();
     }
+    assert_eq!(db.statistics().damaged_tables, []);
+}
+
+#[test]
+fn what_verify_has_found_in_the_log_is_shown_until_that_is_written_out() {
+    let (disk, _) = closed_store();
+    let db = Db::open(options(&disk)).unwrap();
+    let old_logs = files_of(&disk, ".log").into_iter().rev().skip(1);
+    old_logs.for_each(|log| damage(&disk, &log, "zeros", 4096));
+    assert!(!db.verify().unwrap().is_clean());
+    assert_ne!(db.statistics().damaged_tables, []);
+    db.flush().unwrap();
     assert_eq!(db.statistics().damaged_tables, []);
 }

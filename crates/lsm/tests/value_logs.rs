@@ -280,3 +280,56 @@ fn writers_who_outrun_the_flush_are_slowed_before_they_are_stopped() {
     store.work();
     assert_eq!(store.db.write_delay(), None);
 }
+
+#[test]
+fn a_checkpoint_needs_of_a_log_what_all_its_tables_do() {
+    let store = Store::new(SEPARATED);
+    store.put((0..307).map(|i| i * 100 % 307), 0);
+    for log in store.logs() {
+        let whole = store.disk.read_file(&log).unwrap();
+        store.disk.write_file(&log, &whole[..whole.len() - 1]);
+        assert!(store.db.checkpoint("/copy".as_ref()).is_err(), "{log}");
+        store.disk.write_file(&log, whole);
+    }
+    store.db.checkpoint("/copy".as_ref()).unwrap();
+}
+
+#[test]
+fn values_count_as_written_and_fill_logs_no_longer_than_tables() {
+    let store = Store::new(SEPARATED);
+    for i in 0..100 {
+        store
+            .data
+            .put(&key(i), &value(i, 0), Durability::Buffered)
+            .unwrap();
+    }
+    store.db.flush().unwrap();
+    assert_eq!((store.db.statistics().flushes, store.logs().len()), (1, 2));
+    assert!(store.written() > 100 * VALUE_LEN as u64);
+}
+
+#[test]
+fn a_flush_that_fails_leaves_no_log_behind() {
+    let store = Store::new(SEPARATED);
+    store
+        .data
+        .put(b"k", &value(0, 0), Durability::Buffered)
+        .unwrap();
+    let full = Failure::for_good(Class::Writes, 1, Fault::NoSpace).of(".sst");
+    store.disk.set_plan(FaultPlan::fail(full));
+    store.db.flush().unwrap_err();
+    assert_eq!(store.logs(), [""; 0]);
+}
+
+#[test]
+fn garbage_does_not_hide_from_a_checkpoint_that_a_log_was_cut() {
+    let store = Store::new(SEPARATED);
+    store.put(0..50, 1);
+    (2..6).for_each(|round| store.put(0..5, round));
+    assert!(store.statistics().value_log_garbage_bytes > 1000);
+    let log = store.logs().remove(0);
+    let mut bytes = store.disk.read_file(&log).unwrap();
+    bytes.pop();
+    store.disk.write_file(&log, bytes);
+    assert!(store.db.checkpoint("/copy".as_ref()).is_err());
+}

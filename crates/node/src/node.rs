@@ -490,8 +490,13 @@ impl Node {
                 continue;
             }
             let (written, now) = (bytes.written(), self.shared.clock.monotonic());
-            if bytes.is_merging_due(limit, now) && store.compact(&namespace) {
-                bytes.merged(written, now);
+            // On a full disk the engine merges by itself, as far as that fits.
+            if !bytes.is_merging_due(limit, now) || store.db().is_disk_full() {
+                continue;
+            }
+            match store.compact(&namespace) {
+                true => bytes.merged(written, now),
+                false => bytes.merging_failed(self.shared.clock.monotonic()),
             }
         }
     }

@@ -322,7 +322,7 @@ fn render_tables(engine: &Statistics, page: &mut Page) {
     page.single(
         "ringwood_damaged_tables",
         "gauge",
-        "Tables and value logs in which compactions or verify met damage.",
+        "Files in which compactions or verify met damage.",
         engine.damaged_tables.len(),
     );
     page.family("ringwood_tables", "gauge", "Tables, by level.");

@@ -31,10 +31,10 @@ fn allocations(mut bench: Bench) -> f64 {
 #[test]
 fn requests_allocate_little_more_than_constant_answers_do() {
     for (load, more) in [
-        (Load::Get, 3.5),
-        (Load::GetCached, 3.5),
-        (Load::GetWithToken, 3.5),
-        (Load::Put, 11.0),
+        (Load::Get, 1.5),
+        (Load::GetCached, 1.5),
+        (Load::GetWithToken, 1.5),
+        (Load::Put, 9.0),
     ] {
         let ringwood = allocations(Bench::of_node(load));
         let bare = allocations(Bench::of_constants(load));

@@ -134,14 +134,12 @@ impl ClientError {
                 "TOO_MANY_SIBLINGS" => {
                     Some("read the key, and write with the context that comes with it")
                 }
-                "DISK_FULL" => Some(
-                    "make room on the server's disk; reads and deletes go on, and writes resume by themselves",
-                ),
+                "DISK_FULL" => Some("make room on that disk; the server needs no restart"),
                 "STORE_FAILED" => {
                     Some("the disk failed; look at the server's log, then restart it")
                 }
                 "CORRUPT_DATA" => {
-                    Some("stop the server and run `ringwood verify` on its directory")
+                    Some("run `ringwood verify` on its directory, before the server is stopped")
                 }
                 "OVERLOADED" | "WRITES_STALLED" | "UNAVAILABLE" | "RATE_LIMITED" => {
                     Some("try again in a moment")

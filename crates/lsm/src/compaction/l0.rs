@@ -38,7 +38,7 @@ impl<'a> Picker<'a> {
         top: usize,
         kind: CompactionKind,
     ) -> Option<CompactionPlan> {
-        let mut taken = self.with_all_below(seed, top)?;
+        let taken = self.with_all_below(seed, top)?;
         let span = Span::of_all(taken.iter().copied())?;
         let base = self.shape.base;
         let below: Vec<_> = self.overlapping(base, span).collect();
@@ -47,13 +47,19 @@ impl<'a> Picker<'a> {
             return self.admitted(CompactionKind::TrivialMove, inputs, base);
         }
         let rewritten = Span::of_all(below.iter().copied());
-        self.take_along(
-            &mut taken,
-            rewritten.map_or(span, |below| below.union(span)),
-            below.iter().map(|table| table.len).sum(),
-        );
-        let inputs = vec![(0, cloned(&taken)), (base, cloned(&below))];
-        self.admitted(kind, inputs, base)
+        let rewritten = rewritten.map_or(span, |below| below.union(span));
+        let below_len: u64 = below.iter().map(|table| table.len).sum();
+        let plan = |len_max| {
+            let mut taken = taken.clone();
+            self.take_along(&mut taken, rewritten, len_max);
+            self.admitted(
+                kind,
+                vec![(0, cloned(&taken)), (base, cloned(&below))],
+                base,
+            )
+        };
+        // Where deletes are among them, less comes of all tables than of some.
+        plan(u64::MAX).or_else(|| plan(self.room?.saturating_sub(below_len)))
     }
 
     /// A plan that takes down the newest table that is `wanted` and can go.
@@ -84,11 +90,10 @@ impl<'a> Picker<'a> {
         free.then_some(taken)
     }
 
-    /// Adds tables of L0 that fit into the range which is rewritten anyway, where `below_len` bytes lie below,
-    /// and into the room there is.
-    fn take_along(&self, taken: &mut Vec<&'a Arc<Table>>, rewritten: Span<'_>, below_len: u64) {
+    /// Adds tables of L0 that fit into the range which is rewritten anyway, until they have `len_max` bytes together.
+    fn take_along(&self, taken: &mut Vec<&'a Arc<Table>>, rewritten: Span<'_>, len_max: u64) {
         let sublevels = self.version.sublevels();
-        let mut len = below_len + taken.iter().map(|table| table.len).sum::<u64>();
+        let mut len = taken.iter().map(|table| table.len).sum::<u64>();
         for (i, run) in sublevels.iter().enumerate() {
             for table in run.overlapping(rewritten.start, rewritten.end) {
                 let span = Span::of(table);
@@ -97,7 +102,7 @@ impl<'a> Picker<'a> {
                     .iter()
                     .flat_map(|run| run.overlapping(span.start, span.end));
                 if span.is_within(rewritten)
-                    && self.room.is_none_or(|room| len + table.len <= room)
+                    && len + table.len <= len_max
                     && !self.running.is_busy(table)
                     && !is_taken(table)
                     && older.all(is_taken)
@@ -120,7 +125,7 @@ impl<'a> Picker<'a> {
     ///
     /// The tables are all those of a stretch of time: whatever is not among them is older than them
     /// all or newer than them all, and so stays below or above the outcome.
-    pub(crate) fn pick_intra_l0(&self) -> Option<CompactionPlan> {
+    pub(super) fn pick_intra_l0(&self) -> Option<CompactionPlan> {
         if self.version.sublevels().len() < self.options.l0_trigger + INTRA_EXCESS {
             return None;
         }

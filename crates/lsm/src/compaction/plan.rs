@@ -15,6 +15,11 @@ use crate::files::FileNumber;
 use crate::manifest::{LEVELS, Table, Version, end_of};
 use crate::sstable::References;
 
+/// After so long a compaction for which there was too little room is tried again with as little: what held
+/// changes back, say a snapshot, may be gone. Sooner where more deletes have come to it.
+const TOO_LARGE_FOR_MS: u64 = 60_000;
+const TOO_LARGE_WITH_MORE_DELETES_FOR_MS: u64 = 5_000;
+
 /// Why tables are compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum CompactionKind {
@@ -197,7 +202,7 @@ pub(crate) struct InProgress {
     busy: BTreeSet<FileNumber>,
     /// Tables and value logs found damaged: set aside until the store is opened again.
     damaged: BTreeMap<FileNumber, Corruption>,
-    /// Tables for which there was less room than expected to be enough, and until when that counts.
+    /// Tables for which there was less room than expected to be enough, and when that was.
     too_large: BTreeMap<FileNumber, u64>,
     issued: u64,
     /// A version in which nothing was to be done, and until when that is believed, on the monotonic clock.
@@ -265,20 +270,25 @@ impl InProgress {
         self.damaged.insert(table, damage);
     }
 
-    /// Notes that a plan took more room than there was: what was expected of it was too little. Until then
+    /// Notes that a plan took more room than there was: what was expected of it was too little. For a while
     /// its tables go down only where there is room for all, so that others have their turn.
-    pub(crate) fn note_too_large(&mut self, plan: &CompactionPlan, now_ms: u64, until_ms: u64) {
-        self.too_large.retain(|_, until| *until > now_ms);
-        let tables = plan.going_down().map(|table| (table.number, until_ms));
+    pub(crate) fn note_too_large(&mut self, plan: &CompactionPlan, now_ms: u64) {
+        self.too_large
+            .retain(|_, then| now_ms.saturating_sub(*then) < TOO_LARGE_FOR_MS);
+        let tables = plan.going_down().map(|table| (table.number, now_ms));
         self.too_large.extend(tables);
     }
 
     /// Bytes that may come of a plan, as far as it is known.
     pub(super) fn expected_len(&self, plan: &CompactionPlan, now_ms: u64) -> u64 {
-        let is_too_large = |table: &Arc<Table>| {
-            let until = self.too_large.get(&table.number);
-            until.is_some_and(|until| *until > now_ms)
+        let failed_at = |table: &Arc<Table>| self.too_large.get(&table.number);
+        let is_news = |table: &Arc<Table>| failed_at(table).is_none() && table.removes();
+        let counts_ms = match plan.going_down().any(is_news) {
+            true => TOO_LARGE_WITH_MORE_DELETES_FOR_MS,
+            false => TOO_LARGE_FOR_MS,
         };
+        let is_too_large =
+            |table| failed_at(table).is_some_and(|then| now_ms.saturating_sub(*then) < counts_ms);
         match plan.kind != CompactionKind::TrivialMove && plan.going_down().any(is_too_large) {
             true => plan.input_len(),
             false => plan.expected_len(),
@@ -397,16 +407,22 @@ mod tests {
         let (above, below) = (counted(1, 10, 5, 0), counted(2, 15, 0, 0));
         let leveled = merge(CompactionKind::Leveled, &above, &below);
         let mut running = InProgress::default();
-        running.note_too_large(&leveled, 5, 10);
-        assert_eq!(running.expected_len(&leveled, 9), 2500);
-        assert_eq!(running.expected_len(&leveled, 10), 1875);
+        running.note_too_large(&leveled, 5);
+        assert_eq!(running.expected_len(&leveled, 60_004), 2500);
+        assert_eq!(running.expected_len(&leveled, 60_005), 1875);
+        for (deletes, is_tried) in [(0, false), (5, true)] {
+            let mut more = leveled.clone();
+            more.inputs[0].1.push(counted(4, 5, deletes, 0));
+            assert_eq!(running.expected_len(&more, 5_004), 3000);
+            assert_eq!(running.expected_len(&more, 5_005) < 3000, is_tried);
+        }
         let moved = merge(CompactionKind::TrivialMove, &above, &below);
         assert_eq!(running.expected_len(&moved, 9), 0);
         let other = merge(CompactionKind::Leveled, &counted(3, 10, 5, 0), &below);
         assert_eq!(running.expected_len(&other, 9), 1875);
-        running.note_too_large(&other, 9, 20);
+        running.note_too_large(&other, 60_004);
         assert_eq!(running.too_large.len(), 2);
-        running.note_too_large(&other, 10, 20);
+        running.note_too_large(&other, 60_005);
         assert_eq!(running.too_large.len(), 1, "the first counts no more");
     }
 

@@ -113,10 +113,18 @@ impl<'a> Picker<'a> {
         .pick_what_frees()
     }
 
+    /// The next compaction that is worth a part of the room which is kept for deletes: one that leaves little of what it
+    /// reads, or that keeps L0 from stopping them.
+    pub(crate) fn pick_as_last_resort(&self) -> Option<CompactionPlan> {
+        let frees_much = |plan: &CompactionPlan| plan.expected_len() <= plan.input_len() / 2;
+        self.pick_for_room()
+            .filter(frees_much)
+            .or_else(|| self.pick_intra_l0())
+    }
+
     fn pick_what_frees(&self) -> Option<CompactionPlan> {
-        let removes = |table: &Table| table.deletes > 0 || table.range_deletes > 0;
         self.pick_where(CompactionKind::Tombstones, |level, table| {
-            (level < BOTTOM && removes(table)) || self.deletes_weigh(level, table)
+            (level < BOTTOM && table.removes()) || self.deletes_weigh(level, table)
         })
         .or_else(|| self.pick_where(CompactionKind::Expired, |l, t| self.has_expired(l, t)))
         .or_else(|| self.pick_garbage_first(0.0))
@@ -232,7 +240,7 @@ impl<'a> Picker<'a> {
             return false;
         }
         let is_bottom = !(level + 1..=BOTTOM).any(|l| self.overlapping(l, span).next().is_some());
-        let droppable = table.deletes > 0 || table.range_deletes > 0 || self.any_expired(table);
+        let droppable = table.removes() || self.any_expired(table);
         let grandparents = || -> u64 {
             let tables = self.overlapping(level + 1, span);
             tables.map(|table| table.weight()).sum()
@@ -436,9 +444,8 @@ impl Picker<'_> {
             Some(level) => self.manual_level(level, wanted),
             None => {
                 let stale = |table: &Table| {
-                    let droppable = table.deletes > 0 || table.range_deletes > 0;
                     let old = table.number < wish.since;
-                    let drops = old && (droppable || self.any_expired(table));
+                    let drops = old && (table.removes() || self.any_expired(table));
                     wanted(table) && (drops || self.is_untidy(table, wish.since))
                 };
                 let bottom = self.version.level(BOTTOM).overlapping(span.start, span.end);

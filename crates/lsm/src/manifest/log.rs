@@ -181,6 +181,11 @@ impl Manifest {
         &self.state
     }
 
+    /// The file that is in force.
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// The store's one source of file numbers.
     pub(crate) fn numbers(&self) -> &Arc<FileNumbers> {
         &self.numbers

@@ -134,6 +134,7 @@ fn list_4_gets_by_the_index_find_what_a_search_does() {
         if seq == 0 {
             let large = InternalKey::new(b"large", SeqNo::new(1), Kind::Put);
             memtable.insert(large, &vec![0; 4 << 20]);
+            assert!(memtable.memory_used() >= memtable.filled() + super::index::LEN);
             continue;
         }
         for user in (0..keys).filter(|n| (n + seq) % 7 < 3).map(user) {

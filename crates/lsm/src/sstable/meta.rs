@@ -44,6 +44,11 @@ pub(crate) struct TableMeta {
 }
 
 impl TableMeta {
+    /// Whether it has deletes of any kind.
+    pub(crate) fn removes(&self) -> bool {
+        self.deletes > 0 || self.range_deletes > 0
+    }
+
     /// A table without entries.
     pub(crate) fn empty(number: FileNumber, created_at_ms: u64) -> Self {
         Self {

@@ -188,8 +188,7 @@ impl Store {
                     .any(|one| one.table.last_seq() > synced)
         };
         let removes = |table: &TableMeta| {
-            Some(table.last_seq) > synced
-                && (table.deletes + table.range_deletes > 0 || table.deadlines.is_some())
+            Some(table.last_seq) > synced && (table.removes() || table.deadlines.is_some())
         };
         // A log that is kept for feeds must have all that tables have.
         if self.log_len_kept() == 0

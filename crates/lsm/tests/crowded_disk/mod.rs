@@ -21,6 +21,17 @@ enum End {
 }
 
 impl Store {
+    /// Half of a disk of so many MiB is stored, and has rested, so little is kept aside.
+    fn rested(capacity: u64, value_len: usize) -> Self {
+        let mut store = Self::new(capacity * MIB, value_len);
+        while store.next * (value_len as u64) < capacity * MIB / 2 && store.put() {
+            store.work();
+        }
+        store.db().flush().unwrap();
+        (0..3).for_each(|_| store.rest());
+        store
+    }
+
     fn free(&self) -> u64 {
         self.disk.available_space("store".as_ref()).unwrap()
     }
@@ -438,37 +449,146 @@ fn a_quota_that_is_raised_is_noticed() {
     assert!(more > 2500, "{more} values of {}", store.stored.len());
 }
 
-/// The store has rested, so it keeps little aside; each delete takes a page of log, and they come in no order.
+/// Each delete takes a page of log. In key order their tables lie side by side in L0, otherwise one upon the other.
 #[test]
-fn reserve_2_the_log_leaves_room_to_write_deletes_out() {
-    for (capacity, value_len, at_once) in [
+fn space_2_whoever_deletes_all_on_a_crowded_disk_has_room() {
+    let stores = [
         (12, 1_000, 16),
         (12, 3_000, 5_000),
         (48, 3_000, 50),
         (24, 20_000, 300),
-    ] {
-        let mut store = Store::new(capacity * MIB, value_len);
-        while store.next * (value_len as u64) < capacity * MIB / 2 && store.put() {
-            store.work();
-        }
-        store.db().flush().unwrap();
-        (0..3).for_each(|_| store.rest());
-        store.crowd();
-        for number in 0..store.next {
-            if store.try_delete(number) != End::Deleted {
-                store.rest();
-                let end = store.try_delete(number);
-                assert_eq!(
-                    end,
-                    End::Deleted,
-                    "{number} of {value_len} bytes on {capacity} MiB"
-                );
+    ];
+    for (capacity, value_len, at_once) in stores {
+        for is_in_order in [false, true] {
+            println!("{value_len} bytes on {capacity} MiB, in order: {is_in_order}");
+            let mut store = Store::rested(capacity, value_len);
+            store.crowd();
+            let mut numbers: Vec<_> = (0..store.next).collect();
+            if is_in_order {
+                // They lie over all keys, and under all deletes.
+                delete_in_a_burst(&store, 8, Durability::Synced);
+                numbers = store.in_key_order();
             }
-            if number % at_once == 0 {
-                store.work();
-                store.clock.advance(Duration::from_millis(20));
+            for (at, number) in numbers.into_iter().enumerate() {
+                if store.try_delete(number) != End::Deleted {
+                    store.rest();
+                    assert_eq!(store.try_delete(number), End::Deleted);
+                }
+                if at % at_once == 0 {
+                    store.work();
+                    store.clock.advance(Duration::from_millis(20));
+                }
             }
+            store.empty();
         }
-        store.empty();
     }
+}
+
+#[test]
+fn reserve_2_one_large_batch_does_not_take_it_all() {
+    let mut store = Store::rested(24, 3_000);
+    store.crowd();
+    let mut batch = Batch::new();
+    for number in 0..500 {
+        batch
+            .delete(store.data().id(), &store.value(number))
+            .unwrap();
+    }
+    let refused = store.db().write(&batch, Durability::Synced).unwrap_err();
+    assert!(refused.is_disk_full(), "{refused}");
+    store.empty();
+}
+
+/// No work has failed: what would not fit is not begun.
+#[test]
+fn space_3_who_is_stopped_for_long_hears_that_the_disk_is_full() {
+    let mut store = Store::new(24 * MIB, 5_000);
+    while store.data().delete(b"k", Durability::Synced).is_ok() {
+        store.db().flush().unwrap();
+    }
+    let refusal_after = |store: &Store, seconds| {
+        store.clock.advance(Duration::from_secs(seconds));
+        let mut batch = Batch::new();
+        batch.delete(store.data().id(), b"k").unwrap();
+        store.db().submit(&batch, Durability::Synced).unwrap_err()
+    };
+    assert!(matches!(refusal_after(&store, 10), Error::Stalled));
+    store.crowd();
+    store.kill();
+    assert!(matches!(refusal_after(&store, 9), Error::Stalled));
+    assert!(refusal_after(&store, 1).is_disk_full());
+}
+
+#[test]
+fn a_small_store_keeps_a_fourth_aside_up_to_a_limit() {
+    for capacity in [12, 40] {
+        let reserve = Store::rested(capacity, 3_000)
+            .disk
+            .file_len("store/RESERVE".as_ref())
+            .unwrap();
+        assert!((2 * MIB..=4 * MIB).contains(&reserve), "{reserve}");
+    }
+}
+
+/// The clock stands still: work that rests does so for ever.
+#[test]
+fn a_flush_that_is_given_of_the_reserve_is_tried_again_at_once() {
+    let mut store = Store::rested(12, 3_000);
+    store.close();
+    store.db = Some(
+        Db::open(Options {
+            threads: 1,
+            ..store.options()
+        })
+        .unwrap(),
+    );
+    store.delete(0);
+    store.crowd();
+    let _ = store.db().flush();
+    let is_written = |_| {
+        std::thread::sleep(Duration::from_millis(1));
+        store.db().statistics().keyspaces[0].sealed_memtables == 0
+    };
+    assert!((0..30_000).any(is_written));
+}
+
+/// Puts lie over all of the store, which there is no room to rewrite.
+#[test]
+fn reserve_1_tables_that_stop_deletes_are_merged_among_themselves() {
+    let mut store = Store::rested(12, 3_000);
+    let mut batch = Batch::new();
+    for key in [[0; 9], [255; 9]] {
+        batch.put(store.data().id(), &key, b"").unwrap();
+    }
+    while store.db().write(&batch, Durability::Synced).is_ok() {
+        store.db().flush().unwrap();
+    }
+    store.crowd();
+    store.kill();
+    store.crowd();
+    assert_eq!(store.try_delete(0), End::Deleted);
+}
+
+/// Deletes keys that are not there until one is refused. Long ones take as much room in a table as in the log.
+fn delete_in_a_burst(store: &Store, key_len: usize, durability: Durability) {
+    let delete = |number| {
+        store
+            .data()
+            .delete(&store.value(number)[..key_len], durability)
+            .err()
+    };
+    let refused = (0..100_000).find_map(delete).unwrap();
+    assert!(refused.is_disk_full(), "{refused}");
+}
+
+#[test]
+fn reserve_2_a_burst_of_deletes_can_be_written_out() {
+    let mut store = Store::rested(12, 3_000);
+    store.crowd();
+    delete_in_a_burst(&store, 1_000, Durability::Buffered);
+    let sealed = |store: &Store| store.db().statistics().keyspaces[0].sealed_memtables;
+    assert_eq!(sealed(&store), 1, "more would stop all writing");
+    store.rest();
+    store.db().flush().unwrap();
+    assert_eq!(store.try_delete(0), End::Deleted);
 }

@@ -23,6 +23,8 @@ const WORTH_MERGING: u64 = 8;
 /// bytes a second than these, and is not done more often.
 const MERGED_PER_SECOND: u64 = 4 << 20;
 const MERGED_EVERY_SECONDS: u64 = 10;
+/// A merge that failed has most likely filled the disk, for everybody.
+const REST_AFTER_FAILURE: Duration = Duration::from_secs(300);
 
 /// A token bucket that holds one second's worth, full when it is made.
 #[derive(Debug, Default)]
@@ -105,7 +107,7 @@ pub(crate) struct Tally {
     elsewhere: AtomicI64,
     /// So much was written since its tables were merged: as much of them may be superfluous.
     written: AtomicU64,
-    /// When that was, in monotonic seconds.
+    /// When that was, in monotonic seconds; after a failure, when it may be tried again.
     merged_at: AtomicU64,
     /// What marked the state of the store when `put` began to count.
     since: AtomicU64,
@@ -162,7 +164,9 @@ impl Tally {
     /// Whether its tables should be merged, where it has reached `limit`; `now` is monotonic.
     pub(crate) fn is_merging_due(&self, limit: u64, now: Duration) -> bool {
         let (written, here) = (self.written(), self.here());
-        let waited = now.as_secs().saturating_sub(self.merged_at.load(Relaxed));
+        let Some(waited) = now.as_secs().checked_sub(self.merged_at.load(Relaxed)) else {
+            return false;
+        };
         written > 0
             && (written >= limit.min(here) / WORTH_MERGING
                 || waited >= (here / MERGED_PER_SECOND).max(MERGED_EVERY_SECONDS))
@@ -172,6 +176,10 @@ impl Tally {
     pub(crate) fn merged(&self, written: u64, now: Duration) {
         self.merged_at.store(now.as_secs(), Relaxed);
         self.written.fetch_sub(written, Relaxed);
+    }
+
+    pub(crate) fn merging_failed(&self, now: Duration) {
+        self.merged(0, now + REST_AFTER_FAILURE);
     }
 
     /// Counts what is put.
@@ -253,5 +261,18 @@ mod tests {
         assert_eq!(tally.bytes(), 120, "it lies in memory still");
         tally.measure(115, 8);
         assert_eq!(tally.bytes(), 115);
+    }
+
+    #[test]
+    fn merging_is_due_at_once_for_much_later_for_little_and_never_for_nothing() {
+        let (tally, limit) = (Tally::default(), 400 << 20);
+        tally.measure(limit, 1);
+        tally.merged(tally.written(), START);
+        let is_due = |seconds| tally.is_merging_due(limit, START + Duration::from_secs(seconds));
+        assert!(!is_due(1000));
+        tally.shorten(1);
+        assert!(!is_due(99) && is_due(100));
+        tally.shorten(50 << 20);
+        assert!(is_due(0));
     }
 }

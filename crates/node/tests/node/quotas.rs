@@ -379,3 +379,25 @@ fn bytes_count_once_in_a_cluster_also_at_a_node_that_has_none_of_them() {
         assert_eq!([0, 1, 2].map(|at| cluster.admits(at)), [has_room; 3]);
     }
 }
+
+/// Each try fills the disk, and has other compactions rest.
+#[test]
+fn a_merge_that_fails_is_not_tried_again_and_again() {
+    let (world, _) = with_full_namespace(&SeededRandom::new(1));
+    rest(&world, 100);
+    world.delete("full", "0");
+    world.node().engine().flush().unwrap();
+    let used = world
+        .disk
+        .paths()
+        .into_iter()
+        .filter_map(|path| world.disk.read_file(path));
+    let used: usize = used.map(|bytes| bytes.len()).sum();
+    world.disk.set_capacity(Some(used as u64 + 10_000));
+    for _ in 0..100 {
+        world.pass(1);
+        world.node().sweep(world.node().now());
+        world.node().make_room();
+    }
+    assert_eq!(world.node().engine().statistics().job_failures, 1);
+}

@@ -243,3 +243,16 @@ async fn a_silent_http2_connection_is_told_goodbye() {
         "GOAWAY before the end"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_http2_connection_has_few_streams() {
+    let server = Running::with(ServerConfig::default()).await;
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
+    stream
+        .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+        .await
+        .unwrap();
+    let (_, settings) = frame(&mut stream).await.unwrap();
+    let streams = settings.chunks(6).find_map(|one| one.strip_prefix(&[0, 3]));
+    assert_eq!(streams, Some(&32_u32.to_be_bytes()[..]));
+}

@@ -223,7 +223,9 @@ impl Store {
         // For the segment, and for writing out what it will hold as well.
         let wanted = 2 * len.max(FIRST_LEN) + self.unflushed_len() as u64;
         let has_spare = lock(&self.log.segments).has_spare(len);
-        if has_spare || !self.has_unflushed() || self.room_with_reserve() >= wanted {
+        // Where all is written out, a short one takes the place of the present.
+        let replaces = len <= FIRST_LEN && !self.has_unflushed();
+        if has_spare || replaces || self.room_with_reserve() >= wanted {
             return Ok(());
         }
         Err(self.disk_full())

@@ -1,6 +1,7 @@
 //! When the garbage of value logs has its turn.
 
 use super::*;
+use crate::error::{Corruption, CorruptionKind};
 use crate::manifest::{ValueLog, ValueLogs};
 use crate::options::ValueLogOptions;
 use crate::sstable::ValueLogMeta;
@@ -66,4 +67,104 @@ fn values_move_along_with_a_compaction_only_where_there_is_room() {
     let needed = plan(None).input_len();
     assert_eq!(plan(Some(needed)).drained.len(), LIVE_LEN);
     assert_eq!(plan(Some(needed - 1)).drained.len(), 0);
+}
+
+/// Tables side by side in a level. For each log, from [`LOG`] on: its garbage, and what each of its tables points to.
+fn side_by_side(level: usize, logs: &[(u64, &[u64])]) -> Version {
+    let (mut tables, mut made, mut key) = (Vec::new(), Vec::new(), 100_u8);
+    for ((garbage_len, lens), number) in logs.iter().zip((LOG.get()..).map(FileNumber::new)) {
+        for len in *lens {
+            key += 1;
+            let mut table = meta(key.into(), [&[key], &[key]], [key.into(); 2]);
+            table.references.add(number, *len);
+            tables.push((level, of(table)));
+        }
+        let len = garbage_len + lens.iter().sum::<u64>();
+        made.push(ValueLog::new(
+            Arc::new(ValueLogMeta { number, len }),
+            Arc::default(),
+        ));
+    }
+    let (logs, _) = ValueLogs::default().with(made, &tables, &[]);
+    Version::load(tables).unwrap().pointing_into(logs)
+}
+
+/// How many tables the collector rewrites next.
+fn collected(version: &Version, running: &InProgress, room: Option<u64>) -> usize {
+    let options = KeyspaceOptions {
+        table_len: 12_000,
+        ..a_fifth_may_be_garbage()
+    };
+    let picker = Picker {
+        room,
+        ..Picker::new(version, &options, running, 0, SeqNo::MAX)
+    };
+    let plan = picker.pick_garbage(picker.garbage_max());
+    plan.map_or(0, |plan| plan.tables().count())
+}
+
+#[test]
+fn the_cheapest_log_is_collected_when_it_is_due_in_steps_that_fit() {
+    let next = |level, logs: &[(u64, &[u64])], room| {
+        collected(&side_by_side(level, logs), &InProgress::default(), room)
+    };
+    let little: [(u64, &[u64]); 2] = [(10_000, &[10_000]), (0, &[100_000])];
+    assert_eq!(next(6, &little, None), 0, "a twelfth is borne");
+    assert_eq!(
+        next(6, &little, Some(1 << 20)),
+        1,
+        "not where room is tight"
+    );
+    assert_eq!(next(6, &[(9000, &[9000]), (90_000, &[9000; 2])], None), 2);
+    assert_eq!(next(6, &[(300_000, &[12_000; 30])], None), 12);
+    assert_eq!(next(0, &[(9000, &[9000])], None), 1);
+    let uneven: [(u64, &[u64]); 1] = [(20_000, &[1000, 19_000])];
+    let steps = [19_000, 21_000, 23_000].map(|room| next(6, &uneven, Some(room)));
+    assert_eq!(steps, [0, 1, 2]);
+}
+
+#[test]
+fn values_3_the_garbage_of_a_damaged_log_has_nothing_rewritten() {
+    let version = side_by_side(6, &[(90_000, &[9000]), (100, &[9000])]);
+    let mut running = InProgress::default();
+    assert_eq!(collected(&version, &running, None), 1);
+    running.set_aside(
+        LOG,
+        Corruption::new("log".as_ref(), 0, CorruptionKind::Truncated),
+    );
+    assert_eq!(collected(&version, &running, None), 0);
+}
+
+#[test]
+fn a_ripe_log_is_emptied_on_the_way_only_by_half_or_more() {
+    let (options, running) = (a_fifth_may_be_garbage(), InProgress::default());
+    let moved = |logs: &[(u64, &[u64])]| {
+        let version = side_by_side(5, logs);
+        let inputs = vec![(5, version.level(5).tables()[..2].to_vec())];
+        let picker = Picker::new(&version, &options, &running, 0, SeqNo::MAX);
+        let plan = picker.admitted(CompactionKind::Tombstones, inputs, 6);
+        plan.unwrap().drained.len()
+    };
+    assert_eq!(moved(&[(90_000, &[1000; 4])]), 2000);
+    assert_eq!(moved(&[(90_000, &[1000; 5])]), 0);
+}
+
+#[test]
+fn values_3_thin_values_are_gathered_only_on_their_way_down() {
+    let (options, running) = (a_fifth_may_be_garbage(), InProgress::default());
+    let mut table = meta(1, [b"a", b"z"], [1, 1]);
+    let logs = [(LOG, LIVE_LEN), (FileNumber::new(10), 100)].map(|(number, len)| {
+        table.references.add(number, len);
+        ValueLog::new(Arc::new(ValueLogMeta { number, len }), Arc::default())
+    });
+    let tables = [(5, of(table))];
+    let (logs, _) = ValueLogs::default().with(logs, &tables, &[]);
+    let version = Version::load(tables).unwrap().pointing_into(logs);
+    let picker = Picker::new(&version, &options, &running, 0, SeqNo::MAX);
+    let moved = [5, 6].map(|to| {
+        let inputs = vec![(5, version.level(5).tables().to_vec())];
+        let plan = picker.admitted(CompactionKind::Tombstones, inputs, to);
+        plan.unwrap().drained.len()
+    });
+    assert_eq!(moved, [0, 100]);
 }
