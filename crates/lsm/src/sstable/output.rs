@@ -12,6 +12,8 @@ use crate::files::FileNumber;
 
 /// Bytes gathered before they are written.
 const BUFFER_LEN: usize = 256 << 10;
+/// Bytes after which a file is synced while it is written. Whatever else needs the disk, the log above all, waits behind no more.
+const SYNCED_EVERY: u64 = 4 << 20;
 
 pub(super) struct Output {
     file: Arc<dyn DiskFile>,
@@ -19,6 +21,7 @@ pub(super) struct Output {
     number: FileNumber,
     buffer: Vec<u8>,
     written: u64,
+    synced: u64,
 }
 
 impl Output {
@@ -32,6 +35,7 @@ impl Output {
             number,
             buffer: Vec::with_capacity(BUFFER_LEN + BUFFER_LEN / 16),
             written: 0,
+            synced: 0,
         })
     }
 
@@ -74,6 +78,9 @@ impl Output {
         if self.buffer.len() >= BUFFER_LEN {
             self.flush()?;
         }
+        if self.written - self.synced >= SYNCED_EVERY {
+            self.sync()?;
+        }
         Ok(BlockHandle {
             offset,
             len: len_u32(len),
@@ -90,12 +97,15 @@ impl Output {
         Ok(())
     }
 
+    fn sync(&mut self) -> Result<()> {
+        self.synced = self.written;
+        self.file.sync().map_err(|error| self.failed("sync", error))
+    }
+
     /// Writes the rest and syncs; returns the file's length.
     pub(super) fn finish(mut self) -> Result<u64> {
         self.flush()?;
-        self.file
-            .sync()
-            .map_err(|error| self.failed("sync", error))?;
+        self.sync()?;
         Ok(self.written)
     }
 
