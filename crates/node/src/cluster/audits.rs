@@ -65,6 +65,34 @@ impl Audits {
         audit.is_wanted &= audit.round.up_to.is_some();
         Some((partition, audit.round.up_to.clone()))
     }
+
+    fn ended(&mut self, now: Time, result: Result<Audited, Failure>, throughput: u64) {
+        self.is_running = false;
+        // One that has failed is still due when it is repaired next.
+        let (Some(partition), Ok(span)) = (self.queue.pop_front(), result) else {
+            return;
+        };
+        let micros = span.len.saturating_mul(1_000_000) / throughput.max(1);
+        self.rests_until = now.after(Duration::from_micros(micros) * PARTS_OF_THROUGHPUT);
+        let audit = self.partitions.entry(partition).or_default();
+        audit.round.mended += span.mended;
+        audit.round.disputed += span.disputed;
+        audit.round.up_to = span.up_to;
+        if audit.round.up_to.is_some() {
+            return self.queue.push_front(partition);
+        }
+        let Audited {
+            mended, disputed, ..
+        } = std::mem::take(&mut audit.round);
+        // A dispute that a second round finds again waits for a person.
+        let before = audit.last.replace((now, disputed));
+        let is_settled = disputed == 0 || before.is_some_and(|(_, before)| before == disputed);
+        if mended > 0 {
+            tracing::warn!(%partition, keys = mended, "this node had lost versions without a sign, and has them again: look at its disk and its memory");
+        } else if is_settled && !audit.is_wanted {
+            audit.due = now.after(AUDIT_EVERY);
+        }
+    }
 }
 
 impl Cluster {
@@ -93,31 +121,42 @@ impl Cluster {
     }
 
     pub(super) fn audited(&mut self, now: Time, result: Result<Audited, Failure>) {
-        let audits = &mut self.audits;
-        audits.is_running = false;
-        // One that has failed is still due when it is repaired next.
-        let (Some(partition), Ok(span)) = (audits.queue.pop_front(), result) else {
-            return;
+        self.audits
+            .ended(now, result, self.settings.streaming_throughput);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PARTITION: PartitionId = PartitionId::new(0);
+
+    /// Whether a repair is followed by an audit. That finds so many disputes.
+    fn round(audits: &mut Audits, disputed: u64, meanwhile: fn(&mut Audits)) -> bool {
+        audits.repaired(Time::ZERO, PARTITION);
+        let begins = audits.next(Time::ZERO).is_some();
+        meanwhile(audits);
+        let found = Audited {
+            disputed,
+            ..Audited::default()
         };
-        let micros = span.len.saturating_mul(1_000_000) / self.settings.streaming_throughput.max(1);
-        audits.rests_until = now.after(Duration::from_micros(micros) * PARTS_OF_THROUGHPUT);
-        let audit = audits.partitions.entry(partition).or_default();
-        audit.round.mended += span.mended;
-        audit.round.disputed += span.disputed;
-        audit.round.up_to = span.up_to;
-        if audit.round.up_to.is_some() {
-            return audits.queue.push_front(partition);
-        }
-        let Audited {
-            mended, disputed, ..
-        } = std::mem::take(&mut audit.round);
-        // A dispute that a second round finds again waits for a person.
-        let before = audit.last.replace((now, disputed));
-        let is_settled = disputed == 0 || before.is_some_and(|(_, before)| before == disputed);
-        if mended > 0 {
-            tracing::warn!(%partition, keys = mended, "this node had lost versions without a sign, and has them again: look at its disk and its memory");
-        } else if is_settled && !audit.is_wanted {
-            audit.due = now.after(AUDIT_EVERY);
-        }
+        audits.ended(Time::ZERO, Ok(found), 1);
+        begins
+    }
+
+    #[test]
+    fn a_dispute_is_looked_at_twice_and_then_left_to_a_person() {
+        let mut audits = Audits::default();
+        let rounds = [1, 2, 2, 2].map(|disputed| round(&mut audits, disputed, |_| {}));
+        assert_eq!(rounds, [true, true, true, false]);
+    }
+
+    #[test]
+    fn an_audit_that_is_asked_for_during_one_comes_behind_it() {
+        let mut audits = Audits::default();
+        assert!(round(&mut audits, 0, |audits| audits.want(PARTITION)));
+        assert!(round(&mut audits, 0, |_| {}));
+        assert!(!round(&mut audits, 0, |_| {}));
     }
 }

@@ -401,3 +401,26 @@ fn a_merge_that_fails_is_not_tried_again_and_again() {
     }
     assert_eq!(world.node().engine().statistics().job_failures, 1);
 }
+
+#[test]
+fn a_node_with_a_small_part_of_a_full_namespace_merges_that() {
+    let cluster = Cluster::replicas(2, 0);
+    cluster.limit(r#"{"bytes_max":100000}"#);
+    cluster.share_quotas();
+    let random = SeededRandom::new(1);
+    for (at, words) in [(0, 30_000), (1, 500), (1, 500)] {
+        let value = (0..words).flat_map(|_| random.next_u64().to_le_bytes());
+        let payload = Payload::Put {
+            value: value.collect(),
+            content_type: String::new(),
+            deadline: None,
+        };
+        cluster.mint(at, b"key", payload);
+        cluster.nodes[at].node().engine().flush().unwrap();
+        (0..30).for_each(|_| cluster.share_quotas());
+        cluster.nodes[at].node().make_room();
+    }
+    let data = cluster.nodes[1].node().engine().keyspace("data").unwrap();
+    let len = data.approximate_len(&[0], &[1]).unwrap();
+    assert!(len < 8000, "{len} bytes for one value of 4000");
+}

@@ -198,6 +198,16 @@ impl World {
         machine.start(node(at), seed, self.now);
     }
 
+    fn propose_a_node(&mut self, at: usize) -> CommandId {
+        let id = CommandId {
+            proposer: node(at),
+            number: 1,
+        };
+        let command = Command::AddNode { node: new_node(11) };
+        self.handle(at, Input::Propose(Request { id, command }));
+        id
+    }
+
     fn leader(&self) -> Option<usize> {
         let leads = |machine: &Machine| {
             let member = machine.member.as_ref();
@@ -308,14 +318,9 @@ fn a_command_on_its_way_takes_one_place_in_the_log() {
         member.status().last.get()
     };
     let before = last(&world);
-    let id = CommandId {
-        proposer: node(leader),
-        number: 1,
-    };
-    let command = Command::AddNode { node: new_node(11) };
-    for _ in 0..100 {
-        let command = command.clone();
-        world.handle(leader, Input::Propose(Request { id, command }));
+    let id = world.propose_a_node(leader);
+    for _ in 1..100 {
+        world.propose_a_node(leader);
     }
     assert_eq!(last(&world), before + 1);
     world.steps_until(500, |world| world.decided.contains_key(&id));
@@ -336,12 +341,7 @@ fn a_member_waits_for_an_engine_that_holds_writes_back() {
         taken += 1;
         assert!(taken < 100, "writes are never held back");
     }
-    let id = CommandId {
-        proposer: node(0),
-        number: 1,
-    };
-    let command = Command::AddNode { node: new_node(11) };
-    world.handle(0, Input::Propose(Request { id, command }));
+    let id = world.propose_a_node(0);
     world.steps_until(1000, |world| world.decided.contains_key(&id));
     assert!(matches!(world.decided[&id], Decided::Outcome(Ok(_))));
 }
@@ -360,12 +360,7 @@ fn a_member_whose_disk_was_full_goes_on_and_has_left_nothing_out() {
     assert_eq!(world.leader(), None, "its vote is not written");
     world.machines[0].disk.set_capacity(None);
     world.steps_until(1000, |world| world.leader().is_some());
-    let id = CommandId {
-        proposer: node(0),
-        number: 1,
-    };
-    let command = Command::AddNode { node: new_node(11) };
-    world.handle(0, Input::Propose(Request { id, command }));
+    let id = world.propose_a_node(0);
     world.steps_until(1000, |world| world.decided.contains_key(&id));
     let (db, _) = world.machines[0].member.as_ref().unwrap();
     let stored = Metadata::recall(db.keyspace("system").unwrap()).unwrap();
@@ -382,12 +377,7 @@ fn a_leader_whose_disk_is_full_leaves_the_lead_to_another() {
     let (db, _) = world.machines[full].member.as_ref().unwrap();
     let system = db.keyspace("system").unwrap();
     while system.delete(b"nothing", Durability::Synced).is_ok() {}
-    let id = CommandId {
-        proposer: node(full),
-        number: 1,
-    };
-    let command = Command::AddNode { node: new_node(11) };
-    world.handle(full, Input::Propose(Request { id, command }));
+    world.propose_a_node(full);
     world.steps_until(2000, |world| {
         let role = |at: usize| world.machines[at].member.as_ref().unwrap().1.status().role;
         (0..3).any(|at| at != full && role(at) == Role::Leader)
