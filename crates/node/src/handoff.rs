@@ -56,6 +56,14 @@ encoded_fields!(HandOver {
 });
 encoded_fields!(HandedOver { taken, mark });
 
+impl HandedOver {
+    /// Whether the replica lacks something of it for good, unless repair brings that.
+    #[must_use]
+    pub fn has_refused(&self) -> bool {
+        self.taken.iter().flatten().any(|has_it| !has_it)
+    }
+}
+
 impl Question for HandOver {
     type Answer = HandedOver;
     const KIND: Kind = Kind::HandOver;

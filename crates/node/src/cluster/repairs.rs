@@ -47,6 +47,8 @@ pub(super) struct Repairs {
     last: BTreeMap<PartitionId, Time>,
     /// Before all others, from then on: somebody was away.
     urgent: BTreeMap<PartitionId, Time>,
+    /// Those of them that lack what no hint will bring: they wait for none.
+    gaps: BTreeSet<PartitionId>,
     /// When others have last handed over what they kept for this node.
     handed: Time,
     views: BTreeMap<PartitionId, Views>,
@@ -85,10 +87,13 @@ impl Repairs {
         self.running.remove(&partition);
     }
 
-    /// Another node has handed over a page of what it kept; or, where that was nothing, has dropped some of it.
+    /// Another node has handed over a page of what it kept; where there is a gap, some was dropped or refused.
     pub(super) fn taken_over(&mut self, now: Time, partition: PartitionId, is_gap: bool) {
         match is_gap {
-            true => drop(self.urgent.insert(partition, now)),
+            true => {
+                self.urgent.insert(partition, now);
+                self.gaps.insert(partition);
+            }
             false => self.handed = now,
         }
     }
@@ -169,6 +174,7 @@ impl Cluster {
             running,
             last,
             urgent,
+            gaps,
             handed,
             views,
             agreeing,
@@ -177,6 +183,7 @@ impl Cluster {
         running.retain(|id, one| mine.contains(id) && !one.is_given_up(now));
         last.retain(|id, _| mine.contains(id));
         urgent.retain(|id, _| mine.contains(id));
+        gaps.retain(|id| mine.contains(id));
         views.retain(|id, _| mine.contains(id));
         let topology = self.metadata.topology();
         let has_closed = |id: &PartitionId| {
@@ -208,7 +215,9 @@ impl Cluster {
             true => Duration::ZERO,
             false => HINTS_END,
         };
-        let first = urgent.iter().filter(|(_, from)| from.after(waits) <= now);
+        let first = urgent
+            .iter()
+            .filter(|(id, from)| gaps.contains(id) || from.after(waits) <= now);
         let first = first.map(|(id, _)| id);
         let next = first.chain(mine.iter().filter(is_due));
         let next: Vec<_> = next.filter(is_free).take(free).copied().collect();
@@ -228,6 +237,7 @@ impl Cluster {
             return;
         };
         self.repairs.urgent.remove(&partition);
+        self.repairs.gaps.remove(&partition);
         let share = self.settings.streaming_throughput / AT_ONCE_MAX as u64;
         let numbers = self.numbers();
         let repair = Repair {

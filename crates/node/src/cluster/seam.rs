@@ -126,7 +126,7 @@ pub enum Input {
     TakenOver {
         /// Of this partition.
         partition: PartitionId,
-        /// Whether nothing was in it: then some was dropped.
+        /// Whether some was dropped, as a page without any says, or was refused here.
         is_gap: bool,
     },
     /// What became of [`Effect::Audit`].

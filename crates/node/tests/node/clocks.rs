@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use ringwood_env::faulty::FaultyDisk;
 use ringwood_node::{
-    Consistency, Coordinate, DEFAULT_NAMESPACE, Effect, KeyReply, Node, PeerRequest, Put, Reply,
-    Request, Step, Ttl,
+    ClusterInput, Consistency, Coordinate, DEFAULT_NAMESPACE, Effect, KeyReply, Node, Payload,
+    PeerRequest, Put, Reply, Request, Step, Ttl,
 };
+use ringwood_types::Routing;
 
 use crate::members::World;
 use crate::world::{START, put};
@@ -95,4 +96,24 @@ fn clocks_3_a_store_that_was_made_hours_behind_follows_when_its_clock_is_set() {
         (0..2000).for_each(|_| world.step());
         assert_eq!(world.node(2).engine().now(), START, "as far as the others");
     }
+}
+
+/// Found in simulated worlds: hints of a key that is ahead are refused until repair has brought it, and repair waited for them.
+#[test]
+fn hints_that_keep_coming_do_not_put_off_the_repair_of_a_gap() {
+    let mut world = World::of(24, 3);
+    world.steps(8000, World::at_rest);
+    (0..3000).for_each(|_| world.step());
+    world.write(0, "key", Payload::Delete);
+    let (partition, _) = world
+        .node(1)
+        .view()
+        .unwrap()
+        .route(b"key", Routing::WholeKey);
+    for step in 0..200 {
+        let is_gap = step % 2 == 1;
+        world.handle(1, ClusterInput::TakenOver { partition, is_gap });
+        world.step();
+    }
+    assert!(world.found(1, "key").is_some());
 }

@@ -359,10 +359,11 @@ pub(super) async fn take_over(
     hints: HandOver,
 ) -> Option<HandedOver> {
     let (node, pace) = (node.clone(), node);
-    let (partition, is_gap) = (hints.partition, hints.hints.is_empty());
+    let (partition, is_empty) = (hints.partition, hints.hints.is_empty());
     let taken = spawn_blocking(move || node.take_over(node.now(), &hints)).await;
     let taken = taken.ok()?;
     if taken.taken.is_some() {
+        let is_gap = is_empty || taken.has_refused();
         let input = Input::TakenOver { partition, is_gap };
         let _ = mail.send(Mail::Input(input));
     }

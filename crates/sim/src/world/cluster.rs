@@ -331,7 +331,8 @@ impl World {
                 let taken = node.take_over(node.now(), arrived);
                 self.check_taken(at, &hints, &taken);
                 if taken.taken.is_some() {
-                    let (partition, is_gap) = (hints.partition, hints.hints.is_empty());
+                    let partition = hints.partition;
+                    let is_gap = hints.hints.is_empty() || taken.has_refused();
                     self.tell_cluster(at, Input::TakenOver { partition, is_gap });
                 }
                 self.reply(at, ask, Answer::HandedOver(taken));
