@@ -52,6 +52,7 @@ mod error;
 mod history;
 mod limits;
 mod namespace;
+mod rare;
 mod rest;
 mod slow;
 mod statistics;
@@ -84,6 +85,7 @@ pub use metadata::{
 pub use namespace::{ConflictPolicy, Mode, Namespace, Policy, PolicyChange, TTL_SECONDS_MAX};
 pub use node::Node;
 pub use persisting::Persisting;
+pub use rare::Rare;
 pub use recover::Survivor;
 pub use replica::{
     Deferred, Found, GroupRequest, Keep, KeyRequest, Marked, Payload, PeerReply, PeerRequest,

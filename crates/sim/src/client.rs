@@ -3,7 +3,7 @@
 use ringwood_env::SeededRandom;
 
 use crate::history::Kind;
-use crate::queue::{MILLI, Moment};
+use crate::queue::{MILLI, Moment, SECOND};
 
 /// How long a client waits for its answer before it gives up.
 pub(crate) const PATIENCE: Moment = 3000 * MILLI;
@@ -21,4 +21,13 @@ pub(crate) fn next(random: &SeededRandom, keys: u64) -> (Moment, u64, Kind) {
         _ => Kind::Get,
     };
     (wait, random.below(keys), kind)
+}
+
+/// What becomes of a request where keys rest: each in its turn is written, then deleted, and then only read.
+pub(crate) const fn with_rests(now: Moment, key: u64, kind: Kind) -> Kind {
+    match (kind, (now / SECOND + 7 * key) % 60) {
+        (Kind::Put | Kind::Delete, 15..) => Kind::Get,
+        (Kind::Put, 10..) => Kind::Delete,
+        _ => kind,
+    }
 }

@@ -21,6 +21,7 @@ mod world;
 
 pub use checks::Violation;
 pub use mix::Mix;
+pub use queue::SECOND;
 pub use world::{Report, Story, World};
 
 /// Lives through a seed.

@@ -1,9 +1,12 @@
 //! `cargo run -p ringwood-sim --release -- --seed 42`: worlds from seeds.
 
+use std::panic::catch_unwind;
 use std::process::ExitCode;
 
 use clap::Parser;
-use ringwood_sim::{Mix, Story, World};
+use ringwood_node::Rare;
+use ringwood_sim::{Mix, SECOND, Story, World};
+use tracing_subscriber::EnvFilter;
 
 /// Runs simulated worlds.
 #[derive(Parser)]
@@ -14,6 +17,12 @@ struct Arguments {
     /// How many seeds.
     #[arg(long, default_value_t = 1)]
     count: u64,
+    /// Simulated seconds of faults in each world.
+    #[arg(long, default_value_t = 60)]
+    seconds: u64,
+    /// So many nodes to begin with, whatever the seed says.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(3..))]
+    nodes: Option<u8>,
     /// Tell what each world was like, what happened in it, and what came of it.
     #[arg(long)]
     explain: bool,
@@ -22,35 +31,50 @@ struct Arguments {
     key: Option<u64>,
 }
 
+impl Arguments {
+    fn world(&self, seed: u64) -> World {
+        let mut mix = Mix::draw(seed);
+        mix.faults_for = self.seconds * SECOND;
+        mix.members = self.nodes.map_or(mix.members, usize::from);
+        if !self.explain {
+            return World::new(mix);
+        }
+        println!("{mix:?}");
+        World::new(mix).with_story(Story::of(self.key))
+    }
+}
+
 fn main() -> ExitCode {
     tracing_subscriber::fmt()
-        .with_env_filter(tracing_subscriber::EnvFilter::new("ringwood_sim=info"))
+        .with_env_filter(EnvFilter::try_from_default_env().unwrap_or("ringwood_sim=info".into()))
         .with_target(false)
         .with_level(false)
         .without_time()
         .init();
-    let Arguments {
-        seed,
-        count,
-        explain,
-        key,
-    } = Arguments::parse();
-    let mut failed = 0_u64;
+    let arguments = Arguments::parse();
+    let Arguments { seed, count, .. } = arguments;
+    let (mut passed, mut lived) = (0, 0);
+    let mut reached = [0; Rare::ALL.len()];
     for seed in seed..seed + count {
-        let mut world = World::new(Mix::draw(seed));
-        if explain {
-            println!("{:?}", Mix::draw(seed));
-            world = world.with_story(Story::of(key));
-        }
-        match world.live() {
-            Ok(report) if explain || count == 1 => println!("seed {seed}: {report:?}"),
-            Ok(_) => {}
-            Err(violation) => {
-                println!("{violation}");
-                failed += 1;
+        match catch_unwind(|| arguments.world(seed).live()) {
+            Ok(Ok(report)) => {
+                if arguments.explain || count == 1 {
+                    println!("seed {seed}: {report:?}");
+                }
+                passed += 1;
+                lived += report.lived;
             }
+            Ok(Err(violation)) => println!("{violation}"),
+            Err(_) => println!("seed {seed}: a panic"),
+        }
+        for (rare, worlds) in Rare::ALL.iter().zip(&mut reached) {
+            *worlds += u64::from(rare.take_count() > 0);
         }
     }
-    println!("{count} worlds, {failed} violations");
+    for (rare, worlds) in Rare::ALL.iter().zip(reached) {
+        println!("{worlds:6} reached {rare:?}");
+    }
+    let (seconds, failed) = (lived / SECOND, count - passed);
+    println!("{count} worlds, {seconds} simulated seconds, {failed} violations");
     ExitCode::from(u8::from(failed > 0))
 }

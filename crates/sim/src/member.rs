@@ -6,7 +6,9 @@ use std::sync::Arc;
 use ringwood_env::faulty::{CrashMode, FaultyDisk};
 use ringwood_env::{ManualClock, SeededRandom, UnixMillis};
 use ringwood_lsm::Ticket;
-use ringwood_node::{Cluster, Deferred, Fixed, Node, NodeConfig, NodeError, PeerReply, Site};
+use ringwood_node::{
+    Cluster, Deferred, Fixed, Node, NodeConfig, NodeError, PeerReply, Site, reset_clock,
+};
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Namespace, View};
 use ringwood_types::{NodeId, PartitionCount};
@@ -38,6 +40,8 @@ pub(crate) struct Member {
     may_fail: bool,
     /// By how much its wall clock has leapt.
     pub(crate) leap_ms: i64,
+    /// Its disk, or a copy of that, may know a time that has not come: that is taken back at each start.
+    pub(crate) was_far_ahead: bool,
     /// What waits for the disk.
     pub(crate) persisting: Vec<(Ticket, Waiting)>,
     pub(crate) disk_is_busy: bool,
@@ -115,6 +119,7 @@ impl Member {
             is_rotten: false,
             may_fail: false,
             leap_ms: 0,
+            was_far_ahead: false,
             persisting: Vec::new(),
             disk_is_busy: false,
             disk,
@@ -133,6 +138,14 @@ impl Member {
         self.life += 1;
         self.newcomer = None;
         self.is_spare = false;
+        let resets = self.was_far_ahead && self.leap_ms >= 0 && joins.is_none();
+        if resets
+            && self
+                .unless_faulty(reset_clock(&self.config.engine))
+                .is_none()
+        {
+            return;
+        }
         self.config.joins = joins;
         let Some(node) = self.unless_faulty(Node::open(self.config.clone())) else {
             return;

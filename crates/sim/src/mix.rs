@@ -5,6 +5,9 @@ use ringwood_node::ConflictPolicy;
 
 use crate::queue::{MILLI, Moment, SECOND};
 
+/// Nodes of a world, with those that may join.
+const NODES_MAX: usize = 9;
+
 /// What may happen in a world, and how often.
 #[derive(Clone, Debug)]
 pub struct Mix {
@@ -22,6 +25,8 @@ pub struct Mix {
     pub clients: usize,
     /// Keys that they share.
     pub keys: u64,
+    /// Whether keys are deleted now and then and left alone, for so long that their tombstones are purged.
+    pub keys_rest: bool,
     /// What becomes of concurrent writes to as many other keys.
     pub kept: ConflictPolicy,
     /// Whether copies of those count that other nodes keep for a replica.
@@ -82,10 +87,11 @@ impl Mix {
             true => most * (1 + random.below(100)) as f64 / 100.0,
             false => 0.0,
         };
+        let members = 3 + random.index(NODES_MAX - 2);
         Self {
             seed,
-            members: 3 + random.index(4),
-            spares: random.index(3),
+            members,
+            spares: random.index(3).min(NODES_MAX - members),
             faults_for: 60 * SECOND,
             healing_for: 30 * SECOND,
             clients: 1 + random.index(6),
@@ -117,6 +123,7 @@ impl Mix {
             rot_every: often(&random, 0.25, SECOND, 20 * SECOND),
             leap_every: often(&random, 0.25, SECOND, 20 * SECOND),
             death_every: often(&random, 0.25, SECOND, 20 * SECOND),
+            keys_rest: random.chance(0.3),
             #[cfg(feature = "plant")]
             plant: None,
         }

@@ -7,7 +7,8 @@ use std::collections::BinaryHeap;
 pub(crate) type Moment = u64;
 
 pub(crate) const MILLI: Moment = 1000;
-pub(crate) const SECOND: Moment = 1_000_000;
+/// A second, in the microseconds of a world.
+pub const SECOND: Moment = 1_000_000;
 
 /// Events to come.
 pub(crate) struct Queue<E> {

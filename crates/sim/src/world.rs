@@ -106,8 +106,8 @@ enum Event {
     Mend { cut: Vec<(usize, usize)> },
     /// A full disk has room again.
     Room { member: usize },
-    /// A clock is set right.
-    SetClock { member: usize },
+    /// Clocks are set right.
+    SetClocks,
     /// A person gives a node whose disk rots an empty one.
     ReplaceDisk { member: usize },
     /// A person looks whether a dead node is removed, and asks for that again.
@@ -550,7 +550,7 @@ impl World {
                 }
             }
             Event::Room { member } => self.members[member].fill_disk(false),
-            Event::SetClock { member } => self.members[member].leap_ms = 0,
+            Event::SetClocks => self.set_clocks(),
             Event::ReplaceDisk { member } => self.replace_disk(member),
             Event::Remove { node } => self.remove(node),
             Event::Next(kind) => self.strike(kind),

@@ -2,6 +2,7 @@
 //! `cargo xtask sim`.
 #![allow(clippy::unwrap_used)]
 
+use ringwood_node::Rare;
 use ringwood_sim::run;
 
 fn seeds() -> u64 {
@@ -23,6 +24,19 @@ fn clients_of_any_world_are_told_the_truth() {
     }
     // What worlds are there for does happen in them.
     assert!(applied > 0 && read > 0 && again > 0 && crashes > 0 && spoiled > 0);
+    // The others take thousands of worlds.
+    let usual = [
+        Rare::Fenced,
+        Rare::AskedEarly,
+        Rare::Overtaken,
+        Rare::MintedAhead,
+        Rare::CountedBefore,
+        Rare::PurgeOutdated,
+        Rare::OlderDisk,
+    ];
+    for rare in usual {
+        assert!(seeds() < 200 || rare.take_count() > 0, "{rare:?}");
+    }
 }
 
 #[test]

@@ -11,9 +11,15 @@ pub(crate) struct Arguments {
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// Worlds to live through: 60 s of faults each, and what it takes until all is whole again.
+    /// Worlds to live through: faults first, and what it takes until all is whole again.
     #[arg(long, default_value_t = 1)]
     count: u64,
+    /// Simulated seconds of faults in each world.
+    #[arg(long, default_value_t = 60)]
+    seconds: u64,
+    /// So many nodes to begin with, whatever the seed says.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(3..))]
+    nodes: Option<u8>,
     /// Tell what each world was like, what happened in it, and what came of it.
     #[arg(long)]
     explain: bool,
@@ -35,6 +41,10 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         ])
         .args(["--seed", &arguments.seed.to_string()])
         .args(["--count", &arguments.count.to_string()]);
+    command.args(["--seconds", &arguments.seconds.to_string()]);
+    if let Some(nodes) = arguments.nodes {
+        command.args(["--nodes", &nodes.to_string()]);
+    }
     if arguments.explain {
         command.arg("--explain");
     }

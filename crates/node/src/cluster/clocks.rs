@@ -19,6 +19,7 @@ use ringwood_types::{Hlc, NodeId, PartitionId};
 use super::seam::Effect;
 use super::{About, Asking, Cluster};
 use crate::exchange::AskWords;
+use crate::rare::sometimes;
 use crate::store::Heard;
 
 /// How often one of the others is asked, if only for that; and while this node's time seems to be ahead.
@@ -131,6 +132,7 @@ impl Cluster {
         let is_held_back = store.db().now() < wall;
         if is_held_back && !self.clocks.heard.is_empty() && !store.lead().is_too_long(Hlc::at(wall))
         {
+            sometimes!(ClockConfirmed);
             store.db().confirm_clock(wall);
         }
         let time = store.own_time();

@@ -24,6 +24,7 @@ use ringwood_types::{Clock, Epoch, NodeId, PartitionId};
 
 use super::{About, Asking, Cluster, Stopped};
 use crate::exchange::{Word, Words};
+use crate::rare::sometimes;
 
 /// How often one is asked that does not answer, though others do.
 const TRIES: u32 = 2;
@@ -242,6 +243,7 @@ impl Cluster {
             self.look_for_others(now);
             return true;
         }
+        sometimes!(CopyDistrusted);
         tracing::warn!(
             "nobody can say whether this copy of a data directory lacks anything: it is taken in anew, as soon as enough of \
              those who vote are there. If it was made after the node had stopped, stop it, and `ringwood vouch` says so"
@@ -328,6 +330,7 @@ impl Cluster {
             tracing::error!(%error, "this disk is an older copy, and that cannot be noted");
             return;
         }
+        sometimes!(OlderDisk);
         shared.disk_marks.set_own(self.starts.disk());
         self.recall.is_over = true;
         tracing::warn!(

@@ -18,6 +18,7 @@ use crate::check::is_stored;
 use crate::limits::check_key;
 use crate::namespace::Namespace;
 use crate::node::{Node, Shared};
+use crate::rare::sometimes;
 use crate::store::{Arrival, Comparing, Comparison, KeyAt, NotTaken, PREFIX_LEN, Run, StoredKey};
 
 impl Node {
@@ -125,6 +126,7 @@ impl Shared {
         }
         let clocks = told.known.clocks();
         if pull.path == Path::Fast && clocks.path(&session.purged) == Path::Full {
+            sometimes!(PurgeFence);
             return Err(NotTaken::Purged);
         }
         if pull.after.is_none() {

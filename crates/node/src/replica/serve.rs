@@ -26,6 +26,7 @@ use crate::error::{NodeError, Outcome};
 use crate::limits::check_key;
 use crate::namespace::Namespace;
 use crate::node::{Node, Shared};
+use crate::rare::sometimes;
 use crate::store::{Arrival, Arrived, Change, Drafted, NotTaken, Write, in_group};
 
 /// How the answer to a coordinator comes.
@@ -129,7 +130,10 @@ impl Node {
             Err(NotTaken::Node(NodeError::Engine(Error::WouldBlock))) => {
                 Serving::Blocking(self.defer(request))
             }
-            Err(NotTaken::Ahead) => Serving::Early(self.defer(request)),
+            Err(NotTaken::Ahead) => {
+                sometimes!(AskedEarly);
+                Serving::Early(self.defer(request))
+            }
             Err(not_taken) => Serving::Reply(PeerReply::Failed(why(&not_taken))),
         }
     }
@@ -418,6 +422,7 @@ impl Shared {
         };
         let here = replicas.epoch();
         if epoch < here {
+            sometimes!(Fenced);
             return Err(NotTaken::Fenced(here));
         }
         let is_early = epoch > here;

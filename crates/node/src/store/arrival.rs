@@ -18,6 +18,7 @@ use super::partition_store::{Change, Deletes, PartitionStore, Write};
 use super::stored_key::StoredKey;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
+use crate::rare::sometimes;
 
 /// One version of a key, as it is stored and as it travels.
 #[derive(Clone, Copy, Debug)]
@@ -202,6 +203,7 @@ impl PartitionStore {
             if floor >= limit {
                 return Err(NotTaken::KeyAhead(floor));
             }
+            sometimes!(MintedAhead);
             minting.hold(floor.later(1), now);
         }
         let last = minting.versions(partition, writes.len(), now);
@@ -281,6 +283,7 @@ impl PartitionStore {
             if newest < Some(version)
                 && let Some(ticket) = seen.above(key.as_ref(), Some(version))
             {
+                sometimes!(Overtaken);
                 return Ok(Arrived::Behind(ticket));
             }
             let stored = known

@@ -22,6 +22,7 @@ use super::seen::Seen;
 use super::stored_key::StoredKey;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
+use crate::rare::sometimes;
 
 /// Keys that are applied in one record: whoever writes to the partition waits so long.
 const KEYS_AT_ONCE: usize = 256;
@@ -174,11 +175,15 @@ impl<'a> Comparing<'a> {
         let arrival = match clocks.receive_lww(self.session, held, version) {
             Received::Stays => return Ok(None),
             Received::Written => one.arrival,
-            Received::Removed => None,
+            Received::Removed => {
+                sometimes!(RemovedByAbsence);
+                None
+            }
         };
         let (key, version) = (one.key.as_ref(), arrival.map(|arrival| arrival.version));
         // INVARIANT compare-1.
         if let Some(ticket) = seen.above(key, version) {
+            sometimes!(PageBehindWrite);
             changes.in_the_way = Some(ticket);
             return Ok(Some(one));
         }

@@ -18,6 +18,7 @@ use super::partition_store::PartitionStore;
 use super::stored_key::{PREFIX_LEN, StoredKey};
 use crate::error::NodeError;
 use crate::namespace::Namespace;
+use crate::rare::sometimes;
 
 /// Keys that are forgotten in one record: whoever writes to the partition waits so long.
 const KEYS_AT_ONCE: usize = 256;
@@ -108,6 +109,7 @@ impl PartitionStore {
         let mut minting = self.mint.lock(&[partition]);
         // INVARIANT purge-1: whoever has joined since may lack anything.
         if minting.stint(partition).epoch != stable.epoch {
+            sometimes!(PurgeOutdated);
             return Ok(0);
         }
         let seen = minting.seen(partition);

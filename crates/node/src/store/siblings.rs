@@ -27,6 +27,7 @@ use super::seen::Seen;
 use super::stored_key::StoredKey;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
+use crate::rare::sometimes;
 
 /// No write makes a key with several versions longer than this: as many replicas as there may be, that do so at the same
 /// time, end with what one record holds.
@@ -84,6 +85,7 @@ impl PartitionStore {
         if let Some(id) = &id
             && let Some(counted) = self.system.get_with(id, &read_options(tier))?
         {
+            sometimes!(CountedBefore);
             let version = counted_before(&counted.value)?;
             return Ok(Drafted::Known(version, held));
         }

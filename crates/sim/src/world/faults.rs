@@ -11,18 +11,21 @@ use crate::queue::{MILLI, Moment, SECOND};
 
 /// A store follows such a leap, and its time stands still until it has come: that is over while all heals.
 const LEAP_AHEAD_MS_MAX: u64 = 5000;
-/// A store that is made meanwhile follows the clock when it is set right. After more than an hour it wants a restart.
-const LEAP_BACK_MS_MAX: u64 = 50 * 60 * 1000;
+/// A store follows a leap of up to an hour by itself: both sides of that.
+const LEAP_FAR_MS_MAX: u64 = 3 * HOUR_MS;
+/// Far enough for `ringwood reset-clock` to take it back.
+const LEAP_FAR_MS_MIN: u64 = 2 * 60 * 1000;
+const HOUR_MS: u64 = 60 * 60 * 1000;
 
 impl World {
     pub(super) fn heal(&mut self) {
         self.tell(|| "faults are over".to_owned());
+        self.set_clocks();
         self.healing = true;
         self.cut.clear();
         for member in 0..self.members.len() {
             self.members[member].paused_until = 0;
             self.members[member].disk_is_slow = false;
-            self.members[member].leap_ms = 0;
             self.members[member].fill_disk(false);
             self.replace_disk(member);
             self.start(member);
@@ -161,20 +164,36 @@ impl World {
         }
     }
 
-    /// One clock at a time is wrong: nodes go by most others.
+    /// One clock at a time is wrong, as nodes go by most others; or all are, by what they are set from.
     fn leap(&mut self, member: usize, lasts: Moment) {
         if self.members.iter().any(|one| one.leap_ms != 0) {
             return;
         }
-        let by = match self.random.chance(0.5) {
-            true => self.random.below(LEAP_AHEAD_MS_MAX).cast_signed(),
-            false => -self.random.below(LEAP_BACK_MS_MAX).cast_signed(),
+        let far =
+            |most| (LEAP_FAR_MS_MIN + self.random.below(most - LEAP_FAR_MS_MIN)).cast_signed();
+        let (one, all) = (member..member + 1, 0..self.members.len());
+        let (whose, by) = match self.random.below(6) {
+            0 | 1 => (one, self.random.below(LEAP_AHEAD_MS_MAX).cast_signed()),
+            2 | 3 => (one, -self.random.below(LEAP_FAR_MS_MAX).cast_signed()),
+            4 => (one, far(LEAP_FAR_MS_MAX)),
+            _ => (all, far(HOUR_MS)),
         };
         self.report.leaps += 1;
-        self.tell(|| format!("the clock of n{member} leaps by {by} ms, for {lasts} µs"));
-        self.members[member].leap_ms = by;
-        self.queue
-            .push(self.now + lasts, Event::SetClock { member });
+        self.tell(|| format!("the clocks of {whose:?} leap by {by} ms, for {lasts} µs"));
+        for member in &mut self.members[whose] {
+            member.leap_ms = by;
+        }
+        self.queue.push(self.now + lasts, Event::SetClocks);
+    }
+
+    /// A person sets all clocks right, and stops the nodes that were far ahead, to take their time back.
+    pub(super) fn set_clocks(&mut self) {
+        for at in 0..self.members.len() {
+            if std::mem::take(&mut self.members[at].leap_ms) >= LEAP_FAR_MS_MIN.cast_signed() {
+                self.members[at].was_far_ahead = true;
+                self.crash(at, self.random.below(SECOND));
+            }
+        }
     }
 
     /// A node of more than three never comes back; after a while a person removes it.

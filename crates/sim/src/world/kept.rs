@@ -11,6 +11,7 @@ use ringwood_node::{
 use ringwood_protocol::coordinator::Level;
 
 use super::{Drive, World};
+use crate::client::with_rests;
 use crate::history::{FIRST_KEPT, Kept, Kind, Known, OpId, Shown, Told};
 use crate::mix::Mix;
 
@@ -67,6 +68,10 @@ impl World {
             );
         }
         let key = FIRST_KEPT + self.random.below(self.mix.keys);
+        let kind = match self.mix.keys_rest {
+            true => with_rests(self.now, key, kind),
+            false => kind,
+        };
         let says = match kind {
             // Nobody who adds an element says what was there.
             Kind::Put => !self.mix.kept.has_sets(),

@@ -170,6 +170,7 @@ impl World {
                 let (key, kind, kept) = self.draw_kept(client);
                 (key, kind, Some(kept))
             }
+            None if self.mix.keys_rest => (key, client::with_rests(self.now, key, kind), None),
             None => (key, kind, None),
         };
         let members = self.members.iter().enumerate();
