@@ -134,6 +134,8 @@ enum Purpose {
     Owner(u64),
     /// This node's start is to be registered.
     Start,
+    /// Whether its start is still the one that is registered.
+    Confirm,
     /// A node joins, and waits for the answer to this question.
     Newcomer(u64, NewNode),
     /// A member is taken in anew, and waits for the answer to this question.
@@ -513,7 +515,11 @@ impl Cluster {
                 previous: *earlier.unwrap_or(&self.starts.token()),
                 start: self.starts.token(),
             };
-            self.want(now, command, Purpose::Start);
+            let purpose = match self.unregistered {
+                Some(_) => Purpose::Start,
+                None => Purpose::Confirm,
+            };
+            self.want(now, command, purpose);
         }
         let Some((state, start)) = known else {
             return;
@@ -613,7 +619,9 @@ impl Cluster {
                 let outcome = Some(outcome);
                 self.effects.push_back(Effect::Decided { tag, outcome });
             }
-            (Some(Purpose::Start), Err(refused)) => self.not_registered(refused),
+            // INVARIANT cluster-2: whoever has taken its place hears what is decided, and this one does not.
+            (Some(Purpose::Confirm), Err(Refused::AnotherStart)) => self.stop(Stopped::Replaced),
+            (Some(Purpose::Start | Purpose::Confirm), Err(refused)) => self.not_registered(refused),
             (Some(Purpose::Newcomer(ask, newcomer)), outcome) => match outcome {
                 Ok(_) => self.welcome(ask, newcomer.id),
                 Err(Refused::NameTaken {
@@ -634,7 +642,7 @@ impl Cluster {
                 self.duties.look_again(now);
             }
             // Where it listens elsewhere now, it hears of nothing that is decided until the others know.
-            (Some(Purpose::Start), Ok(_)) => {
+            (Some(Purpose::Start | Purpose::Confirm), Ok(_)) => {
                 self.heard_at = now;
                 self.say_where_it_is(now);
             }
@@ -674,7 +682,7 @@ impl Cluster {
                 self.readmitting.retain(|one| one.member != node);
                 self.answer_joined(ask, Joined::NotNow);
             }
-            Purpose::Start | Purpose::Duty => {}
+            Purpose::Start | Purpose::Confirm | Purpose::Duty => {}
         }
     }
 

@@ -329,6 +329,26 @@ fn cluster_2_two_processes_of_one_disk_do_not_both_go_on() {
     assert_eq!(stopped.count(), 1);
 }
 
+/// They have the same generation, so no connection tells them apart.
+#[test]
+fn cluster_2_of_two_copies_that_start_in_the_same_second_one_goes_on() {
+    for steps_between in [0, 20, 150] {
+        let mut world = World::of(4, 3);
+        world.steps(8000, World::at_rest);
+        world.machines[2].up.take().unwrap().0.close().unwrap();
+        let copies = [5, 6].map(|seed| {
+            let at = world.add_machine();
+            world.machines[at].disk = world.machines[2].disk.image(seed);
+            world.start(at, None);
+            (0..steps_between).for_each(|_| world.step());
+            at
+        });
+        (0..6000).for_each(|_| world.step());
+        let goes_on = |&&at: &&usize| world.serves(at) && world.machines[at].stopped.is_none();
+        assert_eq!(copies.iter().filter(goes_on).count(), 1, "{steps_between}");
+    }
+}
+
 #[test]
 fn cluster_3_a_lost_disk_is_replaced_and_a_living_node_is_not() {
     let mut world = World::of(5, 3);
