@@ -118,7 +118,8 @@ impl Door {
     /// Outside of a tokio runtime.
     pub fn lead_to(self, node: Node) -> Result<Server, BindError> {
         let address = self.address;
-        let listener = self.socket.listen(BACKLOG);
+        let reusable = self.socket.set_reuseaddr(true);
+        let listener = reusable.and_then(|()| self.socket.listen(BACKLOG));
         let listener = listener.map_err(|source| BindError::Io { address, source })?;
         let ServerConfig {
             limits,
@@ -346,9 +347,12 @@ fn take(address: SocketAddr) -> io::Result<TcpSocket> {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    // Restarting must not wait for the last run's connections to be forgotten.
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
+    // Restarting must not wait for the last run's connections to be forgotten. But that is asked for only where it is needed:
+    // while nobody listens, Linux gives the address to all that do.
+    if socket.bind(address).is_err() {
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+    }
     Ok(socket)
 }
 
@@ -397,6 +401,13 @@ fn raise_file_limit(needed: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_address_is_taken_before_anybody_listens_there() {
+        let first = take(([127, 0, 0, 1], 0).into()).unwrap();
+        let second = take(first.local_addr().unwrap());
+        assert_eq!(second.unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
 
     #[test]
     fn tables_have_descriptors_whatever_connections_want() {
