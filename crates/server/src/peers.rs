@@ -15,6 +15,8 @@
 //!   connection.
 //! - `peers-4`: no message waits behind one of a less urgent class.
 //! - `peers-5`: of two processes with one id only the one that started later is heard, and the other is told.
+//! - `peers-6`: the numbers of questions grow on a connection, and one that comes again ends it: a write is not minted
+//!   twice. What is told, and echoes, may be repeated at will.
 
 mod ask;
 mod between;

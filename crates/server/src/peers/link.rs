@@ -1,7 +1,7 @@
 //! One connection to a node: dialled when something is to be sent, and again when it breaks.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ringwood_protocol::coordinator::Failure;
@@ -26,6 +26,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 pub(super) struct Link {
     calls: Arc<Calls>,
     queue: mpsc::UnboundedSender<Outgoing>,
+    /// Held from when a question gets its number until it is queued (`peers-6`).
+    numbering: Mutex<()>,
     /// Bounds the queue, in bytes.
     room: Arc<Semaphore>,
     task: AbortHandle,
@@ -60,6 +62,7 @@ impl Link {
         Self {
             calls,
             queue,
+            numbering: Mutex::default(),
             room: Arc::new(Semaphore::new(BYTES_MAX)),
             task: tokio::spawn(dialler.run()).abort_handle(),
         }
@@ -77,15 +80,22 @@ impl Link {
         }
         let room = self.room(payload.len()).ok_or(Failure::Overloaded)?;
         let answer = kind.answer().ok_or(Failure::Refused)?;
-        let (caller, mut answered) = self.calls.open(answer);
-        let outgoing = Outgoing {
-            head: kind.head(caller.number, false),
-            payload,
-            _room: room,
+        let (caller, mut answered) = {
+            let _numbering = self
+                .numbering
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            let (caller, answered) = self.calls.open(answer);
+            let outgoing = Outgoing {
+                head: kind.head(caller.number, false),
+                payload,
+                _room: room,
+            };
+            if self.queue.send(outgoing).is_err() {
+                return Err(Failure::Unreachable);
+            }
+            (caller, answered)
         };
-        if self.queue.send(outgoing).is_err() {
-            return Err(Failure::Unreachable);
-        }
         match timeout_at(deadline, &mut answered).await {
             Ok(answer) => answer.unwrap_or(Err(Failure::Silent)),
             Err(_) => match caller.give_up() {

@@ -197,6 +197,7 @@ async fn take<O: Owner>(
     owe: &mpsc::Sender<Owed>,
 ) -> Broken {
     let all = Arc::new(Semaphore::new(BYTES_MAX));
+    let mut last = 0;
     loop {
         let Frame { head, payload } = match incoming.next().await {
             Ok(Some(frame)) => frame,
@@ -208,6 +209,11 @@ async fn take<O: Owner>(
             return Broken::Replaced;
         }
         let number = head.request;
+        // INVARIANT peers-6
+        let is_question = number != 0 && head.kind != Kind::Echo.number();
+        if is_question && std::mem::replace(&mut last, number) >= number {
+            return Broken::Replayed;
+        }
         let at_once = match Kind::of(&head, peer.version) {
             // Nobody waits to hear that it was not understood.
             Err(_) if number == 0 => continue,

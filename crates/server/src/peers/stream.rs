@@ -45,6 +45,9 @@ pub enum Broken {
     /// A message that has no place here.
     #[error("a message of kind {0} came, which was not asked for")]
     Unexpected(Kind),
+    /// A question has a number that is not above that of the one before.
+    #[error("a question came again")]
+    Replayed,
     /// An answer is not what its kind is.
     #[error("a message of kind {kind} is {cause}")]
     Malformed {

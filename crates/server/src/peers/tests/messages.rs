@@ -206,14 +206,15 @@ async fn peers_3_what_breaks_the_rules_ends_its_connection() {
             "a handshake that was recorded",
             frame(Kind::Hello, 0, false),
         ),
-        ("an answer", frame(Kind::ReplicaReply, 1, true)),
+        ("a question that comes again", question(1)),
+        ("an answer", frame(Kind::ReplicaReply, 2, true)),
         (
             "a question without a number",
             frame(Kind::Replica, 0, false),
         ),
         (
             "a number without a question",
-            frame(Kind::Membership, 1, false),
+            frame(Kind::Membership, 2, false),
         ),
     ] {
         let mut standing = shaken(&config(1, 7, None), address).await.unwrap();
