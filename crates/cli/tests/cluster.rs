@@ -330,6 +330,46 @@ fn a_copy_of_a_directory_answers_once_it_is_known_what_it_lacks() {
     });
 }
 
+#[test]
+fn nodes_that_all_move_at_once_find_each_other_where_they_are_to_join() {
+    let directory = tempfile::tempdir().unwrap();
+    let (old, new) = (directory.path().join("old"), directory.path().join("new"));
+    std::fs::create_dir(&old).unwrap();
+    let (first, peers) = start(&old, "n1", None);
+    let join = |name| start(&old, name, Some(&peers)).0;
+    let nodes = [first, join("n2"), join("n3")];
+    wait_until("all have three replicas", || {
+        let now = summary(&nodes[0]);
+        now["partitions_under_replicated"] == 0 && now["moves"] == 0
+    });
+    assert_eq!(nodes[0].run(&["put", "key", "value"]).code, 0);
+    for node in nodes {
+        node.stop();
+    }
+    let copied = Command::new("cp").arg("-a").args([&old, &new]).status();
+    assert!(copied.unwrap().success());
+    let addresses = [(); 3].map(|()| free_address());
+    let all = addresses.join(",");
+    let moved = |at: usize| {
+        let name = format!("n{}", at + 1);
+        let arguments = [
+            "--name",
+            &name,
+            "--peer-listen",
+            &addresses[at],
+            "--join",
+            &all,
+        ];
+        Server::begin_at(&new.join(&name), &free_address(), &arguments)
+    };
+    let nodes = [0, 1, 2].map(moved);
+    wait_until("all have it", || {
+        nodes
+            .iter()
+            .all(|node| node.run(&["get", "key"]).out == "value")
+    });
+}
+
 /// recover-1
 #[test]
 fn a_member_does_not_go_on_with_a_disk_that_has_lost_entries() {

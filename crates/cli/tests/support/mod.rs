@@ -112,10 +112,16 @@ impl Server {
     }
 
     pub(crate) fn start_with(data_dir: &Path, arguments: &[&str]) -> Self {
-        let mut child = begin(data_dir, "127.0.0.1:0", arguments);
+        let mut server = Self::begin_at(data_dir, "127.0.0.1:0", arguments);
+        server.url = url_of(&mut server.child);
+        server
+    }
+
+    /// Does not wait until it is ready.
+    pub(crate) fn begin_at(data_dir: &Path, listen: &str, arguments: &[&str]) -> Self {
         Self {
-            url: url_of(&mut child),
-            child,
+            url: format!("http://{listen}"),
+            child: begin(data_dir, listen, arguments),
             data_dir: data_dir.to_owned(),
             arguments: arguments.iter().map(ToString::to_string).collect(),
         }

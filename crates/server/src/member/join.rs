@@ -30,6 +30,7 @@ const ASK_FOR: Duration = Duration::from_secs(60);
 /// How long one of them has.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(200);
+const KNOCK_EVERY: Duration = Duration::from_secs(1);
 /// How long a node has to say that it runs.
 const LIVES_WITHIN: Duration = Duration::from_secs(2);
 
@@ -40,7 +41,7 @@ pub struct MemberConfig {
     pub listen: SocketAddr,
     /// Where others reach that, if not there.
     pub advertise: Option<String>,
-    /// Members that may be asked to join, `host:port` each. Of no effect once it has.
+    /// Members that may be asked to join, `host:port` each. Once it has, it looks for its cluster there too.
     pub join: Vec<String>,
     /// What people call it: 1 to 63 of `a`–`z`, `0`–`9`, `.`, `_` and `-`. `None`: made up from its id.
     pub name: Option<String>,
@@ -136,13 +137,24 @@ fn client_address(clients: SocketAddr, peer_address: &str) -> String {
     }
 }
 
+/// Says where this node is to whoever listens at an address, for as long as it has not heard from its cluster: both may have
+/// moved, and look for each other where they were.
+async fn knock(address: String, config: PeerConfig, mut knows: watch::Receiver<bool>) {
+    while timeout(KNOCK_EVERY, knows.wait_for(|knows| *knows))
+        .await
+        .is_err()
+    {
+        node_at(&address, &config).await;
+    }
+}
+
 /// A node on its way into its cluster.
 pub struct Joining {
     listener: PeerListener,
     site: Site,
     secret: Option<Secret>,
-    /// Whether it was told whom to join.
-    is_to_join: bool,
+    /// Whom it was told to join.
+    members: Vec<String>,
     /// Whether there is no store yet.
     is_new: bool,
     fixed: Option<Fixed>,
@@ -177,7 +189,7 @@ impl Joining {
             listener,
             site,
             secret: config.secret,
-            is_to_join: !config.join.is_empty(),
+            members: config.join.clone(),
             is_new,
             fixed: None,
         };
@@ -198,7 +210,7 @@ impl Joining {
     /// Where others can join the cluster that this node is the first of, when it has none yet and joins nobody.
     #[must_use]
     pub fn founds(&self) -> Option<String> {
-        let founds = self.is_new && !self.is_to_join;
+        let founds = self.is_new && self.members.is_empty();
         founds.then(|| self.site.peer_address.clone())
     }
 
@@ -265,7 +277,7 @@ impl Joining {
     /// # Panics
     /// Outside of a tokio runtime.
     pub async fn member(self, node: &Node, ring: &Arc<Ring>) -> Result<Member, JoinError> {
-        if self.is_to_join && !Cluster::is_member(node)? {
+        if !self.members.is_empty() && !Cluster::is_member(node)? {
             return Err(JoinError::OwnData);
         }
         let (opened, site) = (node.clone(), self.site.clone());
@@ -308,6 +320,9 @@ impl Joining {
             began,
             waiting: Waiting::default(),
         };
+        for address in self.members {
+            tokio::spawn(knock(address, config.clone(), learner.knows()));
+        }
         tokio::spawn(self.listener.serve(config, Arc::new(asked)));
         tokio::spawn(Arc::clone(&learner).run());
         let stops = host.stopped.clone();
