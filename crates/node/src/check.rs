@@ -6,7 +6,8 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::ReadTier;
 use ringwood_types::{
-    Context, Hlc, NamespaceId, Object, PartitionId, Past, Record, RecordHead, Sibling, context,
+    Context, Hlc, Incarnation, NamespaceId, Object, PartitionId, Past, Record, RecordHead, Sibling,
+    context,
 };
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
@@ -232,6 +233,7 @@ impl Shared {
         namespace: &Namespace,
         key: &[u8],
         (by, id): (i64, Option<&[u8]>),
+        actor: Option<Incarnation>,
     ) -> Result<(PartitionId, Change), NodeError> {
         let partition = self.check_delete(namespace, key, None)?.partition;
         let policy = namespace.policy();
@@ -244,7 +246,12 @@ impl Shared {
         if policy.conflicts == ConflictPolicy::GCounter && by < 0 {
             return Err(other_kind(namespace, "keeps counters that only grow"));
         }
-        let what = What::Count(by);
+        if let Some(actor) = actor
+            && !self.actors(partition)?.iter().any(|(_, one)| *one == actor)
+        {
+            return Err(NodeError::ActorGone);
+        }
+        let what = What::Count(by, actor);
         // Of a namespace and a key of its own.
         let id = id.map(|id| {
             let id = [key, &key.len().to_le_bytes(), id].concat();

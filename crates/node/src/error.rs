@@ -218,6 +218,13 @@ pub enum NodeError {
     #[error("counters are 64 bits wide, and this is beyond")]
     CounterOverflow,
 
+    /// The actor that a count names is no replica of its key. Nothing was done now; whether an earlier try was counted,
+    /// nobody knows any more.
+    #[error(
+        "the actor that was to count this is no replica of the key any more: nobody knows whether an earlier try was counted"
+    )]
+    ActorGone,
+
     /// The namespace keeps values of another kind: counters, sets, or plain ones. Nothing was done.
     #[error("namespace {name:?} {keeps}")]
     OtherKind {
@@ -252,6 +259,7 @@ impl NodeError {
                 Outcome::Unknown
             }
             Self::Replicas(error) => error.outcome,
+            Self::ActorGone => Outcome::Unknown,
             _ => Outcome::NotApplied,
         }
     }

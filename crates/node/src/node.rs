@@ -12,7 +12,7 @@ use ringwood_env::{Clock, Random, UnixMillis};
 use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, KeyspaceOptions, OpenReport};
 use ringwood_protocol::coordinator::{Health, Nodes, Replica, ReplicaSet, Stage, Standing};
 use ringwood_protocol::topology::{self, NodeState, View, ViewNode};
-use ringwood_types::{Hlc, NamespaceId, NodeId, PartitionId};
+use ringwood_types::{Hlc, Incarnation, NamespaceId, NodeId, PartitionId};
 
 use crate::catalog::Catalog;
 use crate::config::{Fixed, NodeConfig};
@@ -300,6 +300,20 @@ impl Node {
         Some(Standing::new(replicas, health))
     }
 
+    /// A replica that can count for a key, one that is well if there is any: see [`Request::Count`](crate::Request::Count).
+    #[must_use]
+    pub fn actor(&self, namespace: &Namespace, key: &[u8]) -> Option<Incarnation> {
+        let actors = self
+            .shared
+            .actors(self.shared.store.partition(namespace, key))
+            .ok()?;
+        let (unwell, me) = (self.shared.unwell.load(), self.identity().node);
+        let best = actors
+            .into_iter()
+            .min_by_key(|(node, _)| (unwell.contains_key(node), *node != me));
+        best.map(|(_, actor)| actor)
+    }
+
     /// Nodes that are well and no replicas of a partition: they can keep what those do not take. For each partition
     /// another one comes first.
     pub(crate) fn fallbacks(&self, partition: PartitionId) -> Nodes {
@@ -565,6 +579,26 @@ impl Node {
 }
 
 impl Shared {
+    /// Who may count in a partition, and as which incarnation.
+    pub(crate) fn actors(
+        &self,
+        partition: PartitionId,
+    ) -> Result<Vec<(NodeId, Incarnation)>, NodeError> {
+        let Some(view) = &*self.view.load() else {
+            let own = self
+                .store
+                .stint(partition)
+                .incarnation
+                .filter(|_| self.is_alone());
+            return Ok(vec![(self.identity.node, own.ok_or(NodeError::NoView)?)]);
+        };
+        let replicas = view.replicas(partition);
+        let (whole, rebuilding) = (replicas.minters(), replicas.rebuilding());
+        let owners = whole.as_slice().iter().chain(rebuilding.as_slice());
+        let actor = |&node| Some((node, view.incarnation(partition, node)?));
+        Ok(owners.filter_map(actor).collect())
+    }
+
     /// Whether this node is the only replica of everything.
     pub(crate) fn is_alone(&self) -> bool {
         self.is_alone.load(Acquire)

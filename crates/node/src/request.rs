@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::Durability;
 use ringwood_protocol::coordinator::Level;
-use ringwood_types::{ContextToken, NamespaceId, PartitionId, Version};
+use ringwood_types::{ContextToken, Incarnation, NamespaceId, PartitionId, Version};
 
 use crate::answered::Answered;
 use crate::error::NodeError;
@@ -61,6 +61,9 @@ pub enum Request {
         /// Names it: asked for again, by whomever, it counts once. The replica that counts it remembers that for an
         /// hour, and nobody else may count it: while that one is down, it is refused.
         id: Option<Bytes>,
+        /// Who is to count it, as [`Node::actor`](crate::Node::actor) has named it before the first try. Without, another
+        /// may count it again once the replicas have changed.
+        actor: Option<Incarnation>,
         /// When it is acknowledged. `None`: as the namespace says.
         durability: Option<Durability>,
     },

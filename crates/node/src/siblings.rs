@@ -31,8 +31,8 @@ pub(crate) enum What {
         deadline: Option<UnixMillis>,
     },
     Delete,
-    /// So much more, of a counter.
-    Count(i64),
+    /// So much more, of a counter; and who alone may count it.
+    Count(i64, Option<Incarnation>),
     /// That a counter says this, but for what others count meanwhile.
     Set(i64),
 }
@@ -49,7 +49,7 @@ const UNNAMED: Version = Version {
 impl Change {
     /// Whether whoever asks for it is told what the counter says then.
     pub(crate) fn counts(&self) -> bool {
-        matches!(self.what, What::Count(_))
+        matches!(self.what, What::Count(..))
     }
 
     /// Whether the key is to be read before, from several replicas where `is_strict`: a delete takes what was
@@ -114,7 +114,7 @@ impl Change {
                 value: counter::take(&known).into(),
                 ..blank
             },
-            &What::Count(by) => counted(by),
+            &What::Count(by, _) => counted(by),
             &What::Set(to) => {
                 let by = distance(&known, to);
                 counted(i64::try_from(by).expect("check_known has refused more"))
@@ -124,6 +124,10 @@ impl Change {
             sibling,
             takes_held,
             id: self.id,
+            actor: match self.what {
+                What::Count(_, actor) => actor,
+                _ => None,
+            },
         }
     }
 }

@@ -202,11 +202,12 @@ impl Node {
                 key,
                 by,
                 id,
+                actor,
                 durability,
             } => {
                 let checked = self
                     .shared
-                    .check_count(&namespace, &key, (by, id.as_deref()));
+                    .check_count(&namespace, &key, (by, id.as_deref()), actor);
                 self.change(namespace, key, checked, terms(durability))
             }
             Request::Scan { namespace, scan }

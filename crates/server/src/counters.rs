@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::StatusCode;
 use ringwood_node::{ConflictPolicy, KeyReply, Namespace, Request};
+use ringwood_types::Incarnation;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -27,6 +28,8 @@ pub(crate) struct CountBody {
     by: i64,
     /// Names it: sent again with the same id, it counts once.
     id: Option<String>,
+    /// Who is to count it, as the header `Ringwood-Actor` has said: then it counts once also where replicas change.
+    actor: Option<String>,
 }
 
 const fn one() -> i64 {
@@ -54,7 +57,8 @@ pub(crate) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
     };
     let node = &call.app.node;
     let step = node.get(consistency, &namespace, &key);
-    tell(key_reply(call.finish(step).await?)?)
+    let actor = node.actor(&namespace, &key);
+    tell(key_reply(call.finish(step).await?)?, actor)
 }
 
 pub(crate) async fn count(mut call: Call<'_>) -> Result<FullResponse> {
@@ -66,6 +70,7 @@ pub(crate) async fn count(mut call: Call<'_>) -> Result<FullResponse> {
         true => CountBody {
             by: one(),
             id: None,
+            actor: None,
         },
         false => json::parse(&received.bytes)?,
     };
@@ -73,15 +78,24 @@ pub(crate) async fn count(mut call: Call<'_>) -> Result<FullResponse> {
         let detail = "an empty id names nothing: leave it out, or give each count one of its own";
         return Err(Problem::new(Code::JsonInvalid, detail));
     }
+    let actor = body.actor.map(|actor| actor.parse().map(Incarnation::new));
+    let actor = actor.transpose().map_err(|_| {
+        Problem::new(
+            Code::JsonInvalid,
+            "an actor is what the header Ringwood-Actor has said",
+        )
+    })?;
     let namespace = namespace(&call, true).await?.ok_or_else(misfit)?;
+    let next = call.app.node.actor(&namespace, &key);
     let request = Request::Count {
         namespace,
         key,
         by: body.by,
         id: body.id.map(Bytes::from),
+        actor,
         durability: terms.durability,
     };
-    tell(call.write(terms.consistency, request).await?)
+    tell(call.write(terms.consistency, request).await?, next)
 }
 
 pub(crate) async fn delete(mut call: Call<'_>) -> Result<FullResponse> {
@@ -94,7 +108,7 @@ pub(crate) async fn delete(mut call: Call<'_>) -> Result<FullResponse> {
     Ok(json::respond(StatusCode::OK, &reply))
 }
 
-fn tell(reply: KeyReply) -> Result<FullResponse> {
+fn tell(reply: KeyReply, actor: Option<Incarnation>) -> Result<FullResponse> {
     let entry = match reply {
         KeyReply::Entry(entry) => entry,
         KeyReply::Missing { context, answered } => return Err(not_found(context, &answered)),
@@ -108,5 +122,10 @@ fn tell(reply: KeyReply) -> Result<FullResponse> {
     let mut response = json::respond(StatusCode::OK, &reply);
     let headers = crate::replicas::headers(entry.answered());
     response.headers_mut().extend(headers);
+    if let Some(actor) = actor {
+        response
+            .headers_mut()
+            .insert("ringwood-actor", actor.get().into());
+    }
     Ok(response)
 }

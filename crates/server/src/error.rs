@@ -75,6 +75,7 @@ codes! {
     Siblings 409 "SIBLINGS" false "The key has several values";
     TooManySiblings 409 "TOO_MANY_SIBLINGS" false "The key has as many values as it may";
     CounterOverflow 409 "COUNTER_OVERFLOW" false "The counter cannot count so far";
+    ActorGone 409 "ACTOR_GONE" false "The replica that was to count is gone";
     OtherKind 409 "OTHER_KIND" false "The namespace keeps values of another kind";
     NodeAlone 409 "NODE_ALONE" false "The node belongs to no cluster";
     NodeLives 409 "NODE_LIVES" false "The node lives";
@@ -323,6 +324,7 @@ fn code_of(error: &NodeError) -> Code {
         NodeError::DamagedRecord { .. } => Code::CorruptData,
         NodeError::Engine(error) => code_of_engine(error),
         NodeError::TooManySiblings => Code::TooManySiblings,
+        NodeError::ActorGone => Code::ActorGone,
         NodeError::CounterOverflow => Code::CounterOverflow,
         NodeError::OtherKind { .. } => Code::OtherKind,
         _ => Code::Internal,

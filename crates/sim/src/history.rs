@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use ringwood_types::Version;
+use ringwood_types::{Incarnation, Version};
 
 use crate::queue::Moment;
 
@@ -88,6 +88,8 @@ pub(crate) struct Kept {
     pub(crate) by: i64,
     /// Who has asked first that this is counted: whatever was asked for twice counts once.
     pub(crate) first: OpId,
+    /// Who is to count it.
+    pub(crate) actor: Option<Incarnation>,
     pub(crate) shown: Option<Shown>,
 }
 
@@ -98,6 +100,7 @@ impl Kept {
             read: None,
             by: 0,
             first: id,
+            actor: None,
             shown: None,
         }
     }

@@ -73,6 +73,17 @@ pub struct Mix {
 }
 
 impl Mix {
+    /// Whether every key keeps its replicas, and those what they have.
+    pub(crate) fn replicas_stay(&self) -> bool {
+        [
+            self.wipe_every,
+            self.restore_every,
+            self.change_every,
+            self.rot_every,
+            self.death_every,
+        ] == [0; 5]
+    }
+
     /// The world of a seed.
     #[must_use]
     pub fn draw(seed: u64) -> Self {

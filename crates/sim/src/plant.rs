@@ -17,6 +17,8 @@ pub enum Plant {
     RangeSkipped,
     /// Who is to leave a partition lets go of it once it has sent its last page.
     CleanedUpEarly,
+    /// What is asked for again is counted by whoever is a replica by then.
+    ActorIgnored,
     /// A coordinator's.
     Coordinator(CoordinatorPlant),
 }

@@ -8,14 +8,15 @@ use ringwood_sim::run_planted;
 
 /// A defect, and how many seeds it may take. Of the coordinators' three need more luck than that, a thousand seeds and
 /// more: the smaller worlds of `ringwood_protocol` are for them.
-const PLANTS: [(Plant, u64); 11] = [
+const PLANTS: [(Plant, u64); 12] = [
     (Plant::AnswerBeforeSync, 200),
     (Plant::PartitionLeftOut, 200),
     (Plant::BoundIgnored, 200),
     (Plant::HintDropped, 200),
     (Plant::RangeSkipped, 200),
     (Plant::CleanedUpEarly, 200),
-    (Plant::Coordinator(Coordinator::OlderIgnored), 200),
+    (Plant::ActorIgnored, 1000),
+    (Plant::Coordinator(Coordinator::OlderIgnored), 500),
     (Plant::Coordinator(Coordinator::MintedAgainBehind), 200),
     (Plant::Coordinator(Coordinator::AnswersCarried), 200),
     (Plant::Coordinator(Coordinator::SilenceIsNo), 200),

@@ -123,19 +123,6 @@ impl Replicated {
     }
 }
 
-/// The replica that counts what has an id: the same for everybody who asks for it while the replicas are the same
-/// (rendezvous hashing).
-fn minter_of(writes: &Writes, replicas: &ReplicaSet) -> Option<NodeId> {
-    let Writes::Sibling { draft, .. } = writes else {
-        return None;
-    };
-    let id = draft.id?.to_le_bytes();
-    let (whole, rebuilding) = (replicas.minters(), replicas.rebuilding());
-    let owners = whole.as_slice().iter().chain(rebuilding.as_slice());
-    let weight = |node: &&NodeId| xxh3_64_with_seed(&id, node.get());
-    owners.max_by_key(weight).copied()
-}
-
 /// How many must vouch that nothing later was there: as many as there are copies, but no more than it takes.
 /// With fewer than a quorum of copies, the order of writes is not promised.
 fn order(copies: Level, replicas: &ReplicaSet) -> Level {
@@ -228,12 +215,29 @@ impl Asked {
             seed: hybrid.to_bits() ^ me.get(),
         };
         let tuning = write::Tuning::default();
-        let machine = match minter_of(&writes, request.standing.replicas()) {
+        let machine = match self.minter_of(&writes) {
             Some(minter) => Write::by(minter, request, tuning, now),
             None => Write::new(request, tuning, now),
         };
         let place = (self.namespace.id(), self.partition);
         WriteOf::of_writes(machine, place, writes)
+    }
+
+    /// The replica that counts what has an id: the one that its client names, or else the same for everybody who asks while
+    /// the replicas are the same (rendezvous hashing).
+    fn minter_of(&self, writes: &Writes) -> Option<NodeId> {
+        let Writes::Sibling { draft, .. } = writes else {
+            return None;
+        };
+        let id = draft.id?.to_le_bytes();
+        let actors = self.node.shared.actors(self.partition).ok()?;
+        let first = actors.into_iter().max_by_key(|&(node, actor)| {
+            (
+                draft.actor == Some(actor),
+                xxh3_64_with_seed(&id, node.get()),
+            )
+        });
+        first.map(|(node, _)| node)
     }
 
     fn change(

@@ -12,7 +12,8 @@
 //!               7 Mint a group   epoch varint | namespace u32 | partition u16 | writes | above u64 | limit u64
 //!               8 Store a group  the same, but behind the writes: version of the last
 //!               9 Keep          node u64 | partition u16 | incarnation u64 | PeerRequest to the end
-//!               10 Mint a sibling  takes what is held | flag, [id u128] | an object of the one version to the end
+//!               10 Mint a sibling  takes what is held | flag, [id u128] | flag, [actor u64]
+//!                                | an object of the one version to the end
 //!               writes: count u32, (key bytes, flag, [Deadline | content type: length u8, text | value bytes]) …
 //! Marked        DiskMark | PeerReply
 //! PeerReply     1 Minted: version | 2 Stored, held | 3 Stored, something later is there: time u64
@@ -135,6 +136,7 @@ impl KeyRequest {
                 if let Some(id) = draft.id {
                     to.u128(id);
                 }
+                draft.actor.write(to);
                 to.put(&Object::from(draft.sibling.clone()).to_vec());
             }
             ReplicaRequest::Read => {}
@@ -165,6 +167,7 @@ impl KeyRequest {
                         true => Some(from.u128()?),
                         false => None,
                     },
+                    actor: Encoded::read(from)?,
                     sibling: read_sibling(&rest(from))?,
                 })),
                 _ => ReplicaRequest::Read,
@@ -540,17 +543,21 @@ mod tests {
         let store = (bytes(), any::<Option<u64>>());
         let request = prop_oneof![
             Just(ReplicaRequest::Read),
-            (version(), bytes(), any::<(bool, Option<u128>)>()).prop_map(
-                |(version, value, (takes_held, id))| {
+            (
+                version(),
+                bytes(),
+                any::<(bool, Option<u128>, Option<u64>)>()
+            )
+                .prop_map(|(version, value, (takes_held, id, actor))| {
                     let mut sibling = Sibling::tombstone(version, Past::new());
                     (sibling.kind, sibling.value) = (Kind::Live, value);
                     ReplicaRequest::MintSibling(Box::new(Draft {
                         sibling,
                         takes_held,
                         id,
+                        actor: actor.map(Incarnation::new),
                     }))
-                }
-            ),
+                }),
             mint.prop_map(|(payload, above, limit)| ReplicaRequest::Mint {
                 payload,
                 above,

@@ -17,7 +17,7 @@ use ringwood_lsm::{Batch, Durability, MAX_VALUE_LEN, ReadOptions, ReadTier, Tick
 use ringwood_protocol::causality::{Answer, Clocks, Conflict, Session, Way, mint::NotMinted};
 use ringwood_protocol::coordinator::REPLICAS_MAX;
 use ringwood_types::{
-    Epoch, Kind, Object, PartitionId, Record, RecordHead, Sibling, Version, counter,
+    Epoch, Incarnation, Kind, Object, PartitionId, Record, RecordHead, Sibling, Version, counter,
 };
 
 use super::arrival::{Arrival, Arrived, NotTaken, check_epoch};
@@ -46,6 +46,8 @@ pub struct Draft {
     pub takes_held: bool,
     /// Names what is counted: as long as its minter remembers this, it counts once (CAUSALITY rule 21).
     pub id: Option<u128>,
+    /// Nobody else may mint it: no other remembers its id.
+    pub actor: Option<Incarnation>,
 }
 
 /// What becomes of a draft.
@@ -75,6 +77,9 @@ impl PartitionStore {
         namespace.check_alive()?;
         let key = StoredKey::new(namespace.id(), partition, key);
         let seen = minting.seen(partition);
+        if draft.actor.is_some_and(|actor| actor != seen.incarnation()) {
+            return Err(NotTaken::Void);
+        }
         // INVARIANT siblings-1.
         if let Some(ticket) = seen.above(key.as_ref(), None) {
             return Ok(Drafted::Behind(ticket));
@@ -84,6 +89,7 @@ impl PartitionStore {
         let id = draft.id.map(|id| counted_key(partition, id));
         if let Some(id) = &id
             && let Some(counted) = self.system.get_with(id, &read_options(tier))?
+            && counted.deadline > Some(now)
         {
             sometimes!(CountedBefore);
             let version = counted_before(&counted.value)?;
@@ -110,7 +116,9 @@ impl PartitionStore {
         namespace.count_bytes(key.as_ref().len() + draft.sibling.value.len());
         known.write(&self.system, partition, &mut batch)?;
         if let Some(id) = &id {
-            let until = Some(self.db.now().saturating_add(REMEMBERED_MS));
+            // For so long by the engine's time, and by that of the other nodes.
+            let from = self.lead().not_behind(self.db.now());
+            let until = Some(from.saturating_add(REMEMBERED_MS));
             batch.put_parts(self.system.id(), id, &[&Record::tombstone(version)], until)?;
         }
         let ticket = minting.submit(&self.db, &mut batch, Durability::Synced)?;
@@ -231,11 +239,7 @@ impl PartitionStore {
         partition: PartitionId,
         tier: ReadTier,
     ) -> Result<Object, NodeError> {
-        let options = ReadOptions {
-            show_expired: true,
-            ..read_options(tier)
-        };
-        match self.data.get_with(key.as_ref(), &options)? {
+        match self.data.get_with(key.as_ref(), &read_options(tier))? {
             None => Ok(Object::new()),
             Some(found) => Object::decode(&Bytes::from_owner(found.value), found.deadline)
                 .map_err(|cause| NodeError::DamagedRecord { partition, cause }),
@@ -260,6 +264,7 @@ impl PartitionStore {
 fn read_options(tier: ReadTier) -> ReadOptions<'static> {
     ReadOptions {
         tier,
+        show_expired: true,
         ..ReadOptions::default()
     }
 }

@@ -319,6 +319,7 @@ fn counters(seed: u64) {
                     key: key(at),
                     by,
                     id: None,
+                    actor: None,
                     durability: None,
                 });
                 *model.entry(at).or_insert(0) += by;
@@ -474,6 +475,7 @@ fn a_node_alone_does_as_a_cluster_does() {
             key: key(0),
             by,
             id: None,
+            actor: None,
             durability: None,
         });
         assert!(counted.is_ok());

@@ -365,3 +365,21 @@ async fn futures_join<F: Future<Output = ()>>(all: impl Iterator<Item = F>) {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_count_that_names_its_actor_is_counted_by_no_other() {
+    let (_server, mut client) = started().await;
+    let counter = "/v1/counters/hits";
+    let first = client.json("POST", counter, &json!({ "by": 0 })).await;
+    let actor = first.header("ringwood-actor").unwrap();
+    for _ in 0..2 {
+        client
+            .json("POST", counter, &json!({ "id": "one", "actor": actor }))
+            .await;
+    }
+    let gone = client
+        .json("POST", counter, &json!({ "id": "two", "actor": "7" }))
+        .await;
+    assert_eq!(gone.refusal(), (409, "ACTOR_GONE".into(), "unknown".into()));
+    assert_eq!(client.get(counter).await.json(), json!({ "value": 1 }));
+}

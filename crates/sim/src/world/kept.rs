@@ -9,11 +9,11 @@ use ringwood_node::{
     Step,
 };
 use ringwood_protocol::coordinator::Level;
+use ringwood_types::Incarnation;
 
 use super::{Drive, World};
 use crate::client::with_rests;
 use crate::history::{FIRST_KEPT, Kept, Kind, Known, OpId, Shown, Told};
-use crate::mix::Mix;
 
 /// The namespace of these keys.
 pub(super) const NAMESPACE: &str = "kept";
@@ -50,22 +50,14 @@ impl World {
             _ => Kind::Get,
         };
         let next = self.history.next();
-        // Whoever does not know whether it was counted asks for the same again. Where the replicas have changed meanwhile, or
-        // one has lost what it had, it may count twice.
-        let Mix {
-            wipe_every,
-            restore_every,
-            change_every,
-            ..
-        } = self.mix;
-        let stays = [wipe_every, restore_every, change_every] == [0; 3];
-        let repeats = stays && kind == Kind::Count;
-        if let Some(open) = self.uncertain[client].take_if(|_| repeats) {
-            return (
-                self.history.op(open).key,
-                kind,
-                self.history.kept[&open].clone(),
-            );
+        // Whoever does not know whether it was counted mostly asks for the same again, while faults go on.
+        if let Some(open) = self.uncertain[client].take_if(|_| kind == Kind::Count)
+            && let kept = &self.history.kept[&open]
+            && (kept.actor.is_some() || self.mix.replicas_stay())
+            && self.well.is_none()
+            && self.random.chance(0.8)
+        {
+            return (self.history.op(open).key, kind, kept.clone());
         }
         let key = FIRST_KEPT + self.random.below(self.mix.keys);
         let kind = match self.mix.keys_rest {
@@ -84,9 +76,18 @@ impl World {
             read: known.cloned(),
             by,
             first: next,
+            actor: self
+                .actor(key)
+                .filter(|_| counts && !self.mix.replicas_stay()),
             shown: None,
         };
         (key, kind, kept)
+    }
+
+    /// Who counts for a key, as any node says.
+    fn actor(&self, key: u64) -> Option<Incarnation> {
+        let node = self.random.pick(&self.members).serving()?;
+        node.actor(&*node.namespace(NAMESPACE).ok()?, &name(key))
     }
 
     pub(super) fn coordinate_kept(&self, node: &Node, id: OpId) -> Result<Drive, Told> {
@@ -116,6 +117,10 @@ impl World {
                 namespace,
                 key,
                 by: kept.by,
+                #[cfg(not(feature = "plant"))]
+                actor: kept.actor,
+                #[cfg(feature = "plant")]
+                actor: self.planted_actor(kept.actor),
                 id: Some(Bytes::copy_from_slice(&kept.first.0.to_le_bytes())),
                 durability,
             },

@@ -1,15 +1,19 @@
-//! What planted defects make of hints and pages.
+//! What planted defects make of counts, hints and pages.
 
 use ringwood_lsm::{Batch, Durability};
 use ringwood_node::{HandOver, Node, Pull, Pulled};
 use ringwood_protocol::causality::Path;
-use ringwood_types::PartitionId;
+use ringwood_types::{Incarnation, PartitionId};
 
 use super::World;
 use super::held::stored_key;
 use crate::plant::Plant;
 
 impl World {
+    pub(super) fn planted_actor(&self, actor: Option<Incarnation>) -> Option<Incarnation> {
+        actor.filter(|_| self.mix.plant != Some(Plant::ActorIgnored))
+    }
+
     pub(super) fn planted_hints(&self, sent: &HandOver) -> HandOver {
         let mut arrived = sent.clone();
         if self.mix.plant == Some(Plant::HintDropped)
