@@ -765,6 +765,14 @@ impl Cluster {
     }
 
     fn stop(&mut self, why: Stopped) {
+        let store = &self.node.shared.store;
+        if let Stopped::Superseded { generation } = why
+            && let Err(error) = self
+                .starts
+                .superseded(store.db(), store.system(), generation)
+        {
+            tracing::warn!(%error, "that others know a later start cannot be noted");
+        }
         self.has_stopped = true;
         self.effects.push_back(Effect::Stopped(why));
     }

@@ -7,7 +7,8 @@
 //! # Invariants
 //! - `starts-1`: a start's token is on disk before anybody hears of it; so of two starts of one disk the later
 //!   one knows whatever the earlier one registered.
-//! - `starts-2`: generations go up from start to start, and where the disk does not know the last one, by the clock.
+//! - `starts-2`: generations go up from start to start, and where the disk does not know the last one, by the clock;
+//!   where that fails, the start after it is above what others have named.
 //!
 //! # Format
 //! Keyspace `system`, key `starts`: generation varint | registered varint | drawn since: varint … | disk varint
@@ -150,6 +151,22 @@ impl Starts {
         starts.drawn.push(random.next_u64());
         starts.write_to(db, system)?;
         Ok(starts)
+    }
+
+    /// Others know a start of this generation, which may have had a wrong clock: the next one is above it. Durable on return.
+    pub(crate) fn superseded(
+        &self,
+        db: &Db,
+        system: &Keyspace,
+        generation: u64,
+    ) -> ringwood_lsm::Result<()> {
+        // INVARIANT starts-2, as far as any clock leads.
+        let generation = generation.min(u32::MAX.into()).max(self.generation);
+        Self {
+            generation,
+            ..self.clone()
+        }
+        .write_to(db, system)
     }
 
     /// The present start was registered. With `disk` the disk is another to others, who know the old name. Durable on return:

@@ -295,7 +295,7 @@ impl fmt::Display for Stopped {
             Self::Superseded { generation } => write!(
                 f,
                 "another process runs as this node (its start number {generation}): two were started from one data \
-                 directory, or from copies of it; stop one of them"
+                 directory, or from copies of it; stop one of them. If there is no other, a clock was wrong: start this one again"
             ),
             Self::Replaced => f.write_str(
                 "another process was registered as this node after this one: two were started from one data \

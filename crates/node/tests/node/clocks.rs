@@ -117,3 +117,23 @@ fn hints_that_keep_coming_do_not_put_off_the_repair_of_a_gap() {
     }
     assert!(world.found(1, "key").is_some());
 }
+
+/// Found in simulated worlds: starts are numbered by the clock, and it stopped at each until that time had come.
+#[test]
+fn starts_2_an_older_disk_gets_past_a_start_whose_clock_was_ahead() {
+    let mut world = World::of(24, 3);
+    world.steps(8000, World::at_rest);
+    let older = world.machines[2].disk.image(1);
+    world.machines[2].clock.set_wall(START + HOUR_MS);
+    world.restart(2);
+    (0..1000).for_each(|_| world.step());
+    world.machines[2].clock.set_wall(START);
+    world.machines[2].disk = older;
+    for _ in 0..2 {
+        world.machines[2].stopped = None;
+        world.restart(2);
+        (0..3000).for_each(|_| world.step());
+    }
+    assert_eq!(world.machines[2].stopped, None);
+    assert!(world.serves(2));
+}

@@ -476,6 +476,11 @@ impl World {
         self.members[at].crash(CrashMode::LoseAll);
         match why {
             Stopped::Removed => self.members[at].is_spare = true,
+            // Starts are numbered by the clock. A person does what the node says.
+            Stopped::Superseded { .. } if self.report.leaps > 0 => {
+                self.queue
+                    .push(self.now + SECOND, Event::Start { member: at });
+            }
             why => self.broken = Some((20, format!("{at} stops: {why}"))),
         }
     }
