@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringwood_env::Clock;
 
-use crate::compaction::{CompactionPlan, InProgress, ManualCompaction, ManualStep};
+use crate::compaction::{CompactionKind, CompactionPlan, InProgress, ManualCompaction, ManualStep};
 use crate::error::{Error, Result};
 use crate::files::FileKind;
 use crate::jobs::{Job, ManualJob, MarkKind, Marks, Role, Sealed, Work, WorkKind};
@@ -215,9 +215,12 @@ impl Store {
         if error.is_disk_full() {
             self.limits.space.note_full();
         }
-        // Until memtables are written out no log can go. A compaction has of the reserve only where little else is free.
+        // Until memtables are written out no log can go, and while L0 is too deep nothing can be deleted. Other
+        // compactions may never fit: they have the first half only.
         let may_use_reserve = match work {
-            Work::Compact(..) => self.free_space() < self.limits.reserve.len() / 2,
+            Work::Compact(_, plan) => {
+                plan.kind == CompactionKind::IntraL0 || self.limits.reserve.lacks() == 0
+            }
             _ => matches!(work, Work::Flush(_)),
         };
         let has_more_room =

@@ -592,3 +592,25 @@ fn reserve_2_a_burst_of_deletes_can_be_written_out() {
     store.db().flush().unwrap();
     assert_eq!(store.try_delete(0), End::Deleted);
 }
+
+/// Nobody knows before what a range delete meets.
+#[test]
+fn reserve_1_a_compaction_that_never_fits_does_not_feed_it_to_others() {
+    let mut store = Store::rested(12, 3_000);
+    for byte in [0, 255] {
+        store
+            .data()
+            .delete_range(&[byte; 8], &[byte; 9], Durability::Synced)
+            .unwrap();
+    }
+    store.db().flush().unwrap();
+    store.kill();
+    store.crowd();
+    store.fill();
+    for _ in 0..100 {
+        store.crowd();
+        store.work();
+        store.clock.advance(Duration::from_secs(1));
+    }
+    assert!(store.disk.file_len("store/RESERVE".as_ref()).unwrap() >= MIB / 2);
+}
