@@ -8,7 +8,7 @@
 //! - `clocks-1` (28): where the last write wins, a node whose time is ahead of most others' by more than they take mints
 //!   nothing; and one that has just come up does nothing before it has heard the time of some.
 //! - `clocks-2` (19): a clock that most nodes call wrong gives no deadline, and nothing expires early by it.
-//! - `clocks-3` (27): a leap of the machine's clock is followed, however long, where it leads no further than the others' time.
+//! - `clocks-3` (27): a leap of the machine's clock is followed, however long, where half of the others show that time too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -130,8 +130,9 @@ impl Cluster {
         // INVARIANT clocks-3. ORDER: a store that follows the machine's clock is not behind what that has shown before.
         let wall = self.node.shared.clock.wall();
         let is_held_back = store.db().now() < wall;
-        if is_held_back && !self.clocks.heard.is_empty() && !store.lead().is_too_long(Hlc::at(wall))
-        {
+        let heard = self.clocks.heard.values();
+        let witnesses = heard.filter(|one| store.lead().agrees(**one, wall)).count();
+        if is_held_back && 2 * witnesses >= self.clocks.heard.len().max(1) {
             sometimes!(ClockConfirmed);
             store.db().confirm_clock(wall);
         }

@@ -2,8 +2,8 @@
 //! what it replaces, which may lie on the disk.
 //!
 //! # Invariants
-//! - `ceiling-1` (9): no version of a key, held or under way, is later than both its ceiling and the mark of `ahead`. A write
-//!   raises the ceiling of all keys, unless it says which ones it is for.
+//! - `ceiling-1` (9): where the last write wins, no version of a key, held or under way, is later than both its ceiling and the
+//!   mark of `ahead`. A write raises the ceiling of all keys, unless it says which ones it is for.
 
 use ringwood_env::UnixMillis;
 use xxhash_rust::xxh3::xxh3_64;

@@ -93,6 +93,14 @@ impl Lead {
         self.of(time).max(self.lag(time)).as_millis() > u128::from(self.most)
     }
 
+    /// Whether another node shows about that time.
+    pub(crate) fn agrees(&self, heard: Heard, time: UnixMillis) -> bool {
+        let passed = u64::try_from(self.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
+        let [earliest, latest] =
+            [heard.earliest, heard.latest].map(|one| passed.saturating_add_signed(one));
+        (earliest.saturating_sub(self.most)..=latest.saturating_add(self.most)).contains(&time)
+    }
+
     /// Whether others would not take a version of that time.
     pub(crate) fn is_too_long(&self, time: Hlc) -> bool {
         self.of(time).as_millis() > u128::from(self.most)

@@ -98,6 +98,17 @@ fn clocks_3_a_store_that_was_made_hours_behind_follows_when_its_clock_is_set() {
     }
 }
 
+#[test]
+fn clocks_3_another_wrong_clock_confirms_no_leap() {
+    let mut world = World::of(24, 3);
+    world.steps(8000, World::at_rest);
+    world.machines[1].clock.set_wall(START + 9 * HOUR_MS);
+    world.restart(1);
+    world.machines[2].clock.set_wall(START + 3 * HOUR_MS);
+    (0..3000).for_each(|_| world.step());
+    assert_eq!(world.node(2).engine().now(), START);
+}
+
 /// Found in simulated worlds: hints of a key that is ahead are refused until repair has brought it, and repair waited for them.
 #[test]
 fn hints_that_keep_coming_do_not_put_off_the_repair_of_a_gap() {
