@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use ringwood_node::Rare;
-use ringwood_sim::run;
+use ringwood_sim::{Mix, SECOND, World, run};
 
 fn seeds() -> u64 {
     let seeds = std::env::var("RINGWOOD_SIM_SEEDS");
@@ -43,5 +43,15 @@ fn clients_of_any_world_are_told_the_truth() {
 fn a_seed_is_a_world() {
     for seed in 0..3 {
         assert_eq!(run(seed).unwrap(), run(seed).unwrap());
+    }
+}
+
+/// Its time was ahead, or its minter was settled: the others refused it, and so reads could not repair them.
+#[test]
+fn a_key_is_read_whose_tombstone_only_one_replica_still_has() {
+    for (seed, seconds) in [(1453, 60), (1827, 60), (100_151, 300)] {
+        let mut mix = Mix::draw(seed);
+        mix.faults_for = seconds * SECOND;
+        World::new(mix).live().unwrap();
     }
 }

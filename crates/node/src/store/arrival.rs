@@ -341,7 +341,9 @@ impl PartitionStore {
         if let Err(skew) = minting.observe(time, now) {
             // INVARIANT ahead-2.
             let held = self.time_held(&mut minting, namespace, (partition, arrival.key), tier)?;
-            if !is_near(time, held, skew) {
+            // A read brings back what was purged here.
+            let seen = minting.seen(partition).known().clocks().seen();
+            if !is_near(time, held, skew) && !seen.covers(arrival.version.dot) {
                 return Err(NotTaken::Skew(skew));
             }
             minting.hold(time, now);

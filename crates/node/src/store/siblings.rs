@@ -156,7 +156,11 @@ impl PartitionStore {
         let answer = stored.answer(&held, arrival.version, hybrid);
         let answer: Answer = answer.ok_or(NotTaken::Closed)?;
         // All of its minter counts as seen, also what nobody has got: that must not be taken for stored.
-        if answer != Answer::Held && known.clocks().is_settled(arrival.version.dot.incarnation) {
+        let is_purged = |one| is_as_purged(one, &held, known.clocks(), now);
+        if answer != Answer::Held
+            && known.clocks().is_settled(arrival.version.dot.incarnation)
+            && !incoming.latest().is_some_and(is_purged)
+        {
             return Err(NotTaken::Closed);
         }
         let mut batch = Batch::new();
@@ -259,6 +263,13 @@ impl PartitionStore {
         batch.put_parts(self.data.id(), key.as_ref(), &[&record], object.deadline())?;
         Ok(())
     }
+}
+
+/// Whether a key is just as if `dead` had been stored and purged. Reads bring such a one from a replica that purges later.
+fn is_as_purged(dead: &Sibling, held: &Object, clocks: &Clocks, now: UnixMillis) -> bool {
+    clocks.may_purge(dead, now, clocks.purged())
+        && !held.siblings().iter().any(|one| dead.replaces(one))
+        && !counter::is_needed(held, dead)
 }
 
 fn read_options(tier: ReadTier) -> ReadOptions<'static> {

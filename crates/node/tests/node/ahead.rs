@@ -3,7 +3,7 @@
 use ringwood_env::faulty::CrashMode;
 use ringwood_node::{BatchItem, Payload, PeerReply, ReplicaRequest, reset_clock};
 use ringwood_protocol::coordinator::Failure;
-use ringwood_types::{Hlc, RecordHead, Version};
+use ringwood_types::{Dot, Hlc, RecordHead, Version};
 
 use crate::replicated::{Cluster, store};
 use crate::replicated_batches::run;
@@ -74,7 +74,11 @@ fn ahead_2_a_wrong_time_stays_with_its_key() {
     assert!(cluster.version(1, "other").time.millis() < START + 1000);
     for (key, years) in [("other", 1), ("key", 2)] {
         let time = Hlc::at(START + years * YEAR_MS);
-        let stray = store(&Payload::Delete, Version { time, ..ahead });
+        let dot = Dot {
+            counter: u64::MAX,
+            ..ahead.dot
+        };
+        let stray = store(&Payload::Delete, Version { time, dot });
         let answer = cluster.serve(1, key.as_bytes(), stray);
         assert_eq!(answer, PeerReply::Failed(Failure::Refused));
     }
