@@ -3,8 +3,9 @@
 
 mod cluster;
 
+use std::hint::black_box;
 use std::mem::size_of;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster::{Cluster, P0, new_node, node};
 use ringwood_protocol::topology::placement::{Goal, Shortage};
@@ -219,4 +220,36 @@ fn a_thousand_nodes_take_less_than_four_megabytes() {
     assert_eq!(view.nodes().len(), 1000);
     assert!(view.partitions_of(joiner).count() > 10);
     assert!(view.members_since(PartitionId::new(7)) < view.epoch());
+}
+
+#[test]
+#[ignore = "times of an optimised build: `cargo xtask scale topology`"]
+#[allow(clippy::disallowed_methods)] // real time is what is measured
+fn a_thousand_nodes_are_planned_for_and_routed_to_quickly() {
+    let median = |work: &dyn Fn()| {
+        let mut times = [(); 5].map(|()| {
+            let began = Instant::now();
+            work();
+            began.elapsed()
+        });
+        times.sort_unstable();
+        times[2]
+    };
+    let (mut cluster, mut node) = (large(), new_node(1001));
+    node.zone = "zone-1".into();
+    cluster.must_quietly(Command::AddNode { node });
+    let plan = || Plan::new(&cluster.topology, Goal::Balance, &[]);
+    let planned = median(&|| drop(black_box(plan())));
+    let view = View::new(&cluster.topology);
+    let keys: Vec<_> = (0..100_000).map(|n| format!("user{n:012}")).collect();
+    let routed = median(&|| {
+        for key in &keys {
+            black_box(*view.route(key.as_bytes(), Routing::WholeKey).1);
+        }
+    }) / 100_000;
+    println!(
+        "{} moves planned in {planned:?}, a key routed in {routed:?}",
+        plan().moves.len()
+    );
+    assert!(planned < Duration::from_secs(1) && routed < Duration::from_nanos(200));
 }

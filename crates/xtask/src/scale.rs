@@ -20,14 +20,27 @@ enum Part {
         #[arg(long, default_value_t = 1000)]
         nodes: u64,
     },
+    /// What the topology of a thousand nodes takes: bytes, the plan for one more, the routing of a key.
+    Topology,
 }
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let Part::Membership { nodes } = arguments.part;
-    let status = Command::new("cargo")
-        .args(["test", "--release", "--package", "ringwood-protocol"])
-        .args(["--test", "membership_scale", "--", "--nocapture"])
-        .env("RINGWOOD_MEMBERSHIP_NODES", nodes.to_string())
+    let mut command = Command::new("cargo");
+    command.args([
+        "test",
+        "--release",
+        "--package",
+        "ringwood-protocol",
+        "--test",
+    ]);
+    match arguments.part {
+        Part::Membership { nodes } => command
+            .arg("membership_scale")
+            .env("RINGWOOD_MEMBERSHIP_NODES", nodes.to_string()),
+        Part::Topology => command.args(["topology_plan", "a_thousand_nodes"]),
+    };
+    let status = command
+        .args(["--", "--nocapture", "--include-ignored", "--test-threads=1"])
         .current_dir(root)
         .status()
         .context("cargo does not start")?;
