@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use anyhow::{Result, ensure};
+use serde_json::Value;
 use ureq::Agent;
 
 /// A client that asks nobody in between, and does not wait for ever. Whoever asks looks at the status.
@@ -12,4 +14,12 @@ pub(crate) fn agent() -> Agent {
         .timeout_global(Some(Duration::from_secs(60)))
         .build()
         .into()
+}
+
+/// What a server answers to a `GET`, as JSON.
+pub(crate) fn ask(url: &str, path: &str) -> Result<Value> {
+    let mut answer = agent().get(format!("{url}{path}")).call()?;
+    let body = answer.body_mut().read_to_string()?;
+    ensure!(answer.status().is_success(), "{path}: {body}");
+    Ok(serde_json::from_str(&body)?)
 }

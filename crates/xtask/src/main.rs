@@ -13,6 +13,7 @@ mod count;
 mod draw;
 mod engine;
 mod full_disk_test;
+mod heal_test;
 mod http;
 mod idle_test;
 mod kill_test;
@@ -71,6 +72,8 @@ enum Chore {
     RingTest(ring_test::Arguments),
     /// Import a real directory tree into a cluster while nodes are lost, replaced and join, and read all from each.
     TreeTest(tree_test::Arguments),
+    /// Time how a cluster heals: a node that was away, one that lost its disk, one more, one that is dead.
+    HealTest(heal_test::Arguments),
     /// Ask for much and take nothing, announce much and send nothing: memory, and what others notice.
     AttackTest(attack_test::Arguments),
     /// Let a real browser show a page whose name suddenly means this machine.
@@ -112,6 +115,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::KillTest(arguments) => kill_test::run(&root(), &arguments),
         Chore::RingTest(arguments) => ring_test::run(&root(), &arguments),
         Chore::TreeTest(arguments) => tree_test::run(&root(), &arguments),
+        Chore::HealTest(arguments) => heal_test::run(&root(), &arguments),
         Chore::AttackTest(arguments) => attack_test::run(&root(), &arguments),
         Chore::BrowserTest(arguments) => browser_test::run(&root(), &arguments),
         Chore::FullDiskTest(arguments) => full_disk_test::run(&root(), &arguments),

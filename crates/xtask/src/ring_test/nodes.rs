@@ -13,7 +13,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use crate::{http, process};
+use crate::http::{self, ask};
+use crate::process;
 
 /// In it everything must have as many replicas as it should, once nothing is broken any more.
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -115,7 +116,7 @@ impl Nodes {
     }
 
     /// Whether every node says that every partition has all its replicas, and that they have what they missed.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         let counts = [
             "partitions_under_replicated",
             "rebuilding",
@@ -167,7 +168,7 @@ impl Nodes {
     }
 
     /// Has the demonstration do something.
-    pub(super) fn order(&self, words: &[&str]) -> Result<()> {
+    pub(crate) fn order(&self, words: &[&str]) -> Result<()> {
         let done = Command::new(&self.binary)
             .args(["demo", "--base-port", &self.base_port.to_string()])
             .args(words)
@@ -229,11 +230,4 @@ fn terminate(process: &Child) -> Result<()> {
         .status()?;
     ensure!(told.success(), "the cluster is gone");
     Ok(())
-}
-
-fn ask(url: &str, path: &str) -> Result<Value> {
-    let mut answer = http::agent().get(format!("{url}{path}")).call()?;
-    let body = answer.body_mut().read_to_string()?;
-    ensure!(answer.status().is_success(), "{path}: {body}");
-    Ok(serde_json::from_str(&body)?)
 }

@@ -1,0 +1,209 @@
+//! The heal test: how five real nodes with much data become whole again, and what a client notices of it. It prints figures,
+//! and fails only where the cluster does not heal.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use crate::http::{self, ask};
+use crate::ring_test::Nodes;
+use crate::{binary, load};
+
+const PATIENCE: Duration = Duration::from_secs(3600);
+const POLL: Duration = Duration::from_millis(200);
+/// Between two requests of the client.
+const PAUSE: Duration = Duration::from_millis(5);
+/// How long the healthy cluster is watched, and how long repair has to show that it finds nothing.
+const WATCH: Duration = Duration::from_secs(15);
+
+/// What to do.
+#[derive(clap::Args, Debug)]
+pub(crate) struct Arguments {
+    /// Megabytes of values, each counted once.
+    #[arg(long, default_value_t = 10_000)]
+    megabytes: u64,
+    /// `streaming_throughput`, in megabytes a second.
+    #[arg(long, default_value_t = 50)]
+    throughput: u64,
+    /// Seconds that a node is away.
+    #[arg(long, default_value_t = 60)]
+    away: u64,
+    /// Try this binary, and build none.
+    #[arg(long)]
+    binary: Option<PathBuf>,
+}
+
+struct Trial {
+    binary: PathBuf,
+    nodes: Nodes,
+    /// Of the first node, to which nothing happens.
+    url: String,
+}
+
+/// Runs the test, and prints a line of JSON for each part.
+pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
+    let binary = match &arguments.binary {
+        Some(binary) => binary.clone(),
+        None => binary::build(root, "release")?,
+    };
+    let directory = tempfile::Builder::new().disable_cleanup(true).tempdir()?;
+    eprintln!("heal test: in {}", directory.path().display());
+    let nodes = Nodes::start(&binary, directory.path(), 5)?;
+    let url = url_of(&nodes, "n1")?;
+    let mut trial = Trial { binary, nodes, url };
+    let throughput = format!("--streaming-throughput={}MB/s", arguments.throughput);
+    trial.cluster(&["settings", &throughput, "--permanent-failure-threshold=1h"])?;
+    load::fill(&trial.binary, &trial.url, arguments.megabytes * 1_000_000)?;
+    until(|| Ok(trial.nodes.is_whole()))?;
+    trial.part("healthy", |_| {
+        thread::sleep(WATCH);
+        Ok(json!({}))
+    })?;
+    trial.part("away", |trial| trial.away(arguments.away))?;
+    trial.part("wiped", |trial| trial.wiped(arguments.megabytes))?;
+    trial.part("sixth", Trial::sixth)?;
+    trial.part("dead", Trial::dead)?;
+    trial.nodes.stop()?;
+    // What a failed run leaves behind is wanted.
+    Ok(std::fs::remove_dir_all(directory.path())?)
+}
+
+impl Trial {
+    /// Does a part, with a client beside it.
+    fn part(&mut self, name: &str, does: impl FnOnce(&mut Self) -> Result<Value>) -> Result<()> {
+        let (url, is_over) = (self.url.clone(), AtomicBool::new(false));
+        let (figures, client) = thread::scope(|scope| {
+            let client = scope.spawn(|| client(&url, &is_over));
+            let figures = does(self);
+            is_over.store(true, Relaxed);
+            (figures, client.join().expect("it does not panic"))
+        });
+        println!(
+            "{}",
+            json!({ "part": name, "figures": figures?, "client": client })
+        );
+        Ok(())
+    }
+
+    fn away(&self, seconds: u64) -> Result<Value> {
+        self.nodes.order(&["kill", "n2"])?;
+        thread::sleep(Duration::from_secs(seconds));
+        let hints = ask(&self.url, "/v1/cluster")?["hints_waiting"].take();
+        self.nodes.order(&["restart", "n2"])?;
+        let seconds = until(|| Ok(self.nodes.is_whole()))?;
+        thread::sleep(WATCH);
+        let mut page = http::agent()
+            .get(url_of(&self.nodes, "n2")? + "/metrics")
+            .call()?;
+        let page = page.body_mut().read_to_string()?;
+        let repaired = page
+            .lines()
+            .find_map(|line| line.strip_prefix("ringwood_cluster_keys_repaired_total "));
+        let repaired: u64 = repaired.context("repairs are counted")?.parse()?;
+        Ok(json!({ "hints": hints, "seconds": seconds, "keys_repaired": repaired }))
+    }
+
+    fn wiped(&self, megabytes: u64) -> Result<Value> {
+        let table = self.table()?;
+        let megabytes = megabytes as f64 * held(&table, "n3") as f64 / table.len() as f64;
+        self.nodes.order(&["wipe", "n3"])?;
+        let seconds = until(|| Ok(self.nodes.is_whole()))?;
+        Ok(json!({ "megabytes": megabytes, "seconds": seconds, "rate": megabytes / seconds }))
+    }
+
+    fn sixth(&mut self) -> Result<Value> {
+        let (before, began) = (self.table()?, Instant::now());
+        self.nodes.change(&["add"])?;
+        self.cluster(&["rebalance", "--wait"])?;
+        let (after, names) = (self.table()?, self.nodes.names());
+        let new = before
+            .iter()
+            .zip(&after)
+            .flat_map(|(before, after)| after.iter().filter(|one| !before.contains(one)));
+        let share = after.iter().flatten().count() as f64 / names.len() as f64;
+        let most = names.iter().map(|name| held(&after, name)).max();
+        Ok(json!({
+            "seconds": began.elapsed().as_secs_f64(),
+            "moved_of_share": new.count() as f64 / share,
+            "max_of_mean": most.unwrap_or(0) as f64 / share,
+        }))
+    }
+
+    fn dead(&mut self) -> Result<Value> {
+        self.cluster(&["settings", "--permanent-failure-threshold=10s"])?;
+        self.nodes.order(&["kill", "n4"])?;
+        let seconds = until(|| {
+            let table = self.table()?;
+            Ok(held(&table, "n4") == 0 && table.iter().all(|replicas| replicas.len() == 3))
+        })?;
+        Ok(json!({ "seconds": seconds }))
+    }
+
+    /// The replicas of each partition.
+    fn table(&self) -> Result<Vec<Vec<String>>> {
+        let answer = ask(&self.url, "/v1/cluster/partitions")?;
+        let rows = answer["partitions"]
+            .as_array()
+            .context("partitions are listed")?;
+        let replicas = |row: &Value| Ok(serde_json::from_value(row["replicas"].clone())?);
+        rows.iter().map(replicas).collect()
+    }
+
+    fn cluster(&self, words: &[&str]) -> Result<()> {
+        let status = Command::new(&self.binary)
+            .args(["--url", &self.url, "cluster"])
+            .args(words)
+            .stdout(Stdio::null())
+            .status()?;
+        ensure!(status.success(), "`cluster {}` fails", words.join(" "));
+        Ok(())
+    }
+}
+
+fn url_of(nodes: &Nodes, name: &str) -> Result<String> {
+    let at = nodes.names().iter().position(|one| one == name);
+    Ok(nodes.urls().get().swap_remove(at.context("no such node")?))
+}
+
+fn held(table: &[Vec<String>], name: &str) -> usize {
+    table.iter().flatten().filter(|one| *one == name).count()
+}
+
+/// Seconds until something is so.
+fn until(is_so: impl Fn() -> Result<bool>) -> Result<f64> {
+    let began = Instant::now();
+    while !is_so()? {
+        ensure!(began.elapsed() < PATIENCE, "the cluster does not heal");
+        thread::sleep(POLL);
+    }
+    Ok(began.elapsed().as_secs_f64())
+}
+
+/// Puts and gets in turns, one request at a time.
+fn client(url: &str, is_over: &AtomicBool) -> Value {
+    let (agent, mut times, mut failed) = (http::agent(), Vec::new(), 0);
+    while times.is_empty() || !is_over.load(Relaxed) {
+        let (key, began) = (
+            format!("{url}/kv/client-{}", times.len() / 2),
+            Instant::now(),
+        );
+        let answer = match times.len() % 2 {
+            0 => agent.put(key).send(&[7; 1000]),
+            _ => agent.get(key).call(),
+        };
+        let is_done = answer.is_ok_and(|mut answer| {
+            answer.status().is_success() && answer.body_mut().read_to_vec().is_ok()
+        });
+        failed += u64::from(!is_done);
+        times.push(began.elapsed());
+        thread::sleep(PAUSE);
+    }
+    times.sort_unstable();
+    let p99 = times[times.len() * 99 / 100];
+    json!({ "requests": times.len(), "failed": failed, "p99_ms": p99.as_secs_f64() * 1000.0 })
+}
