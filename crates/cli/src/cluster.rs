@@ -33,9 +33,11 @@ pub(crate) enum Cluster {
     Apply(Wait),
     /// Have every node hold its share: `plan` and `apply` in one.
     Rebalance(Wait),
+    /// Call off what `apply` or `rebalance` began. What makes up for a missing replica, or a node that goes, goes on.
+    Cancel(Wait),
     /// Have a node that lives hand over what it holds, and go.
     Leave(Goes),
-    /// Keep a node that was to leave.
+    /// Keep a node that was to leave, with what it still holds.
     Stay {
         /// Its name.
         node: String,
@@ -103,6 +105,7 @@ impl Cluster {
             Self::Plan => plan(client, format)?,
             Self::Apply(wait) => change(client, "apply", json!({}), wait, format)?,
             Self::Rebalance(wait) => change(client, "rebalance", json!({}), wait, format)?,
+            Self::Cancel(wait) => change(client, "cancel", json!({}), wait, format)?,
             Self::Leave(goes) => go(client, "leave", &goes, format)?,
             Self::Stay { node } => {
                 let wait = Wait { wait: false };

@@ -62,6 +62,7 @@ pub(crate) struct New {
 #[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 enum Conflicts {
+    #[value(alias = "lww-register")]
     Lww,
     Siblings,
     PnCounter,

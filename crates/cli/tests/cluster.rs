@@ -79,18 +79,14 @@ fn three_processes_are_one_store_that_outlives_one_of_them() {
     }
     names.iter().for_each(|name| has(&nodes[0], name));
     let hints = |node: &Server| summary(node)["hints_waiting"].as_u64().unwrap();
-    wait_until("what it misses is kept for it", || {
-        hints(&nodes[0]) + hints(&nodes[1]) == 6
-    });
+    wait_until("what it misses is kept for it", || hints(&nodes[0]) == 6);
     // Whoever names several servers notices nothing.
     let urls = format!("{},{}", nodes[2].url, nodes[1].url);
     let got = run(&mut support::ringwood(&["get", "key/0", "--url", &urls]));
     assert_eq!((got.code, &*got.out), (0, "key/0"), "{got:?}");
 
     nodes[2].restart();
-    wait_until("it has all of that", || {
-        hints(&nodes[0]) + hints(&nodes[1]) == 0
-    });
+    wait_until("it has all of that", || hints(&nodes[2]) == 0);
     names.iter().for_each(|name| has(&nodes[2], name));
     assert_eq!(holders(&nodes[2], "key/0"), ["n1", "n2", "n3"]);
 
@@ -110,6 +106,68 @@ fn three_processes_are_one_store_that_outlives_one_of_them() {
         assert_eq!(holders(&joining, name), ["n2", "n3", "n4"]);
         has(&joining, name);
     }
+}
+
+#[test]
+fn moves_are_planned_watched_and_called_off() {
+    let directory = tempfile::tempdir().unwrap();
+    let (first, peers) = start(directory.path(), "n1", None);
+    let must = |node: &Server, words: &str| {
+        let ran = node.run(&words.split(' ').collect::<Vec<_>>());
+        assert_eq!(ran.code, 0, "{ran:?}");
+        ran
+    };
+    let refuses = |node: &Server, words: &str, code: &str| {
+        let ran = node.run(&words.split(' ').collect::<Vec<_>>());
+        assert!(
+            ran.code != 0 && format!("{ran:?}").contains(code),
+            "{ran:?}"
+        );
+    };
+    must(
+        &first,
+        "bench c --records 2000 --value-len 20000 --operations 1 --keep",
+    );
+    must(
+        &first,
+        "namespace create registers --conflicts lww-register",
+    );
+    must(
+        &first,
+        "cluster settings --replicas=1 --streaming-throughput=1MB/s",
+    );
+    let flags = format!(
+        "--name n2 --zone b --weight 300 --peer-listen {} --join {peers}",
+        free_address()
+    );
+    let second = Server::start_with(
+        &directory.path().join("n2"),
+        &flags.split(' ').collect::<Vec<_>>(),
+    );
+    let member = || must(&first, "-o json status").json()["members"][1].take();
+    wait_until("it knows its cluster", || summary(&second)["replicas"] == 1);
+    refuses(&second, "-o json cluster apply", "PLAN_MISSING");
+    refuses(&second, "-o json cluster remove n1", "NODE_LIVES");
+    let plan = must(&second, "-o json cluster plan").json();
+    assert!(
+        plan["seconds"].as_u64() > Some(10),
+        "it holds nothing, and knows: {plan}"
+    );
+    must(&second, "cluster apply");
+    wait_until("it is copying", || summary(&second)["progress"].is_object());
+    must(&second, "cluster cancel --wait");
+    refuses(&second, "-o json cluster apply", "RING_CHANGED");
+    must(&second, "cluster leave n1");
+    wait_until("it hands over", || summary(&second)["progress"].is_object());
+    must(&second, "cluster stay n1");
+    wait_until("nothing moves", || summary(&second)["moves"] == 0);
+    assert!(member()["partitions"].as_u64() < Some(192), "{}", member());
+    must(&first, "cluster settings --streaming-throughput=50MB/s");
+    must(&first, "cluster rebalance --wait");
+    assert_eq!(
+        (&member()["zone"], &member()["partitions"]),
+        (&"b".into(), &192.into())
+    );
 }
 
 #[test]

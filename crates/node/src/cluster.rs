@@ -21,6 +21,7 @@
 
 mod admission;
 mod audits;
+mod checks;
 mod clocks;
 mod duties;
 mod founding;
@@ -31,6 +32,7 @@ mod moves;
 mod namespaces;
 mod older;
 mod proposals;
+mod purges;
 mod repairs;
 mod seam;
 mod settling;
@@ -53,7 +55,7 @@ use ringwood_types::{NamespaceId, NodeId, PartitionId};
 
 use crate::metadata::{self, Decided, Metadata};
 use crate::node::Node;
-use crate::report::{Fill, Report};
+use crate::report::{Backlog, Fill, Report};
 use crate::starts::Starts;
 use crate::welcome::Welcome;
 
@@ -119,6 +121,8 @@ pub struct Cluster {
     moves: moves::Moves,
     repairs: repairs::Repairs,
     audits: audits::Audits,
+    purges: purges::Purges,
+    throttle: transfer::Throttle,
     handoff: Handoff,
     /// When who leads the metadata group has spoken last.
     heard_at: Time,
@@ -170,6 +174,8 @@ enum Asking {
 enum About {
     /// Moves and repairs.
     Partitions,
+    /// The check before a repair, which began then.
+    Check(Time),
     /// What it has of this node's writes.
     Recall,
     /// What is gone, and hints of that.
@@ -219,11 +225,18 @@ impl Cluster {
                 }
             }
             Input::Audited(result) => self.audited(now, result),
+            Input::Purged(span) => self
+                .purges
+                .ended(now, span, self.settings.streaming_throughput),
             Input::LetGone { partition, applied } => self.let_go(now, partition, applied),
             Input::Change(change) => self.metadata.handle(now, metadata::Input::Change(change)),
         }
         self.wake(now);
         self.settle(now);
+        if !self.has_stopped {
+            self.give_turns(now);
+            self.effects.extend(self.purges.next(now));
+        }
     }
 
     /// What it wants done next, in order.
@@ -242,6 +255,7 @@ impl Cluster {
             self.proposals.next_deadline(),
             self.moves.next_deadline(),
             self.repairs.next_deadline(),
+            self.throttle.next_deadline(),
             self.handoff.next_deadline(),
         ];
         let first = machines.into_iter().flatten().fold(self.tick_at, Time::min);
@@ -294,6 +308,23 @@ impl Cluster {
             trouble: self.trouble(),
             fills: self.moves.progress().map(fill).collect(),
             usage: self.node.usage(),
+            data_len: self.node.data_len(),
+            backlog: self.backlog(now),
+        }
+    }
+
+    /// What is left for this node to do until replicas are the same.
+    #[must_use]
+    pub fn backlog(&self, now: Time) -> Backlog {
+        let (hints, seconds) = (self.node.hints_waiting(), |age: Duration| age.as_secs());
+        Backlog {
+            hints: hints.count,
+            hint_len: hints.len,
+            hints_dropped: hints.dropped,
+            keys_disputed: self.keys_disputed(),
+            hint_age: hints.age(self.node.now()).map(seconds),
+            repair_age: self.repair_age(now).map(seconds),
+            audit_age: self.audit_age(now).map(seconds),
         }
     }
 
@@ -375,6 +406,7 @@ impl Cluster {
             self.tell_node();
             self.look_after_duties(now);
             self.look_after_moves(now);
+            self.look_after_leftovers();
             self.look_after_repairs(now);
             self.look_after_audits(now);
             self.look_after_hints(now);
@@ -468,7 +500,8 @@ impl Cluster {
             self.settings = settings;
             let tuning = membership::Input::Tune(founding::tuning(&settings));
             self.detector.handle(now, tuning);
-            self.node.shared.hints.set(&settings);
+            self.node.shared.hints.set(&settings); // Anew: what is owed at a low rate would hold up a higher one.
+            self.throttle = transfer::Throttle::new(now, settings.streaming_throughput);
             let throughput = handoff::Input::Throughput(settings.streaming_throughput);
             self.tell_handoff(now, throughput);
         }

@@ -17,9 +17,11 @@
 //! [`Node::purge`]: crate::Node::purge
 
 mod destination;
+mod fingerprints;
 mod message;
 mod source;
 mod word;
 
+pub use fingerprints::Fingerprints;
 pub use message::{Item, Pull, Pulled, PulledPage};
 pub use word::{AskWords, Word, Words};

@@ -74,7 +74,7 @@ pub use coordinate::{
 pub use cursor::CursorError;
 pub use disk_mark::DiskMark;
 pub use error::{NodeError, OpenError, Outcome, ReplicasError, ReplicasWhy};
-pub use exchange::{AskWords, Item, Pull, Pulled, PulledPage, Word, Words};
+pub use exchange::{AskWords, Fingerprints, Item, Pull, Pulled, PulledPage, Word, Words};
 pub use handoff::{HandOver, HandedOver, HandingOver};
 pub use hints::HintsWaiting;
 pub use identity::Identity;
@@ -91,7 +91,7 @@ pub use replica::{
     Deferred, Found, GroupRequest, Keep, KeyRequest, Marked, Payload, PeerReply, PeerRequest,
     RangePart, RangeRequest, ReplicaRequest, Serving, WriteGroup,
 };
-pub use report::{AskReport, Fill, Report, Usage};
+pub use report::{AskReport, Backlog, Fill, Report, Usage};
 pub use request::{
     BatchItem, Consistency, KeyReply, NamespacePage, Page, PageEntry, Put, Reply, Request, Scan,
     Ttl,
@@ -102,6 +102,6 @@ pub use ringwood_types::Routing;
 pub use slow::Work;
 pub use statistics::NodeStatistics;
 pub use step::{Blocking, Step};
-pub use store::{Draft, Entry, KeyAt, Stable};
+pub use store::{Draft, Entry, KeyAt, Purged, Stable};
 pub use user_key::{UserKey, UserKeys};
 pub use welcome::Welcome;

@@ -170,7 +170,8 @@ impl Node {
     }
 
     /// The time to pass to [`Node::step`]: never goes back, whatever the machine's clock does, so
-    /// that what has expired stays expired. But where that is ahead of most other nodes' time, it is theirs (`clocks-2`).
+    /// that what has expired stays expired. But where that is ahead of most other nodes' time, it is theirs (`clocks-2`),
+    /// from when they have said so: that is a step back, and what had expired here alone shows again.
     #[must_use]
     pub fn now(&self) -> UnixMillis {
         let store = &self.shared.store;
@@ -553,7 +554,7 @@ impl Node {
         let data = keyspaces.iter().filter(|keyspace| keyspace.name == DATA);
         data.map(|data| {
             let tables = data.levels.iter().map(|level| level.bytes);
-            tables.sum::<u64>() + data.memtable_bytes as u64
+            tables.sum::<u64>() + data.value_log_bytes + data.memtable_bytes as u64
         })
         .sum()
     }

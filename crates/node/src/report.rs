@@ -3,7 +3,9 @@
 //! # Format
 //! ```text
 //! AskReport  nothing
-//! Report     trouble flag, [text] | list of Fill | list of Usage
+//! Report     trouble flag, [text] | list of Fill | list of Usage | bytes of data varint | Backlog
+//! Backlog    hints varint | their bytes varint | dropped varint | keys disputed varint
+//!            | seconds of the oldest hint, repair and audit: flag, [varint] each
 //! Fill       partition u16 | bytes varint | bytes a second varint | bytes left flag, [varint]
 //! Usage      namespace u32 | bytes varint | requests a second varint
 //! ```
@@ -28,6 +30,46 @@ pub struct Report {
     pub fills: Vec<Fill>,
     /// See [`Node::usage`].
     pub usage: Vec<Usage>,
+    /// See [`Node::data_len`].
+    pub data_len: u64,
+    /// What is left for it to do.
+    pub backlog: Backlog,
+}
+
+/// What is left to do until replicas are the same, at one node or at several. Ages are seconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    /// Hints that wait.
+    pub hints: u64,
+    /// Their bytes.
+    pub hint_len: u64,
+    /// Hints that were dropped, and whose replicas have not been told yet.
+    pub hints_dropped: u64,
+    /// Keys in which replicas differ, with nothing that says who is right; once for each node that found it.
+    pub keys_disputed: u64,
+    /// Of the oldest hint. `None`: there is none.
+    pub hint_age: Option<u64>,
+    /// Of the oldest repair. `None`: a partition has had none since its node started.
+    pub repair_age: Option<u64>,
+    /// The same of audits.
+    pub audit_age: Option<u64>,
+}
+
+impl Backlog {
+    /// Of both together.
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        let older = |one: Option<u64>, other: Option<u64>| Some(one?.max(other?));
+        Self {
+            hints: self.hints.saturating_add(other.hints),
+            hint_len: self.hint_len.saturating_add(other.hint_len),
+            hints_dropped: self.hints_dropped.saturating_add(other.hints_dropped),
+            keys_disputed: self.keys_disputed.saturating_add(other.keys_disputed),
+            hint_age: self.hint_age.max(other.hint_age),
+            repair_age: older(self.repair_age, other.repair_age),
+            audit_age: older(self.audit_age, other.audit_age),
+        }
+    }
 }
 
 /// A partition that a node joins, or rebuilds.
@@ -55,7 +97,18 @@ pub struct Usage {
 encoded_fields!(Report {
     trouble,
     fills,
-    usage
+    usage,
+    data_len,
+    backlog
+});
+encoded_fields!(Backlog {
+    hints,
+    hint_len,
+    hints_dropped,
+    keys_disputed,
+    hint_age,
+    repair_age,
+    audit_age
 });
 encoded_fields!(Fill {
     partition,

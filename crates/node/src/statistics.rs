@@ -69,6 +69,10 @@ counters! {
     siblings_found,
     /// Writes refused because concurrent ones had left as many values as a key may have.
     siblings_refused,
+    /// Writes that left their key with more than a fourth of the values that it may have.
+    siblings_crowded,
+    /// Writes that were given a second version, as a replica had something later.
+    writes_minted_again,
     /// Puts refused because their namespace had as many bytes as it may.
     puts_over_quota,
     /// Keys of which this node had lost versions without a sign, and an audit has put them back.

@@ -32,7 +32,7 @@ pub(crate) use lead::Heard;
 pub(crate) use mint::{Mint, Stint, in_group, take_time_back};
 pub(crate) use page::Told;
 pub(crate) use partition_store::{Change, PartitionStore, Write, Written};
-pub use purge::Stable;
+pub use purge::{Purged, Stable};
 pub use run::KeyAt;
 pub(crate) use run::Run;
 pub use siblings::Draft;

@@ -1,19 +1,20 @@
 //! Fills one partition's replica from others: one that joins, one that is rebuilt, or any, to repair.
 //!
 //! How to read it: a [`Task`] says from whom, and when that is enough; a [`Transfer`] does it: `handle(now, input)`,
-//! then `poll_effect()` until it gives nothing more, and `next_deadline()`. It asks one source for one page at a time,
-//! and hears what became of it. How far a run has come is kept with the data, not here: so after a restart of either
+//! then `poll_effect()` until it gives nothing more, and `next_deadline()`. It asks one source for one page whenever the
+//! node's [`Throttle`] gives it a turn, and hears what became of it.
+//! How far a run has come is kept with the data, not here: so after a restart of either
 //! side a new transfer goes on behind the last page.
 //!
 //! # Invariants
 //! - `transfer-1` (9): a source counts once the last page of a run from it was applied, and only if it had applied
 //!   the epoch that matters before the first.
-//! - `transfer-2`: no more bytes are asked for than its rate allows, but for one page.
 //!
 //! *Not here*: what is in a page, and what is done with it (CAUSALITY rules 8 and 9: `causality`).
 
 mod rate;
 mod task;
+mod throttle;
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -27,6 +28,7 @@ use crate::time::Time;
 use crate::topology::Witness;
 pub(crate) use rate::Rate;
 pub use task::{Source, Task};
+pub use throttle::Throttle;
 
 /// A source that does not answer within that is asked again.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
@@ -42,6 +44,8 @@ pub struct Page {
     pub keys: u64,
     /// Bytes that came.
     pub len: u64,
+    /// Bytes that it takes of the throttle: more than came, where much was read to find it.
+    pub cost: u64,
     /// Bytes of the run that are still to come, where its source can guess that.
     pub left: Option<u64>,
     /// How long the destination's disk wants to be left alone.
@@ -97,8 +101,8 @@ pub enum Input {
         /// What became of it.
         result: Result<Page, Failure>,
     },
-    /// Its share of what may be transferred has changed, in bytes a second.
-    Throughput(u64),
+    /// It may ask for a page: see [`Throttle::next`].
+    Turn,
 }
 
 /// What it wants done.
@@ -120,13 +124,13 @@ pub enum Effect {
 /// How far a transfer has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// When it began.
+    /// When it asked first.
     pub since: Time,
     /// Keys that came by now.
     pub keys: u64,
     /// Bytes that came by now.
     pub len: u64,
-    /// Bytes that are still to come, of all sources that are needed, where that can be guessed.
+    /// Bytes that are still to come, where that can be guessed. A further source sends only what differs.
     pub left: Option<u64>,
     /// Whom it asks.
     pub from: Option<NodeId>,
@@ -141,8 +145,7 @@ pub struct Transfer {
     needed: usize,
     is_repair: bool,
     since: Epoch,
-    rate: Rate,
-    /// The question that is open, and until when it is waited for.
+    /// The question that is open, and since when.
     asking: Option<(u64, Time)>,
     last_number: u64,
     wait_until: Time,
@@ -157,8 +160,6 @@ struct Asked {
     source: Source,
     counts: usize,
     path: Path,
-    /// Bytes that came from it.
-    len: u64,
     failures: u32,
     failing_since: Option<Time>,
     /// It was pulled from to the end.
@@ -172,7 +173,6 @@ impl Asked {
             source,
             counts,
             path,
-            len: 0,
             failures: 0,
             failing_since: None,
             witness: None,
@@ -182,19 +182,22 @@ impl Asked {
 }
 
 impl Transfer {
-    /// Begins to do `task`, with so many bytes a second. Its questions are numbered behind `last_number`.
+    /// Begins to do `task`. Its questions are numbered behind `last_number`.
     #[must_use]
-    pub fn new(now: Time, task: Task, throughput: u64, last_number: u64) -> Self {
-        let sources = task.sources.iter();
+    pub fn new(now: Time, task: Task, last_number: u64) -> Self {
+        let asked = |&(source, counts): &(Source, usize)| {
+            let mut spared = task.spared.iter().copied();
+            Asked {
+                witness: spared.find(|one| one.incarnation == source.incarnation),
+                ..Asked::new(source, counts, task.path)
+            }
+        };
         let mut transfer = Self {
-            sources: sources
-                .map(|&(source, counts)| Asked::new(source, counts, task.path))
-                .collect(),
+            sources: task.sources.iter().map(asked).collect(),
             at: 0,
             needed: task.needed,
             is_repair: task.is_repair,
             since: task.since,
-            rate: Rate::new(now, throughput),
             asking: None,
             last_number,
             wait_until: now,
@@ -208,14 +211,14 @@ impl Transfer {
             is_over: false,
             effects: VecDeque::new(),
         };
-        transfer.go_on(now);
+        transfer.go_on();
         transfer
     }
 
     /// Goes on with what its task has become: sources come and go while it is under way, and where a person has
     /// accepted a loss, more are needed once more are whole. What was pulled from those that stay is kept. Whether
     /// anything is new to it.
-    pub fn turn_to(&mut self, now: Time, task: &Task) -> bool {
+    pub fn turn_to(&mut self, task: &Task) -> bool {
         let known = self.sources.iter().map(|one| (one.source, one.counts));
         if self.needed == task.needed && known.eq(task.sources.iter().copied()) {
             return false;
@@ -233,7 +236,7 @@ impl Transfer {
             self.asking = None;
         }
         (self.at, self.needed, self.is_over) = (at.unwrap_or(0), task.needed, false);
-        self.go_on(now);
+        self.go_on();
         true
     }
 
@@ -241,16 +244,16 @@ impl Transfer {
     pub fn handle(&mut self, now: Time, input: Input) {
         match input {
             Input::Wake => {
-                if let Some((number, until)) = self.asking
-                    && now >= until
+                if let Some((number, since)) = self.asking
+                    && now.since(since) >= ANSWER_WITHIN
                 {
                     self.asked(now, number, Err(Failure::Unreachable));
                 }
             }
             Input::Asked { number, result } => self.asked(now, number, result),
-            Input::Throughput(throughput) => self.rate.set(throughput),
+            Input::Turn => self.ask(now),
         }
-        self.go_on(now);
+        self.go_on();
     }
 
     /// What it wants done next, in order.
@@ -258,11 +261,16 @@ impl Transfer {
         self.effects.pop_front()
     }
 
-    /// When to wake it, if nothing happens before. `None` once it is over.
+    /// When to wake it, if nothing happens before. `None` while no question is open.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        let until = self.asking.map_or(self.wait_until, |(_, until)| until);
-        (!self.is_over).then_some(until)
+        self.asking.map(|(_, since)| since.after(ANSWER_WITHIN))
+    }
+
+    /// From when on it wants an [`Input::Turn`]. `None` while a question is open, and once it is over.
+    #[must_use]
+    pub fn ready_at(&self) -> Option<Time> {
+        (!self.is_over && self.asking.is_none()).then_some(self.wait_until)
     }
 
     /// How far it has come.
@@ -278,34 +286,21 @@ impl Transfer {
         self.asking = None;
         self.wait_until = now;
         match result {
-            Ok(page) => self.applied(now, page),
+            Ok(page) => self.applied(page),
             Err(Failure::Purged) => self.sources[self.at].path = Path::Full,
             Err(Failure::Destination) => self.wait_until = now.after(WAIT_MAX),
             Err(_) => self.failed(now),
         }
     }
 
-    fn applied(&mut self, now: Time, page: Page) {
+    fn applied(&mut self, page: Page) {
         self.progress.keys += page.keys;
         self.progress.len += page.len;
-        self.wait_until = self.rate.take(now, page.len).max(now.after(page.rest));
+        self.progress.left = page.left;
         let source = &mut self.sources[self.at];
         (source.failures, source.failing_since) = (0, None);
         // INVARIANT transfer-1.
         source.witness = page.ended.filter(|one| one.applied >= self.since);
-        source.len += page.len;
-        let (len, counts) = (source.len, source.counts);
-        // Each further source has about as much.
-        let others = self.sources.iter().enumerate();
-        let done = others.filter(|(at, one)| *at != self.at && one.witness.is_some());
-        let counts = counts + done.map(|(_, one)| one.counts).sum::<usize>();
-        let further = self.needed.saturating_sub(counts) as u64;
-        let of_all = |left: u64| {
-            left.saturating_add(len)
-                .saturating_mul(further)
-                .saturating_add(left)
-        };
-        self.progress.left = page.left.map(of_all);
     }
 
     fn failed(&mut self, now: Time) {
@@ -321,8 +316,8 @@ impl Transfer {
         }
     }
 
-    /// Asks the next question, where there is one and its time has come.
-    fn go_on(&mut self, now: Time) {
+    /// Finds whom to ask next, or that it is over.
+    fn go_on(&mut self) {
         if self.is_over || self.asking.is_some() {
             return;
         }
@@ -335,12 +330,18 @@ impl Transfer {
             return;
         };
         self.at = at;
-        if now < self.wait_until {
+    }
+
+    fn ask(&mut self, now: Time) {
+        if self.ready_at().is_none_or(|at| now < at) {
             return;
         }
+        if self.progress.from.is_none() {
+            self.progress.since = now;
+        }
         self.last_number += 1;
-        self.asking = Some((self.last_number, now.after(ANSWER_WITHIN)));
-        let Asked { source, path, .. } = self.sources[at];
+        self.asking = Some((self.last_number, now));
+        let Asked { source, path, .. } = self.sources[self.at];
         self.progress.from = Some(source.node);
         self.effects.push_back(Effect::Ask {
             number: self.last_number,

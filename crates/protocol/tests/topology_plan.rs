@@ -71,7 +71,20 @@ fn a_plan_says_what_moves_why_and_how_long_it_takes() {
     let plan = Plan::new(&cluster.topology, Goal::Repair, &[]);
     assert_eq!(whys(&plan), [(Some(2), Some(4), Why::Leaves)]);
     assert_eq!((plan.bytes, plan.time), (0, Duration::ZERO));
+    cluster.must(plan.command());
+    cluster.must(Command::Begin { partition: P0 });
+    let moves_after_cancel = |cluster: &mut Cluster, from| {
+        cluster.must(Command::Cancel { from });
+        let at = cluster.topology.partition(P0).unwrap();
+        at.transition.is_some() || !at.wanted.is_empty()
+    };
+    assert!(moves_after_cancel(&mut cluster, None), "it is needed");
     cluster.must(Command::Stay { node: node(2) });
+    assert!(
+        moves_after_cancel(&mut cluster, Some(node(1))),
+        "it is another's"
+    );
+    assert!(!moves_after_cancel(&mut cluster, Some(node(2))));
     let plan = Plan::new(&cluster.topology, Goal::Repair, &[]);
     assert!(
         plan.is_empty(),

@@ -9,10 +9,8 @@ use cluster::{Cluster, P0, new_node, node, start_of};
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::topology::{Command, Witness};
-use ringwood_protocol::transfer::{Effect, Failure, Input, Page, Source, Task, Transfer};
+use ringwood_protocol::transfer::{Effect, Failure, Input, Page, Source, Task, Throttle, Transfer};
 use ringwood_types::Epoch;
-
-const FAST_ENOUGH: u64 = 1 << 40;
 
 struct Run {
     done: Vec<Witness>,
@@ -21,13 +19,9 @@ struct Run {
 }
 
 /// Does a task, with answers that take a millisecond each.
-fn run(
-    task: Task,
-    throughput: u64,
-    mut answer: impl FnMut(Source, Path, u32) -> Result<Page, Failure>,
-) -> Run {
+fn run(task: Task, mut answer: impl FnMut(Source, Path, u32) -> Result<Page, Failure>) -> Run {
     let mut now = Time::from_micros(5);
-    let mut transfer = Transfer::new(now, task, throughput, 0);
+    let mut transfer = Transfer::new(now, task, 0);
     let mut asked = Vec::new();
     for count in 0..10_000 {
         match transfer.poll_effect() {
@@ -47,12 +41,21 @@ fn run(
                 return Run { done, asked, took };
             }
             None => {
-                now = now.max(transfer.next_deadline().unwrap());
-                transfer.handle(now, Input::Wake);
+                now = now.max(transfer.ready_at().unwrap());
+                transfer.handle(now, Input::Turn);
             }
         }
     }
     panic!("it does not end: {transfer:?}");
+}
+
+/// Gives it a turn, as soon as it wants one.
+fn ask(transfer: &mut Transfer) -> (u64, Source) {
+    transfer.handle(transfer.ready_at().unwrap(), Input::Turn);
+    match transfer.poll_effect() {
+        Some(Effect::Ask { number, source, .. }) => (number, source),
+        other => panic!("{other:?}"),
+    }
 }
 
 fn last_page(source: Source, applied: Epoch) -> Result<Page, Failure> {
@@ -60,6 +63,7 @@ fn last_page(source: Source, applied: Epoch) -> Result<Page, Failure> {
     Ok(Page {
         keys: 10,
         len: 1000,
+        cost: 1000,
         left: Some(0),
         rest: Duration::ZERO,
         ended: Some(Witness {
@@ -90,11 +94,9 @@ fn transfer_1_a_joiner_takes_everything_from_the_leaver_or_from_enough_others() 
     let epoch = cluster.epoch();
     assert_eq!(Task::of(&cluster.topology, P0, node(1)), None);
     let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
-    let whole = run(task.clone(), FAST_ENOUGH, |source, _, _| {
-        last_page(source, epoch)
-    });
+    let whole = run(task.clone(), |source, _, _| last_page(source, epoch));
     assert_eq!(whole.asked, [(2, Path::Full)]);
-    let silent = run(task, FAST_ENOUGH, |source, _, _| match source.node {
+    let silent = run(task, |source, _, _| match source.node {
         leaver if leaver == node(2) => Err(Failure::Unreachable),
         _ => last_page(source, epoch),
     });
@@ -113,7 +115,7 @@ fn transfer_1_a_joiner_takes_everything_from_the_leaver_or_from_enough_others() 
     });
     let epoch = cluster.epoch();
     let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
-    let others = run(task, FAST_ENOUGH, |source, _, _| last_page(source, epoch));
+    let others = run(task, |source, _, _| last_page(source, epoch));
     assert_eq!(nodes(&others), [1, 3]);
     cluster.must(cluster.streamed(others.done));
 }
@@ -123,7 +125,7 @@ fn transfer_1_who_had_not_applied_the_epoch_is_asked_again() {
     let mut cluster = moving();
     let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
     let epoch = cluster.epoch();
-    let run = run(task, FAST_ENOUGH, |source, _, count| {
+    let run = run(task, |source, _, count| {
         last_page(source, if count < 3 { Epoch::new(1) } else { epoch })
     });
     assert!(run.asked.len() > 1);
@@ -138,7 +140,7 @@ fn transfer_1_those_that_stay_take_what_the_leaver_has() {
     let epoch = cluster.epoch();
     for stays in [1, 2] {
         let task = Task::of(&cluster.topology, P0, node(stays)).unwrap();
-        let run = run(task, FAST_ENOUGH, |source, _, _| last_page(source, epoch));
+        let run = run(task, |source, _, _| last_page(source, epoch));
         assert_eq!(run.asked, [(3, Path::Fast)]);
     }
     assert_eq!(Task::of(&cluster.topology, P0, node(3)), None);
@@ -155,7 +157,7 @@ fn transfer_1_a_rebuilding_replica_takes_everything_from_enough_whole_ones() {
     });
     let epoch = cluster.epoch();
     let task = Task::of(&cluster.topology, P0, node(2)).unwrap();
-    let run = run(task, FAST_ENOUGH, |source, _, _| last_page(source, epoch));
+    let run = run(task, |source, _, _| last_page(source, epoch));
     assert_eq!(run.asked, [(1, Path::Full), (3, Path::Full)]);
     let fence = cluster.word(&[1, 3]);
     cluster.must(Command::Rebuilt {
@@ -178,22 +180,18 @@ fn transfer_1_a_rebuilding_replica_goes_on_with_whoever_is_there() {
         partitions: None,
     });
     let task = |cluster: &Cluster| Task::of(&cluster.topology, P0, node(2)).unwrap();
-    let ask = |transfer: &mut Transfer| match transfer.poll_effect() {
-        Some(Effect::Ask { number, source, .. }) => (number, source),
-        other => panic!("{other:?}"),
-    };
     let now = Time::ZERO;
-    let mut transfer = Transfer::new(now, task(&cluster), FAST_ENOUGH, 0);
+    let mut transfer = Transfer::new(now, task(&cluster), 0);
     let (number, source) = ask(&mut transfer);
     assert_eq!(source.node, node(1));
     let result = last_page(source, cluster.epoch());
     transfer.handle(now, Input::Asked { number, result });
     assert_eq!(ask(&mut transfer).1.node, node(3));
-    assert!(!transfer.turn_to(now, &task(&cluster)), "nothing is new");
+    assert!(!transfer.turn_to(&task(&cluster)), "nothing is new");
     cluster.want(&[1, 2, 4]);
     cluster.must(Command::Begin { partition: P0 });
     cluster.finish();
-    assert!(transfer.turn_to(now, &task(&cluster)));
+    assert!(transfer.turn_to(&task(&cluster)));
     let (number, source) = ask(&mut transfer);
     assert_eq!(source.node, node(4));
     let result = last_page(source, cluster.epoch());
@@ -213,8 +211,8 @@ fn transfer_1_a_rebuilding_replica_goes_on_with_whoever_is_there() {
 #[test]
 fn a_repair_asks_everybody_once_and_leaves_out_who_is_silent() {
     let cluster = Cluster::of(3);
-    let task = Task::repair(&cluster.topology, P0, node(2)).unwrap();
-    let run = run(task, FAST_ENOUGH, |source, path, _| match path {
+    let task = Task::repair(&cluster.topology, P0, node(2), &[]).unwrap();
+    let run = run(task, |source, path, _| match path {
         _ if source.node == node(1) => Err(Failure::Unreachable),
         Path::Fast => Err(Failure::Purged),
         Path::Full => last_page(source, Epoch::new(1)),
@@ -225,23 +223,11 @@ fn a_repair_asks_everybody_once_and_leaves_out_who_is_silent() {
         [(3, Path::Fast), (3, Path::Full)]
     );
     assert_eq!(run.done.len(), 1);
-    assert_eq!(Task::repair(&cluster.topology, P0, node(9)), None);
-    assert_eq!(Task::repair(&Cluster::new(1).topology, P0, node(1)), None);
-}
-
-#[test]
-fn transfer_2_it_takes_as_long_as_its_throughput_says() {
-    let cluster = moving();
-    let epoch = cluster.epoch();
-    let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
-    let run = run(task, 100_000, |source, _, count| {
-        let page = last_page(source, epoch)?;
-        let ended = page.ended.filter(|_| count > 1000);
-        Ok(Page { ended, ..page })
-    });
-    let sent = run.asked.len() as u64 * 1000;
-    let expected = Duration::from_micros(sent * 10);
-    assert!(run.took > expected.saturating_sub(Duration::from_secs(2)) && run.took < expected);
+    assert_eq!(Task::repair(&cluster.topology, P0, node(9), &[]), None);
+    assert_eq!(
+        Task::repair(&Cluster::new(1).topology, P0, node(1), &[]),
+        None
+    );
 }
 
 #[test]
@@ -249,7 +235,7 @@ fn a_full_disk_of_its_own_is_no_reason_to_ask_somebody_else() {
     let cluster = moving();
     let epoch = cluster.epoch();
     let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
-    let run = run(task, FAST_ENOUGH, |source, _, count| match count {
+    let run = run(task, |source, _, count| match count {
         0..100 => Err(Failure::Destination),
         _ => last_page(source, epoch),
     });
@@ -262,16 +248,11 @@ fn a_full_disk_of_its_own_is_no_reason_to_ask_somebody_else() {
 fn late_answers_are_ignored() {
     let cluster = moving();
     let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
-    let mut transfer = Transfer::new(Time::ZERO, task, FAST_ENOUGH, 0);
-    let ask = |transfer: &mut Transfer| match transfer.poll_effect() {
-        Some(Effect::Ask { number, source, .. }) => (number, source),
-        other => panic!("{other:?}"),
-    };
+    let mut transfer = Transfer::new(Time::ZERO, task, 0);
     let (first, source) = ask(&mut transfer);
     let mut now = transfer.next_deadline().unwrap();
     transfer.handle(now, Input::Wake);
-    now = transfer.next_deadline().unwrap();
-    transfer.handle(now, Input::Wake);
+    now = transfer.ready_at().unwrap();
     let (second, _) = ask(&mut transfer);
     assert_ne!(first, second);
     let result = last_page(source, cluster.epoch());
@@ -289,20 +270,48 @@ fn late_answers_are_ignored() {
 }
 
 #[test]
-fn what_is_left_counts_the_sources_that_are_still_to_be_asked() {
+fn a_repair_does_not_ask_whom_it_spares() {
     let cluster = Cluster::of(3);
-    let task = Task::repair(&cluster.topology, P0, node(1)).unwrap();
-    let mut transfer = Transfer::new(Time::ZERO, task, FAST_ENOUGH, 0);
-    for (of_run, of_all) in [(1000, 3000), (0, 2000), (1000, 1000), (0, 0)] {
-        let Some(Effect::Ask { number, source, .. }) = transfer.poll_effect() else {
-            panic!("{transfer:?}")
-        };
-        let result = last_page(source, cluster.epoch()).map(|page| Page {
-            left: Some(of_run),
-            ended: page.ended.filter(|_| of_run == 0),
-            ..page
-        });
-        transfer.handle(Time::ZERO, Input::Asked { number, result });
-        assert_eq!(transfer.progress().left, Some(of_all));
-    }
+    let task = Task::repair(&cluster.topology, P0, node(1), &cluster.word(&[2])).unwrap();
+    let run = run(task, |source, _, _| last_page(source, cluster.epoch()));
+    assert_eq!((nodes(&run), run.done.len()), (vec![3], 2));
+}
+
+/// Milliseconds until 100 partitions of one page each have come at 100 pages a second, but for the first, which are
+/// `silent`. Behind each page the disk wants a `rest`.
+fn throttled(silent: usize, rest: Duration, requests_wait: bool) -> u64 {
+    let cluster = moving();
+    let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
+    let mut transfers = vec![Transfer::new(Time::ZERO, task, 0); 100];
+    let mut throttle = Throttle::new(Time::ZERO, 100_000);
+    let ends = |millis: &u64| {
+        let (now, mut asked) = (Time::from_micros(millis * 1000), Vec::new());
+        while let Some(at) = throttle.next(now, transfers.iter().enumerate()) {
+            transfers[at].handle(now, Input::Turn);
+            asked.push(at);
+        }
+        assert!(asked.len() <= 4);
+        for at in asked.into_iter().filter(|&at| at >= silent) {
+            let Some(Effect::Ask { number, source, .. }) = transfers[at].poll_effect() else {
+                panic!("it was its turn");
+            };
+            let result = last_page(source, cluster.epoch()).map(|page| Page { rest, ..page });
+            throttle.pay(now, &result.unwrap(), requests_wait);
+            transfers[at].handle(now, Input::Asked { number, result });
+        }
+        transfers.iter().all(|one| one.ready_at().is_none())
+    };
+    (0..60_000).find(ends).unwrap()
+}
+
+#[test]
+fn throttle_1_small_partitions_take_as_long_as_the_throughput_says_or_the_disk() {
+    assert_eq!(throttled(0, Duration::ZERO, false), 960);
+    assert_eq!(throttled(0, Duration::ZERO, true), 4 * 960);
+    assert_eq!(throttled(0, Duration::from_millis(100), false), 2400);
+}
+
+#[test]
+fn throttle_2_silent_sources_lose_their_places() {
+    assert!((1000..2000).contains(&throttled(4, Duration::ZERO, false)));
 }

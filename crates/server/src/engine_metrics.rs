@@ -52,6 +52,16 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
             counts.siblings_found,
         ),
         (
+            "ringwood_writes_minted_again_total",
+            "Writes that were given a second version, as a replica had something later.",
+            counts.writes_minted_again,
+        ),
+        (
+            "ringwood_siblings_crowded_total",
+            "Writes that left their key with more than a fourth of the values that it may have.",
+            counts.siblings_crowded,
+        ),
+        (
             "ringwood_siblings_refused_total",
             "Writes refused because the key had as many values as it may.",
             counts.siblings_refused,

@@ -261,6 +261,13 @@ const fn describe(action: Action) -> Described {
             "200",
             Json("ChangeReply"),
         ),
+        Action::ClusterCancel => (
+            "Calls off moves that nothing depends on",
+            &[],
+            Nothing,
+            "200",
+            Json("ChangeReply"),
+        ),
         Action::ClusterRepair => (
             "Has all replicas get what they lack from each other now",
             &[],

@@ -35,6 +35,7 @@ pub(crate) enum Action {
     ClusterReplace,
     ClusterAcceptLoss,
     ClusterRebalance,
+    ClusterCancel,
     ClusterRepair,
     ClusterStay,
     ClusterSettings,
@@ -51,7 +52,7 @@ pub(crate) enum Action {
 
 impl Action {
     /// Every action, in the order of its number.
-    pub(crate) const ALL: [Self; 42] = [
+    pub(crate) const ALL: [Self; 43] = [
         Self::RawPut,
         Self::RawGet,
         Self::RawDelete,
@@ -82,6 +83,7 @@ impl Action {
         Self::ClusterReplace,
         Self::ClusterAcceptLoss,
         Self::ClusterRebalance,
+        Self::ClusterCancel,
         Self::ClusterRepair,
         Self::ClusterStay,
         Self::ClusterSettings,
@@ -129,6 +131,7 @@ impl Action {
             Self::ClusterReplace => "cluster_replace",
             Self::ClusterAcceptLoss => "cluster_accept_loss",
             Self::ClusterRebalance => "cluster_rebalance",
+            Self::ClusterCancel => "cluster_cancel",
             Self::ClusterRepair => "cluster_repair",
             Self::ClusterStay => "cluster_stay",
             Self::ClusterSettings => "cluster_settings",
@@ -335,6 +338,10 @@ pub(crate) const RESOURCES: &[Resource] = &[
     Resource {
         paths: &["/v1/cluster/rebalance"],
         methods: &[(Method::POST, Action::ClusterRebalance)],
+    },
+    Resource {
+        paths: &["/v1/cluster/cancel"],
+        methods: &[(Method::POST, Action::ClusterCancel)],
     },
     Resource {
         paths: &["/v1/cluster/repair"],

@@ -94,6 +94,7 @@ impl App {
             Action::ClusterReplace => cluster::change::replace(call).await,
             Action::ClusterAcceptLoss => cluster::change::accept_loss(call).await,
             Action::ClusterRebalance => cluster::change::rebalance(call).await,
+            Action::ClusterCancel => cluster::change::cancel(call).await,
             Action::ClusterRepair => cluster::repair(call).await,
             Action::ClusterStay => cluster::change::stay(call).await,
             Action::ClusterSettings => cluster::change::settings(call).await,

@@ -47,7 +47,12 @@ pub(crate) async fn ready(call: Call<'_>) -> Result<FullResponse> {
             return Err(Problem::new(Code::StoreFailed, why.unwrap_or_default()));
         }
         State::Waiting => {
-            return Err(NodeError::NoView.into());
+            let picture = Picture::take(call.app).await.ok();
+            let why = picture.and_then(|picture| picture.why_it_waits());
+            return Err(why.map_or_else(
+                || NodeError::NoView.into(),
+                |why| Problem::new(Code::Unavailable, why),
+            ));
         }
         State::Stopping => {
             return Err(Problem::new(Code::Unavailable, "the server is stopping"));

@@ -19,6 +19,7 @@ use ringwood_node::{
     ClusterInput, Deferred, KeyRequest, Marked, Node, OverReplicas, PeerReply, PeerRequest, ReadOf,
     ReplicaRequest, ScanOf, Serving, Tag, WriteOf,
 };
+use ringwood_protocol::topology::Command;
 use ringwood_types::{Epoch, NamespaceId, NodeId, Object, PartitionId, Routing, counter};
 
 use crate::checks::{Violation, check};
@@ -112,6 +113,8 @@ enum Event {
     ReplaceDisk { member: usize },
     /// A person looks whether a dead node is removed, and asks for that again.
     Remove { node: NodeId },
+    /// A person calls off what moves.
+    Cancel,
     /// The next fault of a kind is drawn.
     Next(FaultKind),
 }
@@ -552,6 +555,7 @@ impl World {
             Event::Room { member } => self.members[member].fill_disk(false),
             Event::SetClocks => self.set_clocks(),
             Event::ReplaceDisk { member } => self.replace_disk(member),
+            Event::Cancel => self.propose(Command::Cancel { from: None }),
             Event::Remove { node } => self.remove(node),
             Event::Next(kind) => self.strike(kind),
         }

@@ -65,18 +65,18 @@ kinds! {
     37 Joined, Requests, since 1: "Who it is from now on, or why not.";
     38 Word => WordSaid, Background, since 1: "A question for a replica's word on some partitions.";
     39 WordSaid, Background, since 1: "What it has applied, seen and purged of them.";
-    40 Pull => Pulled, Bulk, since 1: "A question for a page of a partition.";
-    41 Pulled, Bulk, since 1: "What a replica has of it.";
     42 HandOver => HandedOver, Bulk, since 1: "Writes that were kept for a replica.";
     43 HandedOver, Bulk, since 1: "Which of them it has now.";
     44 Inquiry => Testimony, Bulk, since 1: "A question of an audit.";
     45 Testimony, Bulk, since 1: "Hashes of what a replica holds, or versions.";
-    46 AskReport => Report, Background, since 1: "How are you?";
-    47 Report, Background, since 1: "What troubles a node, what it is being filled with, and what tenants take of it.";
+    48 Pull => Pulled, Bulk, since 2: "A question for a page of a partition.";
+    49 Pulled, Bulk, since 2: "What a replica has of it.";
+    50 AskReport => Report, Background, since 2: "How are you?";
+    51 Report, Background, since 2: "What troubles a node, what it is being filled with, and what tenants take of it.";
 }
 
 /// Numbers of kinds that are no longer sent, which mean nothing else.
-const RETIRED: &[u16] = &[];
+const RETIRED: &[u16] = &[40, 41, 46, 47];
 
 impl Kind {
     /// Its number in the stream.
@@ -284,7 +284,7 @@ mod tests {
     use std::string::String;
     use std::vec::Vec;
 
-    /// Only ever grows: a line of it is a promise to nodes of other versions.
+    /// A line of it is a promise to nodes of other versions: it goes only when its number is retired.
     const PROMISED: &str = "
         1 Hello Requests 1
         2 Proof Requests 1
@@ -305,14 +305,14 @@ mod tests {
         37 Joined Requests 1
         38 Word Background 1
         39 WordSaid Background 1
-        40 Pull Bulk 1
-        41 Pulled Bulk 1
         42 HandOver Bulk 1
         43 HandedOver Bulk 1
         44 Inquiry Bulk 1
         45 Testimony Bulk 1
-        46 AskReport Background 1
-        47 Report Background 1
+        48 Pull Bulk 2
+        49 Pulled Bulk 2
+        50 AskReport Background 2
+        51 Report Background 2
     ";
 
     #[test]

@@ -15,10 +15,10 @@ pub struct Versions {
 
 impl Versions {
     /// Those that this build speaks. A build speaks the newest of the release before it, so that a
-    /// cluster is upgraded node by node.
+    /// cluster is upgraded node by node. Version 1 was never released.
     pub const OURS: Self = Self {
-        oldest: 1,
-        newest: 1,
+        oldest: 2,
+        newest: 2,
     };
 
     /// From `oldest` to `newest`; `None` where that is no range.

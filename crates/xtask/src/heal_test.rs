@@ -18,8 +18,8 @@ const PATIENCE: Duration = Duration::from_secs(3600);
 const POLL: Duration = Duration::from_millis(200);
 /// Between two requests of the client.
 const PAUSE: Duration = Duration::from_millis(5);
-/// How long the healthy cluster is watched, and how long repair has to show that it finds nothing.
-const WATCH: Duration = Duration::from_secs(15);
+/// How long the healthy cluster is watched.
+const WATCH: Duration = Duration::from_secs(30);
 
 /// What to do.
 #[derive(clap::Args, Debug)]
@@ -27,6 +27,9 @@ pub(crate) struct Arguments {
     /// Megabytes of values, each counted once.
     #[arg(long, default_value_t = 10_000)]
     megabytes: u64,
+    /// Bytes of each.
+    #[arg(long, default_value_t = 10_000)]
+    value_len: u64,
     /// `streaming_throughput`, in megabytes a second.
     #[arg(long, default_value_t = 50)]
     throughput: u64,
@@ -58,13 +61,17 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let mut trial = Trial { binary, nodes, url };
     let throughput = format!("--streaming-throughput={}MB/s", arguments.throughput);
     trial.cluster(&["settings", &throughput, "--permanent-failure-threshold=1h"])?;
-    load::fill(&trial.binary, &trial.url, arguments.megabytes * 1_000_000)?;
+    let bytes = arguments.megabytes * 1_000_000;
+    load::fill(&trial.binary, &trial.url, bytes, arguments.value_len)?;
     until(|| Ok(trial.nodes.is_whole()))?;
     trial.part("healthy", |_| {
         thread::sleep(WATCH);
         Ok(json!({}))
     })?;
     trial.part("away", |trial| trial.away(arguments.away))?;
+    trial.part("diverged", |trial| {
+        trial.diverged(bytes / 1000, arguments.value_len)
+    })?;
     trial.part("wiped", |trial| trial.wiped(arguments.megabytes))?;
     trial.part("sixth", Trial::sixth)?;
     trial.part("dead", Trial::dead)?;
@@ -96,16 +103,35 @@ impl Trial {
         let hints = ask(&self.url, "/v1/cluster")?["hints_waiting"].take();
         self.nodes.order(&["restart", "n2"])?;
         let seconds = until(|| Ok(self.nodes.is_whole()))?;
-        thread::sleep(WATCH);
-        let mut page = http::agent()
-            .get(url_of(&self.nodes, "n2")? + "/metrics")
-            .call()?;
+        let repaired = self.keys_repaired()?;
+        Ok(json!({ "hints": hints, "seconds": seconds, "keys_repaired": repaired }))
+    }
+
+    /// A node misses so many bytes of overwrites, and nobody keeps them for it.
+    fn diverged(&self, bytes: u64, value_len: u64) -> Result<Value> {
+        self.cluster(&["settings", "--max-hints-per-node=1"])?;
+        self.nodes.order(&["kill", "n2"])?;
+        load::fill(&self.binary, &self.url, bytes, value_len)?;
+        let missed = ask(&self.url, "/v1/cluster")?["hints_dropped"].take();
+        self.cluster(&["settings", "--max-hints-per-node=10GB"])?;
+        self.nodes.order(&["restart", "n2"])?;
+        let began = Instant::now();
+        let repaired = self.keys_repaired()?;
+        Ok(
+            json!({ "keys_missed": missed, "keys_repaired": repaired, "seconds": began.elapsed().as_secs_f64() }),
+        )
+    }
+
+    /// What repair has brought to n2, once it has been through all partitions since that started.
+    fn keys_repaired(&self) -> Result<u64> {
+        let url = url_of(&self.nodes, "n2")?;
+        until(|| Ok(ask(&url, "/v1/cluster").is_ok_and(|all| all["repair_age_seconds"].is_u64())))?;
+        let mut page = http::agent().get(url + "/metrics").call()?;
         let page = page.body_mut().read_to_string()?;
         let repaired = page
             .lines()
             .find_map(|line| line.strip_prefix("ringwood_cluster_keys_repaired_total "));
-        let repaired: u64 = repaired.context("repairs are counted")?.parse()?;
-        Ok(json!({ "hints": hints, "seconds": seconds, "keys_repaired": repaired }))
+        Ok(repaired.context("repairs are counted")?.parse()?)
     }
 
     fn wiped(&self, megabytes: u64) -> Result<Value> {

@@ -49,7 +49,12 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let empty = resting(&server, rest)?;
     let connections = with_connections(&server, arguments.connections)?;
     let loaded = if arguments.megabytes > 0 {
-        load::fill(&binary, server.url(), arguments.megabytes * 1_000_000)?;
+        load::fill(
+            &binary,
+            server.url(),
+            arguments.megabytes * 1_000_000,
+            load::VALUE_LEN,
+        )?;
         let at_once = process::rss_kib(server.pid())?;
         thread::sleep(rest);
         let mut figures = resting(&server, rest)?;

@@ -5,12 +5,12 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-/// Length of a record's value.
+/// Length of a record's value, unless another is asked for.
 pub(crate) const VALUE_LEN: u64 = 1000;
 
 /// Writes so many bytes of values, and returns when all were acknowledged.
-pub(crate) fn fill(binary: &Path, url: &str, bytes: u64) -> Result<()> {
-    let status = bench(binary, url, bytes / VALUE_LEN)
+pub(crate) fn fill(binary: &Path, url: &str, bytes: u64, value_len: u64) -> Result<()> {
+    let status = bench(binary, url, bytes, value_len)
         .args(["c", "--operations", "1"])
         .status()
         .context("the load does not start")?;
@@ -20,7 +20,7 @@ pub(crate) fn fill(binary: &Path, url: &str, bytes: u64) -> Result<()> {
 
 /// Keeps updating what [`fill`] wrote until it is killed.
 pub(crate) fn keep_writing(binary: &Path, url: &str, bytes: u64) -> Result<Child> {
-    bench(binary, url, bytes / VALUE_LEN)
+    bench(binary, url, bytes, VALUE_LEN)
         .args([
             "a",
             "--distribution",
@@ -33,7 +33,7 @@ pub(crate) fn keep_writing(binary: &Path, url: &str, bytes: u64) -> Result<Child
         .context("the load does not start")
 }
 
-fn bench(binary: &Path, url: &str, records: u64) -> Command {
+fn bench(binary: &Path, url: &str, bytes: u64, value_len: u64) -> Command {
     let mut command = Command::new(binary);
     command
         .args([
@@ -45,8 +45,8 @@ fn bench(binary: &Path, url: &str, records: u64) -> Command {
             "--connections",
             "32",
         ])
-        .args(["--records", &records.to_string()])
-        .args(["--value-len", &VALUE_LEN.to_string()])
+        .args(["--records", &(bytes / value_len).to_string()])
+        .args(["--value-len", &value_len.to_string()])
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     command

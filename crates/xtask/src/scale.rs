@@ -1,5 +1,7 @@
 //! Parts of a cluster among many nodes, simulated: what `docs/scale.md` says.
 
+mod plot;
+
 use std::path::Path;
 use std::process::Command;
 
@@ -22,6 +24,8 @@ enum Part {
     },
     /// What the topology of a thousand nodes takes: bytes, the plan for one more, the routing of a key.
     Topology,
+    /// Draw the table of failure detection in docs/scale.md.
+    Plot,
 }
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
@@ -37,6 +41,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Part::Membership { nodes } => command
             .arg("membership_scale")
             .env("RINGWOOD_MEMBERSHIP_NODES", nodes.to_string()),
+        Part::Plot => return plot::draw(&root.join("docs")),
         Part::Topology => command.args(["topology_plan", "a_thousand_nodes"]),
     };
     let status = command

@@ -159,7 +159,7 @@ impl Stage<'_> {
 
     /// Once, and in place, while requests come.
     fn busy_status(&self) -> Result<String> {
-        load::fill(self.binary, self.server.url(), BYTES)?;
+        load::fill(self.binary, self.server.url(), BYTES, load::VALUE_LEN)?;
         let mut writer = load::keep_writing(self.binary, self.server.url(), BYTES)?;
         thread::sleep(Duration::from_secs(2));
         let shown = self.both();

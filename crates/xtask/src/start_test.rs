@@ -45,7 +45,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         "disk_bytes": process::bytes_below(server.data_dir()),
     });
     if !is_filled {
-        load::fill(&binary, server.url(), bytes)?;
+        load::fill(&binary, server.url(), bytes, load::VALUE_LEN)?;
     }
     let mut starts_ms = Vec::new();
     for round in 0..arguments.kills {

@@ -232,7 +232,7 @@ fn disputed(now: &Reading) -> Option<Notice> {
             "Keys in which replicas differ, with nothing that says who is right: {}.",
             human::count(keys)
         ),
-        todo: "This node's log names them, and `ringwood cluster where KEY` shows what each replica holds. Write them again, \
+        todo: "The nodes' logs name them, and `ringwood cluster where KEY` shows what each replica holds. Write them again, \
                or delete them."
             .to_owned(),
     })

@@ -78,9 +78,17 @@ fn summary(cluster: &Cluster, members: &[&Member]) -> Line {
     let work = work.map(|(count, what)| format!(", {} {what}", human::count(*count)));
     let waits = cluster.hint_age_seconds.filter(|&age| age > 0);
     let waits = waits.map(|age| format!(" for {}", human::span(Duration::from_secs(age))));
+    let repaired = cluster.repair_age_seconds.filter(|_| all > 1);
+    let repaired = repaired.map(|age| {
+        format!(
+            ", repaired within {}",
+            human::span(Duration::from_secs(age))
+        )
+    });
     line.then(short)
         .with(Style::Plain, work.collect::<String>())
         .with(Style::Plain, waits.unwrap_or_default())
+        .with(Style::Plain, repaired.unwrap_or_default())
 }
 
 fn copying(progress: &Progress) -> Line {

@@ -14,8 +14,13 @@ use crate::store::KeyAt;
 
 /// How long a partition is left alone in which nothing was wrong.
 const AUDIT_EVERY: Duration = Duration::from_secs(24 * 3600);
-/// An audit reads with this part of the throughput of streams.
+/// An audit reads with this part of the throughput of streams, and so does a purge.
 const PARTS_OF_THROUGHPUT: u32 = 8;
+
+/// How long the disk is left alone once so many bytes were read.
+pub(super) fn rest_after(len: u64, throughput: u64) -> Duration {
+    Duration::from_micros(len.saturating_mul(1_000_000) / throughput.max(1)) * PARTS_OF_THROUGHPUT
+}
 
 /// Audits of this node's partitions.
 #[derive(Debug, Default)]
@@ -72,8 +77,7 @@ impl Audits {
         let (Some(partition), Ok(span)) = (self.queue.pop_front(), result) else {
             return;
         };
-        let micros = span.len.saturating_mul(1_000_000) / throughput.max(1);
-        self.rests_until = now.after(Duration::from_micros(micros) * PARTS_OF_THROUGHPUT);
+        self.rests_until = now.after(rest_after(span.len, throughput));
         let audit = self.partitions.entry(partition).or_default();
         audit.round.mended += span.mended;
         audit.round.disputed += span.disputed;

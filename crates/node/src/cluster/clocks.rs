@@ -7,7 +7,7 @@
 //! # Invariants
 //! - `clocks-1` (28): where the last write wins, a node whose time is ahead of most others' by more than they take mints
 //!   nothing; and one that has just come up does nothing before it has heard the time of some.
-//! - `clocks-2` (19): a clock that most nodes call wrong gives no deadline, and nothing expires early by it.
+//! - `clocks-2` (19): once most nodes have called a clock wrong, it gives no deadline, and requests are not timed by it.
 //! - `clocks-3` (27): a leap of the machine's clock is followed, however long, where half of the others show that time too.
 
 use std::collections::BTreeMap;

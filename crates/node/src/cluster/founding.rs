@@ -14,6 +14,7 @@ use ringwood_protocol::topology::{
     Command, CommandId, NewNode, Node as TopologyNode, NodeChange, Origin, Request, Settings,
     Topology,
 };
+use ringwood_protocol::transfer::Throttle;
 use ringwood_types::{ClusterId, NodeId};
 
 use super::audits::Audits;
@@ -22,6 +23,7 @@ use super::duties::Duties;
 use super::moves::Moves;
 use super::older::Recall;
 use super::proposals::Proposals;
+use super::purges::Purges;
 use super::repairs::Repairs;
 use super::settling::Settling;
 use super::{Cluster, TICK};
@@ -182,9 +184,11 @@ impl Cluster {
             untold: None,
             duties: Duties::default(),
             settling: Settling::default(),
-            moves: Moves::default(),
+            moves: Moves::of(node),
             repairs: Repairs::default(),
             audits: Audits::default(),
+            purges: Purges::default(),
+            throttle: Throttle::new(now, settings.streaming_throughput),
             handoff: Handoff::new(now, settings.streaming_throughput),
             heard_at: now,
             tick_at: now.after(TICK),

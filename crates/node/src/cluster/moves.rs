@@ -18,6 +18,8 @@ use ringwood_types::{Clock, Epoch, Incarnation, NodeId, PartitionId};
 use super::seam::Effect;
 use super::{About, Asking, Cluster};
 use crate::exchange::{Word, Words};
+use crate::node::Node;
+use crate::slow::Work;
 
 /// How soon a node is asked for its word again that has not said enough.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
@@ -34,6 +36,8 @@ pub(super) struct Moves {
     /// Who is asked, or was a moment ago, and until when that is left alone.
     asked: BTreeMap<NodeId, Time>,
     letting_go: BTreeSet<PartitionId>,
+    /// Of which the disk may hold something.
+    held: BTreeSet<PartitionId>,
     /// What was proposed lately, in which epoch of the partition, and until when that is left to show.
     proposed: BTreeMap<PartitionId, (Epoch, Time)>,
 }
@@ -58,6 +62,15 @@ enum Heard {
 }
 
 impl Moves {
+    pub(super) fn of(node: &Node) -> Self {
+        let store = &node.shared.store;
+        let is_held = |id: &PartitionId| !store.told(*id).known.is_covered_by(&Clock::new());
+        Self {
+            held: store.ring().partitions().iter().filter(is_held).collect(),
+            ..Self::default()
+        }
+    }
+
     /// The words of replicas that `count`, at least so many; all others are wanted.
     fn hear<'a>(
         &self,
@@ -158,6 +171,32 @@ impl Cluster {
         self.ask_words(now, wanted);
     }
 
+    /// Lets go of what no move cleans up: of one that was undone, or went on while this node was given up.
+    pub(super) fn look_after_leftovers(&mut self) {
+        let Some(topology) = self
+            .metadata
+            .topology()
+            .filter(|_| self.node.knows_its_cluster())
+        else {
+            return;
+        };
+        for (partition, at) in topology
+            .ring()
+            .partitions()
+            .iter()
+            .zip(topology.partitions())
+        {
+            if at.members().any(|one| one.node == self.me) {
+                self.moves.held.insert(partition);
+            } else if self.moves.held.contains(&partition)
+                && at.transition.is_none()
+                && self.moves.letting_go.insert(partition)
+            {
+                self.effects.push_back(Effect::LetGo { partition });
+            }
+        }
+    }
+
     /// What was decided shows here a little later: until then it would be proposed again.
     fn propose_once(&mut self, now: Time, partition: PartitionId, command: Command) {
         let topology = self.metadata.topology();
@@ -186,22 +225,22 @@ impl Cluster {
         let since = task.since();
         let filling = self.moves.filling.get_mut(&partition);
         if let Some(filling) = filling.filter(|filling| filling.since == since) {
-            if filling.transfer.turn_to(now, &task) {
+            if filling.transfer.turn_to(&task) {
                 filling.sources = None;
                 self.carry_on(partition);
             }
             return;
         }
-        let throughput = topology.settings().streaming_throughput;
         let numbers = self.numbers();
         let filling = Filling {
             since,
-            transfer: Transfer::new(now, task, throughput, numbers),
+            transfer: Transfer::new(now, task, numbers),
             sources: None,
         };
         self.moves.filling.insert(partition, filling);
+        self.moves.held.insert(partition);
         self.repairs.give_way(partition);
-        self.share_throughput(now);
+
         self.carry_on(partition);
     }
 
@@ -212,15 +251,20 @@ impl Cluster {
         self.last_number << 32
     }
 
-    /// All that is under way shares what is allowed.
-    fn share_throughput(&mut self, now: Time) {
-        let under_way = self.moves.filling.iter();
-        let under_way = under_way.filter(|(_, one)| one.sources.is_none());
-        let under_way: Vec<_> = under_way.map(|(&partition, _)| partition).collect();
-        let share = self.settings.streaming_throughput / (under_way.len() as u64).max(1);
-        for partition in under_way {
-            let throughput = transfer::Input::Throughput(share.max(1));
-            self.tell_transfer(now, partition, throughput);
+    /// Repairs come first: they are few, and mostly short.
+    pub(super) fn give_turns(&mut self, now: Time) {
+        type Tell = fn(&mut Cluster, Time, PartitionId, transfer::Input);
+        loop {
+            let repairs = self
+                .repairs
+                .transfers()
+                .map(|(id, one)| ((Self::tell_repair as Tell, id), one));
+            let fills = self.moves.filling.iter();
+            let fills = fills.map(|(&id, one)| ((Self::tell_transfer as Tell, id), &one.transfer));
+            let Some((tell, partition)) = self.throttle.next(now, repairs.chain(fills)) else {
+                return;
+            };
+            tell(self, now, partition, transfer::Input::Turn);
         }
     }
 
@@ -261,13 +305,20 @@ impl Cluster {
         number: u64,
         result: Result<Page, Failure>,
     ) {
+        if let Ok(page) = &result {
+            let filling = self.moves.filling.get(&partition);
+            let source = filling.and_then(|one| one.transfer.progress().from);
+            let is_slow =
+                |node| self.node.is_slow(node, Work::Read) || self.node.is_slow(node, Work::Write);
+            self.throttle
+                .pay(now, page, is_slow(self.me) || source.is_some_and(is_slow));
+        }
         let asked = transfer::Input::Asked { number, result };
         // Either knows its own.
         self.tell_repair(now, partition, asked);
         self.tell_transfer(now, partition, asked);
         let filling = self.moves.filling.get(&partition);
         if filling.is_some_and(|filling| filling.sources.is_some()) {
-            self.share_throughput(now);
             self.look_after_moves(now);
         }
     }
@@ -502,6 +553,9 @@ impl Cluster {
                 }
                 self.look_after_moves(now);
             }
+            (About::Check(since), Some(words)) => {
+                self.repairs.checks.hear(since, of == self.me, words.words)
+            }
             (About::Time, _) | (_, None) => {}
         }
     }
@@ -509,6 +563,9 @@ impl Cluster {
     /// What this node held of a partition is gone, or it is a replica again.
     pub(super) fn let_go(&mut self, now: Time, partition: PartitionId, applied: Option<Epoch>) {
         self.moves.letting_go.remove(&partition);
+        if applied.is_some() {
+            self.moves.held.remove(&partition);
+        }
         let topology = self.metadata.topology();
         let at = topology.and_then(|topology| topology.partition(partition));
         let moves = at.and_then(|at| at.transition.as_ref());

@@ -2,17 +2,18 @@
 //! ever; at once where it, or another, was away. When all replicas have been heard, what all have seen deleted is
 //! forgotten (CAUSALITY rules 7, 8, 15 and 16). Hints come first: what they bring need not be looked for.
 //!
-//! Where two replicas have seen the same, that takes one question and a small answer.
+//! Where two replicas have seen the same, that takes small questions and no look at the data (`checks`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Views;
-use ringwood_protocol::topology::{GoneStage, Partition, Replica};
+use ringwood_protocol::topology::{GoneStage, Partition, Replica, Witness};
 use ringwood_protocol::transfer::{self, Task, Transfer};
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 
+use super::checks::Checks;
 use super::seam::Effect;
 use super::{About, Cluster};
 use crate::exchange::Word;
@@ -26,9 +27,6 @@ const AGREE_EVERY: Duration = Duration::from_secs(5);
 const AGREE_WITHIN: Duration = Duration::from_secs(120);
 /// Partitions that are repaired at once.
 const AT_ONCE_MAX: usize = 4;
-/// A read that had its first answer before all replicas had seen a delete is over by then. Until then it is not forgotten:
-/// the read would find what was deleted at one of them, and nothing later at another.
-const READS_WITHIN: Duration = Duration::from_secs(20);
 /// How long the words of replicas are waited for: then the next repair asks for them.
 const HEAR_WITHIN: Duration = Duration::from_secs(10);
 /// Whoever was away is given so long to be handed what others kept for it; and so long from one page to the next, but no
@@ -42,6 +40,7 @@ const AWAY: Duration = Duration::from_secs(2);
 /// Repairs of this node's partitions.
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
+    pub(super) checks: Checks,
     running: BTreeMap<PartitionId, Repair>,
     /// When each was repaired.
     last: BTreeMap<PartitionId, Time>,
@@ -52,8 +51,6 @@ pub(super) struct Repairs {
     /// When others have last handed over what they kept for this node.
     handed: Time,
     views: BTreeMap<PartitionId, Views>,
-    /// What may be forgotten, and from when on.
-    stable: BTreeMap<PartitionId, (Time, Stable)>,
     /// Since when replicas have to agree on what they have of an incarnation that is gone.
     agreeing: BTreeMap<PartitionId, Time>,
     /// When this node did anything last.
@@ -77,6 +74,10 @@ impl Repair {
 }
 
 impl Repairs {
+    pub(super) fn transfers(&self) -> impl Iterator<Item = (PartitionId, &Transfer)> + Clone {
+        self.running.iter().map(|(&id, one)| (id, &one.transfer))
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Time> {
         let running = self.running.values();
         running.filter_map(|one| one.transfer.next_deadline()).min()
@@ -84,6 +85,7 @@ impl Repairs {
 
     /// What is filled gets everything anyway; and two runs would each begin anew behind a page of the other.
     pub(super) fn give_way(&mut self, partition: PartitionId) {
+        self.checks.cancel(partition);
         self.running.remove(&partition);
     }
 
@@ -164,13 +166,29 @@ impl Cluster {
             self.back(now, None);
         }
         self.repairs.ran = now;
-        let due = |_: &PartitionId, (from, _): &mut (Time, Stable)| *from <= now;
-        for (partition, (_, stable)) in self.repairs.stable.extract_if(.., due) {
-            self.effects.push_back(Effect::Purge { partition, stable });
+        for partition in self.due_repairs(now) {
+            self.begin_check(now, partition);
         }
+        while let Some((partition, since)) = self.repairs.checks.next_own(now) {
+            self.ask_for_word(About::Check(since), self.me, [partition]);
+        }
+        let running: Vec<_> = self.repairs.running.keys().copied().collect();
+        for partition in running {
+            self.renew_repair(now, partition);
+        }
+        while self.repairs.running.len() < AT_ONCE_MAX
+            && let Some((partition, spared)) = self.repairs.checks.next_ended(now)
+        {
+            self.begin_repair(now, partition, &spared);
+        }
+    }
+
+    /// Lets go of what is over, and gives the partitions whose turn has come.
+    fn due_repairs(&mut self, now: Time) -> Vec<PartitionId> {
         let mine: BTreeSet<_> = self.shared_partitions(None).into_iter().collect();
         self.audits.keep(&mine);
         let Repairs {
+            checks,
             running,
             last,
             urgent,
@@ -199,7 +217,8 @@ impl Cluster {
             Some(since) if now.since(*since) < AGREE_WITHIN => AGREE_EVERY,
             _ => REPAIR_EVERY,
         };
-        let is_new = |id: &&PartitionId| !last.contains_key(id) && !running.contains_key(id);
+        let is_begun = |id: &PartitionId| running.contains_key(id) || checks.has(*id);
+        let is_new = |id: &&PartitionId| !last.contains_key(id) && !is_begun(id);
         for id in mine.iter().filter(is_new) {
             urgent.entry(*id).or_insert(now.after(HINTS_WITHIN));
         }
@@ -209,8 +228,8 @@ impl Cluster {
         };
         // What is being filled gets everything anyway.
         let moves = &self.moves;
-        let is_free = |id: &&PartitionId| !running.contains_key(id) && !moves.is_filling(**id);
-        let free = AT_ONCE_MAX.saturating_sub(running.len());
+        let is_free = |id: &&PartitionId| !is_begun(id) && !moves.is_filling(**id);
+        let free = checks.room().min(AT_ONCE_MAX);
         let waits = match now.since(*handed) >= HINTS_GO_ON {
             true => Duration::ZERO,
             false => HINTS_END,
@@ -220,28 +239,36 @@ impl Cluster {
             .filter(|(id, from)| gaps.contains(id) || from.after(waits) <= now);
         let first = first.map(|(id, _)| id);
         let next = first.chain(mine.iter().filter(is_due));
-        let next: Vec<_> = next.filter(is_free).take(free).copied().collect();
-        let running: Vec<_> = running.keys().copied().collect();
-        for partition in running {
-            self.renew_repair(now, partition);
-        }
-        for partition in next {
-            self.begin_repair(now, partition);
+        next.filter(is_free).take(free).copied().collect()
+    }
+
+    fn members_of(&self, partition: PartitionId) -> Vec<Replica> {
+        let at = self
+            .topology()
+            .and_then(|topology| topology.partition(partition));
+        at.iter().flat_map(|at| at.members()).copied().collect()
+    }
+
+    fn begin_check(&mut self, now: Time, partition: PartitionId) {
+        self.repairs.urgent.remove(&partition);
+        self.repairs.gaps.remove(&partition);
+        self.repairs.checks.begin(now, partition);
+        for member in self.members_of(partition) {
+            if member.node != self.me {
+                self.ask_for_word(About::Check(now), member.node, [partition]);
+            }
         }
     }
 
-    fn begin_repair(&mut self, now: Time, partition: PartitionId) {
+    fn begin_repair(&mut self, now: Time, partition: PartitionId, spared: &[Witness]) {
         let topology = self.metadata.topology();
-        let task = topology.and_then(|topology| Task::repair(topology, partition, self.me));
+        let task = topology.and_then(|topology| Task::repair(topology, partition, self.me, spared));
         let Some(task) = task else {
             return;
         };
-        self.repairs.urgent.remove(&partition);
-        self.repairs.gaps.remove(&partition);
-        let share = self.settings.streaming_throughput / AT_ONCE_MAX as u64;
         let numbers = self.numbers();
         let repair = Repair {
-            transfer: Transfer::new(now, task, share.max(1), numbers),
+            transfer: Transfer::new(now, task, numbers),
             unheard: None,
         };
         self.repairs.running.insert(partition, repair);
@@ -251,10 +278,10 @@ impl Cluster {
     /// A source may have lost its disk since, or left, and another have come.
     fn renew_repair(&mut self, now: Time, partition: PartitionId) {
         let topology = self.metadata.topology();
-        let task = topology.and_then(|topology| Task::repair(topology, partition, self.me));
+        let task = topology.and_then(|topology| Task::repair(topology, partition, self.me, &[]));
         if let Some(repair) = self.repairs.running.get_mut(&partition)
             && let Some(task) = task
-            && repair.transfer.turn_to(now, &task)
+            && repair.transfer.turn_to(&task)
         {
             repair.unheard = None;
             self.carry_on_repair(now, partition);
@@ -306,9 +333,7 @@ impl Cluster {
     fn pulled(&mut self, now: Time, partition: PartitionId, sources: usize) {
         let repair = self.repairs.running.get(&partition);
         self.repairs.keys += repair.map_or(0, |repair| repair.transfer.progress().keys);
-        let topology = self.metadata.topology();
-        let at = topology.and_then(|topology| topology.partition(partition));
-        let members: Vec<Replica> = at.iter().flat_map(|at| at.members()).copied().collect();
+        let members = self.members_of(partition);
         if sources + 1 < members.len() {
             // Somebody does not answer. When it does, it is back.
             self.repairs.running.remove(&partition);
@@ -367,8 +392,6 @@ impl Cluster {
             settled: views.settled(&seen, &minters),
             seen,
         };
-        let from = now.after(READS_WITHIN);
-        // One that waits already is not put off.
-        self.repairs.stable.entry(partition).or_insert((from, next));
+        self.purges.allow(now, partition, next);
     }
 }

@@ -18,7 +18,7 @@ use ringwood_types::{Epoch, NodeId, PartitionId};
 use super::message::{Join, Joined, Propose, Proposed};
 use crate::audit::Audited;
 use crate::exchange::{AskWords, Words};
-use crate::store::{KeyAt, Stable};
+use crate::store::{KeyAt, Purged, Stable};
 
 /// What machines of the same kind say to each other. May get lost: they repeat what matters.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,6 +131,8 @@ pub enum Input {
     },
     /// What became of [`Effect::Audit`].
     Audited(Result<Audited, Failure>),
+    /// What became of [`Effect::Purge`]; the default, where it failed.
+    Purged(Purged),
     /// What became of [`Effect::LetGo`].
     LetGone {
         /// As it was given.
@@ -215,12 +217,15 @@ pub enum Effect {
         /// Comes back.
         partition: PartitionId,
     },
-    /// Forget what all replicas of a partition have seen deleted: [`Node::purge`](crate::Node::purge). Nobody waits.
+    /// Forget what all replicas of a partition have seen deleted: [`Node::purge`](crate::Node::purge). Answered by
+    /// [`Input::Purged`]; there is no other before that.
     Purge {
         /// Which.
         partition: PartitionId,
         /// What all of them have seen.
         stable: Stable,
+        /// Behind what.
+        after: Option<KeyAt>,
     },
     /// The answer to [`Input::AskedToPropose`].
     AnswerProposed {

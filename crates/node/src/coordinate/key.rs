@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_lsm::Slice;
 use ringwood_protocol::Time;
+use ringwood_protocol::causality::mint::SIBLINGS_MAX;
 use ringwood_protocol::coordinator::write::Conflict;
 use ringwood_protocol::coordinator::{
     Failure, Level, Nodes, REPLICAS_MAX, ReplicaSet, Standing, Write, read, write,
@@ -345,6 +346,7 @@ impl Asked {
             all.join(&object);
             return Ok(self.siblings(key, &all, &answered));
         }
+        self.note_crowd(key, object.siblings().len());
         let written = object.get(version.dot);
         let written = written.ok_or(damaged(RecordError::Object))?;
         let context = object.context_of(version.dot).unwrap_or_default();
@@ -371,6 +373,9 @@ impl Asked {
         counted: Option<&Object>,
         outcome: write::Outcome,
     ) -> Result<Reply, NodeError> {
+        if write.was_minted_again() {
+            self.node.shared.counters.writes_minted_again.add(1);
+        }
         let (why, outcome, copies) = match outcome {
             write::Outcome::Applied { version, copies } => {
                 let place = (self.namespace.id(), self.partition);
@@ -396,6 +401,21 @@ impl Asked {
         };
         self.node.shared.counters.writes_failed.add(1);
         Err(self.error(ReplicasWhy::Write(why), outcome, copies, write.failures()))
+    }
+
+    /// Warns before writes are refused, and ever more seldom.
+    fn note_crowd(&self, key: &[u8], values: usize) {
+        if values <= SIBLINGS_MAX / 4 {
+            return;
+        }
+        let crowded = &self.node.shared.counters.siblings_crowded;
+        crowded.add(1);
+        if crowded.get().is_power_of_two() {
+            tracing::warn!(
+                namespace = %self.namespace.name(), key = %key.escape_ascii(), values, limit = SIBLINGS_MAX,
+                "a key has many concurrent values: read it, and write with the context that comes"
+            );
+        }
     }
 
     fn answered(&self, nodes: Nodes) -> Answered {

@@ -83,6 +83,10 @@ impl WriteOf {
         self.machine.failures()
     }
 
+    pub(super) fn was_minted_again(&self) -> bool {
+        self.machine.mintings() > 1
+    }
+
     fn mint(&self, epoch: Epoch, above: Hlc, limit: Hlc) -> PeerRequest {
         match &self.writes {
             Writes::Key(key, payload) => {

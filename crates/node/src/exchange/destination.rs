@@ -4,6 +4,7 @@
 //! - `destination-1` (9): what the source has seen and has no more goes here too, where all that it holds was asked
 //!   for.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -13,13 +14,18 @@ use ringwood_protocol::causality::Path;
 use ringwood_protocol::transfer::{Failure, Page};
 use ringwood_types::{Clock, Incarnation, PartitionId};
 
+use super::fingerprints::{self, Fingerprints};
 use super::message::{Item, Pull, Pulled, PulledPage};
 use crate::check::is_stored;
+use crate::error::NodeError;
 use crate::limits::check_key;
 use crate::namespace::Namespace;
 use crate::node::{Node, Shared};
 use crate::rare::sometimes;
 use crate::store::{Arrival, Comparing, Comparison, KeyAt, NotTaken, PREFIX_LEN, Run, StoredKey};
+
+/// To look through a partition for what is missing takes a byte of the throttle for so many that are read.
+const READ_FOR_ONE: u64 = 4;
 
 impl Node {
     /// The question for the next page of a partition from the replica `source`: behind the last page, where a
@@ -39,6 +45,11 @@ impl Node {
         let destination = told.stint.incarnation.ok_or(Failure::NoReplica)?;
         let run = store.run(partition).map_err(|error| why(&error.into()))?;
         let run = run.filter(|run| run.is_of(source, destination, path));
+        let after = run.and_then(|run| run.after);
+        let held = match path {
+            Path::Fast => Ok(Fingerprints::default()),
+            Path::Full => self.shared.held(partition, after.as_ref(), len_max),
+        };
         Ok(Pull {
             partition,
             epoch: told.stint.epoch,
@@ -49,8 +60,9 @@ impl Node {
                 Path::Fast => told.known.clocks().seen().clone(),
                 Path::Full => Clock::new(),
             },
-            after: run.and_then(|run| run.after),
+            after,
             len_max,
+            held: held.map_err(|error| why(&error.into()))?,
         })
     }
 
@@ -71,6 +83,29 @@ impl Node {
 }
 
 impl Shared {
+    /// A page of what is held here behind `after`.
+    fn held(
+        &self,
+        partition: PartitionId,
+        after: Option<&KeyAt>,
+        len_max: u32,
+    ) -> Result<Fingerprints, NodeError> {
+        let (salt, mut hashes, mut len) = (self.random.next_u64(), Vec::new(), 0);
+        let visit = |_: &Arc<Namespace>, iter: &Iter| -> Result<_, NodeError> {
+            hashes.push(fingerprints::hash(iter, salt));
+            len += iter.key().len() + iter.value().len();
+            Ok(match len < len_max as usize {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            })
+        };
+        let (namespaces, snapshot) = (self.catalog.by_id(), self.store.db().snapshot());
+        self.store
+            .walk(&namespaces, partition, after, &snapshot, visit)?;
+        hashes.sort_unstable();
+        Ok(Fingerprints { salt, hashes })
+    }
+
     fn take_page(&self, now: UnixMillis, pull: &Pull, page: &PulledPage) -> Result<Page, NotTaken> {
         let before = self.store.run(pull.partition)?;
         let mut run = self.run_of(pull, page, before.as_ref())?;
@@ -92,9 +127,15 @@ impl Shared {
             Some(_) => self.store.go_on(&run, before.as_ref())?,
             None => self.store.end(&run, before.as_ref(), &page.session, now)?,
         }
+        let same = page.same.iter().map(|place| place.key.len() as u64);
+        let len = page.items.iter().map(Item::len).chain(same).sum();
         Ok(Page {
             keys: page.items.len() as u64,
-            len: page.items.iter().map(Item::len).sum(),
+            len,
+            cost: match pull.path {
+                Path::Fast => len.max(page.read / READ_FOR_ONE),
+                Path::Full => len,
+            },
             left: page.left,
             rest: self.store.db().write_delay().unwrap_or_default(),
             ended: run.after.is_none().then_some(run.source),
@@ -194,7 +235,9 @@ impl Shared {
         namespaces: &[Arc<Namespace>],
         comparing: &mut Comparing<'a>,
     ) -> Result<(), NotTaken> {
-        let mut there = page.items.iter().map(|item| &item.place).peekable();
+        // What was the same when it was asked for is left alone, whatever has become of it here since.
+        let there = page.items.iter().map(|item| &item.place).chain(&page.same);
+        let there: BTreeSet<_> = there.map(|one| (one.namespace, &one.key[..])).collect();
         let snapshot = self.store.db().snapshot();
         let visit = |namespace: &Arc<Namespace>, iter: &Iter| -> Result<_, NotTaken> {
             let at = (namespace.id(), &iter.key()[PREFIX_LEN..]);
@@ -202,14 +245,7 @@ impl Shared {
             if end.is_some_and(|end| at > (end.namespace, &end.key)) {
                 return Ok(ControlFlow::Break(()));
             }
-            while there
-                .next_if(|one| (one.namespace, &one.key[..]) < at)
-                .is_some()
-            {}
-            let is_there = there
-                .peek()
-                .is_some_and(|one| (one.namespace, &one.key[..]) == at);
-            if !is_there {
+            if !there.contains(&at) {
                 comparing.add(Comparison {
                     namespace: Arc::clone(namespace),
                     key: StoredKey::new(at.0, pull.partition, at.1),

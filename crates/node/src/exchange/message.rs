@@ -3,11 +3,11 @@
 //! # Format
 //! ```text
 //! Pull     partition u16 | epoch varint | source u64 | destination u64 | path u8 (1 fast, 2 full)
-//!          | seen clock | after flag, [KeyAt] | length u32
+//!          | seen clock | after flag, [KeyAt] | length u32 | salt u64 | held bytes (u64 …)
 //! Pulled   1 | PulledPage, or 2 | why not u8
 //! PulledPage  source: incarnation u64, applied epoch varint | epoch varint | path u8 | destination u64
 //!          | seen clock | purged clock | hybrid time u64 | Item … behind their number u32 | up to flag, [KeyAt]
-//!          | bytes left flag, [varint]
+//!          | bytes left flag, [varint] | same: KeyAt … behind their number u32 | bytes read varint
 //! Item     KeyAt | deadline flag, [milliseconds varint] | record bytes
 //! KeyAt    namespace u32 | key bytes
 //! ```
@@ -20,6 +20,7 @@ use ringwood_protocol::transfer::Failure;
 use ringwood_types::{Clock, Epoch, Incarnation, PartitionId};
 use ringwood_wire::{Encoded, Kind, Question, Reader, Writer, encoded_fields};
 
+use super::fingerprints::Fingerprints;
 use crate::store::KeyAt;
 
 /// A question for a page of a partition.
@@ -41,6 +42,8 @@ pub struct Pull {
     pub after: Option<KeyAt>,
     /// Bytes at which the page ends; the last value may go beyond.
     pub len_max: u32,
+    /// What the destination holds there already.
+    pub held: Fingerprints,
 }
 
 encoded_fields!(Pull {
@@ -51,7 +54,8 @@ encoded_fields!(Pull {
     path,
     seen,
     after,
-    len_max
+    len_max,
+    held
 });
 
 impl Question for Pull {
@@ -62,6 +66,7 @@ impl Question for Pull {
 
 /// The answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "nearly all are pages")]
 pub enum Pulled {
     /// Here it is.
     Page(PulledPage),
@@ -84,6 +89,10 @@ pub struct PulledPage {
     pub up_to: Option<KeyAt>,
     /// Bytes that come behind it, where that can be guessed.
     pub left: Option<u64>,
+    /// Keys that the source holds just as the destination does, in order.
+    pub same: Vec<KeyAt>,
+    /// Bytes that were read for it.
+    pub read: u64,
 }
 
 encoded_fields!(PulledPage {
@@ -92,7 +101,9 @@ encoded_fields!(PulledPage {
     session,
     items,
     up_to,
-    left
+    left,
+    same,
+    read
 });
 
 /// A key as a source has it, a tombstone and what has expired too.
@@ -195,6 +206,10 @@ mod tests {
                 seen,
                 after,
                 len_max,
+                held: Fingerprints {
+                    salt: epoch,
+                    hashes: vec![source, destination],
+                },
             }
         })
     }
@@ -231,6 +246,8 @@ mod tests {
                 },
                 items,
                 left: up_to.as_ref().map(|_| hybrid),
+                same: up_to.iter().cloned().collect(),
+                read: epoch,
                 up_to,
             })
         });

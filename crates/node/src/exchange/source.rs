@@ -38,6 +38,15 @@ impl Node {
     }
 }
 
+/// As in [`PulledPage`].
+#[derive(Default)]
+struct Contents {
+    items: Vec<Item>,
+    same: Vec<KeyAt>,
+    up_to: Option<KeyAt>,
+    read: usize,
+}
+
 enum NotRead {
     Refused(Failure),
     Node(NodeError),
@@ -73,9 +82,14 @@ impl Shared {
         if incarnation != pull.source {
             return Err(NotRead::Refused(Failure::Behind));
         }
-        let (items, up_to) = match has_news {
+        let Contents {
+            items,
+            same,
+            up_to,
+            read,
+        } = match has_news {
             true => self.read_items(pull)?,
-            false => (Vec::new(), None),
+            false => Contents::default(),
         };
         if self.store.stint(partition).incarnation != Some(incarnation) {
             // It may have let go of its data meanwhile.
@@ -94,6 +108,8 @@ impl Shared {
             left: self.left_behind(pull, &items, up_to.as_ref()),
             items,
             up_to,
+            same,
+            read: read as u64,
         })
     }
 
@@ -115,39 +131,42 @@ impl Shared {
             .checked_div(before.checked_sub(after)?)
     }
 
-    /// What is wanted of the partition behind `pull.after`, and the last key that was looked at if there are more.
-    fn read_items(&self, pull: &Pull) -> Result<(Vec<Item>, Option<KeyAt>), NodeError> {
+    /// What is wanted of the partition behind `pull.after`.
+    fn read_items(&self, pull: &Pull) -> Result<Contents, NodeError> {
         // A namespace that was made before the clock was taken is among them.
         let namespaces = self.catalog.by_id();
         let snapshot = self.store.db().snapshot();
         let len_max = usize::try_from(pull.len_max).unwrap_or(usize::MAX);
-        let (mut items, mut up_to) = (Vec::new(), None);
-        let (mut len, mut len_read) = (0, 0);
+        let (mut page, mut len) = (Contents::default(), 0);
         let visit = |namespace: &Arc<Namespace>, iter: &Iter| -> Result<_, NodeError> {
             let entry_len = iter.key().len() + iter.value().len();
-            len_read += entry_len;
+            page.read += entry_len;
             let place = || KeyAt {
                 namespace: namespace.id(),
                 key: Bytes::copy_from_slice(&iter.key()[PREFIX_LEN..]),
             };
-            if pull.path == Path::Full || is_new(iter.value(), &pull.seen) {
+            if pull.held.contains(iter) {
+                // It counts: the fingerprints reach no further than a page.
                 len += entry_len;
-                items.push(Item {
+                page.same.push(place());
+            } else if pull.path == Path::Full || is_new(iter.value(), &pull.seen) {
+                len += entry_len;
+                page.items.push(Item {
                     place: place(),
                     deadline: iter.deadline(),
                     record: Bytes::from_owner(iter.pin_value()),
                 });
             }
-            if len < len_max && len_read < READ_LEN_MAX {
+            if len < len_max && page.read < READ_LEN_MAX {
                 return Ok(ControlFlow::Continue(()));
             }
-            up_to = Some(place());
+            page.up_to = Some(place());
             Ok(ControlFlow::Break(()))
         };
         let after = pull.after.as_ref();
         self.store
             .walk(&namespaces, pull.partition, after, &snapshot, visit)?;
-        Ok((items, up_to))
+        Ok(page)
     }
 }
 

@@ -18,7 +18,7 @@ use ringwood_wire::{Kind, Question, encoded_fields};
 use crate::disk_mark::DiskMark;
 use crate::error::NodeError;
 use crate::node::{Node, Shared};
-use crate::store::Stable;
+use crate::store::{KeyAt, Purged, Stable};
 
 /// A question for the word of a replica on some partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -163,8 +163,8 @@ impl Node {
         }
     }
 
-    /// Forgets tombstones of a partition, and what has expired, as far as `stable` allows it. Gives how many keys
-    /// that were. Waits for the disk.
+    /// Forgets tombstones of a partition, and what has expired, as far as `stable` allows it, in a span
+    /// behind `after`. Waits for the disk.
     ///
     /// # Errors
     /// As reads and writes. What was forgotten by then may be.
@@ -173,9 +173,10 @@ impl Node {
         now: UnixMillis,
         partition: PartitionId,
         stable: &Stable,
-    ) -> Result<u64, NodeError> {
+        after: Option<&KeyAt>,
+    ) -> Result<Purged, NodeError> {
         let Shared { store, catalog, .. } = &*self.shared;
-        store.purge(partition, &catalog.by_id(), stable, now)
+        store.purge(partition, &catalog.by_id(), stable, after, now)
     }
 
     /// Lets go of all that this node holds of a partition, durably, if it is no replica of it. Gives whether that

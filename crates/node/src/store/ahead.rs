@@ -2,8 +2,8 @@
 //! wait until their time has come: so they are held, and a mark says how late they may be (CAUSALITY rule 17).
 //!
 //! # Invariants
-//! - `ahead-1` (28): nothing is held that is later than both this node's time and the mark, also after a crash. While the
-//!   mark is the later one, a minter looks at what it replaces, and mints above that.
+//! - `ahead-1` (28): where the last write wins, nothing is held that is later than both this node's time and the mark, also
+//!   after a crash. While the mark is the later one, a minter looks at what it replaces, and mints above that.
 //! - `ahead-2`: such a time stays with its key. No clock follows it, and a write is minted or stored with it only where its
 //!   key has about that time already, or where it was seen before.
 //!

@@ -15,6 +15,7 @@ use ringwood_types::{Clock, Epoch, Hlc, Object, PartitionId, RecordHead, Version
 
 use super::page::partition_range;
 use super::partition_store::PartitionStore;
+use super::run::KeyAt;
 use super::stored_key::{PREFIX_LEN, StoredKey};
 use crate::error::NodeError;
 use crate::namespace::Namespace;
@@ -22,6 +23,8 @@ use crate::rare::sometimes;
 
 /// Keys that are forgotten in one record: whoever writes to the partition waits so long.
 const KEYS_AT_ONCE: usize = 256;
+/// A span ends at so many bytes: others wait for the disk too.
+const SPAN_LEN: u64 = 1 << 20;
 
 /// What may be forgotten of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,17 +39,29 @@ pub struct Stable {
     pub settled: Clock,
 }
 
+/// What came of looking through a span of a partition for what may be forgotten.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Purged {
+    /// Keys that were forgotten.
+    pub keys: u64,
+    /// Bytes that were read.
+    pub len: u64,
+    /// Behind what it goes on. `None`: it is over.
+    pub up_to: Option<KeyAt>,
+}
+
 impl PartitionStore {
-    /// Forgets what `stable` allows. Gives how many keys that were. Waits for the disk.
+    /// Forgets what `stable` allows, in a span behind `after`. Waits for the disk.
     pub(crate) fn purge(
         &self,
         partition: PartitionId,
         namespaces: &[Arc<Namespace>],
         stable: &Stable,
+        after: Option<&KeyAt>,
         now: UnixMillis,
-    ) -> Result<u64, NodeError> {
+    ) -> Result<Purged, NodeError> {
         let snapshot = self.db.snapshot();
-        let (mut dead, mut purged) = (Vec::new(), 0);
+        let (mut dead, mut purged) = (Vec::new(), Purged::default());
         let visit = |namespace: &Arc<Namespace>, iter: &Iter| -> Result<_, NodeError> {
             let goes = match Object::is_stored(iter.value()) {
                 true => {
@@ -58,17 +73,27 @@ impl PartitionStore {
                     .is_dead(partition, iter.value(), iter.deadline(), now)?
                     .is_some(),
             };
+            let key = &iter.key()[PREFIX_LEN..];
             if goes {
-                let key = &iter.key()[PREFIX_LEN..];
                 dead.push(StoredKey::new(namespace.id(), partition, key));
             }
             if dead.len() == KEYS_AT_ONCE {
-                purged += self.purge_keys(partition, std::mem::take(&mut dead), stable, now)?;
+                purged.keys +=
+                    self.purge_keys(partition, std::mem::take(&mut dead), stable, now)?;
             }
-            Ok(ControlFlow::Continue(()))
+            purged.len += (iter.key().len() + iter.value().len()) as u64;
+            if purged.len < SPAN_LEN {
+                return Ok(ControlFlow::Continue(()));
+            }
+            // In another epoch nothing more would be forgotten.
+            purged.up_to = (self.stint(partition).epoch == stable.epoch).then(|| KeyAt {
+                namespace: namespace.id(),
+                key: Bytes::copy_from_slice(key),
+            });
+            Ok(ControlFlow::Break(()))
         };
-        self.walk(namespaces, partition, None, &snapshot, visit)?;
-        purged += self.purge_keys(partition, dead, stable, now)?;
+        self.walk(namespaces, partition, after, &snapshot, visit)?;
+        purged.keys += self.purge_keys(partition, dead, stable, now)?;
         Ok(purged)
     }
 
@@ -82,6 +107,15 @@ impl PartitionStore {
         let mut minting = self.mint.lock(&[partition]);
         if !minting.is_over(partition) {
             return Ok(false);
+        }
+        let mut is_empty = true;
+        self.walk(namespaces, partition, None, &self.db.snapshot(), |_, _| {
+            is_empty = false;
+            Ok::<_, NodeError>(ControlFlow::Break(()))
+        })?;
+        let known = minting.seen(partition).known();
+        if is_empty && known.emptied() == *known {
+            return Ok(true); // every start asks again
         }
         let mut batch = Batch::new().essential();
         for namespace in namespaces {

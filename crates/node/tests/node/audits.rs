@@ -125,6 +125,16 @@ fn audit_1_one_key_in_a_thousand_is_mended_for_less_than_twice_its_bytes() {
 }
 
 #[test]
+fn a_purge_goes_on_behind_its_first_span() {
+    let cluster = Cluster::filled(600, 10_000);
+    let version = cluster.mint(0, b"zebra", Payload::Delete);
+    for at in 1..3 {
+        cluster.serve(at, b"zebra", store(&Payload::Delete, version));
+    }
+    cluster.purge_at(&[0]);
+}
+
+#[test]
 fn more_than_a_span_that_is_lost_comes_back() {
     let cluster = Cluster::filled(300, 64 << 10);
     let right = cluster.content(0);

@@ -1,14 +1,16 @@
 //! Nodes as members of one cluster: founding, joining, starts, lost disks, clocks.
 
+use std::ops::Bound::Unbounded;
 use std::time::Duration;
 
 use ringwood_env::Random;
 use ringwood_env::faulty::FaultyDisk;
+use ringwood_lsm::ReadOptions;
 use ringwood_node::{
     Found, Join, Joined, NodeError, Payload, PeerReply, ReplicaRequest, Stopped, Survivor,
 };
 use ringwood_protocol::coordinator;
-use ringwood_protocol::topology::{Command, NodeState, Refused};
+use ringwood_protocol::topology::{Command, NodeState, Refused, Wanted};
 use ringwood_types::{Hlc, NodeId, RecordHead, Routing};
 
 use crate::members::{Packet, World, site};
@@ -511,6 +513,101 @@ fn moves_alone_lose_nothing() {
     for node in [a, b, c] {
         assert!(world.found(world.machine(node), "key").is_some());
     }
+}
+
+#[test]
+fn replicas_that_have_seen_the_same_read_no_pages_to_each_other() {
+    let mut world = World::of(31, 3);
+    world.steps(8000, World::is_complete);
+    let written = write_at_both(&world, 0, 1);
+    world.pages = 0;
+    for at in 0..3 {
+        world.restart(at);
+    }
+    world.steps(8000, |world| {
+        let mut all = world.machines.iter().flat_map(|one| &one.up);
+        all.all(|(_, cluster)| cluster.repair_age(world.now).is_some())
+    });
+    assert_eq!(world.found(2, "key"), Some(written));
+    // One partition of 64; a start counts the rest of its counters as seen, so the second lacks something too.
+    assert!((1..=4).contains(&world.pages), "{}", world.pages);
+}
+
+#[test]
+fn what_came_for_a_move_that_is_called_off_goes_again_also_over_a_restart() {
+    for restarts in [false, true] {
+        let mut world = World::of(32, 4);
+        world.steps(8000, World::is_complete);
+        let topology = world.topology(0).unwrap();
+        let partition = topology.ring().partition(b"key", Routing::WholeKey);
+        let mut nodes = topology.partition(partition).unwrap().intended();
+        let (from, based_on) = (world.machine(nodes[0]), topology.layout());
+        let to = (0..4).find(|&at| !nodes.contains(&world.id(at))).unwrap();
+        nodes[0] = world.id(to);
+        (0..100).for_each(|_| world.step());
+        world.write(from, "key", put());
+        // So the move does not pass its fence.
+        world.words_lost = u32::MAX;
+        let wanted = vec![Wanted { partition, nodes }];
+        world
+            .propose(from, Command::ApplyPlan { based_on, wanted })
+            .unwrap()
+            .unwrap();
+        let holds = |world: &World| {
+            let data = world.machines[to]
+                .up
+                .as_ref()
+                .unwrap()
+                .0
+                .engine()
+                .keyspace("data")
+                .unwrap();
+            let mut all = data
+                .range((Unbounded, Unbounded), &ReadOptions::default())
+                .unwrap();
+            all.seek_to_first().unwrap();
+            all.valid()
+        };
+        world.steps(2000, holds);
+        world
+            .propose(to, Command::Cancel { from: None })
+            .unwrap()
+            .unwrap();
+        world.words_lost = 0;
+        if restarts {
+            assert!(holds(&world));
+            world.restart(to);
+        }
+        world.steps(4000, |world| !holds(world));
+        assert!(world.found(from, "key").is_some());
+    }
+}
+
+#[test]
+fn an_hour_without_a_majority_of_voters_gives_nobody_up() {
+    let mut world = World::of(33, 3);
+    world.steps(8000, World::at_rest);
+    (world.machines[1].up, world.machines[2].up) = (None, None);
+    for _ in 0..36_000 {
+        world.now = world.now.after(Duration::from_millis(95));
+        world.step();
+    }
+    world.write(0, "key", put());
+    world.restart(1);
+    world.restart(2);
+    world.steps(20_000, |world| {
+        world.serves(1) && world.serves(2) && world.at_rest()
+    });
+    world.steps(20_000, |world| {
+        (1..3).all(|at| world.found(at, "key").is_some())
+    });
+    assert!(
+        world
+            .topology(0)
+            .unwrap()
+            .nodes()
+            .all(|node| node.state == NodeState::Joined)
+    );
 }
 
 /// Somebody may have read one replica before it heard of a delete, and asks the others still.

@@ -230,15 +230,21 @@ fn a_replica_with_an_older_disk_is_made_whole_again() {
     }
     cluster.restore(2, image);
     assert!(cluster.content(0) != cluster.content(2));
+    let mut came = 0;
     for partition in cluster.partitions() {
         let task = Task::of(&cluster.topology, partition, cluster.id(2)).unwrap();
-        let (done, _) = cluster.transfer(2, partition, task, |_, _| {});
+        let (done, keys) = cluster.transfer(2, partition, task, |_, _| {});
+        came += keys;
         assert_eq!(done.len(), 2);
         assert_eq!(
             cluster.repair(0, partition) + cluster.repair(1, partition),
             0
         );
     }
+    assert!(
+        (30..40).contains(&came),
+        "{came}: what is new comes once, of the rest little"
+    );
     assert_eq!(cluster.content(0).len(), 40);
     assert!(cluster.content(0) == cluster.content(2));
 }
@@ -253,7 +259,7 @@ fn a_page_does_not_overtake_writes_that_are_on_their_way_to_the_log() {
     }
     cluster.nodes[1].pass(1);
     for partition in cluster.partitions() {
-        let task = Task::repair(&cluster.topology, partition, cluster.id(1)).unwrap();
+        let task = Task::repair(&cluster.topology, partition, cluster.id(1), &[]).unwrap();
         cluster.transfer(1, partition, task, |cluster, pulled| {
             let Pulled::Page(page) = pulled else {
                 panic!("{pulled:?}")

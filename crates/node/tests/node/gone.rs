@@ -341,7 +341,7 @@ fn two_long_siblings_do_not_end_all_repairs() {
     }
     for partition in cluster.partitions() {
         for at in 0..3 {
-            let task = Task::repair(&cluster.topology, partition, cluster.id(at)).unwrap();
+            let task = Task::repair(&cluster.topology, partition, cluster.id(at), &[]).unwrap();
             let mut asked = 0;
             cluster.transfer(at, partition, task, |_, _| {
                 asked += 1;

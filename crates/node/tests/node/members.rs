@@ -57,6 +57,8 @@ pub(crate) struct World {
     pub(crate) words_lost: u32,
     /// How often anything was let go of that all had seen deleted.
     pub(crate) purges: u32,
+    /// How many pages of partitions were asked for.
+    pub(crate) pages: u32,
     /// Of nodes that start from now on.
     pub(crate) partitions: u32,
 }
@@ -89,6 +91,7 @@ impl World {
             joined: BTreeMap::new(),
             words_lost: 0,
             purges: 0,
+            pages: 0,
             partitions: 64,
         };
         world.add_machine();
@@ -213,6 +216,7 @@ impl World {
                     path,
                 } => {
                     let node = node.clone();
+                    self.pages += 1;
                     let result = self.page(&node, partition, source, path);
                     let paged = Input::Paged {
                         partition,
@@ -244,8 +248,14 @@ impl World {
                     let handed = Input::Handed { number, handed };
                     self.packets.push((at, at, Packet::Came(handed)));
                 }
-                Effect::Purge { partition, stable } => {
-                    node.purge(node.now(), partition, &stable).unwrap();
+                Effect::Purge {
+                    partition,
+                    stable,
+                    after,
+                } => {
+                    let purged = node.purge(node.now(), partition, &stable, after.as_ref());
+                    let purged = Input::Purged(purged.unwrap());
+                    self.packets.push((at, at, Packet::Came(purged)));
                     self.purges += 1;
                 }
                 Effect::LetGo { partition } => {

@@ -290,7 +290,7 @@ impl Cluster {
         mut meanwhile: impl FnMut(&Self, &Pulled),
     ) -> (Vec<Witness>, u64) {
         let mut now = Time::ZERO;
-        let mut transfer = Transfer::new(now, task, u64::MAX, 0);
+        let mut transfer = Transfer::new(now, task, 0);
         loop {
             match transfer.poll_effect() {
                 Some(Effect::Ask {
@@ -305,9 +305,9 @@ impl Cluster {
                 }
                 Some(Effect::Done(done)) => return (done, transfer.progress().keys),
                 None => {
-                    now = now.max(transfer.next_deadline().unwrap());
+                    now = now.max(transfer.ready_at().unwrap());
                     assert!(now < Time::from_micros(600_000_000), "{transfer:?}");
-                    transfer.handle(now, Input::Wake);
+                    transfer.handle(now, Input::Turn);
                 }
             }
         }
@@ -319,7 +319,7 @@ impl Cluster {
 
     /// What a node lacks, from all others. Gives how many keys came.
     pub(crate) fn repair(&self, to: usize, partition: PartitionId) -> u64 {
-        let task = Task::repair(&self.topology, partition, self.id(to)).unwrap();
+        let task = Task::repair(&self.topology, partition, self.id(to), &[]).unwrap();
         self.transfer(to, partition, task, |_, _| {}).1
     }
 
@@ -357,7 +357,11 @@ impl Cluster {
             settled,
         };
         let node = self.nodes[at].node();
-        node.purge(node.now(), partition, &stable).unwrap()
+        let span = |after: Option<&_>| node.purge(node.now(), partition, &stable, after).unwrap();
+        let spans = std::iter::successors(Some(span(None)), |last| {
+            Some(span(Some(last.up_to.as_ref()?)))
+        });
+        spans.map(|span| span.keys).sum()
     }
 
     /// All that a node's disk holds for users, as it lies there.

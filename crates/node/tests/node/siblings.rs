@@ -505,6 +505,7 @@ fn a_key_has_so_many_siblings_and_no_more() {
         "{refused:?}"
     );
     assert_eq!(world.node().statistics().siblings_refused, 1);
+    assert_eq!(world.node().statistics().siblings_crowded, 256 - 64);
     let read = world.ask(Request::Get {
         namespace: world.namespace("all"),
         key: key(0),

@@ -189,6 +189,12 @@ pub enum Command {
         /// Where they are to be.
         wanted: Vec<Wanted>,
     },
+    /// Moves that nothing depends on are called off, where they are not read from yet. Those go on that make up for a replica
+    /// which is missing, or on a node that goes.
+    Cancel {
+        /// Only those that take something from this node.
+        from: Option<NodeId>,
+    },
     /// The next move of a partition to where it is wanted begins (rule 13, join).
     Begin {
         /// Which.

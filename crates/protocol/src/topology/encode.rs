@@ -229,6 +229,7 @@ encoded_variants!(Command {
     28 => DropNamespace { id },
     29 => SetSettings { before, after },
     30 => Left { node, clear },
+    31 => Cancel { from },
 });
 
 encoded_variants!(Refused {

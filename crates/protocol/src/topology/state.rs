@@ -197,6 +197,7 @@ impl Topology {
                 fence,
             } => self.rebuilt(*partition, *incarnation, compared, fence),
             Command::AcceptLoss { partitions } => self.accept_loss(partitions),
+            Command::Cancel { from } => self.cancel(*from),
             Command::ApplyPlan { based_on, wanted } => self.apply_plan(*based_on, wanted),
             Command::Begin { partition } => self.begin(*partition),
             Command::Streamed {

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId};
 
 use crate::causality::Path;
-use crate::topology::{Partition, Replica, Stage, Topology};
+use crate::topology::{Partition, Replica, Stage, Topology, Witness};
 
 /// A replica that others get things from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -29,6 +29,8 @@ pub struct Task {
     pub(super) since: Epoch,
     /// Sources that do not answer are left out in the end.
     pub(super) is_repair: bool,
+    /// Sources that need not be asked.
+    pub(super) spared: Vec<Witness>,
 }
 
 impl Task {
@@ -92,10 +94,15 @@ impl Task {
         self.since
     }
 
-    /// What `node` lacks of what any other replica of a partition holds (rule 8). `None` where it is none, or the
-    /// only one.
+    /// What `node` lacks of what any other replica of a partition holds (rule 8), but for those that are `spared`: it has
+    /// seen all that they had. `None` where it is no replica, or the only one.
     #[must_use]
-    pub fn repair(topology: &Topology, partition: PartitionId, node: NodeId) -> Option<Self> {
+    pub fn repair(
+        topology: &Topology,
+        partition: PartitionId,
+        node: NodeId,
+        spared: &[Witness],
+    ) -> Option<Self> {
         let at = topology.partition(partition)?;
         let members: Vec<_> = at.members().collect();
         members.iter().find(|one| one.node == node)?;
@@ -108,6 +115,7 @@ impl Task {
         let task = Self::new(sources, needed, Path::Fast, Epoch::default())?;
         Some(Self {
             is_repair: true,
+            spared: spared.to_vec(),
             ..task
         })
     }
@@ -120,6 +128,7 @@ impl Task {
             path,
             since,
             is_repair: false,
+            spared: Vec::new(),
         })
     }
 }

@@ -286,7 +286,9 @@ impl History {
                 let told = word(moves.since, new.clone(), applied);
                 holds(told >= barrier(new.len()), "the new set was not asked")
             }
-            (Command::Abort { .. }, Some(moves)) if is.transition.is_none() => {
+            (Command::Abort { .. } | Command::Cancel { .. }, Some(moves))
+                if is.transition.is_none() =>
+            {
                 holds(moves.stage != Stage::ReadNew, "undone in one commit")
             }
             (Command::Streamed { sources, .. }, Some(moves)) => {
@@ -439,6 +441,7 @@ impl History {
         let yes = self.chance.permille(500);
         match self.chance.range(0, 15) {
             0 => Command::Leave { node, fewer: yes },
+            1 if yes => Command::Cancel { from: None },
             1 => Command::Stay { node },
             14 => Command::Left {
                 node,

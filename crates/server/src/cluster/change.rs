@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use ringwood_node::Node;
 use ringwood_protocol::membership::{State, Tuning};
 use ringwood_protocol::topology::placement::{Goal, Shortage};
 use ringwood_protocol::topology::{
@@ -84,7 +83,14 @@ pub(crate) async fn stay(mut call: Call<'_>) -> Result<FullResponse> {
     let NodeBody { node, .. } = body(&mut call).await?;
     let picture = Picture::take(call.app).await?;
     let node = picture.find(&node)?.id;
-    decide(&call, &picture, vec![Command::Stay { node }]).await
+    let commands = vec![Command::Stay { node }, Command::Cancel { from: Some(node) }];
+    decide(&call, &picture, commands).await
+}
+
+pub(crate) async fn cancel(mut call: Call<'_>) -> Result<FullResponse> {
+    nothing(&mut call).await?;
+    let picture = Picture::take(call.app).await?;
+    decide(&call, &picture, vec![Command::Cancel { from: None }]).await
 }
 
 pub(crate) async fn remove(mut call: Call<'_>) -> Result<FullResponse> {
@@ -186,7 +192,7 @@ impl Picture {
     /// What would move for all nodes to hold their shares.
     async fn plan(&self, call: &Call<'_>) -> Result<Plan> {
         let topology = self.topology.clone();
-        let len = self.partition_len(&call.app.node);
+        let len = self.partition_len(call).await;
         let work = move || {
             let sizes = vec![len; topology.partitions().len()];
             Ok(Plan::new(&topology, Goal::Balance, &sizes))
@@ -196,11 +202,21 @@ impl Picture {
     }
 
     /// What a partition holds, about: keys are spread evenly.
-    fn partition_len(&self, node: &Node) -> u64 {
-        let me = node.identity().node;
-        let partitions = self.topology.partitions().iter();
-        let held = partitions.filter(|one| one.replica(me).is_some()).count();
-        node.data_len() / u64::try_from(held).unwrap_or(u64::MAX).max(1)
+    async fn partition_len(&self, call: &Call<'_>) -> u64 {
+        let reports = self.reports(call.app).await;
+        let replicas = self
+            .topology
+            .partitions()
+            .iter()
+            .flat_map(|one| &one.replicas);
+        let held = replicas
+            .filter(|one| reports.contains_key(&one.node))
+            .count();
+        let len = reports
+            .values()
+            .map(|one| one.data_len)
+            .fold(0, u64::saturating_add);
+        len / (held as u64).max(1)
     }
 
     /// What must come before a node is treated as dead that is down, and has not been given up yet.

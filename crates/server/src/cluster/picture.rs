@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_env::UnixMillis;
-use ringwood_node::{Awaited, Cluster, HintsWaiting, Report, Site};
+use ringwood_node::{Awaited, Backlog, Cluster, Report, Site};
 use ringwood_protocol::Time;
 use ringwood_protocol::membership::{Brake, State};
 use ringwood_protocol::topology::{self, NodeState, Partition, Refused, Topology};
@@ -22,20 +22,12 @@ pub(crate) struct Picture {
     pub(super) awaits: Option<Awaited>,
     /// Why this node gives nobody up at the moment, if that is so.
     pub(super) brake: Option<Brake>,
-    /// How long ago the partition of this node's was compared with its other replicas that has waited longest.
-    pub(super) repair_age: Option<Duration>,
-    /// The same of audits.
-    pub(super) audit_age: Option<Duration>,
-    /// Keys in which replicas differ, and nothing says who is right.
-    pub(super) keys_disputed: u64,
-    /// How long ago each was repaired.
+    /// What is left for this node to do.
+    pub(super) backlog: Backlog,
+    /// How long ago each of its partitions was repaired.
     pub(super) repair_ages: BTreeMap<PartitionId, Duration>,
     /// Keys that repairs have brought.
     pub(super) keys_repaired: u64,
-    /// What this node keeps for others.
-    pub(super) hints: HintsWaiting,
-    /// When that was so.
-    pub(super) now: UnixMillis,
     /// The members, this node too.
     seen: BTreeMap<NodeId, Seen>,
     is_clustered: bool,
@@ -60,9 +52,8 @@ impl Picture {
             return Ok(Self::of_one(app));
         };
         let (now, time, itself) = (app.node.now(), member.time(), Seen::itself(app));
-        let hints = app.node.hints_waiting();
         let taken = member.look(move |cluster| Self::of(cluster, now, time, itself));
-        let taken = taken.await.flatten().map(|taken| Self { hints, ..taken });
+        let taken = taken.await.flatten();
         taken.ok_or_else(|| Problem::new(Code::Unavailable, "this node is not in its cluster now"))
     }
 
@@ -85,13 +76,9 @@ impl Picture {
             leader: cluster.status().leader,
             awaits: cluster.awaits(),
             brake: cluster.brake(),
-            repair_age: cluster.repair_age(time),
-            audit_age: cluster.audit_age(time),
-            keys_disputed: cluster.keys_disputed(),
+            backlog: cluster.backlog(time),
             repair_ages: cluster.repair_ages(time).collect(),
             keys_repaired: cluster.keys_repaired(),
-            hints: HintsWaiting::default(),
-            now,
             seen: others.chain([(cluster.id(), itself)]).collect(),
             is_clustered: true,
         })
@@ -112,13 +99,9 @@ impl Picture {
             leader: Some(me),
             awaits: None,
             brake: None,
-            repair_age: None,
-            audit_age: None,
-            keys_disputed: 0,
+            backlog: Backlog::default(),
             repair_ages: BTreeMap::new(),
             keys_repaired: 0,
-            hints: app.node.hints_waiting(),
-            now: app.node.now(),
             seen: BTreeMap::from([(me, Seen::itself(app))]),
             is_clustered: false,
         }
@@ -134,6 +117,15 @@ impl Picture {
         match app.member.get() {
             Some(member) => member.reports(&healthy).await,
             None => BTreeMap::new(),
+        }
+    }
+
+    /// What keeps a node from serving that has started, where that is known.
+    pub(crate) fn why_it_waits(&self) -> Option<String> {
+        let no_leader = "this node serves once its start is registered, and hears of no leader: start more than half of the nodes that vote";
+        match &self.awaits {
+            Some(awaits) => Some(self.named(&format!("this node waits: {awaits}"))),
+            None => self.leader.is_none().then(|| no_leader.to_owned()),
         }
     }
 

@@ -28,7 +28,9 @@ pub(crate) struct ClusterReply {
     pub(super) moves: usize,
     /// Replicas that lost something, and are being filled again.
     pub(super) rebuilding: usize,
-    /// Writes that wait at this node for replicas that did not take them.
+    /// Nodes that have told of their hints, repairs and audits just now: what follows is of these together.
+    pub(super) nodes_heard: usize,
+    /// Writes that wait for replicas that did not take them.
     pub(super) hints_waiting: u64,
     /// Their bytes.
     pub(super) hint_bytes: u64,
@@ -36,12 +38,12 @@ pub(crate) struct ClusterReply {
     pub(super) hint_age_seconds: Option<u64>,
     /// Writes that were not kept, or not any longer, and whose replicas have not been told yet to ask others.
     pub(super) hints_dropped: u64,
-    /// How long ago the partition of this node was compared with its other replicas that has waited longest; `null`: one
-    /// never was since the node started.
+    /// How long ago the replica was compared with the others that has waited longest; `null`: one
+    /// never was since its node started.
     pub(super) repair_age_seconds: Option<u64>,
     /// The same of audits, which compare all that is held.
     pub(super) audit_age_seconds: Option<u64>,
-    /// Keys in which this node's last audits found replicas to differ, with nothing that says who is right. Its log names them.
+    /// Keys in which the last audits found replicas to differ, with nothing that says who is right. Logs name them.
     pub(super) keys_disputed: u64,
     /// Who orders the cluster's changes; `null`: nobody known here, so that there can be none now.
     pub(super) leader: Option<String>,

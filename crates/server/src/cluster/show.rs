@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hyper::StatusCode;
-use ringwood_node::{Fill, Report};
+use ringwood_node::{Backlog, Fill, Report};
 use ringwood_protocol::membership::State;
 use ringwood_protocol::topology::{self, NodeState, Partition, Stage};
 use ringwood_types::{NodeId, PartitionId};
@@ -21,7 +21,10 @@ use crate::metrics::Page;
 pub(crate) async fn summary(call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let picture = Picture::take(call.app).await?;
-    Ok(json::respond(StatusCode::OK, &picture.summary()))
+    let reports = picture.reports(call.app).await;
+    let all = reports.values().map(|one| one.backlog).reduce(Backlog::and);
+    let summary = picture.summary(all.unwrap_or(picture.backlog), reports.len().max(1));
+    Ok(json::respond(StatusCode::OK, &summary))
 }
 
 pub(crate) async fn nodes(call: Call<'_>) -> Result<FullResponse> {
@@ -93,7 +96,8 @@ impl Picture {
             || partition.replicas.iter().any(|one| goes(one.node))
     }
 
-    fn summary(&self) -> ClusterReply {
+    /// With the `backlog` of so many nodes.
+    fn summary(&self, backlog: Backlog, nodes_heard: usize) -> ClusterReply {
         let partitions = self.topology.partitions();
         let replicas = partitions.iter().flat_map(|one| &one.replicas);
         let short = partitions
@@ -112,13 +116,14 @@ impl Picture {
             partitions_stuck: stuck.count(),
             moves: self.moving(),
             rebuilding: replicas.filter(|one| one.rebuilding).count(),
-            hints_waiting: self.hints.count,
-            hint_bytes: self.hints.len,
-            hint_age_seconds: self.hints.age(self.now).map(|age| age.as_secs()),
-            hints_dropped: self.hints.dropped,
-            repair_age_seconds: self.repair_age.map(|age| age.as_secs()),
-            audit_age_seconds: self.audit_age.map(|age| age.as_secs()),
-            keys_disputed: self.keys_disputed,
+            nodes_heard,
+            hints_waiting: backlog.hints,
+            hint_bytes: backlog.hint_len,
+            hint_age_seconds: backlog.hint_age,
+            hints_dropped: backlog.hints_dropped,
+            repair_age_seconds: backlog.repair_age,
+            audit_age_seconds: backlog.audit_age,
+            keys_disputed: backlog.keys_disputed,
             leader: self.leader.map(|leader| self.name(leader)),
             awaits: (self.awaits.as_ref()).map(|awaits| self.named(&awaits.to_string())),
             brake: self.brake.map(|brake| brake.to_string()),
@@ -222,7 +227,7 @@ impl Picture {
 
     /// Writes the cluster's numbers for Prometheus.
     pub(crate) fn render(&self, page: &mut Page) {
-        let summary = self.summary();
+        let summary = self.summary(self.backlog, 1);
         page.family(
             "ringwood_cluster_nodes",
             "gauge",

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringwood_node::{
     AskWords, AuditStep, Audited, Cluster, ClusterEffect as Effect, ClusterInput as Input,
-    ClusterMessage, HandOver, HandedOver, Joined, KeyAt, Node, Proposed, Report, Stopped,
+    ClusterMessage, HandOver, HandedOver, Joined, KeyAt, Node, Proposed, Report, Stable, Stopped,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
@@ -177,16 +177,11 @@ impl Host {
                 Effect::AskWords { to, number, ask } => self.ask_words(to, number, ask),
                 Effect::HandOver { number, pile } => self.hand_over(number, pile),
                 Effect::Audit { partition, after } => self.audit(partition, after),
-                Effect::Purge { partition, stable } => {
-                    let node = self.learner.node.clone();
-                    spawn_blocking(move || match node.purge(node.now(), partition, &stable) {
-                        Ok(0) => {}
-                        Ok(keys) => tracing::debug!(%partition, keys, "deleted keys are forgotten"),
-                        Err(error) => {
-                            tracing::warn!(%partition, %error, "deleted keys cannot be forgotten");
-                        }
-                    });
-                }
+                Effect::Purge {
+                    partition,
+                    stable,
+                    after,
+                } => self.purge(partition, stable, after),
                 Effect::LetGo { partition } => {
                     let node = self.learner.node.clone();
                     self.on_disk(move || {
@@ -282,6 +277,17 @@ impl Host {
         tokio::spawn(async move {
             let result = audit(node, &peers, partition, after).await;
             let _ = sender.send(Mail::Input(Input::Audited(result)));
+        });
+    }
+
+    fn purge(&self, partition: PartitionId, stable: Stable, after: Option<KeyAt>) {
+        let node = self.learner.node.clone();
+        self.on_disk(move || {
+            let purged = node.purge(node.now(), partition, &stable, after.as_ref());
+            let purged = purged.inspect_err(|error| {
+                tracing::warn!(%partition, %error, "deleted keys cannot be forgotten");
+            });
+            Input::Purged(purged.unwrap_or_default())
         });
     }
 

@@ -186,9 +186,15 @@ impl World {
             Effect::Audit { partition, after } => {
                 self.audit(at, node.audit(node.now(), partition, after));
             }
-            Effect::Purge { partition, stable } => {
-                let purged = node.purge(node.now(), partition, &stable);
-                self.report.purged += self.members[at].unless_faulty(purged).unwrap_or(0);
+            Effect::Purge {
+                partition,
+                stable,
+                after,
+            } => {
+                let purged = node.purge(node.now(), partition, &stable, after.as_ref());
+                let purged = self.members[at].unless_faulty(purged).unwrap_or_default();
+                self.report.purged += purged.keys;
+                self.soon(at, Input::Purged(purged));
             }
             Effect::LetGo { partition } => {
                 let epoch = node.view().map(|view| view.epoch());

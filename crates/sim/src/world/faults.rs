@@ -2,7 +2,8 @@
 
 use ringwood_env::Random;
 use ringwood_env::faulty::CrashMode;
-use ringwood_protocol::topology::{Command, NodeState, Topology};
+use ringwood_protocol::topology::placement::Goal;
+use ringwood_protocol::topology::{Command, NodeState, Plan, Topology};
 use ringwood_types::NodeId;
 
 use super::{Event, FaultKind, World};
@@ -236,8 +237,14 @@ impl World {
             .push(self.now + 500 * MILLI, Event::Remove { node });
     }
 
-    /// A spare node joins, or a member is to leave.
+    /// A spare node joins, a member is to leave, or a person has the ring balanced, and thinks better of it.
     fn change(&mut self) {
+        if let Some(topology) = self.topology().filter(|_| self.random.chance(0.25)) {
+            self.propose(Plan::new(topology, Goal::Balance, &[]).command());
+            self.queue
+                .push(self.now + self.random.below(1000 * MILLI), Event::Cancel);
+            return;
+        }
         let spares = self.members.iter().enumerate();
         let spares: Vec<usize> = spares
             .filter(|(_, one)| one.is_spare)

@@ -246,6 +246,29 @@ impl Topology {
         Ok(Changed::Something)
     }
 
+    pub(super) fn cancel(&mut self, from: Option<NodeId>) -> Change {
+        let mut changed = Changed::Nothing;
+        for id in self.partition_ids() {
+            let at = &self.partitions[id.index()];
+            let is_joined =
+                |one: &Replica| self.node(one.node).is_some_and(|node| stays(node.state));
+            let may_rest = at.replicas.len() == usize::from(self.settings.replicas)
+                && at.replicas.iter().all(is_joined);
+            let gives = |node| at.replica(node).is_some() && !at.intended().contains(&node);
+            if at.wanted.is_empty() || !may_rest || !from.is_none_or(gives) {
+                continue;
+            }
+            let is_in_time =
+                |moves: &&Transition| matches!(moves.stage, Stage::Join | Stage::Streamed);
+            if let Some(moves) = at.transition.as_ref().filter(is_in_time) {
+                self.abort(id, moves.began)?;
+            }
+            self.partitions[id.index()].wanted.clear();
+            changed = Changed::Layout;
+        }
+        Ok(changed)
+    }
+
     pub(super) fn abort(&mut self, id: PartitionId, began: Epoch) -> Change {
         let moves = self.find_move(id, began)?;
         let stage = match moves.stage {
