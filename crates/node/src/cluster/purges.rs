@@ -1,4 +1,4 @@
-//! When partitions are looked through for what may be forgotten: one span at a time, and slowly, as all of them is read.
+//! When partitions are looked through for what may be forgotten: one span at a time, and slowly, as every record is read.
 
 use std::collections::VecDeque;
 use std::time::Duration;
