@@ -31,13 +31,12 @@ use ringwood_protocol::handoff::Pile;
 use ringwood_protocol::topology::Settings;
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_types::{Hlc, NodeId, PartitionId};
-use ringwood_wire::frame::Frame;
 
 const PILE_LEN: usize = 10;
 /// Bytes of a page; one that is longer is a page of its own.
 const PAGE_LEN: usize = 1 << 20;
-/// What is longer could not be sent.
-const HINT_LEN_MAX: usize = Frame::PAYLOAD_LEN_MAX - 1024;
+/// What is longer could not be stored.
+const HINT_LEN_MAX: usize = ringwood_lsm::MAX_VALUE_LEN - 1024;
 
 /// Where hints lie, and how many there are.
 #[derive(Debug)]

@@ -279,6 +279,11 @@ impl Transfer {
         self.progress
     }
 
+    /// Who is asked, or next to be; while it is not over.
+    fn source(&self) -> NodeId {
+        self.sources[self.at].source.node
+    }
+
     fn asked(&mut self, now: Time, number: u64, result: Result<Page, Failure>) {
         if self.asking.is_none_or(|(asking, _)| asking != number) {
             return; // it was given up

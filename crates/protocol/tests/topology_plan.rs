@@ -31,6 +31,21 @@ fn add(cluster: &mut Cluster, n: u64, zone: &str) {
 }
 
 #[test]
+fn a_move_is_not_called_off_while_a_replica_is_rebuilt() {
+    let mut cluster = Cluster::of(3);
+    add(&mut cluster, 4, "");
+    cluster.want(&[1, 3, 4]);
+    cluster.must(Command::Begin { partition: P0 });
+    cluster.must(Command::NewIncarnation {
+        node: node(1),
+        start: cluster::start_of(1),
+        partitions: None,
+    });
+    cluster.must(Command::Cancel { from: None });
+    assert!(cluster.topology.partition(P0).unwrap().joiner().is_some());
+}
+
+#[test]
 fn a_plan_says_what_moves_why_and_how_long_it_takes() {
     let mut cluster = Cluster::new(1);
     let plan = Plan::new(&cluster.topology, Goal::Repair, &[100 * MIB]);

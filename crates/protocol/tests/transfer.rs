@@ -277,12 +277,14 @@ fn a_repair_does_not_ask_whom_it_spares() {
     assert_eq!((nodes(&run), run.done.len()), (vec![3], 2));
 }
 
-/// Milliseconds until 100 partitions of one page each have come at 100 pages a second, but for the first, which are
-/// `silent`. Behind each page the disk wants a `rest`.
+/// Milliseconds until 100 partitions of one page each have come at 100 pages a second, but for the first, whose source
+/// is `silent`. Behind each page the disk wants a `rest`.
 fn throttled(silent: usize, rest: Duration, requests_wait: bool) -> u64 {
     let cluster = moving();
     let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
     let mut transfers = vec![Transfer::new(Time::ZERO, task, 0); 100];
+    let other = Task::repair(&cluster.topology, P0, node(4), &[]).unwrap();
+    transfers[..silent].fill(Transfer::new(Time::ZERO, other, 0));
     let mut throttle = Throttle::new(Time::ZERO, 100_000);
     let ends = |millis: &u64| {
         let (now, mut asked) = (Time::from_micros(millis * 1000), Vec::new());
@@ -296,10 +298,12 @@ fn throttled(silent: usize, rest: Duration, requests_wait: bool) -> u64 {
                 panic!("it was its turn");
             };
             let result = last_page(source, cluster.epoch()).map(|page| Page { rest, ..page });
-            throttle.pay(now, &result.unwrap(), requests_wait);
+            throttle.pay(now, result, requests_wait);
             transfers[at].handle(now, Input::Asked { number, result });
         }
-        transfers.iter().all(|one| one.ready_at().is_none())
+        transfers[silent..]
+            .iter()
+            .all(|one| one.ready_at().is_none())
     };
     (0..60_000).find(ends).unwrap()
 }
@@ -313,5 +317,5 @@ fn throttle_1_small_partitions_take_as_long_as_the_throughput_says_or_the_disk()
 
 #[test]
 fn throttle_2_silent_sources_lose_their_places() {
-    assert!((1000..2000).contains(&throttled(4, Duration::ZERO, false)));
+    assert!((1000..2000).contains(&throttled(20, Duration::ZERO, false)));
 }

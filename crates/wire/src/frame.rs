@@ -112,8 +112,8 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// Longest payload. Values are at most 1 MiB; the rest is for many of them together.
-    pub const PAYLOAD_LEN_MAX: usize = 16 << 20;
+    /// Longest payload: a page of 8 MiB may end with a value of 16 MiB.
+    pub const PAYLOAD_LEN_MAX: usize = 25 << 20;
     /// Bytes behind the payload.
     pub const TRAILER_LEN: usize = 8;
     /// Bytes that a frame adds to its payload.

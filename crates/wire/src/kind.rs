@@ -54,6 +54,7 @@ kinds! {
     9 Overloaded, Requests, since 1: "The request of this number was not looked at: there is too much to do.";
     10 Echo => Echoed, Requests, since 1: "Is anybody there?";
     11 Echoed, Requests, since 1: "Yes.";
+    12 AnswerDropped, Requests, since 2: "The request of this number was carried out, and there was no room for its answer.";
     16 Consensus, Requests, since 1: "Members of a consensus group among each other.";
     17 ConsensusSnapshot, Bulk, since 1: "A consensus group's state, for a member that is far behind.";
     24 Membership, Requests, since 1: "Signs of life, and what was heard of others.";
@@ -294,6 +295,7 @@ mod tests {
         9 Overloaded Requests 1
         10 Echo Requests 1
         11 Echoed Requests 1
+        12 AnswerDropped Requests 2
         16 Consensus Requests 1
         17 ConsensusSnapshot Bulk 1
         24 Membership Requests 1

@@ -56,6 +56,11 @@ impl Clocks {
         }
     }
 
+    /// Whether a node has answered since this one came up, and was not given up since.
+    pub(super) fn has_heard(&self, node: NodeId) -> bool {
+        self.heard.contains_key(&node)
+    }
+
     pub(super) const fn are_known(&self) -> bool {
         self.are_known
     }

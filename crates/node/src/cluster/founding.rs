@@ -187,7 +187,7 @@ impl Cluster {
             moves: Moves::of(node),
             repairs: Repairs::default(),
             audits: Audits::default(),
-            purges: Purges::default(),
+            purges: Purges::new(node.shared.random.next_u64()),
             throttle: Throttle::new(now, settings.streaming_throughput),
             handoff: Handoff::new(now, settings.streaming_throughput),
             heard_at: now,

@@ -38,6 +38,8 @@ pub(super) struct Moves {
     letting_go: BTreeSet<PartitionId>,
     /// Of which the disk may hold something.
     held: BTreeSet<PartitionId>,
+    /// Before repairs, at the next turn.
+    goes_first: bool,
     /// What was proposed lately, in which epoch of the partition, and until when that is left to show.
     proposed: BTreeMap<PartitionId, (Epoch, Time)>,
 }
@@ -189,12 +191,22 @@ impl Cluster {
             if at.members().any(|one| one.node == self.me) {
                 self.moves.held.insert(partition);
             } else if self.moves.held.contains(&partition)
-                && at.transition.is_none()
+                && self.is_safe_elsewhere(at)
                 && self.moves.letting_go.insert(partition)
             {
                 self.effects.push_back(Effect::LetGo { partition });
             }
         }
+    }
+
+    /// Or else what is left here may be the last copy.
+    fn is_safe_elsewhere(&self, at: &Partition) -> bool {
+        let is_well = |one: &Replica| {
+            !one.rebuilding
+                && self.clocks.has_heard(one.node)
+                && !self.unwell.contains_key(&one.node)
+        };
+        at.transition.is_none() && !at.loss_accepted && at.replicas.iter().all(is_well)
     }
 
     /// What was decided shows here a little later: until then it would be proposed again.
@@ -227,6 +239,7 @@ impl Cluster {
         if let Some(filling) = filling.filter(|filling| filling.since == since) {
             if filling.transfer.turn_to(&task) {
                 filling.sources = None;
+                self.repairs.give_way(partition);
                 self.carry_on(partition);
             }
             return;
@@ -251,7 +264,7 @@ impl Cluster {
         self.last_number << 32
     }
 
-    /// Repairs come first: they are few, and mostly short.
+    /// To repairs and to what is filled by turns: either may take hours.
     pub(super) fn give_turns(&mut self, now: Time) {
         type Tell = fn(&mut Cluster, Time, PartitionId, transfer::Input);
         loop {
@@ -261,9 +274,14 @@ impl Cluster {
                 .map(|(id, one)| ((Self::tell_repair as Tell, id), one));
             let fills = self.moves.filling.iter();
             let fills = fills.map(|(&id, one)| ((Self::tell_transfer as Tell, id), &one.transfer));
-            let Some((tell, partition)) = self.throttle.next(now, repairs.chain(fills)) else {
+            let next = match self.moves.goes_first {
+                true => self.throttle.next(now, fills.chain(repairs)),
+                false => self.throttle.next(now, repairs.chain(fills)),
+            };
+            let Some((tell, partition)) = next else {
                 return;
             };
+            self.moves.goes_first ^= true;
             tell(self, now, partition, transfer::Input::Turn);
         }
     }
@@ -305,14 +323,12 @@ impl Cluster {
         number: u64,
         result: Result<Page, Failure>,
     ) {
-        if let Ok(page) = &result {
-            let filling = self.moves.filling.get(&partition);
-            let source = filling.and_then(|one| one.transfer.progress().from);
-            let is_slow =
-                |node| self.node.is_slow(node, Work::Read) || self.node.is_slow(node, Work::Write);
-            self.throttle
-                .pay(now, page, is_slow(self.me) || source.is_some_and(is_slow));
-        }
+        let filling = self.moves.filling.get(&partition);
+        let source = filling.and_then(|one| one.transfer.progress().from);
+        let is_slow =
+            |node| self.node.is_slow(node, Work::Read) || self.node.is_slow(node, Work::Write);
+        self.throttle
+            .pay(now, result, is_slow(self.me) || source.is_some_and(is_slow));
         let asked = transfer::Input::Asked { number, result };
         // Either knows its own.
         self.tell_repair(now, partition, asked);

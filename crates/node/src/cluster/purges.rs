@@ -1,6 +1,6 @@
 //! When partitions are looked through for what may be forgotten: one span at a time, and slowly, as every record is read.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use ringwood_protocol::Time;
@@ -19,8 +19,13 @@ const READS_WITHIN: Duration = Duration::from_secs(20);
 pub(super) struct Purges {
     /// What may be forgotten from a moment on, in the order of these.
     early: VecDeque<(Time, PartitionId, Stable)>,
-    /// What may be forgotten by now; it is the first one's turn.
-    queue: VecDeque<(PartitionId, Stable)>,
+    /// What may be forgotten by now, by its place in the round.
+    waiting: BTreeMap<u64, (PartitionId, Stable)>,
+    /// Spreads partitions over the round, anew at each start: a round may take longer than a node runs.
+    stride: u64,
+    /// How far the round has come, and what is purged there.
+    place: u64,
+    begun: Option<(PartitionId, Stable)>,
     /// How far that has come.
     after: Option<KeyAt>,
     is_running: bool,
@@ -28,6 +33,13 @@ pub(super) struct Purges {
 }
 
 impl Purges {
+    pub(super) fn new(random: u64) -> Self {
+        Self {
+            stride: random | 1,
+            ..Self::default()
+        }
+    }
+
     /// All replicas of the partition have just said so.
     pub(super) fn allow(&mut self, now: Time, partition: PartitionId, stable: Stable) {
         self.early
@@ -36,21 +48,22 @@ impl Purges {
 
     pub(super) fn next(&mut self, now: Time) -> Option<Effect> {
         let due = self.early.partition_point(|(from, ..)| *from <= now);
-        let begun = usize::from(self.is_running || self.after.is_some());
         for (_, partition, stable) in self.early.drain(..due) {
-            // One that waits already keeps its place.
-            match self
-                .queue
-                .iter_mut()
-                .skip(begun)
-                .find(|(id, _)| *id == partition)
-            {
-                Some((_, waiting)) => *waiting = stable,
-                None => self.queue.push_back((partition, stable)),
-            }
+            let place = self.stride.wrapping_mul(partition.get().into());
+            self.waiting.insert(place, (partition, stable));
         }
-        let is_free = !self.is_running && self.rests_until <= now;
-        let (partition, stable) = self.queue.front().filter(|_| is_free)?.clone();
+        if self.is_running || now < self.rests_until {
+            return None;
+        }
+        if self.after.is_none() {
+            let mut round = self
+                .waiting
+                .range(self.place.wrapping_add(1)..)
+                .chain(&self.waiting);
+            self.place = *round.next()?.0;
+            self.begun = self.waiting.remove(&self.place);
+        }
+        let (partition, stable) = self.begun.clone()?;
         self.is_running = true;
         Some(Effect::Purge {
             partition,
@@ -63,9 +76,6 @@ impl Purges {
         self.is_running = false;
         self.rests_until = now.after(rest_after(span.len, throughput));
         self.after = span.up_to;
-        if self.after.is_none() {
-            self.queue.pop_front();
-        }
     }
 }
 
@@ -86,7 +96,7 @@ mod tests {
             } => Some((partition.get(), stable.epoch.get(), after)),
             other => panic!("{other:?}"),
         };
-        let mut purges = Purges::default();
+        let mut purges = Purges::new(1);
         for (seconds, partition) in [(0, 1), (1, 2), (2, 2), (3, 1)] {
             let stable = Stable {
                 epoch: Epoch::new(seconds),

@@ -42,8 +42,10 @@ const AWAY: Duration = Duration::from_secs(2);
 pub(super) struct Repairs {
     pub(super) checks: Checks,
     running: BTreeMap<PartitionId, Repair>,
-    /// When each was repaired.
+    /// When each was repaired, from whoever answered.
     last: BTreeMap<PartitionId, Time>,
+    /// When that was everybody.
+    complete: BTreeMap<PartitionId, Time>,
     /// Before all others, from then on: somebody was away.
     urgent: BTreeMap<PartitionId, Time>,
     /// Those of them that lack what no hint will bring: they wait for none.
@@ -108,7 +110,7 @@ impl Repairs {
     ) -> Option<Duration> {
         let mut oldest = Duration::ZERO;
         for partition in mine {
-            oldest = oldest.max(now.since(*self.last.get(&partition)?));
+            oldest = oldest.max(now.since(*self.complete.get(&partition)?));
         }
         Some(oldest)
     }
@@ -132,7 +134,7 @@ impl Cluster {
 
     /// How long ago each partition was repaired that has been since this node started.
     pub fn repair_ages(&self, now: Time) -> impl Iterator<Item = (PartitionId, Duration)> + '_ {
-        let last = self.repairs.last.iter();
+        let last = self.repairs.complete.iter();
         last.map(move |(&partition, &at)| (partition, now.since(at)))
     }
 
@@ -187,6 +189,7 @@ impl Cluster {
     fn due_repairs(&mut self, now: Time) -> Vec<PartitionId> {
         let mine: BTreeSet<_> = self.shared_partitions(None).into_iter().collect();
         self.audits.keep(&mine);
+        self.repairs.complete.retain(|id, _| mine.contains(id));
         let Repairs {
             checks,
             running,
@@ -344,6 +347,7 @@ impl Cluster {
             let unheard = members.iter().map(|one| one.incarnation);
             repair.unheard = Some((unheard.collect(), now.after(HEAR_WITHIN)));
         }
+        self.repairs.complete.insert(partition, now);
         self.audits.repaired(now, partition);
         for member in members {
             self.ask_for_word(About::Partitions, member.node, [partition]);

@@ -186,6 +186,10 @@ impl Node {
     /// As a synced write; then all of it is still there.
     pub fn let_go(&self, partition: PartitionId) -> Result<bool, NodeError> {
         let Shared { store, catalog, .. } = &*self.shared;
+        // ORDER: whoever misses what goes finds a view that says why.
+        if self.shared.check_still_held(partition).is_ok() {
+            return Ok(false);
+        }
         store.let_go(partition, &catalog.by_id())
     }
 }

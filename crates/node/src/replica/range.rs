@@ -6,8 +6,10 @@
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
+use ringwood_lsm::MAX_VALUE_LEN;
 use ringwood_protocol::topology::View;
 use ringwood_types::{Epoch, PartitionId};
+use ringwood_wire::frame::Frame;
 
 use super::message::{Found, RangePart, RangeRequest};
 use super::serve::{Role, why};
@@ -18,6 +20,9 @@ use crate::store::NotTaken;
 
 /// What a key takes in the answer beside its bytes and its record, about.
 const KEY_OVERHEAD: usize = 16;
+
+/// A part ends behind so many bytes at the latest: with the longest value behind them, it still fits into a frame.
+const LEN_MAX: usize = Frame::PAYLOAD_LEN_MAX - MAX_VALUE_LEN - (1 << 20);
 
 impl Shared {
     /// Waits for the disk.
@@ -48,7 +53,7 @@ impl Shared {
         }
         let range = Range {
             namespace: namespace.id(),
-            partitions,
+            partitions: partitions.clone(),
             bounds,
             shown: match asked.keys_only {
                 true => Shown::Heads,
@@ -57,6 +62,9 @@ impl Shared {
         };
         let merge = Merge::start(&self.store, range, None, now)?;
         self.fill_part(&mut part, merge, asked, now)?;
+        partitions
+            .into_iter()
+            .try_for_each(|one| self.check_still_held(one))?;
         Ok(part)
     }
 
@@ -68,7 +76,9 @@ impl Shared {
         now: UnixMillis,
     ) -> Result<(), NodeError> {
         let limit = (asked.limit as usize).clamp(1, self.limits.page_entries_max + 1);
-        let len_max = (asked.len_max as usize).min(self.limits.page_len_max);
+        let len_max = (asked.len_max as usize)
+            .min(self.limits.page_len_max)
+            .min(LEN_MAX);
         let mut len = 0;
         while part.keys.len() < limit && (len < len_max || part.keys.is_empty()) {
             let Some(stored) = merge.next_stored(&self.store, now)? else {

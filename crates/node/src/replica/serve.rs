@@ -278,12 +278,26 @@ impl Shared {
             ReplicaRequest::Read => {
                 let id = namespace.id();
                 let found = self.store.record(id, partition, &asked.key, tier)?;
+                if found.is_none() {
+                    self.check_still_held(partition)?;
+                }
                 let found = found.map(|found| Found {
                     record: Bytes::from_owner(found.value),
                     deadline: found.deadline,
                 });
                 Ok(Served::Reply(PeerReply::Found(found)))
             }
+        }
+    }
+
+    /// Behind a read: a node that has let go of the partition since the fence has found nothing of what is there.
+    pub(crate) fn check_still_held(&self, partition: PartitionId) -> Result<(), NotTaken> {
+        let view = self.view.load();
+        match view.as_deref().map(|view| view.replicas(partition)) {
+            Some(replicas) if !replicas.contains(self.identity.node) => {
+                Err(NotTaken::Fenced(replicas.epoch()))
+            }
+            _ => Ok(()),
         }
     }
 

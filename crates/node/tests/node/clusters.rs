@@ -575,10 +575,16 @@ fn what_came_for_a_move_that_is_called_off_goes_again_also_over_a_restart() {
             .unwrap();
         world.words_lost = 0;
         if restarts {
-            assert!(holds(&world));
+            world.machines[from].up = None;
             world.restart(to);
+            (0..4000).for_each(|_| world.step());
+            assert!(
+                world.serves(to) && holds(&world),
+                "it may be needed while a replica is away"
+            );
+            world.restart(from);
         }
-        world.steps(4000, |world| !holds(world));
+        world.steps(4000, |world| !holds(world) && world.serves(from));
         assert!(world.found(from, "key").is_some());
     }
 }
@@ -592,6 +598,16 @@ fn an_hour_without_a_majority_of_voters_gives_nobody_up() {
         world.now = world.now.after(Duration::from_millis(95));
         world.step();
     }
+    let age = world.machines[0]
+        .up
+        .as_ref()
+        .unwrap()
+        .1
+        .repair_age(world.now);
+    assert!(
+        age.is_none_or(|age| age.as_secs() >= 3600),
+        "to try is not to repair"
+    );
     world.write(0, "key", put());
     world.restart(1);
     world.restart(2);

@@ -2,20 +2,23 @@
 //!
 //! # Invariants
 //! - `throttle-1`: all together take no more than the rate allows, but for the few pages that are under way.
-//! - `throttle-2`: a source that is silent holds up no transfer but its own for long.
+//! - `throttle-2`: a source that is silent holds up no other for long, and questions do not pile up at it.
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::rate::Rate;
-use super::{Page, Transfer};
+use super::{Failure, Page, Transfer};
 use crate::time::Time;
 
 /// Pages that are under way at once: so where disks or cores are busy, fewer come.
 const AT_ONCE_MAX: usize = 4;
-/// A page that takes longer is not among them any more.
+/// A page that takes longer counts only against its own source.
 const PLACE_KEPT: Duration = Duration::from_secs(1);
 /// While requests wait, transfers have this part of the rate. Never nothing: replicas are missing meanwhile.
 const PARTS_WHILE_REQUESTS_WAIT: u64 = 4;
+/// What a page costs that came and was not applied.
+const COST_IN_VAIN: u64 = 1 << 20;
 
 /// What the transfers of a node may take together.
 #[derive(Clone, Debug)]
@@ -34,13 +37,24 @@ impl Throttle {
         }
     }
 
-    /// A page has come, for whichever transfer. `requests_wait`: for its source, or for this node.
-    pub fn pay(&mut self, now: Time, page: &Page, requests_wait: bool) {
-        let cost = match requests_wait {
-            true => page.cost.saturating_mul(PARTS_WHILE_REQUESTS_WAIT),
-            false => page.cost,
+    /// An answer has come, for whichever transfer. `requests_wait`: for its source, or for this node.
+    pub fn pay(&mut self, now: Time, result: Result<Page, Failure>, requests_wait: bool) {
+        let (cost, rest) = match result {
+            Ok(page) => (page.cost, page.rest),
+            Err(Failure::Destination | Failure::Skew | Failure::Malformed) => {
+                (COST_IN_VAIN, Duration::ZERO)
+            }
+            Err(_) => return,
         };
-        let until = self.rate.take(now, cost).max(now.after(page.rest));
+        let times = if requests_wait {
+            PARTS_WHILE_REQUESTS_WAIT
+        } else {
+            1
+        };
+        let until = self
+            .rate
+            .take(now, cost.saturating_mul(times))
+            .max(now.after(rest));
         self.closed_until = self.closed_until.max(Some(until));
     }
 
@@ -51,12 +65,25 @@ impl Throttle {
         mut transfers: impl Iterator<Item = (Who, &'a Transfer)> + Clone,
     ) -> Option<Who> {
         self.closed_until = self.closed_until.filter(|until| now < *until);
-        let asking = transfers.clone().filter_map(|(_, one)| one.asking);
-        let under_way = asking.filter(|&(_, since)| now.since(since) < PLACE_KEPT);
-        if self.closed_until.is_some() || under_way.count() >= AT_ONCE_MAX {
+        if self.closed_until.is_some() {
             return None;
         }
-        let (who, _) = transfers.find(|(_, one)| one.ready_at().is_some_and(|at| at <= now))?;
+        let asking = transfers
+            .clone()
+            .filter_map(|(_, one)| Some((one.asking?.1, one.source())));
+        let asking: Vec<_> = asking.collect();
+        if asking
+            .iter()
+            .filter(|(since, _)| now.since(*since) < PLACE_KEPT)
+            .count()
+            >= AT_ONCE_MAX
+        {
+            return None;
+        }
+        let is_free =
+            |source| asking.iter().filter(|(_, asked)| *asked == source).count() < AT_ONCE_MAX;
+        let (who, _) = transfers
+            .find(|(_, one)| one.ready_at().is_some_and(|at| at <= now) && is_free(one.source()))?;
         Some(who)
     }
 

@@ -306,6 +306,7 @@ async fn take_answers(incoming: &mut Incoming, version: u16, calls: &Calls) -> B
                 // Neither was looked at.
                 Kind::NotUnderstood => calls.settle(number, None, Err(Failure::Refused)),
                 Kind::Overloaded => calls.settle(number, None, Err(Failure::Overloaded)),
+                Kind::AnswerDropped => calls.settle(number, None, Err(Failure::Silent)),
                 kind => calls.settle(number, Some(kind), Ok(frame.payload)),
             };
         if !is_asked_for {

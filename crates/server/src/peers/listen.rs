@@ -235,7 +235,7 @@ async fn take<O: Owner>(
                     });
                     continue;
                 }
-                Err(_) => overloaded(number),
+                Err(_) => bare(Kind::Overloaded, number),
             },
         };
         let owed = Owed {
@@ -258,7 +258,7 @@ fn may_come(kind: Kind, head: &Head) -> bool {
 
 /// An answer with the room that it takes until it is written. Where there is none, it is dropped.
 fn owed(number: u64, kind: Kind, answer: Option<Vec<u8>>, mut room: OwnedSemaphorePermit) -> Owed {
-    // What is short counts as if it took no room: no question that changes something is answered so.
+    // What is short counts as if it took no room.
     let len = answer.as_ref().map_or(0, Vec::len).saturating_sub(CALL_LEN);
     let held = u32::try_from(room.num_permits()).unwrap_or(u32::MAX);
     let more = cost(len).saturating_sub(held);
@@ -267,7 +267,7 @@ fn owed(number: u64, kind: Kind, answer: Option<Vec<u8>>, mut room: OwnedSemapho
             room.merge(more);
             answered(number, kind, answer)
         }
-        Err(_) => overloaded(number),
+        Err(_) => bare(Kind::AnswerDropped, number),
     };
     Owed {
         frame,
@@ -276,8 +276,10 @@ fn owed(number: u64, kind: Kind, answer: Option<Vec<u8>>, mut room: OwnedSemapho
 }
 
 fn answered(number: u64, kind: Kind, answer: Option<Vec<u8>>) -> Frame {
-    let fits = |answer: &Vec<u8>| answer.len() <= Frame::PAYLOAD_LEN_MAX;
-    match (kind.answer(), answer.filter(fits)) {
+    match (kind.answer(), answer) {
+        (_, Some(payload)) if payload.len() > Frame::PAYLOAD_LEN_MAX => {
+            bare(Kind::AnswerDropped, number)
+        }
         (Some(kind), Some(payload)) => Frame {
             head: kind.head(number, true),
             payload,
@@ -296,9 +298,10 @@ fn not_understood(number: u64, why: &NotUnderstood) -> Frame {
     }
 }
 
-fn overloaded(number: u64) -> Frame {
+/// An answer whose kind says it all.
+fn bare(kind: Kind, number: u64) -> Frame {
     Frame {
-        head: Kind::Overloaded.head(number, true),
+        head: kind.head(number, true),
         payload: Vec::new(),
     }
 }

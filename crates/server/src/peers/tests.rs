@@ -62,7 +62,7 @@ fn echo(key: Bytes) -> Marked {
     }
 }
 
-/// Answers with the key, later where that begins with `slow`; counts what it is asked.
+/// Answers with the key, later where that begins with `slow`, or with as many MiB as it says; counts what it is asked.
 #[derive(Default)]
 struct Echoing {
     asked: AtomicUsize,
@@ -83,6 +83,9 @@ impl Owner for Echoing {
         self.asked.fetch_add(1, SeqCst);
         if request.key.starts_with(b"slow") {
             sleep(Duration::from_secs(30)).await;
+        }
+        if let Ok(mib) = String::from_utf8_lossy(&request.key).parse::<usize>() {
+            return Some(echo(vec![0; mib << 20].into()).to_vec());
         }
         Some(echo(request.key).to_vec())
     }
@@ -144,6 +147,23 @@ async fn peers_1_thousands_of_calls_get_their_own_answers_once() {
         call.unwrap();
     }
     assert_eq!(owner.asked.load(SeqCst), 5000);
+}
+
+#[tokio::test]
+async fn what_was_done_is_not_denied_where_its_answer_has_no_room() {
+    let (address, _serving) = listen("127.0.0.1:0", &Arc::new(Echoing::default())).await;
+    let peers = peers_of(config(1, 7, None), address);
+    // A page with the longest value behind it; more than a frame; more than a connection.
+    for (mib, failure) in [
+        ("24", None),
+        ("26", Some(Failure::Silent)),
+        ("33", Some(Failure::Silent)),
+    ] {
+        assert_eq!(
+            peers.ask(SERVER, &read(mib), within(60)).await.err(),
+            failure
+        );
+    }
 }
 
 #[tokio::test]

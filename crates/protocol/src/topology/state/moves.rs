@@ -250,10 +250,11 @@ impl Topology {
         let mut changed = Changed::Nothing;
         for id in self.partition_ids() {
             let at = &self.partitions[id.index()];
-            let is_joined =
-                |one: &Replica| self.node(one.node).is_some_and(|node| stays(node.state));
+            let is_sound = |one: &Replica| {
+                !one.rebuilding && self.node(one.node).is_some_and(|node| stays(node.state))
+            };
             let may_rest = at.replicas.len() == usize::from(self.settings.replicas)
-                && at.replicas.iter().all(is_joined);
+                && at.replicas.iter().all(is_sound);
             let gives = |node| at.replica(node).is_some() && !at.intended().contains(&node);
             if at.wanted.is_empty() || !may_rest || !from.is_none_or(gives) {
                 continue;
@@ -263,7 +264,13 @@ impl Topology {
             if let Some(moves) = at.transition.as_ref().filter(is_in_time) {
                 self.abort(id, moves.began)?;
             }
-            self.partitions[id.index()].wanted.clear();
+            // A move that goes on is the last one.
+            let nodes = self.partitions[id.index()]
+                .read_set()
+                .iter()
+                .map(|one| one.node)
+                .collect();
+            self.want(id, nodes);
             changed = Changed::Layout;
         }
         Ok(changed)
