@@ -19,14 +19,17 @@ pub(crate) struct Arguments {
     /// Seconds of each row in each round.
     #[arg(long, default_value_t = 3)]
     seconds: u64,
-    /// Each node's memory budget in MiB. Ten times as much is stored first.
+    /// Each node's memory budget in MiB.
     #[arg(long, default_value_t = 32)]
     budget_mib: u64,
+    /// Keys that are stored first, and overwritten; otherwise ten times the budget.
+    #[arg(long)]
+    keys: Option<u64>,
 }
 
 /// Prints a table, for `docs/benchmarks.md`.
 pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) -> Result<()> {
-    let keys = 10 * 1024 * arguments.budget_mib;
+    let keys = arguments.keys.unwrap_or(10 * 1024 * arguments.budget_mib);
     let start = |nodes: usize| -> Result<Cluster> {
         let directory = directory.join(nodes.to_string());
         std::fs::create_dir(&directory)?;
@@ -61,7 +64,7 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
 
 /// Puts keys drawn from so many: how many a second, and how many microseconds the nodes take for each.
 fn run(cluster: &Cluster, keys: u64, round: u64, seconds: u64) -> Result<(f64, f64)> {
-    let before = cluster.cpu_time()?;
+    let before = cpu_time_at_rest(cluster)?;
     let until = Instant::now() + Duration::from_secs(seconds);
     let puts = load::each_connection(CONNECTIONS, |number| {
         let mut client = cluster.connect(number, load::PATIENCE)?;
@@ -74,6 +77,18 @@ fn run(cluster: &Cluster, keys: u64, round: u64, seconds: u64) -> Result<(f64, f
         Ok(puts)
     })?;
     let puts: f64 = puts.into_iter().sum();
-    let taken = cluster.cpu_time()? - before;
+    let taken = cpu_time_at_rest(cluster)? - before;
     Ok((puts / seconds as f64, taken.as_secs_f64() * 1e6 / puts))
+}
+
+/// Compactions that puts have left behind belong to their cost, and not to the next row's.
+fn cpu_time_at_rest(cluster: &Cluster) -> Result<Duration> {
+    const LOOK: Duration = Duration::from_millis(300);
+    loop {
+        let before = cluster.cpu_time()?;
+        std::thread::sleep(LOOK);
+        if cluster.cpu_time()? - before <= LOOK / 5 {
+            return Ok(before);
+        }
+    }
 }
