@@ -259,6 +259,7 @@ mod tests {
         assert_eq!(tally.bytes(), 120);
         tally.measure(100, 7);
         assert_eq!(tally.bytes(), 120, "it lies in memory still");
+        assert!(tally.is_guessed());
         tally.measure(115, 8);
         assert_eq!(tally.bytes(), 115);
     }
@@ -272,7 +273,9 @@ mod tests {
         assert!(!is_due(1000));
         tally.shorten(1);
         assert!(!is_due(99) && is_due(100));
-        tally.shorten(50 << 20);
+        tally.shorten((50 << 20) - 1);
         assert!(is_due(0));
+        tally.merging_failed(START);
+        assert!(!is_due(299) && is_due(300));
     }
 }

@@ -56,3 +56,34 @@ fn a_stint_is_over_once_the_epoch_is_known_for_which_something_was_stored() {
         assert_eq!(minting().is_over(PARTITION), is_over);
     }
 }
+
+#[test]
+fn ahead_1_keys_are_looked_at_up_to_the_time_of_the_mark_and_no_longer() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = open(&directory);
+    let (store, then) = (&node.shared.store, node.now() + 3_600_000);
+    let mut minting = store.mint.lock(&[PARTITION]);
+    minting.hold(Hlc::at(then), node.now());
+    minting
+        .submit(store.db(), &mut Batch::new(), Durability::Synced)
+        .unwrap();
+    for (time, looks) in [(then, true), (then + 1, false)] {
+        assert_eq!(minting.may_hold_later(time), looks);
+        assert_eq!(
+            minting.is_above_ceiling(PARTITION, b"key", Hlc::at(time)),
+            !looks
+        );
+    }
+}
+
+#[test]
+fn a_time_that_others_were_told_is_not_gone_behind_after_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = open(&directory);
+    let (store, then) = (&node.shared.store, node.now() + 30_000);
+    // As of a write that was not taken.
+    store.mint.lock(&[PARTITION]).version(PARTITION, then);
+    let (told, _) = store.say(PARTITION).unwrap();
+    node.close().unwrap();
+    assert!(open(&directory).shared.store.latest_time() >= told.hybrid);
+}
