@@ -9,7 +9,7 @@ use std::io;
 use std::thread;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
@@ -249,10 +249,16 @@ fn wait_until_gone(client: &Client, name: &str) -> Result<()> {
         let now: Value = client.get_json("/v1/cluster/nodes")?;
         let nodes = now["nodes"].as_array().into_iter().flatten();
         let lives = |node: &&Value| node["state"] == "healthy" || node["state"] == "suspicious";
-        let mut leaving = nodes.filter(|node| node["leaving"] == true).filter(lives);
-        if !leaving.any(|node| node["name"] == name || node["id"] == name) {
+        let Some(node) = nodes
+            .filter(lives)
+            .find(|node| node["name"] == name || node["id"] == name)
+        else {
             return Ok(());
-        }
+        };
+        ensure!(
+            node["leaving"] == true,
+            "{name} has not left: somebody has had it stay, and it still holds data"
+        );
         thread::sleep(LOOK);
     }
 }

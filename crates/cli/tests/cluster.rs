@@ -154,13 +154,18 @@ fn moves_are_planned_watched_and_called_off() {
         "it holds nothing, and knows: {plan}"
     );
     must(&second, "cluster apply");
-    wait_until("it is copying", || summary(&second)["progress"].is_object());
+    wait_until("it is copying", || {
+        summary(&second)["progress"]["seconds_left"].as_u64() > Some(5)
+    });
     must(&second, "cluster cancel --wait");
     refuses(&second, "-o json cluster apply", "RING_CHANGED");
-    must(&second, "cluster leave n1");
+    let mut leaves = second
+        .command(&["cluster", "leave", "n1", "--wait"])
+        .spawn()
+        .unwrap();
     wait_until("it hands over", || summary(&second)["progress"].is_object());
     must(&second, "cluster stay n1");
-    wait_until("nothing moves", || summary(&second)["moves"] == 0);
+    assert!(!leaves.wait().unwrap().success(), "it has not left");
     assert!(member()["partitions"].as_u64() < Some(192), "{}", member());
     must(&first, "cluster settings --streaming-throughput=50MB/s");
     must(&first, "cluster rebalance --wait");

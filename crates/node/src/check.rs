@@ -101,6 +101,10 @@ impl Shared {
         let limit = of_namespace
             .unwrap_or(usize::MAX)
             .min(self.limits.value_len_max);
+        let limit = match policy.conflicts.keeps_siblings() {
+            true => limit.min(store::SIBLINGS_LEN_MAX),
+            false => limit,
+        };
         if put.value.len() > limit {
             return Err(NodeError::ValueTooLarge {
                 len: put.value.len(),

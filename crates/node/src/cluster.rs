@@ -28,6 +28,7 @@ mod founding;
 mod handoffs;
 mod health;
 mod message;
+mod meter;
 mod moves;
 mod namespaces;
 mod older;
@@ -294,15 +295,11 @@ impl Cluster {
     /// How this node is, for whoever asks.
     #[must_use]
     pub fn report(&self, now: Time) -> Report {
-        let fill = |(partition, progress): (PartitionId, transfer::Progress)| {
-            let millis = now.since(progress.since).as_millis().max(1);
-            let rate = u64::try_from(u128::from(progress.len) * 1000 / millis);
-            Fill {
-                partition,
-                len: progress.len,
-                rate: rate.unwrap_or(u64::MAX),
-                left: progress.left,
-            }
+        let fill = |(partition, progress): (PartitionId, transfer::Progress)| Fill {
+            partition,
+            len: progress.len,
+            rate: meter::rate(progress.len, now.since(progress.since)),
+            left: progress.left,
         };
         Report {
             trouble: self.trouble(),
@@ -310,6 +307,8 @@ impl Cluster {
             usage: self.node.usage(),
             data_len: self.node.data_len(),
             backlog: self.backlog(now),
+            filled: self.moves.meter.read(now),
+            epoch: self.node.view().map(|view| view.epoch()),
         }
     }
 

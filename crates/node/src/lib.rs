@@ -91,7 +91,7 @@ pub use replica::{
     Deferred, Found, GroupRequest, Keep, KeyRequest, Marked, Payload, PeerReply, PeerRequest,
     RangePart, RangeRequest, ReplicaRequest, Serving, WriteGroup,
 };
-pub use report::{AskReport, Backlog, Fill, Report, Usage};
+pub use report::{AskReport, Backlog, Fill, Filled, Report, Usage};
 pub use request::{
     BatchItem, Consistency, KeyReply, NamespacePage, Page, PageEntry, Put, Reply, Request, Scan,
     Ttl,

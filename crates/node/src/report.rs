@@ -3,7 +3,8 @@
 //! # Format
 //! ```text
 //! AskReport  nothing
-//! Report     trouble flag, [text] | list of Fill | list of Usage | bytes of data varint | Backlog
+//! Report     trouble flag, [text] | list of Fill | list of Usage | bytes of data varint | Backlog | Filled | epoch flag, [varint]
+//! Filled     partitions varint | their bytes varint | bytes a second varint
 //! Backlog    hints varint | their bytes varint | dropped varint | keys disputed varint
 //!            | seconds of the oldest hint, repair and audit: flag, [varint] each
 //! Fill       partition u16 | bytes varint | bytes a second varint | bytes left flag, [varint]
@@ -12,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use ringwood_types::{NamespaceId, NodeId, PartitionId};
+use ringwood_types::{Epoch, NamespaceId, NodeId, PartitionId};
 use ringwood_wire::{Encoded, Kind, Question, Reader, Writer, encoded_fields};
 
 use crate::node::Node;
@@ -34,6 +35,21 @@ pub struct Report {
     pub data_len: u64,
     /// What is left for it to do.
     pub backlog: Backlog,
+    /// What came before its `fills`.
+    pub filled: Filled,
+    /// By which it serves, if it does.
+    pub epoch: Option<Epoch>,
+}
+
+/// What a node has got from others since nothing moved.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Filled {
+    /// Partitions that are complete.
+    pub partitions: u64,
+    /// Their bytes.
+    pub len: u64,
+    /// Bytes a second that came lately, for any partition.
+    pub rate: u64,
 }
 
 /// What is left to do until replicas are the same, at one node or at several. Ages are seconds.
@@ -99,7 +115,14 @@ encoded_fields!(Report {
     fills,
     usage,
     data_len,
-    backlog
+    backlog,
+    filled,
+    epoch
+});
+encoded_fields!(Filled {
+    partitions,
+    len,
+    rate
 });
 encoded_fields!(Backlog {
     hints,

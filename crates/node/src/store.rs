@@ -37,4 +37,5 @@ pub use run::KeyAt;
 pub(crate) use run::Run;
 pub use siblings::Draft;
 pub(crate) use siblings::Drafted;
+pub(crate) use siblings::LEN_MAX as SIBLINGS_LEN_MAX;
 pub(crate) use stored_key::{PREFIX_LEN, StoredKey, split};

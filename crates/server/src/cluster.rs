@@ -14,6 +14,6 @@ mod repair;
 pub(crate) mod shapes;
 pub(crate) mod show;
 
-pub(crate) use decide::decide;
+pub(crate) use decide::{decide, until_others_know};
 pub(crate) use picture::Picture;
 pub(crate) use repair::repair;

@@ -278,10 +278,12 @@ async fn decide(
     let command = member.look(command).await;
     let command = command.ok_or_else(|| Problem::new(Code::Unavailable, "this node stops"))??;
     let decided = cluster::decide(call.app, command, call.app.deadline()).await?;
-    decided.map(|_| ()).map_err(|refused| {
+    let applied = decided.map_err(|refused| {
         let code = code_of_refused(&refused);
         Problem::new(code, refused.to_string())
-    })
+    })?;
+    cluster::until_others_know(call.app, applied.epoch).await;
+    Ok(())
 }
 
 #[cfg(test)]

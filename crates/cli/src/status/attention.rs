@@ -33,6 +33,7 @@ pub(super) fn notices(now: &Reading, before: Option<&Reading>) -> Vec<Notice> {
         troubled(now),
         disputed(now),
         down(now),
+        unused(now),
         silent(now),
         leapt(now),
         set_back(now),
@@ -113,8 +114,9 @@ fn leaderless(now: &Reading) -> Option<Notice> {
         grave: true,
         what: "This node hears of nobody who orders the cluster's changes: nodes, moves and namespaces stay as they are."
             .to_owned(),
-        todo: "Data is served as far as replicas answer. It passes once most of the nodes reach each other. Where most are \
-               lost with their disks, or were put back from copies, see \"When too much is lost\" in docs/cluster.md."
+        todo: "Nodes that served go on, as far as replicas answer. It passes once most of the nodes reach each other; the log says \
+               why they do not. Where most are lost with their disks, or were put back from copies, see \"When too much is lost\" in \
+               docs/cluster.md."
             .to_owned(),
     })
 }
@@ -255,6 +257,20 @@ fn down(now: &Reading) -> Option<Notice> {
              replicas made anew elsewhere at once, `ringwood cluster replace {first} NEW` on a node that has joined \
              for it."
         ),
+    })
+}
+
+fn unused(now: &Reading) -> Option<Notice> {
+    let mut healthy = now
+        .members
+        .iter()
+        .filter(|one| one.state == "healthy" && !one.leaving);
+    let name = &healthy.find(|one| one.partitions == 0)?.name;
+    let rests = now.cluster.moves == 0 && now.cluster.partitions_under_replicated == 0;
+    rests.then(|| Notice {
+        grave: false,
+        what: format!("{name} has joined, and holds nothing."),
+        todo: "`ringwood cluster plan` shows what its share would be, and `ringwood cluster apply` moves that.".to_owned(),
     })
 }
 

@@ -25,6 +25,7 @@ pub(super) fn lines(now: &Reading, width: usize) -> Vec<Line> {
         .with(Style::Bold, format!("{:<LABEL$}", "cluster"))
         .then(summary(&now.cluster, &members));
     let mut lines = vec![Line::new(), about.fitted(width)];
+    lines.extend(work(&now.cluster, members.len()).map(|line| line.fitted(width)));
     lines.extend(
         now.cluster
             .progress
@@ -46,7 +47,7 @@ fn is_well(member: &Member) -> bool {
     member.state == HEALTHY && !member.leaving && member.trouble.is_none()
 }
 
-/// How many there are and how many are well, and what is being done.
+/// How many there are and how many are well.
 fn summary(cluster: &Cluster, members: &[&Member]) -> Line {
     let (all, well) = (
         members.len(),
@@ -69,26 +70,33 @@ fn summary(cluster: &Cluster, members: &[&Member]) -> Line {
             ),
         ),
     };
-    let work = [
+    line.then(short)
+}
+
+/// What is being done, if anything is to be said of that.
+fn work(cluster: &Cluster, nodes: usize) -> Option<Line> {
+    let span = |seconds| human::span(Duration::from_secs(seconds));
+    let waits = cluster
+        .hint_age_seconds
+        .filter(|&age| age > 0)
+        .map(|age| format!(" for {}", span(age)));
+    let hints = format!("hints waiting{}", waits.unwrap_or_default());
+    let counts = [
         (cluster.moves, "to move"),
         (cluster.rebuilding, "rebuilding"),
-        (cluster.hints_waiting, "hints waiting"),
+        (cluster.hints_waiting, &hints),
     ];
-    let work = work.iter().filter(|(count, _)| *count > 0);
-    let work = work.map(|(count, what)| format!(", {} {what}", human::count(*count)));
-    let waits = cluster.hint_age_seconds.filter(|&age| age > 0);
-    let waits = waits.map(|age| format!(" for {}", human::span(Duration::from_secs(age))));
-    let repaired = cluster.repair_age_seconds.filter(|_| all > 1);
-    let repaired = repaired.map(|age| {
-        format!(
-            ", repaired within {}",
-            human::span(Duration::from_secs(age))
-        )
-    });
-    line.then(short)
-        .with(Style::Plain, work.collect::<String>())
-        .with(Style::Plain, waits.unwrap_or_default())
-        .with(Style::Plain, repaired.unwrap_or_default())
+    let counts = counts
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, what)| format!("{} {what}", human::count(*count)));
+    let repaired = cluster
+        .repair_age_seconds
+        .filter(|_| nodes > 1)
+        .map(|age| format!("oldest repair {} ago", span(age)));
+    let all: Vec<_> = counts.chain(repaired).collect();
+    (!all.is_empty())
+        .then(|| Line::new().with(Style::Plain, format!("{:LABEL$}{}", "", all.join(", "))))
 }
 
 fn copying(progress: &Progress) -> Line {

@@ -370,7 +370,8 @@ fn a_cluster_says_who_needs_attention_first() {
     now.members[1] = member("n2", "down", "silent for 35.0 s, says n1");
     let lines = page(&now, None, 120);
     let expected = [
-        "cluster     1 of 2 nodes are healthy, 154 of 256 partitions have fewer than 3 replicas, 7 to move",
+        "cluster     1 of 2 nodes are healthy, 154 of 256 partitions have fewer than 3 replicas",
+        "7 to move",
         "  n2        down        154 partitions  for 42 s: silent for 35.0 s, says n1",
     ];
     let at = lines.iter().position(|line| line.starts_with("cluster"));

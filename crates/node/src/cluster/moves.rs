@@ -15,6 +15,7 @@ use ringwood_protocol::topology::{
 use ringwood_protocol::transfer::{self, Failure, Page, Task, Transfer};
 use ringwood_types::{Clock, Epoch, Incarnation, NodeId, PartitionId};
 
+use super::meter::Meter;
 use super::seam::Effect;
 use super::{About, Asking, Cluster};
 use crate::exchange::{Word, Words};
@@ -40,6 +41,7 @@ pub(super) struct Moves {
     held: BTreeSet<PartitionId>,
     /// Before repairs, at the next turn.
     goes_first: bool,
+    pub(super) meter: Meter,
     /// What was proposed lately, in which epoch of the partition, and until when that is left to show.
     proposed: BTreeMap<PartitionId, (Epoch, Time)>,
 }
@@ -152,6 +154,9 @@ impl Cluster {
         self.moves.filling.retain(|id, _| moving.contains(id));
         self.moves.words.retain(|(id, _), _| moving.contains(id));
         self.moves.proposed.retain(|id, _| moving.contains(id));
+        if moving.is_empty() {
+            self.moves.meter.rest(now);
+        }
         let mut wanted = Wanted::new();
         for partition in moving {
             self.fill(now, partition);
@@ -311,7 +316,10 @@ impl Cluster {
                     source,
                     path,
                 }),
-                transfer::Effect::Done(sources) => filling.sources = Some(sources),
+                transfer::Effect::Done(sources) => {
+                    filling.sources = Some(sources);
+                    self.moves.meter.partition(filling.transfer.progress().len);
+                }
             }
         }
     }
@@ -329,6 +337,11 @@ impl Cluster {
             |node| self.node.is_slow(node, Work::Read) || self.node.is_slow(node, Work::Write);
         self.throttle
             .pay(now, result, is_slow(self.me) || source.is_some_and(is_slow));
+        if let Ok(page) = result
+            && self.moves.is_filling(partition)
+        {
+            self.moves.meter.page(now, page.len);
+        }
         let asked = transfer::Input::Asked { number, result };
         // Either knows its own.
         self.tell_repair(now, partition, asked);

@@ -31,7 +31,7 @@ use crate::rare::sometimes;
 
 /// No write makes a key with several versions longer than this: as many replicas as there may be, that do so at the same
 /// time, end with what one record holds.
-const LEN_MAX: usize = MAX_VALUE_LEN / (REPLICAS_MAX + 2);
+pub(crate) const LEN_MAX: usize = MAX_VALUE_LEN / (REPLICAS_MAX + 2);
 
 const COUNTED: &[u8] = b"counted/";
 /// How long the ids of what was counted are remembered.

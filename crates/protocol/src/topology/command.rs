@@ -525,7 +525,7 @@ impl fmt::Display for Refused {
             ),
             Self::NodeLives { node } => write!(
                 f,
-                "node {node} has not failed for good; a node that lives goes with `leave`"
+                "node {node} has not failed for good; a node that lives goes with `leave`, and one that has just died can be removed once it is down"
             ),
             Self::NodeFailed { node } => write!(
                 f,

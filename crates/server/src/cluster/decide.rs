@@ -6,11 +6,15 @@ use ringwood_protocol::topology::{Command, Outcome as Decided};
 use ringwood_types::Epoch;
 use tokio::time::{Instant, sleep};
 
+use super::Picture;
 use crate::app::App;
 use crate::error::{Code, Outcome, Problem, Result};
 
 /// Between two looks at what this node knows.
 const LOOK: Duration = Duration::from_millis(2);
+/// How long other nodes are given to hear of a change, and how often they are asked.
+const SPREADS_WITHIN: Duration = Duration::from_secs(1);
+const ASK_EVERY: Duration = Duration::from_millis(20);
 
 /// Has a command decided. What it has changed shows on this node when it returns, or soon after `until`.
 ///
@@ -29,6 +33,25 @@ pub(crate) async fn decide(app: &App, command: Command, until: Instant) -> Resul
         }
     }
     Ok(decided)
+}
+
+/// Returns once all nodes that answer serve by `epoch`, or have had their time: a client may turn to any of them next.
+pub(crate) async fn until_others_know(app: &App, epoch: Epoch) {
+    let Ok(picture) = Picture::take(app).await else {
+        return;
+    };
+    let until = Instant::now() + SPREADS_WITHIN;
+    while Instant::now() < until {
+        let reports = picture.reports(app).await;
+        if reports
+            .values()
+            .filter_map(|one| one.epoch)
+            .all(|known| known >= epoch)
+        {
+            return;
+        }
+        sleep(ASK_EVERY).await;
+    }
 }
 
 fn knows(app: &App, epoch: Epoch) -> bool {

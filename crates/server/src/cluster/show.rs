@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hyper::StatusCode;
-use ringwood_node::{Backlog, Fill, Report};
+use ringwood_node::{Backlog, Fill, Filled, Report};
 use ringwood_protocol::membership::State;
 use ringwood_protocol::topology::{self, NodeState, Partition, Stage};
 use ringwood_types::{NodeId, PartitionId};
@@ -52,15 +52,29 @@ pub(crate) async fn partitions(call: Call<'_>) -> Result<FullResponse> {
 pub(crate) async fn moves(call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let picture = Picture::take(call.app).await?;
-    let reports = picture.reports(call.app).await.into_values();
-    let fills: Vec<Fill> = reports.flat_map(|report| report.fills).collect();
+    let reports = picture.reports(call.app).await;
+    let sum = |of: fn(Filled) -> u64| {
+        reports
+            .values()
+            .map(|one| of(one.filled))
+            .fold(0, u64::saturating_add)
+    };
+    let filled = Filled {
+        partitions: sum(|one| one.partitions),
+        len: sum(|one| one.len),
+        rate: sum(|one| one.rate),
+    };
+    let fills: Vec<Fill> = reports
+        .into_values()
+        .flat_map(|report| report.fills)
+        .collect();
     let moving = picture
         .partitions()
         .filter(|(_, one)| picture.is_moving(one));
     let moves = moving.map(|(id, one)| picture.move_row(id, one, &fills));
     let reply = MovesReply {
         moves: moves.collect(),
-        progress: Progress::of(&fills, picture.replicas_to_begin()),
+        progress: Progress::of(filled, &fills, picture.replicas_to_begin()),
     };
     Ok(json::respond(StatusCode::OK, &reply))
 }
@@ -204,6 +218,13 @@ impl Picture {
             .filter(|one| one.partition == id)
             .copied()
             .collect();
+        let filled = Filled {
+            rate: fills
+                .iter()
+                .map(|one| one.rate)
+                .fold(0, u64::saturating_add),
+            ..Filled::default()
+        };
         let moves = partition.transition.as_ref();
         let joins = moves.and_then(|moves| moves.joins);
         let leaves = moves.and_then(|moves| moves.leaves);
@@ -220,7 +241,7 @@ impl Picture {
                 Some(Stage::Cleanup) => "cleaning_up",
                 Some(Stage::Back) => "going_back",
             },
-            progress: Progress::of(&fills, 0),
+            progress: Progress::of(filled, &fills, 0),
             wanted: wanted.map(|node| self.name(node)).collect(),
         }
     }

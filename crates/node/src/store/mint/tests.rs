@@ -64,9 +64,8 @@ fn ahead_1_keys_are_looked_at_up_to_the_time_of_the_mark_and_no_longer() {
     let (store, then) = (&node.shared.store, node.now() + 3_600_000);
     let mut minting = store.mint.lock(&[PARTITION]);
     minting.hold(Hlc::at(then), node.now());
-    minting
-        .submit(store.db(), &mut Batch::new(), Durability::Synced)
-        .unwrap();
+    let ticket = minting.submit(store.db(), &mut Batch::new(), Durability::Synced);
+    store.db().finish(ticket.unwrap()).unwrap();
     for (time, looks) in [(then, true), (then + 1, false)] {
         assert_eq!(minting.may_hold_later(time), looks);
         assert_eq!(
