@@ -57,10 +57,12 @@ encoded_fields!(HandOver {
 encoded_fields!(HandedOver { taken, mark });
 
 impl HandedOver {
-    /// Whether the replica lacks something of it for good, unless repair brings that.
+    /// Whether the replica lacks something for good, unless repair brings that: hints were dropped before `asked`, or it
+    /// has refused some. `None`: it takes nothing now.
     #[must_use]
-    pub fn has_refused(&self) -> bool {
-        self.taken.iter().flatten().any(|has_it| !has_it)
+    pub fn is_gap(&self, asked: &HandOver) -> Option<bool> {
+        let taken = self.taken.as_ref()?;
+        Some(asked.hints.is_empty() || taken.contains(&false))
     }
 }
 

@@ -365,11 +365,10 @@ pub(super) async fn take_over(
     hints: HandOver,
 ) -> Option<HandedOver> {
     let (node, pace) = (node.clone(), node);
-    let (partition, is_empty) = (hints.partition, hints.hints.is_empty());
-    let taken = spawn_blocking(move || node.take_over(node.now(), &hints)).await;
-    let taken = taken.ok()?;
-    if taken.taken.is_some() {
-        let is_gap = is_empty || taken.has_refused();
+    let taken = spawn_blocking(move || (node.take_over(node.now(), &hints), hints)).await;
+    let (taken, hints) = taken.ok()?;
+    if let Some(is_gap) = taken.is_gap(&hints) {
+        let partition = hints.partition;
         let input = Input::TakenOver { partition, is_gap };
         let _ = mail.send(Mail::Input(input));
     }

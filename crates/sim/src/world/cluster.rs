@@ -336,9 +336,8 @@ impl World {
                 let arrived = &self.planted_hints(arrived);
                 let taken = node.take_over(node.now(), arrived);
                 self.check_taken(at, &hints, &taken);
-                if taken.taken.is_some() {
+                if let Some(is_gap) = taken.is_gap(&hints) {
                     let partition = hints.partition;
-                    let is_gap = hints.hints.is_empty() || taken.has_refused();
                     self.tell_cluster(at, Input::TakenOver { partition, is_gap });
                 }
                 self.reply(at, ask, Answer::HandedOver(taken));
