@@ -53,15 +53,18 @@ fn main() -> ExitCode {
         .init();
     let arguments = Arguments::parse();
     let Arguments { seed, count, .. } = arguments;
-    let (mut passed, mut lived) = (0, 0);
+    let (mut failed, mut lived) = (Vec::new(), 0);
     let mut reached = [0; Rare::ALL.len()];
     for seed in seed..seed + count {
-        match catch_unwind(|| arguments.world(seed).live()) {
+        let lived_through = catch_unwind(|| arguments.world(seed).live());
+        if !matches!(lived_through, Ok(Ok(_))) {
+            failed.push(seed);
+        }
+        match lived_through {
             Ok(Ok(report)) => {
                 if arguments.explain || count == 1 {
                     println!("seed {seed}: {report:?}");
                 }
-                passed += 1;
                 lived += report.lived;
             }
             Ok(Err(violation)) => println!("{violation}"),
@@ -74,7 +77,10 @@ fn main() -> ExitCode {
     for (rare, worlds) in Rare::ALL.iter().zip(reached) {
         println!("{worlds:6} reached {rare:?}");
     }
-    let (seconds, failed) = (lived / SECOND, count - passed);
+    if !failed.is_empty() {
+        println!("seeds that fail: {failed:?}");
+    }
+    let (seconds, failed) = (lived / SECOND, failed.len());
     println!("{count} worlds, {seconds} simulated seconds, {failed} violations");
     ExitCode::from(u8::from(failed > 0))
 }
