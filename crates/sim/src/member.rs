@@ -42,6 +42,11 @@ pub(crate) struct Member {
     pub(crate) leap_ms: i64,
     /// Its disk, or a copy of that, may know a time that has not come: that is taken back at each start.
     pub(crate) was_far_ahead: bool,
+    /// Its wall clock was wrong at some time.
+    pub(crate) has_leapt: bool,
+    /// The generations of its starts, and how many of them were before it got this disk.
+    generations: Vec<u64>,
+    on_other_disks: usize,
     /// What waits for the disk.
     pub(crate) persisting: Vec<(Ticket, Waiting)>,
     pub(crate) disk_is_busy: bool,
@@ -120,6 +125,9 @@ impl Member {
             may_fail: false,
             leap_ms: 0,
             was_far_ahead: false,
+            has_leapt: false,
+            generations: Vec::new(),
+            on_other_disks: 0,
             persisting: Vec::new(),
             disk_is_busy: false,
             disk,
@@ -154,6 +162,7 @@ impl Member {
         let Some(cluster) = self.unless_faulty(cluster) else {
             return;
         };
+        self.generations.push(cluster.generation());
         self.up = Some(Up {
             node,
             cluster,
@@ -214,6 +223,13 @@ impl Member {
         self.config.engine.disk = Arc::new(disk.clone());
         self.disk = disk;
         self.is_rotten = false;
+        self.on_other_disks = self.generations.len();
+    }
+
+    /// Whether it may take a start of its own for a later one: a disk that does not know of that one numbers the next by
+    /// the clock (`starts-2`), which was wrong for one of the two.
+    pub(crate) fn may_be_superseded_by(&self, generation: u64) -> bool {
+        self.has_leapt && self.generations[..self.on_other_disks].contains(&generation)
     }
 
     /// Others take all room that its disk has, or give it back.

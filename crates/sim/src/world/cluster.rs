@@ -481,8 +481,10 @@ impl World {
         self.members[at].crash(CrashMode::LoseAll);
         match why {
             Stopped::Removed => self.members[at].is_spare = true,
-            // Starts are numbered by the clock. A person does what the node says.
-            Stopped::Superseded { .. } if self.report.leaps > 0 => {
+            // A person does what the node says.
+            Stopped::Superseded { generation }
+                if self.members[at].may_be_superseded_by(generation) =>
+            {
                 self.queue
                     .push(self.now + SECOND, Event::Start { member: at });
             }

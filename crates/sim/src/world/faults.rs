@@ -182,7 +182,7 @@ impl World {
         self.report.leaps += 1;
         self.tell(|| format!("the clocks of {whose:?} leap by {by} ms, for {lasts} µs"));
         for member in &mut self.members[whose] {
-            member.leap_ms = by;
+            (member.leap_ms, member.has_leapt) = (by, true);
         }
         self.queue.push(self.now + lasts, Event::SetClocks);
     }
