@@ -6,6 +6,7 @@ use std::fmt;
 use ringwood_types::Version;
 
 use crate::history::{FIRST_KEPT, History, Kind, Op, OpId, Page, Told};
+use crate::lifetimes::Lifetimes;
 use crate::queue::Moment;
 
 /// What must not be, and was.
@@ -33,23 +34,28 @@ impl fmt::Display for Violation {
 impl std::error::Error for Violation {}
 
 /// Looks at everything that clients were told.
-pub(crate) fn check(history: &History) -> Result<(), (u8, String)> {
+pub(crate) fn check(history: &History, lifetimes: &Lifetimes) -> Result<(), (u8, String)> {
     let reads = history.ops.iter().filter(|op| op.kind == Kind::Get);
     for read in reads {
         if let Told::Read(version) = read.told {
-            check_read(history, read, version)?;
+            check_read(history, lifetimes, read, version)?;
         }
     }
     let pages = history.pages.iter();
     let told = pages.filter(|(id, _)| history.op(**id).told == Told::Listed);
     for (&id, page) in told {
-        check_page(history, history.op(id), page)?;
+        check_page(history, lifetimes, history.op(id), page)?;
     }
     Ok(())
 }
 
 /// Invariant 23: of the keys that a page covers it tells those that have a value, each once and in order.
-fn check_page(history: &History, op: &Op, page: &Page) -> Result<(), (u8, String)> {
+fn check_page(
+    history: &History,
+    lifetimes: &Lifetimes,
+    op: &Op,
+    page: &Page,
+) -> Result<(), (u8, String)> {
     let told = page.keys.iter().map(|(key, _)| key);
     let in_order = told.is_sorted_by(|a, b| match page.reverse {
         true => a > b,
@@ -63,15 +69,20 @@ fn check_page(history: &History, op: &Op, page: &Page) -> Result<(), (u8, String
     for key in keys.into_iter().filter(|&key| page.covers(key)) {
         let read = Op { key, ..*op };
         match page.keys.iter().find(|(one, _)| *one == key) {
-            Some((_, version)) => check_read(history, &read, Some(*version))?,
-            None => check_absent(history, &read, 23)?,
+            Some((_, version)) => check_read(history, lifetimes, &read, Some(*version))?,
+            None => check_absent(history, lifetimes, &read, 23)?,
         }
     }
     Ok(())
 }
 
-/// Nothing may only be found where a delete may have taken it.
-fn check_absent(history: &History, read: &Op, invariant: u8) -> Result<(), (u8, String)> {
+/// Nothing may only be found where a delete may have taken it, or the last write may have expired.
+fn check_absent(
+    history: &History,
+    lifetimes: &Lifetimes,
+    read: &Op,
+    invariant: u8,
+) -> Result<(), (u8, String)> {
     let version = |op: &&Op| match op.told {
         Told::Applied(version) => Some(version),
         _ => None,
@@ -80,14 +91,15 @@ fn check_absent(history: &History, read: &Op, invariant: u8) -> Result<(), (u8, 
     let Some(last) = last.filter(|last| last.kind == Kind::Put) else {
         return Ok(());
     };
-    let is_delete = |(&minted, &id): (&Version, &OpId)| {
+    let explains = |(_, &id): (&Version, &OpId)| {
         let op = history.op(id);
         op.key == read.key
-            && op.kind == Kind::Delete
-            && Some(minted) > version(&last)
+            && (op.kind == Kind::Delete || lifetimes.may_be_over(op, read))
+            && Some(op.began) <= read.ended
             && op.told != Told::NotApplied
     };
-    match history.minted.iter().any(is_delete) {
+    let from = version(&last).expect("it was acknowledged");
+    match history.minted.range(from..).any(explains) {
         true => Ok(()),
         false => Err((
             invariant,
@@ -97,9 +109,14 @@ fn check_absent(history: &History, read: &Op, invariant: u8) -> Result<(), (u8, 
 }
 
 /// A strict read returns what was acknowledged before it began, or what may stand above that.
-fn check_read(history: &History, read: &Op, found: Option<Version>) -> Result<(), (u8, String)> {
+fn check_read(
+    history: &History,
+    lifetimes: &Lifetimes,
+    read: &Op,
+    found: Option<Version>,
+) -> Result<(), (u8, String)> {
     let Some(found) = found else {
-        return check_absent(history, read, 1);
+        return check_absent(history, lifetimes, read, 1);
     };
     let Some(source) = history.minted.get(&found).map(|&id| history.op(id)) else {
         return Err((7, format!("{read:?} found {found}, which nobody minted")));
@@ -110,6 +127,7 @@ fn check_read(history: &History, read: &Op, found: Option<Version>) -> Result<()
     if source.told == Told::NotApplied {
         return Err((18, format!("{read:?} found {source:?}")));
     }
+    lifetimes.check_shown(source, read)?;
     for write in acknowledged_before(history, read.key, read.began) {
         let Told::Applied(version) = write.told else {
             unreachable!("it was acknowledged")

@@ -3,6 +3,7 @@
 use ringwood_env::SeededRandom;
 
 use crate::history::Kind;
+use crate::mix::Mix;
 use crate::queue::{MILLI, Moment, SECOND};
 
 /// How long a client waits for its answer before it gives up.
@@ -23,11 +24,13 @@ pub(crate) fn next(random: &SeededRandom, keys: u64) -> (Moment, u64, Kind) {
     (wait, random.below(keys), kind)
 }
 
-/// What becomes of a request where keys rest: each in its turn is written, then deleted, and then only read.
-pub(crate) const fn with_rests(now: Moment, key: u64, kind: Kind) -> Kind {
+/// What becomes of a request where keys rest: each in its turn is written, then deleted, and then only read. Where there are
+/// times to live, every other key is left to expire instead.
+pub(crate) fn with_rests(mix: &Mix, now: Moment, key: u64, kind: Kind) -> Kind {
+    let expires = mix.has_ttls() && key.is_multiple_of(2);
     match (kind, (now / SECOND + 7 * key) % 60) {
-        (Kind::Put | Kind::Delete, 15..) => Kind::Get,
-        (Kind::Put, 10..) => Kind::Delete,
+        (Kind::Put | Kind::Delete, 15..) if mix.keys_rest || expires => Kind::Get,
+        (Kind::Put, 10..) if mix.keys_rest && !expires => Kind::Delete,
         _ => kind,
     }
 }

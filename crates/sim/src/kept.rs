@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringwood_node::ConflictPolicy;
 
 use crate::history::{History, Kept, Kind, Op, OpId, Shown, Told};
+use crate::lifetimes::Lifetimes;
 use crate::queue::Moment;
 
 /// What happened to one key.
 struct OfKey<'a> {
     history: &'a History,
+    lifetimes: &'a Lifetimes,
     conflicts: ConflictPolicy,
     /// Whether copies that other nodes keep count: then only what was read with all of them home has to be all.
     is_sloppy: bool,
@@ -19,6 +21,7 @@ struct OfKey<'a> {
 /// Looks at what clients were shown from a moment on.
 pub(crate) fn check(
     history: &History,
+    lifetimes: &Lifetimes,
     conflicts: ConflictPolicy,
     is_sloppy: bool,
     from: Moment,
@@ -31,6 +34,7 @@ pub(crate) fn check(
     for ops in keys.into_values() {
         let of_key = OfKey {
             history,
+            lifetimes,
             conflicts,
             is_sloppy,
             ops,
@@ -60,13 +64,14 @@ fn may_be_before(op: &Op, other: &Op) -> bool {
 }
 
 impl OfKey<'_> {
-    /// Invariants 1, 8, 10 and 18: whoever reads is shown what was written and not taken, and nothing else.
+    /// Invariants 1, 8, 10, 18 and 19: whoever reads is shown what was written and not taken, and nothing else.
     fn check_shown(&self, read: &Op, shown: &BTreeSet<OpId>) -> Result<(), (u8, String)> {
         for &id in shown {
             let source = self.history.op(id);
             if source.key != read.key || source.told == Told::NotApplied {
                 return Err((18, format!("{read:?} is shown {source:?}")));
             }
+            self.lifetimes.check_shown(source, read)?;
             let taken = self
                 .ops
                 .iter()
@@ -98,20 +103,23 @@ impl OfKey<'_> {
             }
     }
 
-    /// Whether a delete, or another addition of the same element, may have taken `write`.
+    /// Whether a delete, or another addition of the same element, may have taken `write`. What has expired is a delete of
+    /// itself, and of what it has replaced.
     fn may_be_gone(&self, write: &Op, read: &Op, shown: &BTreeSet<OpId>) -> bool {
         // Whoever adds an element takes what was there of it.
         let has_added =
             |id: &OpId| self.conflicts.has_sets() && may_be_before(write, self.history.op(*id));
-        let deletes = self.ops.iter().filter(|(op, _)| op.kind == Kind::Delete);
-        shown.iter().any(has_added)
+        let is_dead = |op: &Op| op.kind == Kind::Delete || self.lifetimes.may_be_over(op, read);
+        let deletes = self.ops.iter().filter(|(op, _)| is_dead(op));
+        is_dead(write)
+            || shown.iter().any(has_added)
             || deletes.into_iter().any(|(delete, kept)| {
                 may_be_before(delete, read)
                     && match &kept.read {
                         Some(known) => {
                             known.writes.contains(&write.id) || known.writes.iter().any(has_added)
                         }
-                        None => may_be_before(write, delete),
+                        None => delete.kind == Kind::Delete && may_be_before(write, delete),
                     }
             })
     }

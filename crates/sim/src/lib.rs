@@ -3,7 +3,8 @@
 //! How to read it: a [`Mix`] is drawn from a seed and says how bad the world is. A [`World`] holds the
 //! members, the messages under way and the clients, and lets time pass from event to event: first with
 //! faults, then without, and then everything must be well again. `history` remembers what clients asked and
-//! were told, and `checks` says what of it must not be; `kept` does both for keys where concurrent writes stay.
+//! were told, and `checks` says what of it must not be; `kept` does both for keys where concurrent writes stay, and
+//! `lifetimes` knows when a value may, and must, have expired.
 //!
 //! Nothing here reads a clock, draws from anywhere but the seed, or starts a thread: a seed that fails,
 //! fails again.
@@ -12,6 +13,7 @@ mod checks;
 mod client;
 mod history;
 mod kept;
+mod lifetimes;
 mod member;
 mod mix;
 #[cfg(feature = "plant")]

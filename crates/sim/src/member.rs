@@ -18,6 +18,11 @@ use crate::queue::{MILLI, Moment};
 const WALL_START: UnixMillis = 1_750_000_000_000;
 const PARTITIONS: u32 = 4;
 
+/// What a clock shows that is right.
+pub(crate) const fn wall(now: Moment) -> UnixMillis {
+    WALL_START + now / MILLI
+}
+
 /// Names a question of one node to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CallId(pub(crate) u64);
@@ -278,7 +283,7 @@ impl Member {
         self.shown = self.shown.max(now);
         self.clock
             .advance_monotonic(std::time::Duration::from_micros(passed));
-        let wall = WALL_START + self.skew_ms + now / MILLI;
+        let wall = wall(now) + self.skew_ms;
         self.clock
             .set_wall(wall.saturating_add_signed(self.leap_ms));
     }

@@ -27,6 +27,8 @@ pub struct Mix {
     pub keys: u64,
     /// Whether keys are deleted now and then and left alone, for so long that their tombstones are purged.
     pub keys_rest: bool,
+    /// Chance that a put has a time to live.
+    pub ttl: f64,
     /// What becomes of concurrent writes to as many other keys.
     pub kept: ConflictPolicy,
     /// Whether copies of those count that other nodes keep for a replica.
@@ -61,6 +63,8 @@ pub struct Mix {
     pub leap_every: Moment,
     /// Mean time between two nodes that die and are removed, each while all else is whole; 0 for none.
     pub death_every: Moment,
+    /// Mean time between two nodes that write out and compact all that they have; 0 for none.
+    pub compact_every: Moment,
     /// Most that a node's wall clock differs, either way, in milliseconds.
     pub skew_ms_max: u64,
     /// Longest usual write to a disk.
@@ -73,6 +77,10 @@ pub struct Mix {
 }
 
 impl Mix {
+    pub(crate) fn has_ttls(&self) -> bool {
+        self.ttl > 0.0
+    }
+
     /// Whether every key keeps its replicas, and those what they have.
     pub(crate) fn replicas_stay(&self) -> bool {
         [
@@ -135,6 +143,8 @@ impl Mix {
             leap_every: often(&random, 0.25, SECOND, 20 * SECOND),
             death_every: often(&random, 0.25, SECOND, 20 * SECOND),
             keys_rest: random.chance(0.3),
+            ttl: rate(&random, 0.35, 1.0),
+            compact_every: often(&random, 0.3, SECOND, 20 * SECOND),
             #[cfg(feature = "plant")]
             plant: None,
         }

@@ -2,6 +2,7 @@
 
 mod audits;
 mod cluster;
+mod expiring;
 mod faults;
 mod held;
 mod kept;
@@ -14,7 +15,7 @@ mod story;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use ringwood_env::{Random, SeededRandom};
+use ringwood_env::{Random, SeededRandom, UnixMillis};
 use ringwood_node::{
     ClusterInput, Deferred, KeyRequest, Marked, Node, OverReplicas, PeerReply, PeerRequest, ReadOf,
     ReplicaRequest, ScanOf, Serving, Tag, WriteOf,
@@ -25,9 +26,10 @@ use ringwood_types::{Epoch, NamespaceId, NodeId, Object, PartitionId, Routing, c
 use crate::checks::{Violation, check};
 use crate::client;
 use crate::history::{FIRST_KEPT, History, Known, OpId, Told};
-use crate::member::{CallId, Member};
+use crate::lifetimes::Lifetimes;
+use crate::member::{CallId, Member, wall};
 use crate::mix::Mix;
-use crate::queue::{Moment, Queue, SECOND};
+use crate::queue::{MILLI, Moment, Queue, SECOND};
 
 use cluster::{Asked, CHANGES_WITHIN, Letter};
 
@@ -132,10 +134,11 @@ enum FaultKind {
     Rot,
     Leap,
     Death,
+    Compact,
 }
 
 impl FaultKind {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Crash,
         Self::Cut,
         Self::Pause,
@@ -147,6 +150,7 @@ impl FaultKind {
         Self::Rot,
         Self::Leap,
         Self::Death,
+        Self::Compact,
     ];
 }
 
@@ -182,7 +186,7 @@ enum Drive {
     Write(WriteOf),
     Read(ReadOf),
     Scan(Box<ScanOf>),
-    Kept(Box<OverReplicas>),
+    Step(Box<OverReplicas>),
 }
 
 /// What came of a world.
@@ -254,6 +258,7 @@ pub struct World {
     minting: BTreeMap<CallId, OpId>,
     running: BTreeMap<OpId, Running>,
     history: History,
+    lifetimes: Lifetimes,
     next_call: u64,
     /// The request that each client waits for.
     waiting: Vec<Option<OpId>>,
@@ -290,6 +295,10 @@ impl World {
             scanning: vec![None; mix.clients],
             known: BTreeMap::new(),
             uncertain: vec![None; mix.clients],
+            lifetimes: Lifetimes {
+                skew: mix.skew_ms_max * MILLI,
+                ..Lifetimes::default()
+            },
             mix,
             random,
             now: 1,
@@ -396,12 +405,13 @@ impl World {
         if let Some(broken) = self.broken.take() {
             return Err(broken);
         }
-        check(&self.history)?;
+        check(&self.history, &self.lifetimes)?;
         let from = match self.mix.sloppy {
             true => self.well.expect("it was lived through"),
             false => 0,
         };
-        crate::kept::check(&self.history, self.mix.kept, self.mix.sloppy, from)?;
+        let Mix { kept, sloppy, .. } = self.mix;
+        crate::kept::check(&self.history, &self.lifetimes, kept, sloppy, from)?;
         if let Some(lacks) = self.lacks() {
             return Err((27, format!("what was whole is not any more: {lacks}")));
         }
@@ -470,7 +480,7 @@ impl World {
             let Serving::Reply(PeerReply::Found(found)) = serving else {
                 return Err((27, format!("{id} does not answer: {serving:?}")));
             };
-            let says = found.and_then(|found| says(&found.record));
+            let says = found.and_then(|found| says(&found.record, found.deadline, self.now));
             held.entry(says).or_default().push(id);
         }
         match held.len() {
@@ -562,15 +572,18 @@ impl World {
     }
 }
 
-/// What a record says to clients: of its versions those that live. One replica may have forgotten a delete already.
-fn says(record: &Bytes) -> Option<String> {
-    let Ok(object) = Object::decode(record, None) else {
+/// What a record says to clients: of its versions those that live. One replica may have forgotten a delete already, or what
+/// has expired.
+fn says(record: &Bytes, deadline: Option<UnixMillis>, now: Moment) -> Option<String> {
+    let Ok(object) = Object::decode(record, deadline) else {
         return Some("no record".to_owned());
     };
     let sum = counter::value(&object).map(|sum| sum.to_string());
     let live = object.siblings().iter();
-    let live = live.filter(|one| one.kind == ringwood_types::Kind::Live);
-    let live: Vec<_> = live.map(|one| (one.version, &one.value)).collect();
+    let live = live.filter(|one| one.kind == ringwood_types::Kind::Live && !one.is_dead(wall(now)));
+    let live: Vec<_> = live
+        .map(|one| (one.version, &one.value, one.deadline))
+        .collect();
     sum.or_else(|| (!live.is_empty()).then(|| format!("{live:?}")))
 }
 

@@ -52,6 +52,7 @@ fn a_key_is_read_whose_tombstone_only_one_replica_still_has() {
     for (seed, seconds) in [(1453, 60), (1827, 60), (100_151, 300)] {
         let mut mix = Mix::draw(seed);
         mix.faults_for = seconds * SECOND;
+        (mix.ttl, mix.compact_every) = (0.0, 0); // as when they failed
         World::new(mix).live().unwrap();
     }
 }

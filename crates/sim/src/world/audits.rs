@@ -48,7 +48,8 @@ impl World {
         self.live_until(self.now + AUDITED_WITHIN);
         for (at, (right, held)) in right.iter().zip(self.contents()).enumerate() {
             for key in right.keys().chain(held.keys()) {
-                let [right, held] = [right, &held].map(|of| says(&of.get(key)?.clone().into()));
+                let [right, held] =
+                    [right, &held].map(|of| says(&of.get(key)?.clone().into(), None, self.now));
                 if right != held {
                     return Err((22, format!("audited, n{at} holds {held:?} for {right:?}")));
                 }
@@ -63,7 +64,7 @@ impl World {
         let engine = self.members[at].serving().expect("it holds it").engine();
         let data = engine.keyspace("data").expect("a node's").id();
         let mut batch = Batch::new();
-        let is_live = says(&record.clone().into()).is_some();
+        let is_live = says(&record.clone().into(), None, self.now).is_some();
         *record.last_mut().expect("a record") ^= 1;
         let changed = match is_live && self.random.chance(0.5) {
             true => batch.put(data, key, &record),

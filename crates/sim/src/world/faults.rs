@@ -64,6 +64,7 @@ impl World {
             FaultKind::Rot => self.mix.rot_every,
             FaultKind::Leap => self.mix.leap_every,
             FaultKind::Death => self.mix.death_every,
+            FaultKind::Compact => self.mix.compact_every,
         };
         if every > 0 {
             let wait = self.random.below(2 * every);
@@ -110,6 +111,7 @@ impl World {
             FaultKind::Rot => self.rot(member, lasts),
             FaultKind::Leap => self.leap(member, lasts),
             FaultKind::Death => self.die(member, lasts),
+            FaultKind::Compact => self.compact(member),
         }
         self.foresee(kind);
     }
@@ -139,6 +141,16 @@ impl World {
             self.tell(|| format!("n{member} has a full disk, for {lasts} µs"));
             self.members[member].fill_disk(true);
             self.queue.push(self.now + lasts, Event::Room { member });
+        }
+    }
+
+    /// So little is written in a world that no engine would do this by itself.
+    fn compact(&mut self, member: usize) {
+        if let Some(node) = self.node(member) {
+            self.tell(|| format!("n{member} compacts"));
+            let data = node.engine().keyspace("data");
+            self.members[member].unless_faulty(data.and_then(|data| data.compact()));
+            self.check_held(member);
         }
     }
 
@@ -180,6 +192,7 @@ impl World {
             _ => (all, far(HOUR_MS)),
         };
         self.report.leaps += 1;
+        self.lifetimes.first_leap.get_or_insert(self.now);
         self.tell(|| format!("the clocks of {whose:?} leap by {by} ms, for {lasts} µs"));
         for member in &mut self.members[whose] {
             (member.leap_ms, member.has_leapt) = (by, true);
@@ -300,6 +313,7 @@ impl World {
     pub(super) fn start(&mut self, member: usize) {
         let one = &self.members[member];
         if !one.is_up() && !one.is_spare && one.newcomer.is_none() {
+            self.lifetimes.first_restart.get_or_insert(self.now);
             self.come_up(member, None);
         }
     }

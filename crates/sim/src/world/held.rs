@@ -1,5 +1,6 @@
 //! Looks into replicas, at the moments when they may lose something: the next write of the key would hide it from clients.
 
+use ringwood_lsm::ReadOptions;
 use ringwood_node::{HandOver, HandedOver, KeyRequest, Node, PeerRequest, ReplicaRequest};
 use ringwood_protocol::causality::Path;
 use ringwood_types::{Clock, Incarnation, Object, PartitionId, RecordHead, Routing};
@@ -9,18 +10,20 @@ use super::{NAMESPACE, World, key_name};
 use crate::history::{Kind, Told};
 
 impl World {
-    /// Invariants 5 and 12: a replica that is read holds the acknowledged writes that it has seen, or later ones.
+    /// Invariants 5 and 12: a replica that is read holds the acknowledged writes that it has seen, or later ones; and
+    /// 19: with the deadlines that they were given.
     pub(super) fn check_held(&mut self, at: usize) {
         let node = self.members[at]
             .serving()
             .filter(|_| self.report.spoiled == 0);
         let lost = (0..self.mix.keys).find_map(|key| self.lost(node?, key));
-        if let Some(lost) = lost {
-            self.broken.get_or_insert((12, format!("n{at} {lost}")));
+        if let Some((invariant, lost)) = lost {
+            self.broken
+                .get_or_insert((invariant, format!("n{at} {lost}")));
         }
     }
 
-    fn lost(&self, node: &Node, key: u64) -> Option<String> {
+    fn lost(&self, node: &Node, key: u64) -> Option<(u8, String)> {
         let view = node.view()?;
         let (partition, replicas) = view.route(&key_name(key), Routing::WholeKey);
         let is_read = replicas
@@ -29,19 +32,34 @@ impl World {
             .contains(&node.identity().node);
         let seen = seen(node, partition).filter(|_| is_read)?;
         let data = node.engine().keyspace("data").ok()?;
-        let held = data.get(&stored_key(partition, key)).ok()?;
-        let held = held.map(|record| RecordHead::decode(&record).expect("a record").version);
+        let options = ReadOptions {
+            show_expired: true,
+            ..ReadOptions::default()
+        };
+        let found = data.get_with(&stored_key(partition, key), &options).ok()?;
+        let deadline = found.as_ref().and_then(|found| found.deadline);
+        let held = found.map(|found| RecordHead::decode(&found.value).expect("a record").version);
+        if let Some(op) = held.and_then(|held| self.history.minted.get(&held))
+            && let given = self.lifetimes.deadlines.get(op).copied()
+            && given != deadline
+        {
+            return Some((
+                19,
+                format!("holds {op:?} until {deadline:?}, not {given:?}"),
+            ));
+        }
         let minted = self.history.minted.iter().rev();
         for (&version, &op) in minted.take_while(|(version, _)| Some(**version) > held) {
             let op = self.history.op(op);
             if op.key != key || !seen.covers(version.dot) {
                 continue;
             }
-            if op.kind == Kind::Delete && held.is_none() {
+            let dies = op.kind == Kind::Delete || self.lifetimes.seconds.contains_key(&op.id);
+            if dies && held.is_none() && self.report.purged > 0 {
                 return None; // it may be purged
             }
             if op.told == Told::Applied(version) {
-                return Some(format!("has seen {op:?}, and holds {held:?}"));
+                return Some((12, format!("has seen {op:?}, and holds {held:?}")));
             }
         }
         None

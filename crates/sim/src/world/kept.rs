@@ -60,10 +60,7 @@ impl World {
             return (self.history.op(open).key, kind, kept.clone());
         }
         let key = FIRST_KEPT + self.random.below(self.mix.keys);
-        let kind = match self.mix.keys_rest {
-            true => with_rests(self.now, key, kind),
-            false => kind,
-        };
+        let kind = with_rests(&self.mix, self.now, key, kind);
         let says = match kind {
             // Nobody who adds an element says what was there.
             Kind::Put => !self.mix.kept.has_sets(),
@@ -100,10 +97,8 @@ impl World {
             Kind::Put => Request::Put {
                 namespace,
                 put: Put {
-                    key,
-                    value: Bytes::copy_from_slice(&id.0.to_le_bytes()),
                     context,
-                    ..Put::default()
+                    ..self.put(id, key)
                 },
                 durability,
             },
@@ -126,6 +121,11 @@ impl World {
             },
             Kind::Get | Kind::Scan => Request::Get { namespace, key },
         };
+        self.step(node, request)
+    }
+
+    /// Asks a node as its server does.
+    pub(super) fn step(&self, node: &Node, request: Request) -> Result<Drive, Told> {
         let consistency = Consistency {
             read: match self.finishing {
                 true => Level::All,
@@ -136,7 +136,7 @@ impl World {
         match node.step(node.now(), consistency, request) {
             Step::Replicated(step) => {
                 let deadline = self.time().after(Duration::from_millis(2500));
-                Ok(Drive::Kept(Box::new(step.begin(self.time(), deadline))))
+                Ok(Drive::Step(Box::new(step.begin(self.time(), deadline))))
             }
             Step::Reply(Err(error)) => Err(told(&error)),
             step => unreachable!("there is one way for these keys, and not {step:?}"),
@@ -197,7 +197,7 @@ pub(super) fn name(key: u64) -> Bytes {
     Bytes::from(format!("kept-{key}\0element"))
 }
 
-fn told(error: &NodeError) -> Told {
+pub(super) fn told(error: &NodeError) -> Told {
     match error.outcome() {
         Outcome::NotApplied => Told::NotApplied,
         Outcome::Applied | Outcome::Unknown => Told::Unknown,

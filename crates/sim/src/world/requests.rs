@@ -14,7 +14,7 @@ use ringwood_protocol::coordinator::{Failure, Level, Nodes, Standing, read, writ
 use ringwood_protocol::coordinator::{Read, Write};
 use ringwood_types::{Epoch, Hlc, NodeId, PartitionId, RecordHead, Routing};
 
-use super::{Call, Drive, Event, Message, NAMESPACE, Running, World, key_name, key_of};
+use super::{Call, Drive, Event, Message, NAMESPACE, Running, World, expiring, key_name, key_of};
 use crate::client;
 use crate::history::{Kind, OpId, Page, Told};
 use crate::member::CallId;
@@ -85,7 +85,10 @@ impl World {
                 Some(Wanted::Told(told)) => self.end(op, told),
                 Some(Wanted::Listed { keys, up_to }) => self.listed(op, &keys, up_to.as_deref()),
                 Some(Wanted::Answered(reply)) => {
-                    let told = self.answered_kept(op, reply);
+                    let told = match self.history.kept.contains_key(&op) {
+                        true => self.answered_kept(op, reply),
+                        false => expiring::answered(reply),
+                    };
                     self.end(op, told);
                 }
                 Some(Wanted::Renew(partition, epoch)) => {
@@ -144,6 +147,7 @@ impl World {
         let call = CallId(self.next_call);
         if request.is_mint() {
             self.minting.insert(call, op);
+            self.note_deadline(op, &request);
         }
         self.calls.insert(call, Call { op, tag, from: at });
         self.queue
@@ -170,8 +174,11 @@ impl World {
                 let (key, kind, kept) = self.draw_kept(client);
                 (key, kind, Some(kept))
             }
-            None if self.mix.keys_rest => (key, client::with_rests(self.now, key, kind), None),
-            None => (key, kind, None),
+            None => (
+                key,
+                client::with_rests(&self.mix, self.now, key, kind),
+                None,
+            ),
         };
         let members = self.members.iter().enumerate();
         let members: Vec<usize> = members
@@ -181,6 +188,7 @@ impl World {
         let at = *self.random.pick(&members);
         let op = self.history.begin(key, kind, self.now);
         self.history.kept.extend(kept.map(|kept| (op, kept)));
+        self.draw_ttl(op);
         if kind == Kind::Scan {
             let after = self.scanning[client].take();
             let page = Page {
@@ -206,11 +214,13 @@ impl World {
             return;
         };
         let drive = match self.history.kept.contains_key(&op) {
-            true => match self.coordinate_kept(&node, op) {
-                Ok(drive) => drive,
-                Err(told) => return self.end(op, told),
-            },
-            false => self.coordinate(&node, op, key, kind),
+            true => self.coordinate_kept(&node, op),
+            false if self.meets_ttl(op) => self.coordinate_expiring(&node, op),
+            false => Ok(self.coordinate(&node, op, key, kind)),
+        };
+        let drive = match drive {
+            Ok(drive) => drive,
+            Err(told) => return self.end(op, told),
         };
         let at = (at, self.members[at].life);
         self.running.insert(op, Running { at, drive });
@@ -403,7 +413,7 @@ impl Drive {
             Self::Write(write) => write.told(now, tag, reply),
             Self::Read(read) => read.told(now, tag, reply),
             Self::Scan(scan) => scan.told(now, tag, reply),
-            Self::Kept(kept) => kept.told(now, tag, reply),
+            Self::Step(step) => step.told(now, tag, reply),
         }
     }
 
@@ -412,7 +422,7 @@ impl Drive {
             Self::Write(write) => write.wake(now),
             Self::Read(read) => read.wake(now),
             Self::Scan(scan) => scan.wake(now),
-            Self::Kept(kept) => kept.wake(now),
+            Self::Step(step) => step.wake(now),
         }
     }
 
@@ -421,7 +431,7 @@ impl Drive {
             Self::Write(write) => write.renewed(now, partition, standing),
             Self::Read(read) => read.renewed(now, partition, standing),
             Self::Scan(scan) => scan.renewed(now, partition, standing),
-            Self::Kept(kept) => kept.renewed(now, partition, standing),
+            Self::Step(step) => step.renewed(now, partition, standing),
         }
     }
 
@@ -430,7 +440,7 @@ impl Drive {
             Self::Write(write) => write.next_deadline(),
             Self::Read(read) => read.next_deadline(),
             Self::Scan(scan) => scan.next_deadline(),
-            Self::Kept(kept) => kept.next_deadline(),
+            Self::Step(step) => step.next_deadline(),
         }
     }
 
@@ -455,7 +465,7 @@ impl Drive {
                     read::Outcome::Refused { .. } => Told::Refused,
                 })
             }),
-            Self::Kept(kept) => wanted(kept.poll_effect()?, Wanted::Answered),
+            Self::Step(step) => wanted(step.poll_effect()?, Wanted::Answered),
             Self::Scan(scan) => wanted(scan.poll_effect()?, |outcome| match outcome {
                 RangeOutcome::Page { keys, up_to } => Wanted::Listed { keys, up_to },
                 RangeOutcome::Refused(_) => Wanted::Told(Told::Refused),
