@@ -1,12 +1,13 @@
-//! Two writes of one key at three replicas: every order in which messages arrive, with messages lost and
-//! replicas waited for in vain, for every order of clocks and every pair of coordinators.
+//! Up to three writes of one key at three replicas: every order in which messages arrive, up to a [`Bound`], with messages lost
+//! and replicas waited for in vain, for every order of clocks and every choice of coordinators.
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
 
 mod requests;
 mod scripts;
 
 use std::collections::HashSet;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
+use std::rc::Rc;
 
 use ringwood_protocol::Time;
 #[cfg(feature = "plant")]
@@ -16,6 +17,8 @@ use ringwood_protocol::coordinator::{Attempt, Failure, Write};
 use ringwood_types::{Hlc, NodeId, Version};
 
 use requests::{Kept, Replica};
+
+const WRITES_MAX: usize = 3;
 
 /// A message under way.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,28 +33,73 @@ enum Message {
 
 #[derive(Clone, Debug, Hash)]
 struct State {
-    replicas: Vec<Replica>,
-    writes: Vec<Write>,
-    replies: Vec<Option<Outcome>>,
-    /// The first was acknowledged when the second began.
-    in_order: bool,
+    replicas: Vec<Shared<Replica>>,
+    writes: Vec<Asked>,
+    /// The oldest first; sorted where any may be the next.
     messages: Vec<Message>,
-    faults_left: u8,
+    left: Bound,
     now: Time,
 }
 
-/// Where clocks stand, who coordinates, and how much goes wrong.
+/// A client's write.
+#[derive(Clone, Debug, Hash)]
+struct Asked {
+    /// Until it is over: states that differ only in how it got there are one.
+    coordinator: Option<Shared<Write>>,
+    is_answered: bool,
+    acknowledged: Option<Version>,
+    /// Which writes were acknowledged when it began.
+    behind: [bool; WRITES_MAX],
+}
+
+/// A part that most steps leave alone: it is neither copied nor hashed again.
+#[derive(Clone, Debug)]
+struct Shared<T>(Rc<T>, u64);
+
+impl<T: Clone + Hash> Shared<T> {
+    fn new(part: T) -> Self {
+        let print = fingerprint(&part);
+        Self(Rc::new(part), print)
+    }
+
+    fn change<R>(&mut self, change: impl FnOnce(&mut T) -> R) -> R {
+        let result = change(Rc::make_mut(&mut self.0));
+        self.1 = fingerprint(&self.0);
+        result
+    }
+}
+
+impl<T> Hash for Shared<T> {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.1.hash(hasher);
+    }
+}
+
+fn fingerprint(of: &impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(of)
+}
+
+/// How much may happen in one history, each at any moment.
+#[derive(Clone, Copy, Debug, Hash)]
+struct Bound {
+    writes: usize,
+    /// A message is lost, or a coordinator's time is up while messages are under way.
+    faults: u8,
+    /// A message arrives before older ones, however many. `None`: as often as can be.
+    overtakings: Option<u8>,
+}
+
+/// Where clocks stand, and how much happens.
 #[derive(Clone, Copy, Debug)]
 struct Scope {
     skews: [i64; 3],
-    coordinators: [u64; 2],
-    faults: u8,
+    bound: Bound,
     #[cfg(feature = "plant")]
     plant: Option<Plant>,
 }
 
 impl Scope {
-    fn all(faults: u8) -> Vec<Self> {
+    fn all(writes: usize, faults: u8, overtakings: Option<u8>) -> [Self; 6] {
         let orders = [
             [0, 100, 200],
             [0, 200, 100],
@@ -60,35 +108,39 @@ impl Scope {
             [200, 0, 100],
             [200, 100, 0],
         ];
-        let mut all = Vec::new();
-        for skews in orders {
-            for one in 1..=3 {
-                for other in 1..=3 {
-                    all.push(Self {
-                        skews,
-                        coordinators: [one, other],
-                        faults,
-                        #[cfg(feature = "plant")]
-                        plant: None,
-                    });
-                }
-            }
-        }
-        all
+        orders.map(|skews| Self {
+            skews,
+            bound: Bound {
+                writes,
+                faults,
+                overtakings,
+            },
+            #[cfg(feature = "plant")]
+            plant: None,
+        })
     }
 
-    fn begin(&self, state: &mut State) {
-        let number = state.writes.len();
-        let plan = scripts::Plan::new(self.coordinators[number], scripts::settled(1, &[1, 2, 3]));
+    fn begin(&self, state: &mut State, coordinator: u64) {
+        let plan = scripts::Plan::new(coordinator, scripts::settled(1, &[1, 2, 3]));
         let mut request = plan.request();
-        let me = usize::try_from(self.coordinators[number]).unwrap();
-        request.hybrid = state.replicas[me].time(state.now.micros());
+        let me = usize::try_from(coordinator).unwrap();
+        request.hybrid = state.replicas[me].0.time(state.now.micros());
         request.deadline = state.now.after(std::time::Duration::from_secs(1));
-        let write = self.write(request, state.now);
-        state.in_order |= number == 1 && state.acknowledged(0);
-        state.writes.push(write);
-        state.replies.push(None);
-        state.pump(number);
+        let acknowledged = |number| {
+            state
+                .writes
+                .get(number)
+                .and_then(|one: &Asked| one.acknowledged)
+        };
+        let behind = std::array::from_fn(|number| acknowledged(number).is_some());
+        state.left.writes -= 1;
+        state.writes.push(Asked {
+            coordinator: None,
+            is_answered: false,
+            acknowledged: None,
+            behind,
+        });
+        state.pump(state.writes.len() - 1, self.write(request, state.now));
     }
 
     fn write(&self, request: ringwood_protocol::coordinator::write::Request, now: Time) -> Write {
@@ -104,52 +156,56 @@ impl Scope {
             let skew = usize::try_from(node).unwrap().checked_sub(1);
             Replica::new(node, skew.map_or(0, |place| self.skews[place]), None)
         };
-        let mut state = State {
-            replicas: (0..4).map(replica).collect(),
+        State {
+            replicas: (0..4).map(replica).map(Shared::new).collect(),
             writes: Vec::new(),
-            replies: Vec::new(),
-            in_order: false,
             messages: Vec::new(),
-            faults_left: self.faults,
+            left: self.bound,
             now: Time::ZERO,
-        };
-        self.begin(&mut state);
-        state
+        }
     }
 
     /// Every state that can come next.
     fn next(&self, state: &State) -> Vec<State> {
-        let mut next = Vec::new();
+        let (mut next, left) = (Vec::new(), state.left);
+        let mut go = |step: &dyn Fn(&mut State)| {
+            let mut then = state.clone();
+            step(&mut then);
+            then.tidy();
+            next.push(then);
+        };
         for place in 0..state.messages.len() {
-            if place > 0 && state.messages[place] == state.messages[place - 1] {
-                continue;
+            if place == 0 || left.overtakings != Some(0) {
+                go(&|then| {
+                    then.left.overtakings = left.overtakings.map(|left| left - u8::from(place > 0));
+                    let message = then.messages.remove(place);
+                    then.deliver(message);
+                });
             }
-            let mut then = state.clone();
-            let message = then.messages.remove(place);
-            if then.faults_left > 0 {
-                let mut lost = then.clone();
-                lost.faults_left -= 1;
-                next.push(lost);
+            // Nobody notices when a message is lost: so in its turn.
+            if left.faults > 0 && (place == 0 || left.overtakings.is_none()) {
+                go(&|then| {
+                    then.left.faults -= 1;
+                    then.messages.remove(place);
+                });
             }
-            then.deliver(message);
-            next.push(then);
         }
-        if state.writes.len() < 2 {
-            let mut then = state.clone();
-            self.begin(&mut then);
-            next.push(then);
+        if left.writes > 0 {
+            (1..=3).for_each(|coordinator| go(&|then| self.begin(then, coordinator)));
         }
-        for number in 0..state.writes.len() {
-            // Impatient, though nothing may be lost; or out of time.
-            if let Some(due) = state.writes[number].next_deadline()
-                && (state.messages.is_empty() || state.faults_left > 0)
+        let is_fault = u8::from(!state.messages.is_empty());
+        for (number, write) in state.writes.iter().enumerate() {
+            if let Some(due) = write
+                .coordinator
+                .as_ref()
+                .and_then(|one| one.0.next_deadline())
+                && left.faults >= is_fault
             {
-                let mut then = state.clone();
-                then.faults_left = then.faults_left.saturating_sub(1);
-                then.now = then.now.max(due);
-                then.writes[number].handle(then.now, Input::Wake);
-                then.pump(number);
-                next.push(then);
+                go(&|then| {
+                    then.left.faults -= is_fault;
+                    then.now = then.now.max(due);
+                    then.handle(number, Input::Wake);
+                });
             }
         }
         next
@@ -157,15 +213,29 @@ impl Scope {
 }
 
 impl State {
-    fn acknowledged(&self, number: usize) -> bool {
-        matches!(
-            self.replies.get(number),
-            Some(Some(Outcome::Applied { .. }))
-        )
+    /// Leaves out what makes no difference: answers that nobody waits for, and an order that nothing keeps.
+    fn tidy(&mut self) {
+        self.messages.retain(|message| match *message {
+            Message::Mint(..) | Message::Store(..) => true,
+            Message::Minted(write, ..)
+            | Message::Held(write, ..)
+            | Message::Older(write, ..)
+            | Message::AboveLimit(write, ..) => self.writes[write].coordinator.is_some(),
+        });
+        if self.left.overtakings.is_none() {
+            self.messages.sort();
+        }
     }
 
-    fn pump(&mut self, number: usize) {
-        while let Some(effect) = self.writes[number].poll_effect() {
+    fn handle(&mut self, number: usize, input: Input) {
+        let mut write = Rc::unwrap_or_clone(self.writes[number].coordinator.take().unwrap().0);
+        write.handle(self.now, input);
+        self.pump(number, write);
+    }
+
+    fn pump(&mut self, number: usize, mut write: Write) {
+        let asked = &mut self.writes[number];
+        while let Some(effect) = write.poll_effect() {
             match effect {
                 Effect::Mint {
                     to,
@@ -186,11 +256,16 @@ impl State {
                     let store = Message::Store(to.get(), number, attempt, version);
                     self.messages.push(store);
                 }
-                Effect::Reply(outcome) => self.replies[number] = Some(outcome),
+                Effect::Reply(outcome) => {
+                    asked.is_answered = true;
+                    if let Outcome::Applied { version, .. } = outcome {
+                        asked.acknowledged = Some(version);
+                    }
+                }
                 Effect::Hint { .. } | Effect::Renew { .. } => {}
             }
         }
-        self.messages.sort();
+        asked.coordinator = (!write.is_over()).then(|| Shared::new(write));
     }
 
     fn deliver(&mut self, message: Message) {
@@ -198,7 +273,7 @@ impl State {
         let answer = match message {
             Message::Mint(to, write, attempt, above, limit) => {
                 let replica = &mut self.replicas[usize::try_from(to).unwrap()];
-                match replica.mint(now, (above, limit), write, false) {
+                match replica.change(|one| one.mint(now, (above, limit), write, false)) {
                     Ok(version) => Message::Minted(write, attempt, version),
                     Err(Failure::AboveLimit(time)) => Message::AboveLimit(write, to, attempt, time),
                     Err(other) => panic!("{other:?}"),
@@ -210,7 +285,7 @@ impl State {
                     write,
                     tombstone: false,
                 };
-                match self.replicas[usize::try_from(to).unwrap()].store(kept) {
+                match self.replicas[usize::try_from(to).unwrap()].change(|one| one.store(kept)) {
                     Answer::Held => Message::Held(write, to, attempt),
                     Answer::Older(time) => Message::Older(write, to, attempt, time),
                 }
@@ -218,7 +293,6 @@ impl State {
             answer => return self.answer(answer),
         };
         self.messages.push(answer);
-        self.messages.sort();
     }
 
     fn answer(&mut self, message: Message) {
@@ -246,24 +320,26 @@ impl State {
             }
             Message::Mint(..) | Message::Store(..) => unreachable!("for replicas"),
         };
-        self.writes[write].handle(self.now, input);
-        self.pump(write);
+        self.handle(write, input);
     }
 
     /// Invariant 28 and durability, for whatever two replicas show.
     fn wrong(&self) -> Option<String> {
         for (one, other) in [(1, 2), (1, 3), (2, 3)] {
-            let shown = [one, other].map(|node: usize| self.replicas[node].kept);
+            let shown = [one, other].map(|node: usize| self.replicas[node].0.kept);
             let shown = shown.into_iter().flatten().max_by_key(|kept| kept.version);
-            for (number, reply) in self.replies.iter().enumerate() {
-                let Some(Outcome::Applied { version, .. }) = reply else {
+            for (number, write) in self.writes.iter().enumerate() {
+                let Some(version) = write.acknowledged else {
                     continue;
                 };
-                if shown.is_none_or(|kept| kept.version < *version) {
+                let Some(shown) = shown.filter(|kept| kept.version >= version) else {
                     return Some(format!("w{number} is lost at n{one}, n{other}"));
-                }
-                if number == 1 && self.in_order && shown.is_some_and(|kept| kept.write == 0) {
-                    return Some(format!("w0 wins over w1 at n{one}, n{other}"));
+                };
+                if write.behind[shown.write] {
+                    return Some(format!(
+                        "w{} wins over w{number} at n{one}, n{other}",
+                        shown.write
+                    ));
                 }
             }
         }
@@ -272,7 +348,7 @@ impl State {
 
     /// Nothing is left to happen.
     fn at_rest(&self) -> Option<String> {
-        let open = self.replies.iter().any(Option::is_none);
+        let open = self.writes.iter().any(|one| !one.is_answered);
         open.then(|| "a write was never answered".to_owned())
     }
 }
@@ -280,34 +356,28 @@ impl State {
 #[derive(Debug, Default)]
 struct Visited {
     states: usize,
-    cut: usize,
     ends: usize,
     minted_again: usize,
 }
 
-fn explore(scope: &Scope, states_max: usize, all: &mut Visited) -> Option<String> {
-    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+fn explore(scope: &Scope, all: &mut Visited) -> Option<String> {
     let mut seen = HashSet::new();
     let mut open = vec![scope.start()];
     while let Some(state) = open.pop() {
-        if !seen.insert(hasher.hash_one(&state)) {
+        if !seen.insert(fingerprint(&state)) {
             continue;
         }
         if let Some(why) = state.wrong() {
             return Some(why);
         }
-        if seen.len() >= states_max {
-            all.cut += 1;
-            break;
-        }
+        let mut coordinators = state.writes.iter().flat_map(|one| &one.coordinator);
+        all.minted_again += usize::from(coordinators.any(|one| one.0.mintings() > 1));
         let next = scope.next(&state);
         if next.is_empty() {
             if let Some(why) = state.at_rest() {
                 return Some(why);
             }
             all.ends += 1;
-            let again = state.writes.iter().any(|write| write.mintings() > 1);
-            all.minted_again += usize::from(again);
         }
         open.extend(next);
     }
@@ -315,22 +385,35 @@ fn explore(scope: &Scope, states_max: usize, all: &mut Visited) -> Option<String
     None
 }
 
-/// From the environment, where there is more to spend.
-fn states() -> usize {
-    let asked = std::env::var("RINGWOOD_COORDINATOR_STATES").ok();
-    asked.and_then(|text| text.parse().ok()).unwrap_or(5_000)
+/// Goes through all that a bound allows.
+fn exhaust(writes: usize, faults: u8, overtakings: Option<u8>) {
+    let mut all = Visited::default();
+    for scope in Scope::all(writes, faults, overtakings) {
+        assert_eq!(explore(&scope, &mut all), None, "{scope:?}");
+    }
+    println!("{writes} writes, {faults} faults, overtakings {overtakings:?}: {all:?}");
+    assert!(all.ends > 0 && all.minted_again > 0, "{all:?}");
 }
 
 #[test]
 fn two_writes_in_every_order_of_messages() {
-    for (faults, states_max) in [(0, usize::MAX), (1, states())] {
-        let mut all = Visited::default();
-        for scope in Scope::all(faults) {
-            let wrong = explore(&scope, states_max, &mut all);
-            assert_eq!(wrong, None, "{scope:?}");
-        }
-        println!("{faults} faults: {all:?}");
-        assert!(all.ends > 0 && all.minted_again > 0, "{all:?}");
+    exhaust(2, 0, None);
+}
+
+/// `RINGWOOD_COORDINATOR_BOUNDS` says how far, where there is more to spend: writes, faults and overtakings, as in `3,2,1 2,1,any`.
+#[test]
+fn writes_with_faults_in_every_order_up_to_a_bound() {
+    let bounds = std::env::var("RINGWOOD_COORDINATOR_BOUNDS");
+    for bound in bounds.as_deref().unwrap_or("2,1,1 3,0,0").split(' ') {
+        let [writes, faults, overtakings] = bound.split(',').collect::<Vec<_>>()[..] else {
+            panic!("{bound} is no bound");
+        };
+        let overtakings = (overtakings != "any").then(|| overtakings.parse().unwrap());
+        exhaust(
+            writes.parse().unwrap(),
+            faults.parse().unwrap(),
+            overtakings,
+        );
     }
 }
 
@@ -343,10 +426,12 @@ fn shortcuts_are_found_in_every_order_of_messages() {
         (Plant::AnyMintingAcknowledged, 1),
         (Plant::NotAboveTheLimit, 1),
     ] {
-        let found = Scope::all(faults).into_iter().find_map(|mut scope| {
-            scope.plant = Some(plant);
-            explore(&scope, 200_000, &mut Visited::default())
-        });
+        let found = Scope::all(2, faults, None)
+            .into_iter()
+            .find_map(|mut scope| {
+                scope.plant = Some(plant);
+                explore(&scope, &mut Visited::default())
+            });
         println!("{plant:?}: {found:?}");
         assert!(found.is_some(), "{plant:?}");
     }
