@@ -12,6 +12,12 @@ enum Shortcut {
     None,
     /// Row 43: a delete says which versions it takes, and not what they had counted.
     DeletesTakeVersions,
+    /// Row 44: a delete takes all that is ever counted in the sums that it has read.
+    BirthsKilled,
+    /// Row 45: a delete counts down by what was read.
+    DeletesCountDown,
+    /// Row 46: a delete is taken off a sum that has not counted that far.
+    TakenFromOlderSums,
     /// Row 47: a delete is forgotten though a sum still has what it has taken.
     TakenForgotten,
     /// Row 48: a delete is forgotten once everybody has seen it.
@@ -119,14 +125,17 @@ impl World {
         self.deliver(self.sent.len() - 1, (at + 1) % NODES);
     }
 
-    fn delete(&mut self, at: usize, with: usize) {
+    /// A client reads two replicas and deletes; with `is_twice` another does at the same time.
+    fn delete(&mut self, at: usize, with: usize, is_twice: bool) -> Result<(), String> {
         let mut read = self.nodes[at].held.clone();
         let others = self.nodes[with].held.clone();
         if self.shortcut != Shortcut::MinterIsAsked {
             read.join(&others);
         }
         let mut delete = Self::blank();
-        delete.past = read.context();
+        if self.shortcut != Shortcut::TakenFromOlderSums {
+            delete.past = read.context();
+        }
         if self.shortcut != Shortcut::DeletesTakeVersions {
             delete.value = counter::take(&read).into();
         }
@@ -137,8 +146,23 @@ impl World {
         for (dot, _, is_taken) in &mut self.counted {
             *is_taken |= context.covers(*dot);
         }
-        self.mint(at, delete);
-        self.deliver(self.sent.len() - 1, with);
+        for (at, with) in [(at, with), (with, at)]
+            .into_iter()
+            .take(1 + usize::from(is_twice))
+        {
+            if self.shortcut == Shortcut::DeletesCountDown {
+                let says = counter::value(&read).unwrap_or(0);
+                self.count(at, -i64::try_from(says).unwrap());
+                self.counted.pop(); // no client's increment
+                continue;
+            }
+            self.mint(at, delete.clone());
+            if let Some(says) = counter::value(&self.nodes[at].held).filter(|&says| says != 0) {
+                return Err(format!("{at} says {says} behind its delete"));
+            }
+            self.deliver(self.sent.len() - 1, with);
+        }
+        Ok(())
     }
 
     fn deliver(&mut self, message: usize, to: usize) {
@@ -149,6 +173,12 @@ impl World {
             .store(&node.held, &message, Conflict::Siblings, Way::Message);
         node.clocks.add(&stored.dots);
         node.held = stored.object.unwrap_or_else(|| node.held.clone());
+        if self.shortcut == Shortcut::BirthsKilled {
+            let held = node.held.clone();
+            let takes_of = |sum: &Sibling, delete| counter::is_needed(&sum.clone().into(), delete);
+            node.held
+                .retain(|sum| !held.siblings().iter().any(|one| takes_of(sum, one)));
+        }
     }
 
     fn pull(&mut self, to: usize, from: usize) {
@@ -234,7 +264,7 @@ fn run(seed: u64, shortcut: Shortcut) -> Result<(), String> {
         let other = (at + 1 + other) % NODES;
         match chance.below(16) {
             0..5 => world.count(at, i64::try_from(chance.below(9)).unwrap() - 3),
-            5..7 => world.delete(at, other),
+            5..7 => world.delete(at, other, chance.below(4) == 0)?,
             7..12 if !world.sent.is_empty() => world.deliver(chance.below(world.sent.len()), at),
             12 | 13 => world.pull(at, other),
             _ => world.purge(at),
@@ -254,6 +284,9 @@ fn counter_1_and_2_whatever_is_late_or_comes_again() {
 fn every_shortcut_is_found() {
     for shortcut in [
         Shortcut::DeletesTakeVersions,
+        Shortcut::BirthsKilled,
+        Shortcut::DeletesCountDown,
+        Shortcut::TakenFromOlderSums,
         Shortcut::TakenForgotten,
         Shortcut::StableIsEnough,
         Shortcut::NoNewBirth,

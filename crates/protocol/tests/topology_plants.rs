@@ -27,6 +27,7 @@ fn every_defect_of_the_state_machine_is_found() {
         (Plant::ServeFenceIgnored, 20),
         (Plant::UseNewAtOnce, 50),
         (Plant::AbortAtOnce, 20),
+        (Plant::ClosedWithHints, 100),
         (Plant::SettledBeforeClose, 20),
         (Plant::SettledWithoutPending, 100),
         (Plant::AppliedTwice, 20),

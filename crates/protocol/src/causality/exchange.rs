@@ -111,7 +111,7 @@ impl Clocks {
     /// nowhere else: a late message would bring it back where the source's absence was heard already. Durable
     /// before any key.
     pub fn begin(&mut self, session: &Session) {
-        if session.path == Path::Full && !self.planted.has(Plant::LateMessageTaken) {
+        if self.takes_purged(session) && !self.planted.has(Plant::LateMessageTaken) {
             self.purged.merge(&session.purged);
         }
         if self.planted.has(Plant::ClockMergedFirst) {
@@ -173,7 +173,7 @@ impl Clocks {
             return false;
         }
         self.seen.merge(&session.seen);
-        if session.path == Path::Full {
+        if self.takes_purged(session) {
             self.purged.merge(&session.purged);
         }
         true
@@ -187,5 +187,9 @@ impl Clocks {
             session.seen.clone_from(first);
         }
         self.finish(&session)
+    }
+
+    fn takes_purged(&self, session: &Session) -> bool {
+        session.path == Path::Full && !self.planted.has(Plant::PurgedNotPassedOn)
     }
 }

@@ -96,6 +96,12 @@ impl Clocks {
         let stay = held.siblings().iter().map(Sibling::dot);
         let stay: Vec<Dot> = stay.filter(|&dot| !past.covers(dot)).collect();
         self.shorten(&mut past, &stay);
+        if self.planted.has(Plant::PastNotTransitive) {
+            past = Past::new();
+            let here = held.siblings().iter().map(Sibling::dot);
+            here.filter(|dot| !stay.contains(dot))
+                .for_each(|dot| past.add_single(dot));
+        }
         if past.len() > Past::DOTS_MAX {
             return Err(NotMinted::ContextTooLong);
         }

@@ -15,10 +15,20 @@ pub enum Plant {
     ContextsSeen,
     /// Row 5: the new version travels alone.
     VersionAlone,
+    /// Row 6: a version names what it replaces here, and not what that had replaced.
+    PastNotTransitive,
     /// Row 7: the fast path is taken whatever was purged.
     NoFence,
     /// Row 7: a full compare removes nothing.
     AbsenceIgnored,
+    /// Row 8: a full compare does not pass on what its source had purged.
+    PurgedNotPassedOn,
+    /// Row 21: a newcomer counts all of a settled incarnation as seen.
+    SettledForNewcomers,
+    /// Row 22: nothing is ever settled.
+    NeverSettled,
+    /// Rows 58 and 59: what a crash leaves open below the mark stays open.
+    GapLeftOpen,
     /// Row 18: a tombstone where the last write wins does not wait for earlier times.
     NoHorizon,
     /// Rule 4: what was seen and is not held is stored again.

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use ringwood_types::{Clock, Dot, Incarnation};
 
 use super::Clocks;
+use super::plant::Plant;
 
 /// Incarnations whose dots are refused, but by rules 8 and 9: closed by rule 14, or by a start (rule 22).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,8 +62,9 @@ impl Clocks {
         up_to: Option<u64>,
         with: &[Incarnation],
     ) -> bool {
-        let took_part = with.contains(&self.incarnation);
-        if took_part {
+        let took_part =
+            with.contains(&self.incarnation) || self.planted.has(Plant::SettledForNewcomers);
+        if took_part && !self.planted.has(Plant::NeverSettled) {
             self.seen.add_up_to(incarnation, up_to.unwrap_or(u64::MAX));
         }
         took_part

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use ringwood_types::{Dot, Incarnation};
 
+use super::plant::Plant;
 use super::{Clocks, Way};
 
 /// What is open after an unclean start.
@@ -71,7 +72,9 @@ impl Clocks {
     /// name nothing. At a start that is the durable mark, as nothing leaves before it is synced (rule 1,
     /// strict).
     pub fn minted_up_to(&mut self, last: u64) {
-        self.seen.add_up_to(self.incarnation, last);
+        if !self.planted.has(Plant::GapLeftOpen) {
+            self.seen.add_up_to(self.incarnation, last);
+        }
     }
 }
 

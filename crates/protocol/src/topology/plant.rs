@@ -24,6 +24,8 @@ pub enum Plant {
     UseNewAtOnce,
     /// A move is undone in one commit though the new set has been read.
     AbortAtOnce,
+    /// An incarnation is closed though a node may hold hints of it.
+    ClosedWithHints,
     /// Answers that settle an incarnation are gathered before all know that it is closed.
     SettledBeforeClose,
     /// A closed incarnation is settled without those that are rebuilding or joining.

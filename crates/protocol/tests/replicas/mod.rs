@@ -1,6 +1,8 @@
 //! Three replicas of a partition in memory, over the real rules of causality, with what truly happened
 //! beside them. Every message ever sent may arrive anywhere, at any time, any number of times.
 
+pub mod scripts;
+
 use std::collections::BTreeMap;
 
 use ringwood_protocol::causality::{
@@ -365,6 +367,23 @@ impl World {
         first: usize,
         mut meanwhile: impl FnMut(&mut Self) -> Check,
     ) -> Check {
+        self.replace_disk(at);
+        if first > 0 {
+            self.pull(at, (at + 1 + first % 2) % NODES, false);
+            self.check()?;
+        }
+        for other in 1..NODES {
+            self.begin_run(at, (at + other) % NODES, true);
+            self.page(self.runs() - 1);
+            meanwhile(self)?;
+            self.page(self.runs() - 1);
+            self.check()?;
+        }
+        Ok(())
+    }
+
+    /// The new incarnation, before it has heard anything.
+    fn replace_disk(&mut self, at: usize) {
         self.gone.push(self.nodes[at].clocks.incarnation());
         let incarnation = Incarnation::new(self.next);
         self.next += 1;
@@ -405,18 +424,6 @@ impl World {
         for op in self.ops.iter_mut().filter(|op| !op.is_acked) {
             op.acks &= !(1 << at);
         }
-        if first > 0 {
-            self.pull(at, (at + 1 + first % 2) % NODES, false);
-            self.check()?;
-        }
-        for other in 1..NODES {
-            self.begin_run(at, (at + other) % NODES, true);
-            self.page(self.runs() - 1);
-            meanwhile(self)?;
-            self.page(self.runs() - 1);
-            self.check()?;
-        }
-        Ok(())
     }
 
     fn replaces(&self, u: usize, w: usize) -> bool {

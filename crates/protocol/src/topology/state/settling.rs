@@ -48,7 +48,9 @@ impl Topology {
         let living = || self.nodes.values().filter(|node| node.state.lives());
         let looked = |node: NodeId| clear.iter().any(|&(one, at)| one == node && at >= since);
         let counted = living().filter(|node| looked(node.id)).count();
-        enough(counted, living().count())?;
+        if !self.planted.has(Plant::ClosedWithHints) {
+            enough(counted, living().count())?;
+        }
         for &(id, incarnation) in closing {
             let since = self.next_epoch();
             self.touch(id)
