@@ -27,12 +27,13 @@ pub fn expiry_filters() -> BTreeMap<String, Arc<dyn ExpiryFilter>> {
 /// [`OpenError::Engine`]: one that ended half-way, say on a full disk, is done again and goes on from there;
 /// nothing is lost. [`OpenError::DamagedSystemRecord`].
 pub fn reset_clock(engine: &Options) -> Result<ClockReset, OpenError> {
-    let mut reset = ringwood_lsm::reset_clock(engine)?;
-    let db = Db::open(Options {
+    let options = Options {
         create: false,
         expiry_filters: expiry_filters(),
         ..engine.clone()
-    })?;
+    };
+    let mut reset = ringwood_lsm::reset_clock(&options)?;
+    let db = Db::open(options)?;
     match db.keyspace(SYSTEM) {
         Ok(system) => {
             // A reset that ended in between leaves the mark.

@@ -56,3 +56,11 @@ fn a_key_is_read_whose_tombstone_only_one_replica_still_has() {
         World::new(mix).live().unwrap();
     }
 }
+
+/// Its flush took what had expired for a delete: the replica had seen a write, and held nothing to tell others of it.
+#[test]
+fn what_has_expired_stays_when_a_clock_is_reset() {
+    for seed in [160, 218, 234] {
+        run(seed).unwrap();
+    }
+}
