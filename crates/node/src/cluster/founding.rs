@@ -134,7 +134,8 @@ impl Cluster {
                 None => found(node, &site)?,
             }
         }
-        let starts = Starts::begin(db, system, random, node.now())?;
+        // INVARIANT starts-2: the store's time may be ahead at a start, by what no other disk knows.
+        let starts = Starts::begin(db, system, random, node.shared.clock.wall())?;
         node.shared.disk_marks.set_own(starts.disk());
         let (db, system) = (db.clone(), system.clone());
         let seed = random.next_u64();

@@ -148,3 +148,18 @@ fn starts_2_an_older_disk_gets_past_a_start_whose_clock_was_ahead() {
     assert_eq!(world.machines[2].stopped, None);
     assert!(world.serves(2));
 }
+
+/// A store's time may be ahead at a start. An older disk would not know by how much, and take that start for a later one.
+#[test]
+fn starts_2_go_by_the_clock_of_the_machine() {
+    let mut world = World::of(24, 3);
+    world.steps(8000, World::at_rest);
+    let right = START + HOUR_MS / 2;
+    world.machines[1].clock.set_wall(right + 5000);
+    assert_eq!(world.node(1).engine().now(), right + 5000);
+    world.machines[1].up.take().unwrap().0.close().unwrap();
+    world.machines[1].clock.set_wall(right);
+    world.start(1, None);
+    let (_, cluster) = world.machines[1].up.as_ref().unwrap();
+    assert_eq!(cluster.generation(), right / 1000);
+}
