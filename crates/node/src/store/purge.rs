@@ -161,6 +161,13 @@ impl PartitionStore {
                 // INVARIANT siblings-1.
                 if seen.above(key.as_ref(), None).is_none() {
                     let held = decode(partition, &Bytes::from_owner(found.value))?;
+                    // INVARIANT ahead-2: who purges later may mint above it, and that would be refused here.
+                    if held
+                        .latest()
+                        .is_some_and(|one| one.version.time > self.mint.own_time(now))
+                    {
+                        continue;
+                    }
                     let clocks = seen.known().clocks();
                     let purged = self.purge_object(&key, clocks, stable, &held, now, &mut batch)?;
                     changed.extend(purged.map(|version| (key, version)));

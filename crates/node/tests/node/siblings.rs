@@ -9,7 +9,7 @@ use ringwood_env::faulty::CrashMode;
 use ringwood_env::{Random, SeededRandom};
 use ringwood_node::{
     ConflictPolicy, Consistency, Coordinate, Effect, KeyReply, NodeError, PeerReply, PeerRequest,
-    Policy, Put, Reply, Request, Scan, Step,
+    Policy, Put, Reply, Request, Scan, Step, reset_clock,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::coordinator::{Failure, Level};
@@ -17,7 +17,7 @@ use ringwood_protocol::transfer::Task;
 use ringwood_types::PartitionId;
 
 use crate::replicated::Cluster;
-use crate::world::{World, put};
+use crate::world::{START, World, put};
 
 const KEYS: usize = 3;
 
@@ -565,4 +565,29 @@ fn nothing_is_lost_between_nodes_that_do_not_hear_of_each_other() {
     });
     let expected = (0..3).map(|at: usize| at.to_string());
     assert_eq!(found(reply).0, expected.collect());
+}
+
+/// Who still had it would mint above it, and who had purged it would refuse that time.
+#[test]
+fn ahead_2_a_tombstone_stays_until_its_time() {
+    let mut trial = Trial::new(0, ConflictPolicy::Siblings);
+    trial.cluster.nodes.iter().for_each(|node| node.pass(600));
+    trial.key_reply(|world| Request::Delete {
+        namespace: world.node().namespace("all").unwrap(),
+        key: "key".into(),
+        context: None,
+        durability: None,
+    });
+    for world in &mut trial.cluster.nodes {
+        world.stop();
+        world.clock.set_wall(START);
+        reset_clock(&world.config.engine).unwrap();
+        world.start();
+    }
+    trial.cluster.tell_all();
+    trial.settle();
+    assert_eq!(trial.cluster.content(0).len(), 1);
+    trial.cluster.nodes.iter().for_each(|node| node.pass(601));
+    trial.settle();
+    assert_eq!(trial.cluster.content(0).len(), 0);
 }
