@@ -18,7 +18,8 @@ pub(crate) struct Queue<E> {
 
 struct Slot<E> {
     at: (Moment, u64),
-    event: E,
+    /// Events are large, and the heap moves its slots about.
+    event: Box<E>,
 }
 
 impl<E> Queue<E> {
@@ -32,12 +33,13 @@ impl<E> Queue<E> {
     pub(crate) fn push(&mut self, at: Moment, event: E) {
         self.foreseen += 1;
         let at = (at, self.foreseen);
+        let event = Box::new(event);
         self.heap.push(Reverse(Slot { at, event }));
     }
 
     pub(crate) fn pop(&mut self) -> Option<(Moment, E)> {
         let Reverse(Slot { at, event }) = self.heap.pop()?;
-        Some((at.0, event))
+        Some((at.0, *event))
     }
 }
 
