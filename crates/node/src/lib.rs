@@ -52,6 +52,10 @@ mod error;
 mod history;
 mod limits;
 mod namespace;
+#[cfg(feature = "plant")]
+pub mod plant;
+#[cfg(not(feature = "plant"))]
+mod plant;
 mod rare;
 mod rest;
 mod slow;

@@ -22,7 +22,7 @@ mod queue;
 mod world;
 
 pub use checks::Violation;
-pub use mix::Mix;
+pub use mix::{Aim, Mix};
 pub use queue::SECOND;
 pub use world::{Report, Story, World};
 
@@ -32,15 +32,4 @@ pub use world::{Report, Story, World};
 /// What must not be.
 pub fn run(seed: u64) -> Result<Report, Violation> {
     World::new(Mix::draw(seed)).live()
-}
-
-/// Lives through a seed with a defect.
-///
-/// # Errors
-/// What must not be, and was noticed.
-#[cfg(feature = "plant")]
-pub fn run_planted(seed: u64, plant: plant::Plant) -> Result<Report, Violation> {
-    let mut mix = Mix::draw(seed);
-    mix.plant = Some(plant);
-    World::new(mix).live()
 }

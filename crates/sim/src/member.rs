@@ -1,17 +1,18 @@
 //! One node: its disk, its clock, and while it is up the node itself and its part in the cluster.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
 use ringwood_env::faulty::{CrashMode, FaultyDisk};
-use ringwood_env::{ManualClock, SeededRandom, UnixMillis};
+use ringwood_env::{Clock, ManualClock, SeededRandom, UnixMillis};
 use ringwood_lsm::Ticket;
 use ringwood_node::{
-    Cluster, Deferred, Fixed, Node, NodeConfig, NodeError, PeerReply, Site, reset_clock,
+    Cluster, Deferred, Fixed, Node, NodeConfig, NodeError, PeerReply, Site, Word, reset_clock,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Namespace, View};
-use ringwood_types::{NodeId, PartitionCount};
+use ringwood_types::{NodeId, PartitionCount, PartitionId};
 
 use crate::queue::{MILLI, Moment};
 
@@ -47,11 +48,13 @@ pub(crate) struct Member {
     pub(crate) leap_ms: i64,
     /// Its disk, or a copy of that, may know a time that has not come: that is taken back at each start.
     pub(crate) was_far_ahead: bool,
-    /// Its wall clock was wrong at some time.
-    pub(crate) has_leapt: bool,
+    /// Its wall clock was wrong at some time, or it has started more often than seconds have passed.
+    pub(crate) was_off_time: bool,
     /// The generations of its starts, and how many of them were before it got this disk.
     generations: Vec<u64>,
     on_other_disks: usize,
+    /// What it has last told others of each partition that it still has, from this disk.
+    pub(crate) said: BTreeMap<PartitionId, Word>,
     /// What waits for the disk.
     pub(crate) persisting: Vec<(Ticket, Waiting)>,
     pub(crate) disk_is_busy: bool,
@@ -130,9 +133,10 @@ impl Member {
             may_fail: false,
             leap_ms: 0,
             was_far_ahead: false,
-            has_leapt: false,
+            was_off_time: false,
             generations: Vec::new(),
             on_other_disks: 0,
+            said: BTreeMap::new(),
             persisting: Vec::new(),
             disk_is_busy: false,
             disk,
@@ -167,6 +171,7 @@ impl Member {
         let Some(cluster) = self.unless_faulty(cluster) else {
             return;
         };
+        self.was_off_time |= self.generations.last() >= Some(&(self.clock.wall() / 1000));
         self.generations.push(cluster.generation());
         self.up = Some(Up {
             node,
@@ -228,19 +233,24 @@ impl Member {
         self.config.engine.disk = Arc::new(disk.clone());
         self.disk = disk;
         self.is_rotten = false;
+        self.said.clear();
         self.on_other_disks = self.generations.len();
     }
 
     /// Whether it may take a start of its own for a later one: a disk that does not know of that one numbers the next by
-    /// the clock (`starts-2`), which was wrong for one of the two.
+    /// the clock (`starts-2`), and one of the two numbers is not the right time.
     pub(crate) fn may_be_superseded_by(&self, generation: u64) -> bool {
-        self.has_leapt && self.generations[..self.on_other_disks].contains(&generation)
+        self.was_off_time && self.generations[..self.on_other_disks].contains(&generation)
     }
 
     /// Others take all room that its disk has, or give it back.
     pub(crate) fn fill_disk(&mut self, is_full: bool) {
         self.may_fail |= is_full;
         self.disk.set_capacity(is_full.then_some(0));
+        if self.may_fail && !is_full {
+            // As its threads would: writes may be stopped for work that has failed, and then none brings that about.
+            self.work();
+        }
     }
 
     /// Writes out what is in memory, and flips a bit in some of its tables.

@@ -71,9 +71,24 @@ pub struct Mix {
     pub disk_max: Moment,
     /// Chance that one node's disk is a hundred times slower.
     pub slow_disk: f64,
+    /// What no seed draws: for tests that would need much luck.
+    pub aim: Option<Aim>,
     /// What is wrong with the nodes.
     #[cfg(feature = "plant")]
     pub plant: Option<crate::plant::Plant>,
+}
+
+/// Something rare that happens often.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Aim {
+    /// A node's power goes between minting a version and syncing it.
+    CrashBeforeSync,
+    /// It goes when the node has just said what it has seen.
+    CrashAfterWord,
+    /// Clients ask for counts again whatever they were told.
+    CountsRepeated,
+    /// A replica that is being filled asks for a page of a repair, too. Nodes put that off until they are filled.
+    RepairWhileFilled,
 }
 
 impl Mix {
@@ -145,6 +160,7 @@ impl Mix {
             keys_rest: random.chance(0.3),
             ttl: rate(&random, 0.35, 1.0),
             compact_every: often(&random, 0.3, SECOND, 20 * SECOND),
+            aim: None,
             #[cfg(feature = "plant")]
             plant: None,
         }

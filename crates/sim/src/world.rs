@@ -329,6 +329,8 @@ impl World {
     /// What must not be.
     pub fn live(mut self) -> Result<Report, Violation> {
         let seed = self.mix.seed;
+        #[cfg(feature = "plant")]
+        self.plant_in_nodes();
         self.live_on().map_err(|(invariant, what)| Violation {
             seed,
             invariant,

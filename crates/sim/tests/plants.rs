@@ -2,20 +2,30 @@
 //! tells how much luck it takes.
 #![allow(clippy::unwrap_used)]
 
+use ringwood_node::plant::Plant as Node;
 use ringwood_protocol::coordinator::plant::Plant as Coordinator;
 use ringwood_sim::plant::Plant;
-use ringwood_sim::run_planted;
+use ringwood_sim::{Mix, Violation, World};
 
 /// A defect, and how many seeds it may take. Of the coordinators' three need more luck than that, a thousand seeds and
 /// more: the smaller worlds of `ringwood_protocol` are for them.
-const PLANTS: [(Plant, u64); 12] = [
+const PLANTS: [(Plant, u64); 21] = [
     (Plant::AnswerBeforeSync, 200),
     (Plant::PartitionLeftOut, 200),
     (Plant::BoundIgnored, 200),
     (Plant::HintDropped, 200),
     (Plant::RangeSkipped, 200),
     (Plant::CleanedUpEarly, 200),
-    (Plant::ActorIgnored, 1000),
+    (Plant::ActorIgnored, 200),
+    (Plant::GapSeen, 200),
+    (Plant::TtlCountedAnew, 200),
+    (Plant::TtlShort, 200),
+    (Plant::TtlLong, 200),
+    (Plant::Node(Node::FenceIgnored), 200),
+    (Plant::Node(Node::ExpiredDropped), 200),
+    (Plant::Node(Node::AnyActorCounts), 500),
+    (Plant::Node(Node::SaidUnwritten), 200),
+    (Plant::Node(Node::AheadIgnored), 200),
     (Plant::Coordinator(Coordinator::OlderIgnored), 500),
     (Plant::Coordinator(Coordinator::MintedAgainBehind), 200),
     (Plant::Coordinator(Coordinator::AnswersCarried), 200),
@@ -23,12 +33,24 @@ const PLANTS: [(Plant, u64); 12] = [
     (Plant::Coordinator(Coordinator::FirstAnswerOnly), 200),
 ];
 
+/// What goes wrong with a defect, and not without it.
+fn find(seed: u64, plant: Plant) -> Option<Violation> {
+    let (sound, plant) = (plant.aimed_at(seed), Some(plant));
+    let planted = Mix {
+        plant,
+        ..sound.clone()
+    };
+    let found = World::new(planted).live().err()?;
+    World::new(sound).live().unwrap();
+    Some(found)
+}
+
 #[test]
 fn every_planted_defect_is_found() {
     let mut alive = Vec::new();
     let wanted = std::env::var("RINGWOOD_SIM_FINDS").map_or(1, |finds| finds.parse().unwrap());
     for (plant, budget) in PLANTS {
-        let finds = (0..budget).filter_map(|seed| run_planted(seed, plant).err());
+        let finds = (0..budget).filter_map(|seed| find(seed, plant));
         let told = finds
             .take(wanted)
             .inspect(|found| println!("{plant:?}: {found}"));

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use ringwood_node::Rare;
-use ringwood_sim::{Mix, SECOND, World, run};
+use ringwood_sim::{Aim, Mix, SECOND, World, run};
 
 fn seeds() -> u64 {
     let seeds = std::env::var("RINGWOOD_SIM_SEEDS");
@@ -63,4 +63,16 @@ fn what_has_expired_stays_when_a_clock_is_reset() {
     for seed in [160, 218, 234] {
         run(seed).unwrap();
     }
+}
+
+#[test]
+fn a_repair_that_comes_too_early_meets_the_purge_fence() {
+    let meets = |seed| {
+        let mut mix = Mix::draw(seed);
+        (mix.keys_rest, mix.audit_every, mix.wipe_every) = (true, SECOND, 30 * SECOND);
+        mix.aim = Some(Aim::RepairWhileFilled);
+        World::new(mix).live().unwrap();
+        Rare::PurgeFence.take_count() > 0
+    };
+    println!("seed {}", (0..200).position(meets).unwrap());
 }

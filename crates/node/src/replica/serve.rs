@@ -26,6 +26,7 @@ use crate::error::{NodeError, Outcome};
 use crate::limits::check_key;
 use crate::namespace::Namespace;
 use crate::node::{Node, Shared};
+use crate::plant::{Plant, is_planted};
 use crate::rare::sometimes;
 use crate::store::{Arrival, Arrived, Change, Drafted, NotTaken, Write, in_group};
 
@@ -435,7 +436,7 @@ impl Shared {
             return Ok(());
         };
         let here = replicas.epoch();
-        if epoch < here {
+        if epoch < here && !is_planted(Plant::FenceIgnored) {
             sometimes!(Fenced);
             return Err(NotTaken::Fenced(here));
         }

@@ -18,6 +18,7 @@ use super::partition_store::{Change, Deletes, PartitionStore, Write};
 use super::stored_key::StoredKey;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
+use crate::plant::{Plant, is_planted};
 use crate::rare::sometimes;
 
 /// One version of a key, as it is stored and as it travels.
@@ -69,6 +70,7 @@ fn is_near(time: Hlc, held: Hlc, skew: SkewTooLarge) -> bool {
 /// Whether something may be minted that was asked for in `epoch`, `here` being that of the partition (`serve-1`).
 pub(super) fn check_epoch(epoch: Epoch, here: Epoch) -> Result<(), NotTaken> {
     match epoch.cmp(&here) {
+        Ordering::Less if is_planted(Plant::FenceIgnored) => Ok(()),
         Ordering::Less => Err(NotTaken::Fenced(here)),
         Ordering::Equal => Ok(()),
         Ordering::Greater => Err(NotTaken::Ahead),
@@ -188,7 +190,7 @@ impl PartitionStore {
         let partition = writes[0].partition;
         let mut held = Hlc::ZERO;
         // INVARIANT ahead-1.
-        if minting.may_hold_later(now) {
+        if minting.may_hold_later(now) && !is_planted(Plant::AheadIgnored) {
             for write in writes {
                 held =
                     held.max(self.time_held(minting, namespace, (partition, write.key), tier)?);
@@ -332,7 +334,7 @@ impl PartitionStore {
         let mut minting = self.mint.lock(&[partition]);
         // INVARIANT serve-1, as above.
         let here = minting.stint(partition).epoch;
-        if epoch < here {
+        if epoch < here && !is_planted(Plant::FenceIgnored) {
             return Err(NotTaken::Fenced(here));
         }
         minting.expect(partition, epoch);

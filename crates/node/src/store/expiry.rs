@@ -8,6 +8,7 @@ use ringwood_lsm::ExpiryFilter;
 use ringwood_types::PartitionId;
 
 use super::stored_key::split;
+use crate::plant::{Plant, is_planted};
 
 /// The partitions that other nodes hold too.
 #[derive(Debug)]
@@ -30,6 +31,7 @@ impl ExpiryFilter for Elsewhere {
     fn may_forget(&self, key: &[u8], _deadline: UnixMillis) -> bool {
         let is_elsewhere = |at: PartitionId| self.0[at.index()].load(Ordering::Relaxed);
         split(key).is_none_or(|(_, partition, _)| !is_elsewhere(partition))
+            || is_planted(Plant::ExpiredDropped)
     }
 
     fn keeps_values(&self) -> bool {

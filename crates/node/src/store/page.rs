@@ -19,6 +19,7 @@ use super::seen::Known;
 use super::stored_key::{PREFIX_LEN, StoredKey};
 use crate::error::NodeError;
 use crate::namespace::Namespace;
+use crate::plant::{Plant, is_planted};
 
 /// A key of the system keyspace, for batches that are to change nothing.
 const NEVER_SET: &[u8] = b"never set";
@@ -72,7 +73,9 @@ impl PartitionStore {
         let mut batch = Batch::new();
         // With a delete it is taken on a full disk too: what is there can be read to others.
         batch.delete(self.system.id(), NEVER_SET)?;
-        told.known.write(&self.system, partition, &mut batch)?;
+        if !is_planted(Plant::SaidUnwritten) {
+            told.known.write(&self.system, partition, &mut batch)?;
+        }
         // INVARIANT page-1: it goes behind everything that was queued by now.
         let ticket = minting.submit(&self.db, &mut batch, Durability::Synced)?;
         Ok((told, ticket))

@@ -27,6 +27,7 @@ use super::seen::Seen;
 use super::stored_key::StoredKey;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
+use crate::plant::{Plant, is_planted};
 use crate::rare::sometimes;
 
 /// No write makes a key with several versions longer than this: as many replicas as there may be, that do so at the same
@@ -77,7 +78,9 @@ impl PartitionStore {
         namespace.check_alive()?;
         let key = StoredKey::new(namespace.id(), partition, key);
         let seen = minting.seen(partition);
-        if draft.actor.is_some_and(|actor| actor != seen.incarnation()) {
+        if draft.actor.is_some_and(|actor| actor != seen.incarnation())
+            && !is_planted(Plant::AnyActorCounts)
+        {
             return Err(NotTaken::Void);
         }
         // INVARIANT siblings-1.

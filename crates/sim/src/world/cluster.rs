@@ -9,15 +9,17 @@ use ringwood_node::{
     Fixed, HandOver, HandedOver, HandingOver, Inquiry, Join, Joined, Node, Propose, Proposed, Pull,
     Pulled, Stopped, Testimony, Words,
 };
+use ringwood_protocol::causality::Path;
 use ringwood_protocol::consensus::{Role, Status};
 use ringwood_protocol::handoff::Handed;
 use ringwood_protocol::membership::State;
 use ringwood_protocol::topology::{Command, NodeState, Partition, Refused, Topology};
-use ringwood_protocol::transfer::Failure;
+use ringwood_protocol::transfer::{Failure, Source};
 use ringwood_types::{NodeId, PartitionId};
 
 use super::{Event, Message, World};
 use crate::member::{Member, Newcomer, Up, Waiting};
+use crate::mix::Aim;
 use crate::queue::{MILLI, Moment, SECOND};
 
 /// How long somebody tries to change the cluster.
@@ -29,6 +31,8 @@ const NEWCOMERS_PATIENCE: Moment = 10 * SECOND;
 const PAUSE: Moment = 200 * MILLI;
 /// Bytes of a page of a partition: few, so that filling one takes several.
 const PAGE_LEN: u32 = 64;
+/// Of a page that no machine waits for.
+const NO_NUMBER: u64 = u64::MAX;
 
 /// What nodes say to each other about their cluster.
 #[derive(Clone)]
@@ -159,14 +163,12 @@ impl World {
                 number,
                 source,
                 path,
-            } => match node.next_page(partition, source.incarnation, path, PAGE_LEN) {
-                Ok(pull) => {
-                    let about = About::Page(partition, number, pull.clone());
-                    let to = self.address(at, source.node);
-                    self.inquire(at, to, about, Question::Pull(pull));
+            } => {
+                if path == Path::Full && self.hits(Aim::RepairWhileFilled, 0.3) {
+                    self.ask_for_page(at, &node, (partition, NO_NUMBER), source, Path::Fast);
                 }
-                Err(failure) => self.soon(at, paged(partition, number, Err(failure))),
-            },
+                self.ask_for_page(at, &node, (partition, number), source, path);
+            }
             Effect::AskWords { to, number, ask } => {
                 let to = if to == me {
                     Some(at)
@@ -197,6 +199,7 @@ impl World {
                 self.soon(at, Input::Purged(purged));
             }
             Effect::LetGo { partition } => {
+                self.members[at].said.remove(&partition);
                 let epoch = node.view().map(|view| view.epoch());
                 let gone = self.members[at].unless_faulty(node.let_go(partition)) == Some(true);
                 let applied = epoch.filter(|_| gone);
@@ -223,6 +226,24 @@ impl World {
             Effect::Unwell(unwell) => node.set_health(unwell),
             Effect::Decided { .. } | Effect::Addresses => {}
             Effect::Stopped(why) => self.stopped(at, why),
+        }
+    }
+
+    fn ask_for_page(
+        &mut self,
+        at: usize,
+        node: &Node,
+        (partition, number): (PartitionId, u64),
+        source: Source,
+        path: Path,
+    ) {
+        match node.next_page(partition, source.incarnation, path, PAGE_LEN) {
+            Ok(pull) => {
+                let about = About::Page(partition, number, pull.clone());
+                let to = self.address(at, source.node);
+                self.inquire(at, to, about, Question::Pull(pull));
+            }
+            Err(failure) => self.soon(at, paged(partition, number, Err(failure))),
         }
     }
 
@@ -327,6 +348,8 @@ impl World {
             }
             Question::Words(words) => {
                 if let Some(words) = self.members[at].unless_faulty(node.words(&words)) {
+                    self.note_said(at, &words);
+                    self.aim_crash(Aim::CrashAfterWord, at);
                     self.reply(at, ask, Answer::Words(words));
                 }
             }
@@ -458,6 +481,7 @@ impl World {
                 .push(self.now + SECOND, Event::Start { member: at });
         }
         self.tell(|| format!("n{at} is up"));
+        self.check_said(at);
         self.carry_out(at);
     }
 

@@ -27,7 +27,9 @@ impl World {
 
     /// What a put writes: its own number.
     pub(super) fn put(&self, id: OpId, key: Bytes) -> Put {
-        let seconds = self.lifetimes.seconds.get(&id);
+        let seconds = self.lifetimes.seconds.get(&id).copied();
+        #[cfg(feature = "plant")]
+        let seconds = seconds.map(|seconds| self.planted_ttl(seconds));
         Put {
             key,
             value: Bytes::copy_from_slice(&id.0.to_le_bytes()),

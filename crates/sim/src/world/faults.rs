@@ -8,6 +8,7 @@ use ringwood_types::NodeId;
 
 use super::{Event, FaultKind, World};
 use crate::history::{FIRST_KEPT, Kept, Kind};
+use crate::mix::Aim;
 use crate::queue::{MILLI, Moment, SECOND};
 
 /// A store follows such a leap, and its time stands still until it has come: that is over while all heals.
@@ -195,7 +196,7 @@ impl World {
         self.lifetimes.first_leap.get_or_insert(self.now);
         self.tell(|| format!("the clocks of {whose:?} leap by {by} ms, for {lasts} µs"));
         for member in &mut self.members[whose] {
-            (member.leap_ms, member.has_leapt) = (by, true);
+            (member.leap_ms, member.was_off_time) = (by, true);
         }
         self.queue.push(self.now + lasts, Event::SetClocks);
     }
@@ -292,6 +293,19 @@ impl World {
             0 => there.collect(),
             1 => there.take(1).collect(),
             _ => there.flat_map(|(a, b)| [(a, b), (b, a)]).collect(),
+        }
+    }
+
+    /// Whether what a world is aimed at happens this time.
+    pub(super) fn hits(&self, aim: Aim, chance: f64) -> bool {
+        self.mix.aim == Some(aim) && !self.healing && self.random.chance(chance)
+    }
+
+    /// The power may go at this very moment, and is back at once.
+    pub(super) fn aim_crash(&mut self, aim: Aim, member: usize) {
+        if self.hits(aim, 0.05) {
+            let down_for = MILLI;
+            self.queue.push(self.now, Event::Crash { member, down_for });
         }
     }
 

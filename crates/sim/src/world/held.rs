@@ -1,7 +1,7 @@
 //! Looks into replicas, at the moments when they may lose something: the next write of the key would hide it from clients.
 
 use ringwood_lsm::ReadOptions;
-use ringwood_node::{HandOver, HandedOver, KeyRequest, Node, PeerRequest, ReplicaRequest};
+use ringwood_node::{HandOver, HandedOver, KeyRequest, Node, PeerRequest, ReplicaRequest, Words};
 use ringwood_protocol::causality::Path;
 use ringwood_types::{Clock, Incarnation, Object, PartitionId, RecordHead, Routing};
 use ringwood_wire::Encoded;
@@ -63,6 +63,28 @@ impl World {
             }
         }
         None
+    }
+
+    pub(super) fn note_said(&mut self, at: usize, words: &Words) {
+        let words = words
+            .words
+            .iter()
+            .map(|word| (word.partition, word.clone()));
+        self.members[at].said.extend(words);
+    }
+
+    /// Invariant 11: others purge by what a replica says, so it has seen that after a crash too.
+    pub(super) fn check_said(&mut self, at: usize) {
+        let Some(node) = self.node(at) else { return };
+        for (&partition, word) in &self.members[at].said {
+            if let Ok(has) = node.next_page(partition, Incarnation::new(0), Path::Fast, 0)
+                && has.destination == word.witness.incarnation
+                && !has.seen.contains(&word.seen)
+            {
+                let what = format!("n{at} has said {word:?}, and has seen {:?}", has.seen);
+                self.broken.get_or_insert((11, what));
+            }
+        }
     }
 
     /// Invariant 14: hints go once this is answered, so their replica has seen what they bring.

@@ -57,7 +57,11 @@ impl World {
             && self.well.is_none()
             && self.random.chance(0.8)
         {
-            return (self.history.op(open).key, kind, kept.clone());
+            let again = Kept {
+                shown: None,
+                ..kept.clone()
+            };
+            return (self.history.op(open).key, kind, again);
         }
         let key = FIRST_KEPT + self.random.below(self.mix.keys);
         let kind = with_rests(&self.mix, self.now, key, kind);

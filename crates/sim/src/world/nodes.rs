@@ -1,13 +1,13 @@
 //! Messages between nodes, and what replicas make of them.
 
 use ringwood_lsm::Ticket;
-use ringwood_node::{ClusterInput as Input, Deferred, Node, PeerReply, Serving};
+use ringwood_node::{ClusterInput as Input, Deferred, Node, PeerReply, PeerRequest, Serving};
+use ringwood_types::Routing;
 
 use super::cluster::Letter;
-use super::{Event, Message, World};
+use super::{Event, Message, NAMESPACE, World};
 use crate::member::{CallId, Waiting};
-#[cfg(feature = "plant")]
-use crate::plant::Plant;
+use crate::mix::Aim;
 use crate::queue::Moment;
 
 impl World {
@@ -57,7 +57,12 @@ impl World {
                 request,
             } => {
                 let Some(node) = self.node(to) else { return };
+                let is_fenced = is_fenced(&node, &request);
                 let serving = node.serve(node.now(), request);
+                if is_fenced && let Serving::Persisting(_, reply) = &serving {
+                    let what = format!("n{to} answers {reply:?} for an earlier epoch");
+                    self.broken.get_or_insert((3, what));
+                }
                 self.serving(to, from, call, serving);
             }
             Message::Answer { call, answer } => {
@@ -89,8 +94,11 @@ impl World {
             Serving::Reply(reply) => self.answer(member, from, call, reply),
             Serving::Persisting(ticket, reply) => {
                 #[cfg(feature = "plant")]
-                if self.mix.plant == Some(Plant::AnswerBeforeSync) {
+                if self.is_hasty(&reply) {
                     self.answer(member, from, call, reply.clone());
+                }
+                if let PeerReply::Minted(_) = reply {
+                    self.aim_crash(Aim::CrashBeforeSync, member);
                 }
                 self.persist(member, ticket, Waiting::Reply(call, from, reply));
             }
@@ -196,4 +204,13 @@ impl World {
         let answer = node.mark(reply);
         self.send(member, from, Message::Answer { call, answer });
     }
+}
+
+/// Invariant 3: whether a key of the first namespace is asked for in an earlier epoch than the node has applied.
+fn is_fenced(node: &Node, request: &PeerRequest) -> bool {
+    let (PeerRequest::Key(asked), Some(view)) = (request, node.view()) else {
+        return false;
+    };
+    let (_, replicas) = view.route(&asked.key, Routing::WholeKey);
+    asked.namespace == NAMESPACE && asked.epoch < replicas.epoch()
 }

@@ -1,15 +1,57 @@
-//! What planted defects make of counts, hints and pages.
+//! What planted defects make of requests, hints and pages.
 
 use ringwood_lsm::{Batch, Durability};
-use ringwood_node::{HandOver, Node, Pull, Pulled};
+use ringwood_node::plant::plant;
+use ringwood_node::{
+    HandOver, KeyRequest, Node, Payload, PeerReply, PeerRequest, Pull, Pulled, ReplicaRequest,
+};
 use ringwood_protocol::causality::Path;
 use ringwood_types::{Incarnation, PartitionId};
 
 use super::World;
 use super::held::stored_key;
+use crate::history::OpId;
+use crate::member::wall;
 use crate::plant::Plant;
 
 impl World {
+    pub(super) fn plant_in_nodes(&self) {
+        plant(match self.mix.plant {
+            Some(Plant::Node(defect)) => Some(defect),
+            _ => None,
+        });
+    }
+
+    /// Whether an answer leaves before its sync.
+    pub(super) const fn is_hasty(&self, reply: &PeerReply) -> bool {
+        matches!(
+            (self.mix.plant, reply),
+            (Some(Plant::AnswerBeforeSync), _) | (Some(Plant::GapSeen), PeerReply::Minted(_))
+        )
+    }
+
+    pub(super) fn planted_ttl(&self, seconds: u64) -> u64 {
+        match self.mix.plant {
+            Some(Plant::TtlShort) => (seconds - 1).max(1),
+            Some(Plant::TtlLong) => seconds + 1,
+            _ => seconds,
+        }
+    }
+
+    pub(super) fn planted_question(&self, op: OpId, mut asked: PeerRequest) -> PeerRequest {
+        if self.mix.plant == Some(Plant::TtlCountedAnew)
+            && let PeerRequest::Key(KeyRequest { request, .. }) = &mut asked
+            && let ReplicaRequest::Mint { payload, .. } = request
+            && let Payload::Put {
+                deadline: Some(deadline),
+                ..
+            } = payload
+        {
+            *deadline += wall(self.now) - wall(self.history.op(op).began);
+        }
+        asked
+    }
+
     pub(super) fn planted_actor(&self, actor: Option<Incarnation>) -> Option<Incarnation> {
         actor.filter(|_| self.mix.plant != Some(Plant::ActorIgnored))
     }

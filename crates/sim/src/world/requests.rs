@@ -18,6 +18,7 @@ use super::{Call, Drive, Event, Message, NAMESPACE, Running, World, expiring, ke
 use crate::client;
 use crate::history::{Kind, OpId, Page, Told};
 use crate::member::CallId;
+use crate::mix::Aim;
 #[cfg(feature = "plant")]
 use crate::plant::Plant;
 use crate::queue::{MILLI, Moment};
@@ -149,6 +150,8 @@ impl World {
             self.minting.insert(call, op);
             self.note_deadline(op, &request);
         }
+        #[cfg(feature = "plant")]
+        let request = self.planted_question(op, request);
         self.calls.insert(call, Call { op, tag, from: at });
         self.queue
             .push(self.now + CALL_PATIENCE, Event::CallOver { call });
@@ -369,7 +372,8 @@ impl World {
         self.tell_op(op);
         if let Some(client) = self.waiting.iter().position(|one| *one == Some(op)) {
             self.waiting[client] = None;
-            let is_open = matches!(told, Told::Unknown | Told::Nothing);
+            let is_open = matches!(told, Told::Unknown | Told::Nothing)
+                || self.hits(Aim::CountsRepeated, 1.0);
             if is_open && self.history.op(op).kind == Kind::Count {
                 self.uncertain[client] = Some(op);
             }
