@@ -57,14 +57,6 @@ fn a_key_is_read_whose_tombstone_only_one_replica_still_has() {
     }
 }
 
-/// Its flush took what had expired for a delete: the replica had seen a write, and held nothing to tell others of it.
-#[test]
-fn what_has_expired_stays_when_a_clock_is_reset() {
-    for seed in [160, 218, 234] {
-        run(seed).unwrap();
-    }
-}
-
 #[test]
 fn a_repair_that_comes_too_early_meets_the_purge_fence() {
     let meets = |seed| {

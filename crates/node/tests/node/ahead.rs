@@ -83,3 +83,27 @@ fn ahead_2_a_wrong_time_stays_with_its_key() {
         assert_eq!(answer, PeerReply::Failed(Failure::Refused));
     }
 }
+
+/// Other replicas may lack it, and would go on showing what it has replaced.
+#[test]
+fn what_has_expired_stays_when_a_clock_is_reset() {
+    let mut cluster = Cluster::replicas(3, 0);
+    let expiring = Payload::Put {
+        value: "value".into(),
+        content_type: String::new(),
+        deadline: Some(START + 1000),
+    };
+    let version = cluster.mint(0, b"key", expiring);
+    cluster.nodes[0].pass(600);
+    cluster.mint(0, b"other", Payload::Delete);
+    cluster.nodes[0].stop();
+    cluster.nodes[0].clock.set_wall(START + 2000);
+    assert!(
+        reset_clock(&cluster.nodes[0].config.engine)
+            .unwrap()
+            .taken_back
+    );
+    cluster.nodes[0].start();
+    cluster.tell_all();
+    assert_eq!(cluster.version(0, "key"), version);
+}
