@@ -42,8 +42,8 @@ pub(crate) struct Member {
     pub(crate) disk_is_slow: bool,
     /// Bits of its tables have flipped.
     pub(crate) is_rotten: bool,
-    /// Its disk was full, or rotten, at some time: otherwise nothing may fail there.
-    may_fail: bool,
+    /// Its disk was full or rotten, or a record spoiled, at some time: otherwise nothing may fail there.
+    pub(crate) may_fail: bool,
     /// By how much its wall clock has leapt.
     pub(crate) leap_ms: i64,
     /// Its disk, or a copy of that, may know a time that has not come: that is taken back at each start.

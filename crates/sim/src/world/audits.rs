@@ -60,6 +60,7 @@ impl World {
 
     fn spoil(&mut self, at: usize, key: &[u8], mut record: Vec<u8>) {
         self.report.spoiled += 1;
+        self.members[at].may_fail = true;
         self.tell(|| format!("n{at} loses {} without a sign", key.escape_ascii()));
         let engine = self.members[at].serving().expect("it holds it").engine();
         let data = engine.keyspace("data").expect("a node's").id();
