@@ -311,12 +311,17 @@ fn two_long_siblings_do_not_end_all_repairs() {
     for at in 0..2 {
         let world = &cluster.nodes[at];
         let node = world.node().clone();
-        let request = Request::Put {
+        let request = |len| Request::Put {
             namespace: world.namespace("all"),
-            put: put("key", vec![7; 8 << 20]),
+            put: put("key", vec![7; len]),
             durability: None,
         };
-        let Step::Replicated(step) = node.step(node.now(), Consistency::default(), request) else {
+        let refused = world.ask(request(8 << 20));
+        let Err(ringwood_node::NodeError::ValueTooLarge { limit, .. }) = refused else {
+            panic!("no replica is asked for what none takes: {refused:?}");
+        };
+        let Step::Replicated(step) = node.step(node.now(), Consistency::default(), request(limit))
+        else {
             panic!("it has replicas");
         };
         let mut coordinator = step.begin(Time::ZERO, until);
