@@ -23,7 +23,7 @@ const PLANTS: [(Plant, u64); 21] = [
     (Plant::TtlLong, 200),
     (Plant::Node(Node::FenceIgnored), 200),
     (Plant::Node(Node::ExpiredDropped), 200),
-    (Plant::Node(Node::AnyActorCounts), 500),
+    (Plant::Node(Node::AnyActorCounts), 1000),
     (Plant::Node(Node::SaidUnwritten), 200),
     (Plant::Node(Node::AheadIgnored), 200),
     (Plant::Coordinator(Coordinator::OlderIgnored), 500),
