@@ -29,7 +29,7 @@ use crate::scan::Parked;
 use crate::slow::{Slow, Work};
 use crate::starts::Starts;
 use crate::statistics::{Counters, NodeStatistics};
-use crate::store::{Elsewhere, Mint, PartitionStore, Stint};
+use crate::store::{Elsewhere, Mint, PartitionStore, Remembered, Stint};
 use crate::welcome::Welcome;
 
 pub(crate) const SYSTEM: &str = "system";
@@ -113,10 +113,18 @@ impl Node {
         engine
             .expiry_filters
             .insert(DATA.into(), Arc::<Elsewhere>::clone(&elsewhere));
+        let counts = Arc::new(Remembered::from_now(&engine.clock));
+        engine
+            .expiry_filters
+            .insert(SYSTEM.into(), Arc::<Remembered>::clone(&counts));
         let db = Db::open(engine)?;
         tell(db.open_report());
         check_keyspaces(&db, &config.engine.path)?;
-        let system = open_keyspace(&db, SYSTEM, KeyspaceOptions::default())?;
+        let system = KeyspaceOptions {
+            expiry_filter: Some(counts),
+            ..KeyspaceOptions::default()
+        };
+        let system = open_keyspace(&db, SYSTEM, system)?;
         let data = KeyspaceOptions {
             expiry_filter: Some(Arc::<Elsewhere>::clone(&elsewhere)),
             ..config.data.clone()

@@ -13,7 +13,8 @@ use crate::store;
 #[must_use]
 pub fn expiry_filters() -> BTreeMap<String, Arc<dyn ExpiryFilter>> {
     let filter: Arc<dyn ExpiryFilter> = Arc::new(store::Elsewhere::default());
-    BTreeMap::from([(DATA.into(), filter)])
+    let counts = Arc::new(store::Remembered::default());
+    BTreeMap::from([(DATA.into(), filter), (SYSTEM.into(), counts)])
 }
 
 /// Takes the time of a node's directory back to what the machine's clock says, where a wrong clock was

@@ -27,7 +27,7 @@ mod stored_key;
 pub(crate) use arrival::{Arrival, Arrived, NotTaken};
 pub(crate) use compare::{Comparing, Comparison};
 pub use entry::Entry;
-pub(crate) use expiry::Elsewhere;
+pub(crate) use expiry::{Elsewhere, Remembered};
 pub(crate) use lead::Heard;
 pub(crate) use mint::{Mint, Stint, in_group, take_time_back};
 pub(crate) use page::Told;

@@ -63,3 +63,8 @@ fn every_planted_defect_is_found() {
         "these live through their seeds: {alive:?}"
     );
 }
+
+#[test]
+fn a_start_with_a_clock_ahead_forgets_no_counts() {
+    World::new(Plant::ActorIgnored.aimed_at(73)).live().unwrap();
+}

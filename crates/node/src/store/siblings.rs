@@ -36,7 +36,7 @@ pub(crate) const LEN_MAX: usize = MAX_VALUE_LEN / (REPLICAS_MAX + 2);
 
 const COUNTED: &[u8] = b"counted/";
 /// How long the ids of what was counted are remembered.
-const REMEMBERED_MS: u64 = 60 * 60 * 1000;
+pub(super) const REMEMBERED_MS: u64 = 60 * 60 * 1000;
 
 /// A version that has no name yet: whoever mints it gives it one.
 #[derive(Clone, Debug, PartialEq, Eq)]
