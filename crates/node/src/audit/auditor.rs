@@ -55,6 +55,8 @@ pub struct Auditor {
     tree: Tree,
     /// Keys that differ, and were not looked at yet.
     suspects: BTreeSet<KeyAt>,
+    /// Those that are looked at a second time: a write or a purge came between verdict and mend.
+    put_off: BTreeSet<KeyAt>,
     /// Those that are being looked at, and what this node knew before it did.
     cases: Vec<Case>,
     told: Told,
@@ -147,6 +149,7 @@ impl Node {
             },
             tree,
             suspects: BTreeSet::new(),
+            put_off: BTreeSet::new(),
             cases: Vec::new(),
             told: self.shared.store.told(partition),
             awaits: Awaits::Leaves,
@@ -290,6 +293,10 @@ impl Auditor {
             if is_mended.map_err(failed_here)? {
                 self.found.mended += 1;
                 node.counters.keys_mended.add(1);
+            } else if self.put_off.insert(case.place.clone()) {
+                self.suspects.insert(case.place);
+            } else {
+                return Err(Failure::Void); // so the audit stays due
             }
         }
         Ok(())

@@ -124,6 +124,27 @@ fn audit_1_one_key_in_a_thousand_is_mended_for_less_than_twice_its_bytes() {
     assert!(found.moved <= 2 * differing && again.moved < 1000);
 }
 
+/// Seed 879: it waited for the next day's audit.
+#[test]
+fn a_mend_that_a_purge_has_put_off_is_made_all_the_same() {
+    for moment in 1..=10 {
+        let cluster = Cluster::filled(20, 10);
+        let right = cluster.content(0);
+        cluster.write_to_all(&Payload::Delete);
+        for (key, _) in &right {
+            cluster.spoil(0, key, None);
+        }
+        let mut asked = 0;
+        cluster.audit(|_| {
+            asked += 1;
+            if asked == moment {
+                cluster.purge_at(&[0]);
+            }
+        });
+        assert!(cluster.content(0) == right, "at question {moment}");
+    }
+}
+
 #[test]
 fn a_purge_goes_on_behind_its_first_span() {
     let cluster = Cluster::filled(600, 10_000);
