@@ -35,6 +35,7 @@ mod older;
 mod proposals;
 mod purges;
 mod repairs;
+mod reports;
 mod seam;
 mod settling;
 mod voters;
@@ -52,11 +53,10 @@ use ringwood_protocol::topology::{
     Command, CommandId, Namespace, NewNode, NodeState, Outcome, Refused, Settings, Topology, View,
 };
 use ringwood_protocol::transfer;
-use ringwood_types::{NamespaceId, NodeId, PartitionId};
+use ringwood_types::{NamespaceId, NodeId};
 
 use crate::metadata::{self, Decided, Metadata};
 use crate::node::Node;
-use crate::report::{Backlog, Fill, Report};
 use crate::starts::Starts;
 use crate::welcome::Welcome;
 
@@ -290,41 +290,6 @@ impl Cluster {
     /// All others, as this node sees them.
     pub fn members(&self) -> impl Iterator<Item = MemberView> + '_ {
         self.detector.members()
-    }
-
-    /// How this node is, for whoever asks.
-    #[must_use]
-    pub fn report(&self, now: Time) -> Report {
-        let fill = |(partition, progress): (PartitionId, transfer::Progress)| Fill {
-            partition,
-            len: progress.len,
-            rate: meter::rate(progress.len, now.since(progress.since)),
-            left: progress.left,
-        };
-        Report {
-            trouble: self.trouble(),
-            fills: self.moves.progress().map(fill).collect(),
-            usage: self.node.usage(),
-            data_len: self.node.data_len(),
-            backlog: self.backlog(now),
-            filled: self.moves.meter.read(now),
-            epoch: self.node.view().map(|view| view.epoch()),
-        }
-    }
-
-    /// What is left for this node to do until replicas are the same.
-    #[must_use]
-    pub fn backlog(&self, now: Time) -> Backlog {
-        let (hints, seconds) = (self.node.hints_waiting(), |age: Duration| age.as_secs());
-        Backlog {
-            hints: hints.count,
-            hint_len: hints.len,
-            hints_dropped: hints.dropped,
-            keys_disputed: self.keys_disputed(),
-            hint_age: hints.age(self.node.now()).map(seconds),
-            repair_age: self.repair_age(now).map(seconds),
-            audit_age: self.audit_age(now).map(seconds),
-        }
     }
 
     /// Why nobody is given up at the moment, if that is so.

@@ -9,6 +9,8 @@
 //! Nothing here reads a clock, draws from anywhere but the seed, or starts a thread: a seed that fails,
 //! fails again.
 
+#[cfg(feature = "plant")]
+mod aim;
 mod checks;
 mod client;
 mod history;

@@ -1,11 +1,7 @@
 //! Defects planted on purpose, which show that worlds find what they are there for.
 
-use ringwood_node::ConflictPolicy;
 use ringwood_node::plant::Plant as NodePlant;
 use ringwood_protocol::coordinator::plant::Plant as CoordinatorPlant;
-
-use crate::mix::{Aim, Mix};
-use crate::queue::SECOND;
 
 /// A defect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,27 +32,4 @@ pub enum Plant {
     Node(NodePlant),
     /// A coordinator's.
     Coordinator(CoordinatorPlant),
-}
-
-impl Plant {
-    /// The world of a seed, with much of what it takes for the defect to show. It is not planted yet.
-    #[must_use]
-    pub fn aimed_at(self, seed: u64) -> Mix {
-        let mut mix = Mix::draw(seed);
-        match self {
-            Self::GapSeen => mix.aim = Some(Aim::CrashBeforeSync),
-            Self::TtlCountedAnew | Self::TtlShort | Self::TtlLong => mix.ttl = 1.0,
-            Self::Node(NodePlant::ExpiredDropped) => (mix.ttl, mix.compact_every) = (1.0, SECOND),
-            Self::Node(NodePlant::SaidUnwritten) => mix.aim = Some(Aim::CrashAfterWord),
-            Self::Node(NodePlant::AheadIgnored) => mix.leap_every = 5 * SECOND,
-            Self::ActorIgnored | Self::Node(NodePlant::AnyActorCounts) => {
-                (mix.kept, mix.wipe_every) = (ConflictPolicy::PnCounter, SECOND);
-                mix.aim = Some(Aim::CountsRepeated);
-            }
-            // With times to live nodes make the coordinators, which have no defect.
-            Self::Coordinator(_) => mix.ttl = 0.0,
-            _ => {}
-        }
-        mix
-    }
 }

@@ -21,6 +21,7 @@ use ringwood_types::{
 };
 
 use super::arrival::{Arrival, Arrived, NotTaken, check_epoch};
+use super::expiry::REMEMBERED_MS;
 use super::partition_store::PartitionStore;
 use super::purge::Stable;
 use super::seen::Seen;
@@ -35,8 +36,6 @@ use crate::rare::sometimes;
 pub(crate) const LEN_MAX: usize = MAX_VALUE_LEN / (REPLICAS_MAX + 2);
 
 const COUNTED: &[u8] = b"counted/";
-/// How long the ids of what was counted are remembered.
-pub(super) const REMEMBERED_MS: u64 = 60 * 60 * 1000;
 
 /// A version that has no name yet: whoever mints it gives it one.
 #[derive(Clone, Debug, PartialEq, Eq)]
