@@ -82,7 +82,8 @@ fn a_time_that_others_were_told_is_not_gone_behind_after_a_restart() {
     let (store, then) = (&node.shared.store, node.now() + 30_000);
     // As of a write that was not taken.
     store.mint.lock(&[PARTITION]).version(PARTITION, then);
-    let (told, _) = store.say(PARTITION).unwrap();
+    let (told, ticket) = store.say(PARTITION).unwrap();
+    store.db().finish(ticket).unwrap();
     node.close().unwrap();
     assert!(open(&directory).shared.store.latest_time() >= told.hybrid);
 }
