@@ -35,7 +35,7 @@ fn what_must_hold_holds_after_every_command() {
         refused.extend(history.refused());
     }
     // Rare ones were reached too: all kinds of commands.
-    assert_eq!(applied.len(), 30, "{applied:?}");
+    assert_eq!(applied.len(), 31, "{applied:?}");
     assert!(refused.len() >= 22, "{refused:?}");
 }
 

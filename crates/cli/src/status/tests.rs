@@ -371,11 +371,11 @@ fn a_cluster_says_who_needs_attention_first() {
     let lines = page(&now, None, 120);
     let expected = [
         "cluster     1 of 2 nodes are healthy, 154 of 256 partitions have fewer than 3 replicas",
-        "7 to move",
+        "            7 to move",
         "  n2        down        154 partitions  for 42 s: silent for 35.0 s, says n1",
     ];
     let at = lines.iter().position(|line| line.starts_with("cluster"));
-    assert_eq!(lines[at.unwrap()..][..2], expected, "{lines:#?}");
+    assert_eq!(lines[at.unwrap()..][..3], expected, "{lines:#?}");
     page(&now, None, 80);
     assert!(!text(&now, None, 80).contains("accept-loss"));
     now.members[0].trouble = Some("its disk is full".to_owned());

@@ -95,7 +95,7 @@ fn handshake_1_two_members_meet() {
             meet(with(1), Some(NodeId::new(2)), with(2)).unwrap();
         assert_eq!(seen_by_dialler.identity, node(2).identity);
         assert_eq!(seen_by_other.identity, node(1).identity);
-        assert_eq!((seen_by_dialler.version, seen_by_other.version), (1, 1));
+        assert_eq!((seen_by_dialler.version, seen_by_other.version), (2, 2));
     }
 }
 
@@ -392,8 +392,8 @@ fn a_hello_is_this_to_the_byte() {
         hex,
         concat!(
             "5257000051000000010001000000000000000000f1395fc6",
-            "0107010001000b00000000000000000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f026e31076e313a37343130",
-            "eeffc0000000000000000000000000000100000000000000d6f9c96a2cc80bc0",
+            "0107020002000b00000000000000000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f026e31076e313a37343130",
+            "eeffc00000000000000000000000000001000000000000000fd9094493bd7d17",
         )
     );
     let frame = Decoder::new(PAYLOAD_LEN_MAX).feed(&mut &stream[..]);
