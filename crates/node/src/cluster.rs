@@ -464,7 +464,8 @@ impl Cluster {
             self.settings = settings;
             let tuning = membership::Input::Tune(founding::tuning(&settings));
             self.detector.handle(now, tuning);
-            self.node.shared.hints.set(&settings); // Anew: what is owed at a low rate would hold up a higher one.
+            self.node.shared.hints.set(&settings);
+            // Anew: what is owed at a low rate would hold up a higher one.
             self.throttle = transfer::Throttle::new(now, settings.streaming_throughput);
             let throughput = handoff::Input::Throughput(settings.streaming_throughput);
             self.tell_handoff(now, throughput);

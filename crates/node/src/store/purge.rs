@@ -109,12 +109,13 @@ impl PartitionStore {
             return Ok(false);
         }
         let mut is_empty = true;
-        self.walk(namespaces, partition, None, &self.db.snapshot(), |_, _| {
+        // What cannot be read goes too.
+        let read = self.walk(namespaces, partition, None, &self.db.snapshot(), |_, _| {
             is_empty = false;
             Ok::<_, NodeError>(ControlFlow::Break(()))
-        })?;
+        });
         let known = minting.seen(partition).known();
-        if is_empty && known.emptied() == *known {
+        if read.is_ok() && is_empty && known.emptied() == *known {
             return Ok(true); // every start asks again
         }
         let mut batch = Batch::new().essential();
