@@ -93,13 +93,12 @@ fn check_absent(
     };
     let explains = |(_, &id): (&Version, &OpId)| {
         let op = history.op(id);
-        op.key == read.key
-            && (op.kind == Kind::Delete || lifetimes.may_be_over(op, read))
+        (op.kind == Kind::Delete || lifetimes.may_be_over(op, read))
             && Some(op.began) <= read.ended
             && op.told != Told::NotApplied
     };
     let from = version(&last).expect("it was acknowledged");
-    match history.minted.range(from..).any(explains) {
+    match history.versions(read.key).range(from..).any(explains) {
         true => Ok(()),
         false => Err((
             invariant,
@@ -118,12 +117,16 @@ fn check_read(
     let Some(found) = found else {
         return check_absent(history, lifetimes, read, 1);
     };
-    let Some(source) = history.minted.get(&found).map(|&id| history.op(id)) else {
-        return Err((7, format!("{read:?} found {found}, which nobody minted")));
+    let Some(source) = history
+        .versions(read.key)
+        .get(&found)
+        .map(|&id| history.op(id))
+    else {
+        return Err((
+            7,
+            format!("{read:?} found {found}, which nobody minted for it"),
+        ));
     };
-    if source.key != read.key {
-        return Err((1, format!("{read:?} found another key's {source:?}")));
-    }
     if source.told == Told::NotApplied {
         return Err((18, format!("{read:?} found {source:?}")));
     }

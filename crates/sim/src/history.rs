@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use ringwood_types::{Incarnation, Version};
+use ringwood_types::{Dot, Incarnation, PartitionId, Version};
 
 use crate::queue::Moment;
 
@@ -137,11 +137,19 @@ pub(crate) struct History {
     pub(crate) pages: BTreeMap<OpId, Page>,
     /// Requests for keys where concurrent writes stay.
     pub(crate) kept: BTreeMap<OpId, Kept>,
-    /// Which write each version names. One write may have several: it was minted again.
-    pub(crate) minted: BTreeMap<Version, OpId>,
+    /// Which write each version of each key names. One write may have several: it was minted again.
+    pub(crate) minted: BTreeMap<u64, BTreeMap<Version, OpId>>,
+    /// Each partition counts its own, so keys of two may have the same version.
+    pub(crate) dots: BTreeMap<(PartitionId, Dot), OpId>,
 }
 
 impl History {
+    /// The writes of a key, by their versions.
+    pub(crate) fn versions(&self, key: u64) -> &BTreeMap<Version, OpId> {
+        static NONE: BTreeMap<Version, OpId> = BTreeMap::new();
+        self.minted.get(&key).unwrap_or(&NONE)
+    }
+
     /// Names the next request.
     pub(crate) fn next(&self) -> OpId {
         OpId(self.ops.len() as u64)

@@ -496,7 +496,7 @@ impl World {
         report.lived = self.now;
         report.requests = self.history.ops.len() as u64;
         let mut minted = BTreeMap::<OpId, u64>::new();
-        for &op in self.history.minted.values() {
+        for &op in self.history.dots.values() {
             *minted.entry(op).or_default() += 1;
         }
         report.minted_again = minted.values().filter(|&&times| times > 1).count() as u64;

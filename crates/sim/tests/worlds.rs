@@ -57,6 +57,12 @@ fn a_key_is_read_whose_tombstone_only_one_replica_still_has() {
     }
 }
 
+/// Both were ahead, and the dots of two partitions had the same count.
+#[test]
+fn keys_of_two_partitions_may_have_the_same_version() {
+    run(9030).unwrap();
+}
+
 #[test]
 fn a_repair_that_comes_too_early_meets_the_purge_fence() {
     let meets = |seed| {

@@ -39,7 +39,7 @@ impl World {
         let found = data.get_with(&stored_key(partition, key), &options).ok()?;
         let deadline = found.as_ref().and_then(|found| found.deadline);
         let held = found.map(|found| RecordHead::decode(&found.value).expect("a record").version);
-        if let Some(op) = held.and_then(|held| self.history.minted.get(&held))
+        if let Some(op) = held.and_then(|held| self.history.versions(key).get(&held))
             && let given = self.lifetimes.deadlines.get(op).copied()
             && given != deadline
         {
@@ -48,10 +48,10 @@ impl World {
                 format!("holds {op:?} until {deadline:?}, not {given:?}"),
             ));
         }
-        let minted = self.history.minted.iter().rev();
+        let minted = self.history.versions(key).iter().rev();
         for (&version, &op) in minted.take_while(|(version, _)| Some(**version) > held) {
             let op = self.history.op(op);
-            if op.key != key || !seen.covers(version.dot) {
+            if !seen.covers(version.dot) {
                 continue;
             }
             let dies = op.kind == Kind::Delete || self.lifetimes.seconds.contains_key(&op.id);

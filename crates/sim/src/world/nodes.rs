@@ -2,10 +2,11 @@
 
 use ringwood_lsm::Ticket;
 use ringwood_node::{ClusterInput as Input, Deferred, Node, PeerReply, PeerRequest, Serving};
-use ringwood_types::Routing;
+use ringwood_types::{Routing, Version};
 
 use super::cluster::Letter;
-use super::{Event, Message, NAMESPACE, World};
+use super::{Event, Message, NAMESPACE, World, key_name};
+use crate::history::OpId;
 use crate::member::{CallId, Waiting};
 use crate::mix::Aim;
 use crate::queue::Moment;
@@ -81,13 +82,32 @@ impl World {
         member.up.as_ref().map(|up| up.node.clone())
     }
 
+    /// Invariant 7: a dot names one write for ever.
+    fn note_minted(&mut self, member: usize, op: OpId, version: Version) {
+        let key = self.history.op(op).key;
+        let versions = self.history.minted.entry(key).or_default();
+        versions.insert(version, op);
+        let Some(view) = self.members[member]
+            .up
+            .as_ref()
+            .and_then(|up| up.node.view())
+        else {
+            return;
+        };
+        let (partition, _) = view.route(&key_name(key), Routing::WholeKey);
+        if let Some(other) = self.history.dots.insert((partition, version.dot), op) {
+            let what = format!("n{member} gives {op:?} the dot of {other:?}: {version:?}");
+            self.broken.get_or_insert((7, what));
+        }
+    }
+
     pub(super) fn serving(&mut self, member: usize, from: usize, call: CallId, serving: Serving) {
         // Also where nobody hears of it, for want of power: it may be on the disk.
         if let Serving::Reply(reply) | Serving::Persisting(_, reply) = &serving
             && let PeerReply::Minted(version) = reply
             && let Some(op) = self.minting.remove(&call)
         {
-            self.history.minted.insert(*version, op);
+            self.note_minted(member, op, *version);
         }
         let is_early = matches!(serving, Serving::Early(_));
         match serving {
