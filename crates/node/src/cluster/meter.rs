@@ -33,6 +33,12 @@ impl Meter {
         self.filled.len += len;
     }
 
+    /// One that was counted lacks something after all, and will be counted again.
+    pub(super) fn reopened(&mut self, len: u64) {
+        self.filled.partitions = self.filled.partitions.saturating_sub(1);
+        self.filled.len = self.filled.len.saturating_sub(len);
+    }
+
     /// Nothing moves.
     pub(super) fn rest(&mut self, now: Time) {
         if self

@@ -199,6 +199,7 @@ impl Cluster {
                 && self.is_safe_elsewhere(at)
                 && self.moves.letting_go.insert(partition)
             {
+                tracing::info!(%partition, "what is left of a partition that others hold is removed");
                 self.effects.push_back(Effect::LetGo { partition });
             }
         }
@@ -243,7 +244,9 @@ impl Cluster {
         let filling = self.moves.filling.get_mut(&partition);
         if let Some(filling) = filling.filter(|filling| filling.since == since) {
             if filling.transfer.turn_to(&task) {
-                filling.sources = None;
+                if filling.sources.take().is_some() {
+                    self.moves.meter.reopened(filling.transfer.progress().len);
+                }
                 self.repairs.give_way(partition);
                 self.carry_on(partition);
             }
