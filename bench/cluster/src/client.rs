@@ -18,7 +18,7 @@ impl Client {
     /// To a node that is given up when it says nothing for so long.
     pub(crate) fn connect(program: Program, node: SocketAddr, patience: Duration) -> Result<Self> {
         Ok(match program {
-            Program::Ringwood => Self::Ringwood(Http::connect(node, patience)?),
+            Program::Ringwood | Program::Single => Self::Ringwood(Http::connect(node, patience)?),
             Program::Etcd => Self::Etcd(Grpc::connect(node, patience)?),
         })
     }
@@ -50,8 +50,7 @@ impl Client {
             let cluster: serde_json::Value =
                 serde_json::from_slice(&http.ask("GET", "/v1/cluster", b"")?)?;
             let counts = ["partitions_under_replicated", "rebuilding", "moves"];
-            // A node alone lacks replicas for good.
-            let is_whole = nodes == 1 || counts.iter().all(|count| cluster[count] == 0);
+            let is_whole = counts.iter().all(|count| cluster[count] == 0);
             ensure!(
                 is_whole && cluster["nodes"]["healthy"] == nodes,
                 "{cluster}"

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use crate::client::Client;
+use crate::http::Http;
 
 const NODES: usize = 3;
 /// How long they may take until they are one.
@@ -19,6 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Program {
     Ringwood,
+    /// Ringwood as it was before it knew of others.
+    Single,
     Etcd,
 }
 
@@ -55,6 +58,10 @@ impl Cluster {
             match program {
                 Program::Ringwood => {
                     ringwood(&mut command, at, &cluster.addresses, &peers, directory)
+                }
+                Program::Single => {
+                    command.args(["serve", "--listen", &cluster.addresses[at].to_string()]);
+                    command.arg("--data-dir").arg(directory.join("single"));
                 }
                 Program::Etcd => etcd(&mut command, at, &cluster.addresses, &peers, directory),
             }
@@ -93,12 +100,26 @@ impl Cluster {
         Ok(Duration::from_millis(10 * ticks))
     }
 
+    /// The sum of a metric over all nodes.
+    pub(crate) fn count(&self, metric: &str) -> Result<f64> {
+        let of = |&address| -> Result<f64> {
+            let page = Http::connect(address, PATIENCE)?.ask("GET", "/metrics", b"")?;
+            let mut lines = str::from_utf8(&page)?.lines();
+            let count = lines.find_map(|line| line.strip_prefix(metric));
+            Ok(count.context("there is no such metric")?.trim().parse()?)
+        };
+        self.addresses.iter().map(of).sum()
+    }
+
     fn until_whole(&self) -> Result<()> {
         let begun = Instant::now();
         let works = |node| -> Result<()> {
             let mut client = self.connect(node, Duration::from_secs(5))?;
             client.put("ready", b"yes")?;
-            client.whole(self.nodes.len())
+            match self.nodes.len() {
+                1 => Ok(()),
+                nodes => client.whole(nodes),
+            }
         };
         while let Some(error) = (0..self.nodes.len()).find_map(|node| works(node).err()) {
             ensure!(

@@ -34,8 +34,11 @@ impl Http {
         }
         let mut body = vec![0; len];
         self.0.read_exact(&mut body)?;
-        let shown = String::from_utf8_lossy(&body);
-        ensure!(status.starts_with("HTTP/1.1 2"), "{status}{shown}");
+        ensure!(
+            status.starts_with("HTTP/1.1 2"),
+            "{status}{}",
+            String::from_utf8_lossy(&body)
+        );
         Ok(body)
     }
 

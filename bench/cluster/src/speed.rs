@@ -1,6 +1,6 @@
 //! Puts and gets of 1 KiB, as quickly as they go, at Ringwood and etcd in turn.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -17,7 +17,7 @@ pub(crate) struct Arguments {
     /// Seconds of puts, and then of gets, of each in each round.
     #[arg(long, default_value_t = 8)]
     seconds: u64,
-    /// Connections, over all three nodes, with one request each.
+    /// Connections, over all nodes, with one request each.
     #[arg(long, default_value_t = 64)]
     connections: usize,
     /// Keys that are written and read.
@@ -25,7 +25,10 @@ pub(crate) struct Arguments {
     keys: u64,
     /// The other program.
     #[arg(long, default_value = "etcd")]
-    etcd: std::path::PathBuf,
+    etcd: PathBuf,
+    /// Instead: a cluster of one, beside this `ringwood` from before there were clusters.
+    #[arg(long, conflicts_with = "etcd")]
+    single: Option<PathBuf>,
 }
 
 /// What is done.
@@ -45,9 +48,13 @@ struct Row {
 
 /// Prints a table, for `docs/benchmarks.md`.
 pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) -> Result<()> {
+    let (other, other_binary, nodes) = match &arguments.single {
+        Some(single) => (Program::Single, single, 1),
+        None => (Program::Etcd, &arguments.etcd, 3),
+    };
     let clusters = [
-        Cluster::start(Program::Ringwood, binary, directory)?,
-        Cluster::start(Program::Etcd, &arguments.etcd, directory)?,
+        Cluster::start_with(Program::Ringwood, binary, directory, nodes, &[])?,
+        Cluster::start_with(other, other_binary, directory, nodes, &[])?,
     ];
     for cluster in &clusters {
         load::fill(cluster, arguments.connections, arguments.keys)?;
@@ -63,7 +70,7 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
     }
     println!("{}, medians of {} rounds\n", machine(), arguments.rounds);
     println!(
-        "| {} connections | Ringwood | etcd | |",
+        "| {} connections | Ringwood | {other:?} | |",
         arguments.connections
     );
     println!("|---|---|---|---|");
@@ -83,6 +90,12 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
             );
         }
     }
+    let puts = rows[0][0].per_second.iter().sum::<f64>() * arguments.seconds as f64;
+    let again = clusters[0].count("ringwood_writes_minted_again_total")?;
+    println!(
+        "\nMinted again: {again} of {puts:.0} puts, over {} keys",
+        arguments.keys
+    );
     Ok(())
 }
 
