@@ -633,7 +633,7 @@ fn nothing_is_forgotten_while_a_read_may_miss_it() {
     world.steps(8000, World::is_complete);
     // From now on all three can be heard.
     let complete = world.now;
-    world.steps(60_000, |world| world.purges > 0);
+    world.steps(60_000, |world| !world.purges.is_empty());
     let waited = world.now.since(complete);
     assert!(waited.as_secs() >= 20, "{waited:?}");
 }

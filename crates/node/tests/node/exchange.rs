@@ -1,14 +1,15 @@
 //! Replicas that tell each other whole partitions.
 
-use ringwood_env::faulty::CrashMode;
+use ringwood_env::faulty::{self as disk, Class, CrashMode, Fault, FaultPlan};
 use ringwood_node::{
-    DEFAULT_NAMESPACE, NodeError, Payload, PeerReply, Pulled, ReplicaRequest, Serving,
+    DEFAULT_NAMESPACE, NodeError, Payload, PeerReply, Policy, Pulled, ReplicaRequest, Serving,
 };
 use ringwood_protocol::causality::Path;
-use ringwood_protocol::coordinator::write::Answer;
-use ringwood_protocol::transfer::Task;
+use ringwood_protocol::coordinator::{self, write::Answer};
+use ringwood_protocol::transfer::{Failure, Task};
 use ringwood_types::{Dot, Hlc, Incarnation, Record, Routing, Version};
 
+use crate::hints::set;
 use crate::replicated::{Cluster, content, mint, store};
 use crate::world::{START, put};
 
@@ -351,4 +352,43 @@ fn a_page_says_about_how_much_is_behind_it() {
         "{first:?}, {rest:?}"
     );
     assert_eq!(rest.left, Some(0));
+}
+
+/// Its clock would say that these keys were seen, and no repair would bring them.
+#[test]
+fn a_page_waits_for_a_namespace_that_is_not_known_yet() {
+    let mut cluster = Cluster::new(2);
+    cluster.nodes[0].create("new", Policy::default());
+    cluster.nodes[0].set("new", "key", "value");
+    let partition = cluster.partition_of(b"key");
+    cluster.begin_join(partition, &[0, 1]);
+    cluster.tell_all();
+    let page = cluster.ask(1, partition, (cluster.source(partition, 0), Path::Full));
+    assert_eq!(cluster.take(1, &page), Err(Failure::Behind));
+    cluster.nodes[1].create("new", Policy::default());
+    cluster.take(1, &page).unwrap();
+    assert_eq!(cluster.content(1), cluster.content(0));
+}
+
+#[test]
+fn a_write_that_is_minted_again_is_counted() {
+    let cluster = Cluster::replicas(2, 0);
+    let again = || cluster.nodes[0].node().statistics().writes_minted_again;
+    set(&cluster, &[], "key", "first");
+    assert_eq!(again(), 0);
+    cluster.nodes[1].clock.set_wall(START + 100);
+    cluster.mint(1, b"key", value("second"));
+    set(&cluster, &[], "key", "third");
+    assert_eq!(again(), 1);
+}
+
+/// 18: it may be there after a restart, and a refusal says that it never will.
+#[test]
+fn a_write_under_which_the_disk_fails_is_not_said_to_be_refused() {
+    let cluster = Cluster::replicas(2, 0);
+    cluster.mint(0, b"key", value("first"));
+    let broken = disk::Failure::for_good(Class::Writes, 1, Fault::Io);
+    cluster.nodes[0].disk.set_plan(FaultPlan::fail(broken));
+    let reply = cluster.serve(0, b"key", mint(value("second")));
+    assert_eq!(reply, PeerReply::Failed(coordinator::Failure::DiskFailed));
 }

@@ -5,19 +5,20 @@ use std::time::Duration;
 
 use ringwood_env::faulty::{self as disk, Class, Fault, FaultPlan};
 use ringwood_node::{
-    BatchItem, Consistency, Coordinate, DEFAULT_NAMESPACE, Effect, HandedOver, Keep, KeyReply,
-    NodeError, PeerReply, PeerRequest, Reply, Request, Step,
+    AskWords, BatchItem, Consistency, Coordinate, DEFAULT_NAMESPACE, Effect, HandedOver, Keep,
+    KeyReply, NodeError, PeerReply, PeerRequest, Reply, Request, Step,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::coordinator::Failure;
 use ringwood_protocol::handoff::{Handed, Pile};
+use ringwood_protocol::topology::Command;
 use ringwood_types::{Incarnation, PartitionId};
 
 use crate::replicated::Cluster;
 use crate::world::put;
 
 /// Has the first node coordinate a request to its end, while these answer nobody.
-fn run(cluster: &Cluster, down: &[usize], request: Request) -> Result<Reply, NodeError> {
+pub(crate) fn run(cluster: &Cluster, down: &[usize], request: Request) -> Result<Reply, NodeError> {
     run_as(cluster, down, Consistency::default(), request)
 }
 
@@ -57,7 +58,7 @@ fn carry_out<C: Coordinate>(cluster: &Cluster, down: &[usize], mut coordinator: 
     }
 }
 
-fn set(cluster: &Cluster, down: &[usize], key: &str, value: &'static str) {
+pub(crate) fn set(cluster: &Cluster, down: &[usize], key: &str, value: &'static str) {
     let node = cluster.nodes[0].node();
     let request = Request::Put {
         namespace: node.namespace(DEFAULT_NAMESPACE).unwrap(),
@@ -67,7 +68,7 @@ fn set(cluster: &Cluster, down: &[usize], key: &str, value: &'static str) {
     run(cluster, down, request).unwrap();
 }
 
-fn delete(cluster: &Cluster, down: &[usize], key: &str) {
+pub(crate) fn delete(cluster: &Cluster, down: &[usize], key: &str) {
     let node = cluster.nodes[0].node();
     let request = Request::Delete {
         namespace: node.namespace(DEFAULT_NAMESPACE).unwrap(),
@@ -307,4 +308,74 @@ fn handoff_node_1_hints_go_to_those_that_are_replicas_now() {
     }
     assert_eq!(waiting(&cluster, 0), 0);
     assert!(cluster.content(2).is_empty() && cluster.content(3) == cluster.content(0));
+}
+
+#[test]
+fn what_a_replica_has_not_come_to_of_a_page_is_handed_over_again() {
+    let cluster = Cluster::replicas(3, 0);
+    set(&cluster, &[2], "key", "first");
+    set(&cluster, &[2], "key", "second");
+    let (node, target) = (cluster.nodes[0].node(), cluster.nodes[2].node());
+    let pile = pile(&cluster, 2, cluster.partition_of(b"key"));
+    let handing = node.hand_over(node.now(), pile).unwrap();
+    let mut question = handing.question();
+    question.hints.truncate(1);
+    node.handed_over(&handing, target.take_over(target.now(), &question));
+    hand_over(&cluster, 0, 2);
+    assert_eq!(cluster.content(2), cluster.content(0));
+}
+
+/// Rule 14: on that word minters are closed, and nodes that leave are stopped.
+#[test]
+fn who_keeps_a_hint_does_not_say_that_it_has_none() {
+    let cluster = Cluster::replicas(3, 0);
+    let asked = AskWords {
+        partitions: Vec::new(),
+        disk: 0,
+    };
+    let clear = || cluster.nodes[0].node().words(&asked).unwrap().clear;
+    set(&cluster, &[2], "key", "value");
+    assert_eq!(clear().get(), 0);
+    hand_over(&cluster, 0, 2);
+    assert_eq!(clear(), cluster.topology.epoch());
+}
+
+/// Asks a node to keep something for the third.
+fn keep_at(cluster: &Cluster, at: usize, partition: PartitionId, minter: Incarnation) -> PeerReply {
+    let keep = Keep {
+        target: cluster.id(2),
+        partition,
+        minter,
+        request: "anything".into(),
+    };
+    cluster.answer(at, PeerRequest::Keep(keep))
+}
+
+/// It may have said that it has none, and would take it along.
+#[test]
+fn hints_3_a_node_that_leaves_keeps_no_more() {
+    let mut cluster = Cluster::replicas(3, 1);
+    let partition = cluster.partitions()[0];
+    let minter = cluster.source(partition, 0).incarnation;
+    assert_eq!(keep_at(&cluster, 3, partition, minter), PeerReply::Kept);
+    let node = cluster.id(3);
+    cluster.must(Command::Leave { node, fewer: false });
+    cluster.tell_all();
+    let refused = PeerReply::Failed(Failure::Refused);
+    assert_eq!(keep_at(&cluster, 3, partition, minter), refused);
+}
+
+#[test]
+fn hints_1_who_takes_the_place_of_a_replica_hears_what_was_dropped_for_it() {
+    let mut cluster = Cluster::replicas(3, 1);
+    let partition = cluster.partitions()[0];
+    keep_at(&cluster, 0, partition, Incarnation::new(99));
+    cluster.begin_join(partition, &[0, 1, 3]);
+    cluster.end_join(partition, cluster.word(partition));
+    hand_over(&cluster, 0, 2);
+    let (node, target) = (cluster.nodes[0].node(), cluster.nodes[3].node());
+    let handing = node.hand_over(node.now(), pile(&cluster, 3, partition));
+    let question = handing.unwrap().question();
+    let answer = target.take_over(target.now(), &question);
+    assert_eq!(answer.is_gap(&question), Some(true));
 }

@@ -9,7 +9,7 @@ use ringwood_lsm::Ticket;
 use ringwood_node::{
     Cluster, ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, Fixed, Found, Join,
     Joined, KeyRequest, Node, NodeConfig, Payload, PeerReply, PeerRequest, Propose, Proposed,
-    ReplicaRequest, Serving, Site, Stopped,
+    ReplicaRequest, Serving, Site, Stable, Stopped, Word,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
@@ -42,6 +42,9 @@ pub(crate) enum Packet {
     Failed(u64, bool),
 }
 
+/// What a machine gets instead of the page that it asks of a source; `None`: the page.
+type Instead = dyn Fn(usize, Source, Path) -> Option<Result<Page, Failure>>;
+
 pub(crate) struct World {
     pub(crate) random: SeededRandom,
     pub(crate) now: Time,
@@ -55,8 +58,11 @@ pub(crate) struct World {
     pub(crate) joined: BTreeMap<usize, Joined>,
     /// So many answers with the words of replicas get lost from now on.
     pub(crate) words_lost: u32,
-    /// How often anything was let go of that all had seen deleted.
-    pub(crate) purges: u32,
+    /// Changes the words of replicas on their way.
+    pub(crate) on_word: Box<dyn Fn(&mut Word)>,
+    pub(crate) on_page: Box<Instead>,
+    /// What machines were allowed to forget, in order.
+    pub(crate) purges: Vec<(usize, PartitionId, Stable)>,
     /// How many pages of partitions were asked for.
     pub(crate) pages: u32,
     /// Of nodes that start from now on.
@@ -90,7 +96,9 @@ impl World {
             decided: BTreeMap::new(),
             joined: BTreeMap::new(),
             words_lost: 0,
-            purges: 0,
+            on_word: Box::new(|_| {}),
+            on_page: Box::new(|_, _, _| None),
+            purges: Vec::new(),
             pages: 0,
             partitions: 64,
         };
@@ -217,7 +225,8 @@ impl World {
                 } => {
                     let node = node.clone();
                     self.pages += 1;
-                    let result = self.page(&node, partition, source, path);
+                    let result = (self.on_page)(at, source, path)
+                        .unwrap_or_else(|| self.page(&node, partition, source, path));
                     let paged = Input::Paged {
                         partition,
                         number,
@@ -226,7 +235,9 @@ impl World {
                     self.packets.push((at, at, Packet::Came(paged)));
                 }
                 Effect::AskWords { to, number, ask } => {
-                    let told = self.node_of(to).and_then(|node| node.words(&ask).ok());
+                    let mut told = self.node_of(to).and_then(|node| node.words(&ask).ok());
+                    let said = told.iter_mut().flat_map(|told| &mut told.words);
+                    said.for_each(&self.on_word);
                     let comes = self.words_lost == 0;
                     self.words_lost = self.words_lost.saturating_sub(1);
                     let words = Input::Words {
@@ -256,7 +267,7 @@ impl World {
                     let purged = node.purge(node.now(), partition, &stable, after.as_ref());
                     let purged = Input::Purged(purged.unwrap());
                     self.packets.push((at, at, Packet::Came(purged)));
-                    self.purges += 1;
+                    self.purges.push((at, partition, stable));
                 }
                 Effect::LetGo { partition } => {
                     let epoch = node.view().map(|view| view.epoch());

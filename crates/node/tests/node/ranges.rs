@@ -12,7 +12,7 @@ use crate::replicas::{FIRST, mint, replica, serve, settle};
 use crate::world::{START, World};
 
 /// All of a replica, as it is stored.
-fn everything(world: &World) -> RangeRequest {
+pub(crate) fn everything(world: &World) -> RangeRequest {
     let view = world.node().view().unwrap();
     let partitions = view.ring().partitions().iter();
     RangeRequest {

@@ -92,6 +92,10 @@ impl Cluster {
         self.topology.ring().partitions().iter().collect()
     }
 
+    pub(crate) fn partition_of(&self, key: &[u8]) -> PartitionId {
+        self.topology.ring().partition(key, Routing::WholeKey)
+    }
+
     pub(crate) fn must(&mut self, command: Command) {
         self.number += 1;
         let id = CommandId {
@@ -122,6 +126,31 @@ impl Cluster {
 
     /// Whoever joins has everything from `sources`, and everybody knows.
     pub(crate) fn end_join(&mut self, partition: PartitionId, sources: Vec<Witness>) {
+        let began = self.use_new(partition, sources);
+        self.tell_all();
+        let moves = self
+            .topology
+            .partition(partition)
+            .unwrap()
+            .transition
+            .as_ref();
+        if let Some(left) = moves.and_then(|moves| moves.left) {
+            let node = self.nodes[self.at(left.node)].node();
+            assert!(node.let_go(partition).unwrap());
+            let leaver = Witness {
+                incarnation: left.incarnation,
+                applied: self.topology.epoch(),
+            };
+            self.must(Command::CleanedUp {
+                partition,
+                began,
+                leaver,
+            });
+        }
+    }
+
+    /// The same, but nobody knows yet, and whoever leaves has all that it had. Gives when the move began.
+    pub(crate) fn use_new(&mut self, partition: PartitionId, sources: Vec<Witness>) -> Epoch {
         let moves = self
             .topology
             .partition(partition)
@@ -146,26 +175,7 @@ impl Cluster {
             began,
             applied,
         });
-        self.tell_all();
-        let moves = self
-            .topology
-            .partition(partition)
-            .unwrap()
-            .transition
-            .as_ref();
-        if let Some(left) = moves.and_then(|moves| moves.left) {
-            let node = self.nodes[self.at(left.node)].node();
-            assert!(node.let_go(partition).unwrap());
-            let leaver = Witness {
-                incarnation: left.incarnation,
-                applied: self.topology.epoch(),
-            };
-            self.must(Command::CleanedUp {
-                partition,
-                began,
-                leaver,
-            });
-        }
+        began
     }
 
     pub(crate) fn word(&self, partition: PartitionId) -> Vec<Witness> {
@@ -325,6 +335,11 @@ impl Cluster {
 
     /// Everybody forgets what everybody has seen.
     pub(crate) fn purge(&self, at: usize, partition: PartitionId) -> u64 {
+        self.purge_by(at, partition, &self.stable(partition))
+    }
+
+    /// What everybody has seen by now.
+    pub(crate) fn stable(&self, partition: PartitionId) -> Stable {
         let members = self.topology.partition(partition).unwrap().members();
         let mut views = Views::default();
         let (mut present, mut epoch) = (Vec::new(), Epoch::default());
@@ -350,14 +365,18 @@ impl Cluster {
         // They are asked twice here, and nothing was minted between.
         let _ = views.settled(&seen, &present);
         let settled = views.settled(&seen, &present);
-        let stable = Stable {
+        Stable {
             epoch,
             seen,
             horizon,
             settled,
-        };
+        }
+    }
+
+    /// Gives how many keys a node forgets.
+    pub(crate) fn purge_by(&self, at: usize, partition: PartitionId, stable: &Stable) -> u64 {
         let node = self.nodes[at].node();
-        let span = |after: Option<&_>| node.purge(node.now(), partition, &stable, after).unwrap();
+        let span = |after: Option<&_>| node.purge(node.now(), partition, stable, after).unwrap();
         let spans = std::iter::successors(Some(span(None)), |last| {
             Some(span(Some(last.up_to.as_ref()?)))
         });

@@ -1,0 +1,243 @@
+//! What a replica forgets (partitions, deletes, ids of counts), and what happens just then.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use ringwood_env::faulty::{Class, CrashMode, Delay, FaultPlan};
+use ringwood_node::{
+    ConflictPolicy, Consistency, Coordinate, DEFAULT_NAMESPACE, Effect, KeyReply, PeerReply,
+    PeerRequest, Policy, Pulled, ReplicaRequest, Reply, Request, Serving, Step,
+};
+use ringwood_protocol::causality::Path;
+use ringwood_protocol::coordinator::Failure;
+use ringwood_protocol::topology::View;
+use ringwood_protocol::{Time, transfer};
+use ringwood_types::PartitionId;
+
+use crate::hints::{delete, run, set};
+use crate::ranges::everything;
+use crate::replicated::Cluster;
+use crate::world::put;
+
+/// Three replicas of a key, of which the first has it in a table.
+fn with_a_key() -> (Cluster, PartitionId) {
+    let cluster = Cluster::replicas(3, 1);
+    set(&cluster, &[], "key", "value");
+    cluster.nodes[0].node().engine().flush().unwrap();
+    let partition = cluster.partition_of(b"key");
+    (cluster, partition)
+}
+
+/// The first node is no replica any more, and nobody knows yet.
+fn move_away(cluster: &mut Cluster, partition: PartitionId) {
+    cluster.begin_join(partition, &[1, 2, 3]);
+    cluster.use_new(partition, cluster.word(partition));
+}
+
+/// The first node hears that it is no replica, and lets go, while `ask` has it read a table.
+fn while_it_lets_go<T>(
+    mut cluster: Cluster,
+    partition: PartitionId,
+    ask: impl FnOnce(&Cluster) -> T,
+) -> T {
+    move_away(&mut cluster, partition);
+    let (node, disk) = (cluster.nodes[0].node().clone(), &cluster.nodes[0].disk);
+    let view = Arc::new(View::new(&cluster.topology));
+    let is_first = AtomicBool::new(true);
+    disk.on_delay(move |_| {
+        if is_first.swap(false, Relaxed) {
+            node.set_view(Arc::clone(&view)).unwrap();
+            assert!(node.let_go(partition).unwrap());
+        }
+    });
+    let delays = vec![Delay {
+        on: Class::Reads,
+        suffix: ".sst",
+        chance: 1.0,
+        by: Duration::from_secs(1),
+    }];
+    disk.set_plan(FaultPlan {
+        delays,
+        ..FaultPlan::default()
+    });
+    let answer = ask(&cluster);
+    disk.on_delay(|_| {}); // or the disk keeps its node for ever
+    answer
+}
+
+/// It cannot tell whether there was nothing before.
+#[test]
+fn a_read_that_meets_a_let_go_does_not_say_that_nothing_is_there() {
+    let (cluster, partition) = with_a_key();
+    // So it takes a table to find nothing.
+    delete(&cluster, &[], "key");
+    assert_eq!(cluster.purge(0, partition), 1);
+    cluster.nodes[0].node().engine().flush().unwrap();
+    let read = |cluster: &Cluster| cluster.serve(0, b"key", ReplicaRequest::Read);
+    let reply = while_it_lets_go(cluster, partition, read);
+    assert!(
+        matches!(reply, PeerReply::Failed(Failure::Fenced(_))),
+        "{reply:?}"
+    );
+}
+
+#[test]
+fn range_1_a_range_that_meets_a_let_go_is_not_answered() {
+    let (cluster, partition) = with_a_key();
+    let range = PeerRequest::Range(everything(&cluster.nodes[0]));
+    let reply = while_it_lets_go(cluster, partition, |cluster| cluster.answer(0, range));
+    assert!(
+        matches!(reply, PeerReply::Failed(Failure::Fenced(_))),
+        "{reply:?}"
+    );
+}
+
+/// What its clock covers and it lacks would be taken for deleted.
+#[test]
+fn source_1_a_page_that_meets_a_let_go_is_void() {
+    let (cluster, partition) = with_a_key();
+    let way = (cluster.source(partition, 0), Path::Full);
+    let (_, pulled) =
+        while_it_lets_go(cluster, partition, |cluster| cluster.ask(1, partition, way));
+    assert_eq!(pulled, Pulled::Not(transfer::Failure::Void));
+}
+
+#[test]
+fn a_partition_whose_first_block_is_damaged_is_let_go_of() {
+    let (mut cluster, partition) = with_a_key();
+    let (key, _) = cluster.content(0).remove(0);
+    move_away(&mut cluster, partition);
+    cluster.nodes[0].restart(); // nothing is cached
+    cluster.tell_all();
+    let (node, disk) = (cluster.nodes[0].node(), &cluster.nodes[0].disk);
+    for table in disk.paths().iter().filter(|path| path.ends_with(".sst")) {
+        let bytes = disk.read_file(table).unwrap();
+        if let Some(at) = bytes.windows(key.len()).position(|there| there == key) {
+            disk.flip(table, at, 0);
+        }
+    }
+    let data = node.engine().keyspace("data").unwrap();
+    assert!(data.get(&key).is_err());
+    assert!(node.let_go(partition).unwrap());
+    assert!(data.get(&key).unwrap().is_none());
+}
+
+#[test]
+fn what_was_let_go_of_does_not_come_back_with_a_power_cut() {
+    let (mut cluster, partition) = with_a_key();
+    move_away(&mut cluster, partition);
+    cluster.tell_all();
+    assert!(cluster.nodes[0].node().let_go(partition).unwrap());
+    cluster.nodes[0].crash(CrashMode::LoseAll);
+    assert_eq!(cluster.content(0), []);
+}
+
+#[test]
+fn purge_1_nothing_is_forgotten_on_words_of_before_somebody_joined() {
+    let (mut cluster, partition) = with_a_key();
+    delete(&cluster, &[], "key");
+    let stable = cluster.stable(partition);
+    assert_eq!(cluster.purge_by(0, partition, &stable), 1);
+    cluster.begin_join(partition, &[1, 2, 3]);
+    cluster.tell_all();
+    assert_eq!(cluster.purge_by(1, partition, &stable), 0);
+}
+
+fn with_namespace(name: &str, conflicts: ConflictPolicy) -> Cluster {
+    let cluster = Cluster::replicas(3, 0);
+    for world in &cluster.nodes {
+        world.create(
+            name,
+            Policy {
+                conflicts,
+                ..Policy::default()
+            },
+        );
+    }
+    cluster
+}
+
+fn delete_in(cluster: &Cluster, name: &str) {
+    let request = Request::Delete {
+        namespace: cluster.nodes[0].namespace(name),
+        key: "key".into(),
+        context: None,
+        durability: None,
+    };
+    run(cluster, &[], request).unwrap();
+}
+
+/// 1: the purge still finds the tombstone, and would be behind the write in the log.
+#[test]
+fn a_purge_does_not_take_a_write_that_is_on_its_way_to_the_log() {
+    for name in [DEFAULT_NAMESPACE, "all"] {
+        let cluster = with_namespace("all", ConflictPolicy::Siblings);
+        delete_in(&cluster, name);
+        cluster.nodes.iter().for_each(|node| node.pass(1));
+        let partition = cluster.partition_of(b"key");
+        let stable = cluster.stable(partition);
+        assert_eq!(cluster.purge_by(1, partition, &stable), 1);
+        let node = cluster.nodes[0].node();
+        let request = Request::Put {
+            namespace: node.namespace(name).unwrap(),
+            put: put("key", "value"),
+            durability: None,
+        };
+        let Step::Replicated(write) = node.step(node.now(), Consistency::default(), request) else {
+            panic!("it has replicas")
+        };
+        let mut write = write.begin(Time::ZERO, Time::ZERO.after(Duration::from_secs(9)));
+        let Some(Effect::Ask { request, .. }) = write.poll_effect() else {
+            panic!("it has to be minted")
+        };
+        let Serving::Persisting(ticket, _) = node.serve(node.now(), request) else {
+            panic!("nothing is in the way")
+        };
+        cluster.purge_by(0, partition, &stable);
+        node.engine().finish(ticket).unwrap();
+        assert_eq!(cluster.content(0).len(), 1, "{name}");
+    }
+}
+
+/// Counts one, always under the same id. Gives what the counter says then.
+#[track_caller]
+fn count(cluster: &Cluster) -> Option<String> {
+    let request = Request::Count {
+        namespace: cluster.nodes[0].namespace("counts"),
+        key: "key".into(),
+        by: 1,
+        id: Some("id".into()),
+        actor: None,
+        durability: None,
+    };
+    match run(cluster, &[], request).unwrap() {
+        Reply::Key(KeyReply::Entry(entry)) => Some(entry.value().escape_ascii().to_string()),
+        Reply::Key(KeyReply::Missing { .. }) => None,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn the_id_of_a_count_is_remembered_for_an_hour() {
+    let cluster = with_namespace("counts", ConflictPolicy::PnCounter);
+    for (seconds, sum) in [(0, "1"), (3599, "1"), (2, "2")] {
+        cluster.nodes.iter().for_each(|node| node.pass(seconds));
+        assert_eq!(count(&cluster).unwrap(), sum, "after {seconds} s more");
+    }
+}
+
+#[test]
+#[ignore = "a defect: its actor sends an empty key, which the others refuse"]
+fn a_count_that_is_repeated_behind_the_purge_of_its_counter_is_answered() {
+    let cluster = with_namespace("counts", ConflictPolicy::PnCounter);
+    count(&cluster);
+    delete_in(&cluster, "counts");
+    assert_eq!(count(&cluster), None);
+    cluster.nodes.iter().for_each(|node| node.pass(1));
+    for at in 0..3 {
+        cluster.purge(at, cluster.partition_of(b"key"));
+        assert_eq!(cluster.content(at), []);
+    }
+    assert_eq!(count(&cluster), None);
+}

@@ -1,0 +1,366 @@
+//! When members repair, and what their moves and purges wait for.
+
+use std::cell::RefCell;
+use std::ops::Bound::Unbounded;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ringwood_lsm::ReadOptions;
+use ringwood_node::{
+    ClusterInput as Input, Keep, KeyRequest, Node, PeerRequest, ReplicaRequest, Serving, Stable,
+    Word,
+};
+use ringwood_protocol::causality::Path;
+use ringwood_protocol::topology::{Command, GoneStage, Partition, Stage, Wanted};
+use ringwood_protocol::transfer::{Failure, Page};
+use ringwood_types::{Clock, Dot, Hlc, Incarnation, PartitionId, Routing};
+use ringwood_wire::Encoded;
+
+use crate::clusters::put;
+use crate::members::{Packet, World};
+use crate::replicated::FIRST;
+
+/// In steps.
+const SECOND: usize = 200;
+
+fn pass(world: &mut World, steps: usize) {
+    (0..steps).for_each(|_| world.step());
+}
+
+/// A cluster whose next repairs are minutes away, and the partition of "key".
+fn quiet(count: usize) -> (World, PartitionId) {
+    let mut world = World::of(40, count);
+    world.steps(40 * SECOND, World::at_rest);
+    pass(&mut world, 10 * SECOND);
+    let ring = world.topology(0).unwrap().ring();
+    (world, ring.partition(b"key", Routing::WholeKey))
+}
+
+fn node(world: &World, at: usize) -> &Node {
+    &world.machines[at].up.as_ref().unwrap().0
+}
+
+fn decided(world: &World, partition: PartitionId) -> &Partition {
+    world.topology(0).unwrap().partition(partition).unwrap()
+}
+
+/// Of four machines: the three replicas in their order, and the other.
+fn machines(world: &World, partition: PartitionId) -> [usize; 4] {
+    let nodes = decided(world, partition).intended();
+    let place = |&at: &usize| nodes.iter().position(|&one| one == world.id(at));
+    let mut all = [0, 1, 2, 3];
+    all.sort_by_key(|at| place(at).unwrap_or(3));
+    all
+}
+
+fn must(world: &mut World, at: usize, command: Command) {
+    world.propose(at, command).unwrap().unwrap();
+}
+
+fn plan(world: &mut World, partition: PartitionId, machines: [usize; 3]) {
+    let nodes = machines.map(|at| world.id(at)).to_vec();
+    let wanted = vec![Wanted { partition, nodes }];
+    let based_on = world.topology(0).unwrap().layout();
+    must(world, 0, Command::ApplyPlan { based_on, wanted });
+}
+
+fn rebuild(world: &mut World, at: usize, partitions: Vec<PartitionId>) {
+    let (node, partitions) = (world.id(at), Some(partitions));
+    let start = world.topology(0).unwrap().node(node).unwrap().start;
+    must(
+        world,
+        at,
+        Command::NewIncarnation {
+            node,
+            start,
+            partitions,
+        },
+    );
+}
+
+fn repair_now(world: &mut World, at: usize, partition: PartitionId) {
+    let is_gap = true;
+    world.handle(at, Input::TakenOver { partition, is_gap });
+}
+
+/// Writes "key" at one machine. Gives what has others store it.
+fn write(world: &World, at: usize) -> ReplicaRequest {
+    world.write(at, "key", put());
+    ReplicaRequest::Store {
+        record: world.found(at, "key").unwrap().record,
+        deadline: None,
+    }
+}
+
+/// A write that nobody has seen.
+fn unseen(incarnation: Incarnation) -> Clock {
+    let counter = 1 << 40;
+    Clock::from_iter([Dot {
+        incarnation,
+        counter,
+    }])
+}
+
+/// What a machine is allowed to forget next.
+fn next_purge(world: &mut World, at: usize, partition: PartitionId) -> Stable {
+    let next = |world: &World| {
+        let mut purges = world.purges.iter();
+        purges.find_map(|(by, of, stable)| ((*by, *of) == (at, partition)).then(|| stable.clone()))
+    };
+    world.purges.clear();
+    world.steps(60 * SECOND, |world| next(world).is_some());
+    next(world).unwrap()
+}
+
+#[test]
+fn who_has_stood_still_looks_for_what_it_missed() {
+    let (mut world, _) = quiet(3);
+    write(&world, 0);
+    world.now = world.now.after(Duration::from_secs(2));
+    world.steps(10 * SECOND, |world| world.found(2, "key").is_some());
+}
+
+#[test]
+fn who_comes_back_is_asked_for_what_only_it_has() {
+    let (mut world, _) = quiet(3);
+    write(&world, 2);
+    world.machines[2].up = None;
+    pass(&mut world, 15 * SECOND);
+    world.restart(2);
+    world.steps(15 * SECOND, |world| world.found(0, "key").is_some());
+}
+
+#[test]
+fn a_write_that_arrives_during_a_check_takes_no_page_and_one_that_does_not_is_brought() {
+    for arrives in [true, false] {
+        let (mut world, partition) = quiet(3);
+        let store = write(&world, 0);
+        world.pages = 0;
+        repair_now(&mut world, 2, partition);
+        pass(&mut world, SECOND / 4);
+        if arrives {
+            world.serve(2, "key", store);
+        }
+        pass(&mut world, SECOND);
+        assert!(world.found(2, "key").is_some());
+        assert_eq!(world.pages, u32::from(!arrives));
+    }
+}
+
+#[test]
+fn a_check_spares_nobody_who_may_hold_more_than_it_has_seen() {
+    let (mut world, partition) = quiet(3);
+    world.on_word = Box::new(|word| word.taken = unseen(Incarnation::new(99)));
+    world.pages = 0;
+    repair_now(&mut world, 2, partition);
+    world.steps(SECOND, |world| world.pages == 2);
+}
+
+#[test]
+fn a_check_spares_nobody_for_what_it_said_to_the_one_before() {
+    let (mut world, partition) = quiet(3);
+    let is_word = |(_, _, packet): &(usize, usize, Packet)| match packet {
+        Packet::Came(Input::Words { words, .. }) => words.iter().any(|said| !said.words.is_empty()),
+        _ => false,
+    };
+    repair_now(&mut world, 2, partition);
+    world.steps(SECOND, |world| world.packets.iter().any(is_word));
+    let late: Vec<_>;
+    (late, world.packets) = world.packets.drain(..).partition(is_word);
+    pass(&mut world, SECOND);
+    write(&world, 0);
+    repair_now(&mut world, 2, partition);
+    pass(&mut world, SECOND / 4);
+    world.packets.extend(late);
+    world.steps(SECOND, |world| world.found(2, "key").is_some());
+}
+
+#[test]
+fn repairs_and_fills_that_never_end_take_turns() {
+    let (mut world, _) = quiet(3);
+    let paths = Rc::new(RefCell::new(Vec::new()));
+    let asked = Rc::clone(&paths);
+    world.on_page = Box::new(move |at, _, path| {
+        asked.borrow_mut().extend((at == 2).then_some(path));
+        Some(Ok(Page {
+            keys: 1,
+            len: 1 << 20,
+            cost: 1 << 20,
+            left: None,
+            rest: Duration::ZERO,
+            ended: None,
+        }))
+    });
+    world.words_lost = u32::MAX; // so nobody is spared
+    rebuild(&mut world, 2, (0..8).map(PartitionId::new).collect());
+    (8..16).for_each(|one| repair_now(&mut world, 2, PartitionId::new(one)));
+    pass(&mut world, 3 * SECOND);
+    paths.take();
+    pass(&mut world, 2 * SECOND);
+    let paths = paths.take();
+    for path in [Path::Fast, Path::Full] {
+        let turns = paths.iter().filter(|&&one| one == path).count();
+        assert!(
+            turns > paths.len() / 3,
+            "{path:?}: {turns} of {}",
+            paths.len()
+        );
+    }
+}
+
+/// Two are rebuilt from the one that is left. Once either is whole, the other needs that too.
+#[test]
+fn a_fill_that_was_over_goes_on_when_there_is_one_source_more() {
+    let (mut world, partition) = quiet(3);
+    let left = world.id(0);
+    world.on_page =
+        Box::new(move |_, from, _| (from.node != left).then_some(Err(Failure::Unreachable)));
+    world.words_lost = u32::MAX; // so both fills end before either counts
+    (1..3).for_each(|at| rebuild(&mut world, at, vec![partition]));
+    let partitions = vec![partition];
+    must(&mut world, 0, Command::AcceptLoss { partitions });
+    let fills = |world: &World| -> usize {
+        let all = world.machines.iter().flat_map(|one| &one.up);
+        all.map(|(_, one)| one.report(world.now).fills.len()).sum()
+    };
+    pass(&mut world, 5 * SECOND);
+    assert_eq!(fills(&world), 0);
+    world.words_lost = 0;
+    world.steps(5 * SECOND, |world| fills(world) == 1);
+    world.on_page = Box::new(|_, _, _| None);
+    world.steps(10 * SECOND, |world| {
+        decided(world, partition)
+            .members()
+            .all(|one| !one.rebuilding)
+    });
+}
+
+#[test]
+fn who_leaves_without_a_successor_waits_until_the_others_have_its_writes() {
+    let (mut world, _) = quiet(3);
+    write(&world, 2);
+    world.on_page = Box::new(|_, _, _| Some(Err(Failure::Unreachable)));
+    let node = world.id(2);
+    must(&mut world, 0, Command::Leave { node, fewer: true });
+    pass(&mut world, 5 * SECOND);
+    world.on_page = Box::new(|_, _, _| None);
+    world.steps(60 * SECOND, |world| world.machines[2].stopped.is_some());
+    assert!((0..2).all(|at| world.found(at, "key").is_some()));
+}
+
+/// Rule 11b: it may hold what that delete has replaced.
+#[test]
+fn a_newcomer_is_not_read_from_before_it_has_seen_what_others_have_purged() {
+    let (mut world, partition) = quiet(4);
+    let [_, b, c, d] = machines(&world, partition);
+    world.on_word = Box::new(|word| word.purged = unseen(Incarnation::new(99)));
+    plan(&mut world, partition, [b, c, d]);
+    pass(&mut world, 5 * SECOND);
+    let moves = decided(&world, partition).transition.as_ref();
+    assert_eq!(moves.map(|moves| moves.stage), Some(Stage::Streamed));
+    world.on_word = Box::new(|_| {});
+    world.steps(5 * SECOND, World::is_complete);
+}
+
+/// Rules 14 and 16: what is settled counts as seen, and no repair brings it any more.
+#[test]
+fn a_minter_is_not_settled_and_holds_up_purges_while_one_replica_may_have_more_of_it() {
+    let clocks: [fn(&mut Word) -> &mut Clock; 2] = [|word| &mut word.seen, |word| &mut word.taken];
+    for clock in clocks {
+        let (mut world, partition) = quiet(4);
+        let [a, b, c, d] = machines(&world, partition);
+        let store = write(&world, a);
+        for at in [b, c] {
+            world.serve(at, "key", store.clone());
+        }
+        let [goes, stays] = [0, 1].map(|at| decided(&world, partition).replicas[at].incarnation);
+        world.on_word = Box::new(move |word| {
+            if word.witness.incarnation == stays {
+                clock(word).merge(&unseen(goes));
+            }
+        });
+        plan(&mut world, partition, [b, c, d]);
+        assert_eq!(next_purge(&mut world, d, partition).horizon, Hlc::ZERO);
+        let gone = decided(&world, partition).gone.first();
+        assert_eq!(gone.map(|gone| &gone.stage), Some(&GoneStage::Closed));
+        world.on_word = Box::new(|_| {});
+        world.steps(20 * SECOND, World::at_rest);
+    }
+}
+
+/// Rule 20: counts may be under way whose minters had not seen the delete.
+#[test]
+fn deletes_of_counters_wait_one_repair_longer_than_others() {
+    let (mut world, partition) = quiet(3);
+    next_purge(&mut world, 0, partition);
+    let store = write(&world, 0);
+    for at in 1..3 {
+        world.serve(at, "key", store.clone());
+    }
+    for is_settled in [false, true] {
+        repair_now(&mut world, 0, partition);
+        let stable = next_purge(&mut world, 0, partition);
+        assert_eq!(stable.settled.contains(&stable.seen), is_settled);
+    }
+}
+
+/// It may be the last copy.
+#[test]
+fn what_is_left_of_a_move_stays_while_a_replica_is_down_or_rebuilt() {
+    for is_down in [true, false] {
+        let (mut world, partition) = quiet(4);
+        let [a, b, c, d] = machines(&world, partition);
+        let holds = |world: &World| {
+            let data = node(world, d).engine().keyspace("data").unwrap();
+            let all = data.range((Unbounded, Unbounded), &ReadOptions::default());
+            all.unwrap().entries().next().is_some()
+        };
+        write(&world, a);
+        world.words_lost = u32::MAX; // so nothing passes its fence
+        plan(&mut world, partition, [b, c, d]);
+        world.steps(5 * SECOND, holds);
+        match is_down {
+            true => world.machines[b].up = None,
+            false => rebuild(&mut world, b, vec![partition]),
+        }
+        pass(&mut world, 15 * SECOND);
+        let began = decided(&world, partition)
+            .transition
+            .as_ref()
+            .unwrap()
+            .began;
+        must(&mut world, d, Command::Abort { partition, began });
+        pass(&mut world, 5 * SECOND);
+        assert!(holds(&world), "is down: {is_down}");
+        world.words_lost = 0;
+        world.restart(b);
+        world.steps(20 * SECOND, |world| !holds(world));
+    }
+}
+
+#[test]
+fn handoff_node_1_hints_do_not_wait_for_a_dead_node_that_is_no_replica() {
+    let (mut world, partition) = quiet(4);
+    let [a, b, _, d] = machines(&world, partition);
+    let at = decided(&world, partition);
+    let store = KeyRequest {
+        epoch: at.epoch,
+        namespace: FIRST,
+        key: "key".into(),
+        request: write(&world, a),
+    };
+    let keep = Keep {
+        target: world.id(d),
+        partition,
+        minter: at.replicas[0].incarnation,
+        request: PeerRequest::Key(store).to_vec().into(),
+    };
+    world.machines[d].up = None;
+    pass(&mut world, 15 * SECOND);
+    let holder = node(&world, a);
+    let Serving::Persisting(ticket, _) = holder.serve(holder.now(), PeerRequest::Keep(keep)) else {
+        panic!("it is kept")
+    };
+    holder.engine().finish(ticket).unwrap();
+    world.steps(5 * SECOND, |world| world.found(b, "key").is_some());
+}
