@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use ringwood_env::faulty::{CrashMode, FaultyDisk};
+use ringwood_env::faulty::{Class, CrashMode, Failure, Fault, FaultPlan, FaultyDisk};
 use ringwood_env::{Clock, ManualClock, SeededRandom, UnixMillis};
 use ringwood_lsm::Ticket;
 use ringwood_node::{
@@ -42,7 +42,9 @@ pub(crate) struct Member {
     pub(crate) disk_is_slow: bool,
     /// Bits of its tables have flipped.
     pub(crate) is_rotten: bool,
-    /// Its disk was full or rotten, or a record spoiled, at some time: otherwise nothing may fail there.
+    /// Its disk fails, until the machine is started again.
+    pub(crate) disk_fails: bool,
+    /// Its disk was full, rotten or failing, or a record spoiled, at some time: otherwise nothing may fail there.
     pub(crate) may_fail: bool,
     /// By how much its wall clock has leapt.
     pub(crate) leap_ms: i64,
@@ -130,6 +132,7 @@ impl Member {
             paused_until: 0,
             disk_is_slow,
             is_rotten: false,
+            disk_fails: false,
             may_fail: false,
             leap_ms: 0,
             was_far_ahead: false,
@@ -183,6 +186,8 @@ impl Member {
 
     /// Loses what was not synced, in some way that a disk may.
     pub(crate) fn crash(&mut self, mode: CrashMode) {
+        self.disk_fails = false;
+        self.disk.set_plan(FaultPlan::default());
         self.disk.crash(mode);
         self.up = None;
         self.persisting.clear();
@@ -251,6 +256,20 @@ impl Member {
             // As its threads would: writes may be stopped for work that has failed, and then none brings that about.
             self.work();
         }
+    }
+
+    /// One of its next writes or syncs fails, or all from that one on.
+    pub(crate) fn fail_disk(&mut self, random: &SeededRandom) {
+        (self.disk_fails, self.may_fail) = (true, true);
+        let (on, nth) = (
+            *random.pick(&[Class::Writes, Class::Syncs]),
+            1 + random.below(3),
+        );
+        self.disk
+            .set_plan(FaultPlan::fail(match random.chance(0.5) {
+                true => Failure::once(on, nth, Fault::Io),
+                false => Failure::for_good(on, nth, Fault::Io),
+            }));
     }
 
     /// Writes out what is in memory, and flips a bit in some of its tables.

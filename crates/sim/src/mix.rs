@@ -65,6 +65,8 @@ pub struct Mix {
     pub death_every: Moment,
     /// Mean time between two nodes that write out and compact all that they have; 0 for none.
     pub compact_every: Moment,
+    /// Mean time between two disks that fail a write, until a person starts the machine again; 0 for none.
+    pub fail_every: Moment,
     /// Most that a node's wall clock differs, either way, in milliseconds.
     pub skew_ms_max: u64,
     /// Longest usual write to a disk.
@@ -160,6 +162,7 @@ impl Mix {
             keys_rest: random.chance(0.3),
             ttl: rate(&random, 0.35, 1.0),
             compact_every: often(&random, 0.3, SECOND, 20 * SECOND),
+            fail_every: often(&random, 0.25, SECOND, 20 * SECOND),
             aim: None,
             #[cfg(feature = "plant")]
             plant: None,

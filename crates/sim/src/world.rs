@@ -109,6 +109,8 @@ enum Event {
     Mend { cut: Vec<(usize, usize)> },
     /// A full disk has room again.
     Room { member: usize },
+    /// A person starts a machine again whose disk fails.
+    Reboot { member: usize },
     /// Clocks are set right.
     SetClocks,
     /// A person gives a node whose disk rots an empty one.
@@ -135,10 +137,11 @@ enum FaultKind {
     Leap,
     Death,
     Compact,
+    Fail,
 }
 
 impl FaultKind {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Crash,
         Self::Cut,
         Self::Pause,
@@ -151,6 +154,7 @@ impl FaultKind {
         Self::Leap,
         Self::Death,
         Self::Compact,
+        Self::Fail,
     ];
 }
 
@@ -220,6 +224,8 @@ pub struct Report {
     pub restored: u64,
     /// Disks that were full for a while.
     pub filled: u64,
+    /// Answers that said that a disk had failed.
+    pub disk_failed: u64,
     /// Disks in whose tables bits have flipped.
     pub rotten: u64,
     /// Clocks that leapt.
@@ -564,6 +570,7 @@ impl World {
                     self.cut.remove(&link);
                 }
             }
+            Event::Reboot { member } => self.reboot(member),
             Event::Room { member } => self.members[member].fill_disk(false),
             Event::SetClocks => self.set_clocks(),
             Event::ReplaceDisk { member } => self.replace_disk(member),

@@ -13,7 +13,7 @@ fn seeds() -> u64 {
 #[test]
 fn clients_of_any_world_are_told_the_truth() {
     let (mut applied, mut read, mut again, mut crashes) = (0, 0, 0, 0);
-    let mut spoiled = 0;
+    let (mut spoiled, mut disk_failed) = (0, 0);
     for seed in 0..seeds() {
         let report = run(seed).unwrap_or_else(|violation| panic!("{violation}"));
         applied += report.applied;
@@ -21,9 +21,11 @@ fn clients_of_any_world_are_told_the_truth() {
         again += report.minted_again;
         crashes += report.crashes;
         spoiled += report.spoiled;
+        disk_failed += report.disk_failed;
     }
     // What worlds are there for does happen in them.
     assert!(applied > 0 && read > 0 && again > 0 && crashes > 0 && spoiled > 0);
+    assert!(seeds() < 200 || disk_failed > 0);
     // The others take thousands of worlds.
     let usual = [
         Rare::Fenced,
@@ -52,7 +54,7 @@ fn a_key_is_read_whose_tombstone_only_one_replica_still_has() {
     for (seed, seconds) in [(1453, 60), (1827, 60), (100_151, 300)] {
         let mut mix = Mix::draw(seed);
         mix.faults_for = seconds * SECOND;
-        (mix.ttl, mix.compact_every) = (0.0, 0); // as when they failed
+        (mix.ttl, mix.compact_every, mix.fail_every) = (0.0, 0, 0); // as when they failed
         World::new(mix).live().unwrap();
     }
 }
@@ -60,7 +62,9 @@ fn a_key_is_read_whose_tombstone_only_one_replica_still_has() {
 /// Both were ahead, and the dots of two partitions had the same count.
 #[test]
 fn keys_of_two_partitions_may_have_the_same_version() {
-    run(9030).unwrap();
+    let mut mix = Mix::draw(9030);
+    mix.fail_every = 0; // as when it failed
+    World::new(mix).live().unwrap();
 }
 
 #[test]

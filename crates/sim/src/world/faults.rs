@@ -23,6 +23,7 @@ impl World {
     pub(super) fn heal(&mut self) {
         self.tell(|| "faults are over".to_owned());
         self.set_clocks();
+        (0..self.members.len()).for_each(|member| self.reboot(member));
         self.healing = true;
         self.cut.clear();
         for member in 0..self.members.len() {
@@ -66,6 +67,7 @@ impl World {
             FaultKind::Leap => self.mix.leap_every,
             FaultKind::Death => self.mix.death_every,
             FaultKind::Compact => self.mix.compact_every,
+            FaultKind::Fail => self.mix.fail_every,
         };
         if every > 0 {
             let wait = self.random.below(2 * every);
@@ -113,6 +115,7 @@ impl World {
             FaultKind::Leap => self.leap(member, lasts),
             FaultKind::Death => self.die(member, lasts),
             FaultKind::Compact => self.compact(member),
+            FaultKind::Fail => self.fail(member, lasts),
         }
         self.foresee(kind);
     }
@@ -142,6 +145,20 @@ impl World {
             self.tell(|| format!("n{member} has a full disk, for {lasts} µs"));
             self.members[member].fill_disk(true);
             self.queue.push(self.now + lasts, Event::Room { member });
+        }
+    }
+
+    fn fail(&mut self, member: usize, lasts: Moment) {
+        if self.members[member].is_up() {
+            self.tell(|| format!("n{member} has a disk that fails, for {lasts} µs"));
+            self.members[member].fail_disk(&self.random);
+            self.queue.push(self.now + lasts, Event::Reboot { member });
+        }
+    }
+
+    pub(super) fn reboot(&mut self, member: usize) {
+        if self.members[member].disk_fails {
+            self.crash(member, self.random.below(SECOND));
         }
     }
 

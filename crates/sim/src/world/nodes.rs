@@ -2,11 +2,11 @@
 
 use ringwood_lsm::Ticket;
 use ringwood_node::{ClusterInput as Input, Deferred, Node, PeerReply, PeerRequest, Serving};
+use ringwood_protocol::coordinator::Failure;
 use ringwood_types::{Routing, Version};
 
 use super::cluster::Letter;
 use super::{Event, Message, NAMESPACE, World, key_name};
-use crate::history::OpId;
 use crate::member::{CallId, Waiting};
 use crate::mix::Aim;
 use crate::queue::Moment;
@@ -82,21 +82,14 @@ impl World {
         member.up.as_ref().map(|up| up.node.clone())
     }
 
-    /// Invariant 7: a dot names one write for ever.
-    fn note_minted(&mut self, member: usize, op: OpId, version: Version) {
-        let key = self.history.op(op).key;
-        let versions = self.history.minted.entry(key).or_default();
-        versions.insert(version, op);
-        let Some(view) = self.members[member]
-            .up
-            .as_ref()
-            .and_then(|up| up.node.view())
-        else {
+    /// Invariant 7: a dot names one write for ever. One that went with the power before anybody heard of it may come again.
+    fn check_dot(&mut self, node: &Node, call: CallId, version: Version) {
+        let (Some(op), Some(view)) = (self.minting.remove(&call), node.view()) else {
             return;
         };
-        let (partition, _) = view.route(&key_name(key), Routing::WholeKey);
+        let (partition, _) = view.route(&key_name(self.history.op(op).key), Routing::WholeKey);
         if let Some(other) = self.history.dots.insert((partition, version.dot), op) {
-            let what = format!("n{member} gives {op:?} the dot of {other:?}: {version:?}");
+            let what = format!("{op:?} has the dot of {other:?}: {version:?}");
             self.broken.get_or_insert((7, what));
         }
     }
@@ -105,9 +98,10 @@ impl World {
         // Also where nobody hears of it, for want of power: it may be on the disk.
         if let Serving::Reply(reply) | Serving::Persisting(_, reply) = &serving
             && let PeerReply::Minted(version) = reply
-            && let Some(op) = self.minting.remove(&call)
+            && let Some(&op) = self.minting.get(&call)
         {
-            self.note_minted(member, op, *version);
+            let versions = self.history.minted.entry(self.history.op(op).key);
+            versions.or_default().insert(*version, op);
         }
         let is_early = matches!(serving, Serving::Early(_));
         match serving {
@@ -221,6 +215,11 @@ impl World {
         let Some(node) = self.node(member) else {
             return;
         };
+        match reply {
+            PeerReply::Minted(version) => self.check_dot(&node, call, version),
+            PeerReply::Failed(Failure::DiskFailed) => self.report.disk_failed += 1,
+            _ => {}
+        }
         let answer = node.mark(reply);
         self.send(member, from, Message::Answer { call, answer });
     }
