@@ -288,6 +288,12 @@ impl Object {
         matches!(stored, [record::FORMAT, record::KIND_OBJECT, ..])
     }
 
+    /// Whether it is the stored form of no version at all.
+    #[must_use]
+    pub const fn is_stored_empty(stored: &[u8]) -> bool {
+        matches!(stored, [record::FORMAT, record::KIND_OBJECT, 0, 0])
+    }
+
     /// The stored form, which is also the one that travels.
     ///
     /// # Panics

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringwood_protocol::Time;
 use ringwood_protocol::coordinator::write::{self, Input, Outcome, Tuning};
 use ringwood_protocol::coordinator::{Failure, Standing, Write};
-use ringwood_types::{Epoch, Hlc, NamespaceId, NodeId, PartitionId, Version};
+use ringwood_types::{Epoch, Hlc, NamespaceId, NodeId, Object, PartitionId, Version};
 use ringwood_wire::Encoded;
 
 use super::{About, Coordinate, Effect, Place, Tag};
@@ -166,10 +166,14 @@ impl Coordinate for WriteOf {
         let input = match (about, reply) {
             (About::Mint, PeerReply::Minted(version)) => Input::Minted { attempt, version },
             (About::Mint, PeerReply::MintedSibling { version, object }) => {
+                let is_purged = Object::is_stored_empty(&object);
                 if let Writes::Sibling { object: minted, .. } = &mut self.writes {
                     *minted = object;
                 }
-                Input::Minted { attempt, version }
+                match is_purged {
+                    true => Input::Purged { version },
+                    false => Input::Minted { attempt, version },
+                }
             }
             (About::Store, PeerReply::Stored(answer)) => Input::Answered {
                 from: to,

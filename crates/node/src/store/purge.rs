@@ -16,6 +16,7 @@ use ringwood_types::{Clock, Epoch, Hlc, Object, PartitionId, RecordHead, Version
 use super::page::partition_range;
 use super::partition_store::PartitionStore;
 use super::run::KeyAt;
+use super::siblings::counted_range;
 use super::stored_key::{PREFIX_LEN, StoredKey};
 use crate::error::NodeError;
 use crate::namespace::Namespace;
@@ -123,6 +124,9 @@ impl PartitionStore {
             let (start, end) = partition_range(namespace.id(), partition);
             batch.delete_range(self.data.id(), &start, &end)?;
         }
+        // A count that only this node had goes with the rest: when it comes again, it is not done yet.
+        let (start, end) = counted_range(partition);
+        batch.delete_range(self.system.id(), &start, &end)?;
         let seen = minting.seen(partition);
         // Nothing is held, so nothing was seen: whoever joins again needs all of it.
         let known = seen.known().emptied();

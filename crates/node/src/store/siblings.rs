@@ -287,6 +287,13 @@ fn counted_key(partition: PartitionId, id: u128) -> Vec<u8> {
     [COUNTED, &partition, &id.to_be_bytes()].concat()
 }
 
+/// Start and end of all of them in a partition.
+pub(super) fn counted_range(partition: PartitionId) -> (Vec<u8>, Vec<u8>) {
+    let mut end = counted_key(partition, u128::MAX);
+    end.push(0);
+    (counted_key(partition, 0), end)
+}
+
 fn counted_before(stored: &[u8]) -> Result<Version, NotTaken> {
     match RecordHead::decode(stored) {
         Ok(head) => Ok(head.version),

@@ -145,7 +145,7 @@ fn purge_1_nothing_is_forgotten_on_words_of_before_somebody_joined() {
 }
 
 fn with_namespace(name: &str, conflicts: ConflictPolicy) -> Cluster {
-    let cluster = Cluster::replicas(3, 0);
+    let cluster = Cluster::replicas(3, 1);
     for world in &cluster.nodes {
         world.create(
             name,
@@ -228,7 +228,6 @@ fn the_id_of_a_count_is_remembered_for_an_hour() {
 }
 
 #[test]
-#[ignore = "a defect: its actor sends an empty key, which the others refuse"]
 fn a_count_that_is_repeated_behind_the_purge_of_its_counter_is_answered() {
     let cluster = with_namespace("counts", ConflictPolicy::PnCounter);
     count(&cluster);
@@ -240,4 +239,18 @@ fn a_count_that_is_repeated_behind_the_purge_of_its_counter_is_answered() {
         assert_eq!(cluster.content(at), []);
     }
     assert_eq!(count(&cluster), None);
+}
+
+#[test]
+fn a_count_that_went_with_its_partition_is_not_said_to_be_done() {
+    let mut cluster = with_namespace("counts", ConflictPolicy::PnCounter);
+    count(&cluster);
+    // Nothing is streamed: as if its actor, whoever that is, had been the only one to have it.
+    let partition = cluster.partition_of(b"key");
+    for wanted in [[1, 2, 3], [0, 2, 3], [0, 1, 3], [0, 1, 2]] {
+        cluster.begin_join(partition, &wanted);
+        cluster.end_join(partition, cluster.word(partition));
+    }
+    cluster.tell_all();
+    assert_eq!(count(&cluster).as_deref(), Some("1"));
 }

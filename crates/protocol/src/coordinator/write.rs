@@ -184,6 +184,7 @@ impl Write {
             _ if now >= self.request.deadline => self.deadline_passed(now, &input),
             Input::Wake => self.wake(now),
             Input::Minted { attempt, version } => self.mint_answered(now, attempt, version),
+            Input::Purged { version } => self.purged(version),
             Input::Answered {
                 from,
                 attempt,
@@ -353,6 +354,13 @@ impl Write {
                 self.begin(now);
             }
         }
+    }
+
+    fn purged(&mut self, version: Version) {
+        self.copies.durable = self.replicas().all();
+        let copies = self.copies();
+        self.reply(Outcome::Applied { version, copies });
+        self.phase = Phase::Over;
     }
 
     fn abandoned(&mut self) {

@@ -110,6 +110,11 @@ pub enum Input {
         /// What it is called; of writes that belong together, the last one.
         version: Version,
     },
+    /// It was minted when it was first asked for (rule 21), and is purged by now: so every replica has seen it.
+    Purged {
+        /// What it was called.
+        version: Version,
+    },
     /// It is durable here, or was.
     Answered {
         /// At this replica.
