@@ -10,6 +10,7 @@ mod ahead;
 mod arrival;
 mod ceiling;
 mod compare;
+mod counted;
 mod entry;
 mod expiry;
 mod lead;

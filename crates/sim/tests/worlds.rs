@@ -59,6 +59,12 @@ fn a_key_is_read_whose_tombstone_only_one_replica_still_has() {
     }
 }
 
+/// A write has replaced the tombstone between the read and its repair: a replica took it for one that it had never got.
+#[test]
+fn a_key_is_read_while_the_tombstone_of_a_settled_minter_is_replaced() {
+    run(6121).unwrap();
+}
+
 /// Both were ahead, and the dots of two partitions had the same count.
 #[test]
 fn keys_of_two_partitions_may_have_the_same_version() {

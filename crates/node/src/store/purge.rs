@@ -13,10 +13,10 @@ use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Durability, Iter, ReadOptions};
 use ringwood_types::{Clock, Epoch, Hlc, Object, PartitionId, RecordHead, Version};
 
+use super::counted::counted_range;
 use super::page::partition_range;
 use super::partition_store::PartitionStore;
 use super::run::KeyAt;
-use super::siblings::counted_range;
 use super::stored_key::{PREFIX_LEN, StoredKey};
 use crate::error::NodeError;
 use crate::namespace::Namespace;

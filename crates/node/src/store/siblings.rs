@@ -21,6 +21,7 @@ use ringwood_types::{
 };
 
 use super::arrival::{Arrival, Arrived, NotTaken, check_epoch};
+use super::counted::counted_key;
 use super::expiry::REMEMBERED_MS;
 use super::partition_store::PartitionStore;
 use super::purge::Stable;
@@ -34,8 +35,6 @@ use crate::rare::sometimes;
 /// No write makes a key with several versions longer than this: as many replicas as there may be, that do so at the same
 /// time, end with what one record holds.
 pub(crate) const LEN_MAX: usize = MAX_VALUE_LEN / (REPLICAS_MAX + 2);
-
-const COUNTED: &[u8] = b"counted/";
 
 /// A version that has no name yet: whoever mints it gives it one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -158,10 +157,14 @@ impl PartitionStore {
         let answer = stored.answer(&held, arrival.version, hybrid);
         let answer: Answer = answer.ok_or(NotTaken::Closed)?;
         // All of its minter counts as seen, also what nobody has got: that must not be taken for stored.
-        let is_purged = |one| is_as_purged(one, &held, known.clocks(), now);
+        // What is replaced here, or purged, is as good as stored.
+        let is_over = |one| {
+            held.siblings().iter().any(|later| later.replaces(one))
+                || is_as_purged(one, &held, known.clocks(), now)
+        };
         if answer != Answer::Held
             && known.clocks().is_settled(arrival.version.dot.incarnation)
-            && !incoming.latest().is_some_and(is_purged)
+            && !incoming.latest().is_some_and(is_over)
         {
             return Err(NotTaken::Closed);
         }
@@ -280,18 +283,6 @@ fn read_options(tier: ReadTier) -> ReadOptions<'static> {
         show_expired: true,
         ..ReadOptions::default()
     }
-}
-
-fn counted_key(partition: PartitionId, id: u128) -> Vec<u8> {
-    let partition = partition.get().to_be_bytes();
-    [COUNTED, &partition, &id.to_be_bytes()].concat()
-}
-
-/// Start and end of all of them in a partition.
-pub(super) fn counted_range(partition: PartitionId) -> (Vec<u8>, Vec<u8>) {
-    let mut end = counted_key(partition, u128::MAX);
-    end.push(0);
-    (counted_key(partition, 0), end)
 }
 
 fn counted_before(stored: &[u8]) -> Result<Version, NotTaken> {
