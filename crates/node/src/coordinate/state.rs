@@ -134,8 +134,7 @@ impl Joinable for KeyState {
         matches!(self.0, State::Nothing)
     }
 
-    /// Replicas do not tell their exact states yet. So a read may miss a delete that is purged while it runs: where one
-    /// replica answers before it hears of that, and another after it has purged it.
+    /// Replicas tell no exact states: purges wait until reads are over instead (`cluster/purges.rs`, decision 26).
     fn in_doubt(&self, _: &Digest) -> bool {
         false
     }
