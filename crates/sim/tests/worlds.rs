@@ -65,6 +65,11 @@ fn a_key_is_read_while_the_tombstone_of_a_settled_minter_is_replaced() {
     run(6121).unwrap();
 }
 
+#[test]
+fn the_group_goes_on_when_one_voter_is_dead_and_another_leaves() {
+    run(8214).unwrap();
+}
+
 /// Both were ahead, and the dots of two partitions had the same count.
 #[test]
 fn keys_of_two_partitions_may_have_the_same_version() {

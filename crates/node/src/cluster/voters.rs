@@ -43,12 +43,18 @@ pub(super) fn next_change(
         zones: zones(topology, members.voters()),
     };
     let candidate = board.candidate(|node| answers(node.id));
-    let worst = board.worst(&answers);
     match (members.voters().len(), wanted(living)) {
         (voters, wanted) if voters < wanted => Some(Change::Promote(candidate?.id)),
-        (voters, wanted) if voters > wanted => Some(Change::Demote(worst?.id)),
+        (voters, wanted) if voters > wanted => {
+            // The others must be a majority without it, or nothing is decided any more: not even to undo this.
+            let is_away = |node: &Node| (!answers(node.id), !node.state.lives());
+            let spare = board
+                .voters()
+                .max_by_key(|node| (is_away(node), board.badness(node, &answers), node.id));
+            Some(Change::Demote(spare?.id))
+        }
         _ => {
-            let (joins, leaves) = (candidate?, worst?);
+            let (joins, leaves) = (candidate?, board.worst(&answers)?);
             let better = board.badness(joins, &answers) < board.badness(leaves, &answers);
             better.then_some(Change::Replace {
                 joins: joins.id,
@@ -86,11 +92,15 @@ impl<'a> Board<'a> {
         fit.min_by_key(|node| (self.in_zone(node), node.id))
     }
 
-    /// The voter that the group can do without most easily.
-    fn worst(&self, answers: &impl Fn(NodeId) -> bool) -> Option<&'a Node> {
+    fn voters(&self) -> impl Iterator<Item = &'a Node> {
         let voters = self.members.voters().iter();
-        let nodes = voters.filter_map(|&node| self.topology.node(node));
-        nodes.max_by_key(|node| (self.badness(node, answers), node.id))
+        voters.filter_map(|&node| self.topology.node(node))
+    }
+
+    /// The voter that is replaced first.
+    fn worst(&self, answers: &impl Fn(NodeId) -> bool) -> Option<&'a Node> {
+        self.voters()
+            .max_by_key(|node| (self.badness(node, answers), node.id))
     }
 
     /// Who leaves or has failed for good is worse than who crowds a zone. Silence alone is no reason: it passes.
@@ -180,7 +190,11 @@ mod tests {
                     learners.push(leaves);
                 }
             }
-            assert!(!voters.is_empty());
+            let heard = voters.iter().filter(|&&node| answers(node)).count();
+            assert!(
+                2 * heard > voters.len(),
+                "{voters:?} decide nothing without {silent:?}"
+            );
             members = Members::from_parts(voters, learners, []);
         }
         panic!("it never ends");
@@ -201,6 +215,17 @@ mod tests {
         assert_eq!(settled(&topology(&[""; 4]), first(), &[2]).0, [1, 3, 4]);
         let all = Members::of_voters([1, 2, 3].map(NodeId::new));
         assert_eq!(settled(&topology(&[""; 3]), all, &[2]).0, [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_group_that_shrinks_keeps_a_majority_that_answers() {
+        for (all, silent, left) in [(3, &[1][..], vec![2]), (5, &[1, 2], vec![3, 4, 5])] {
+            let mut topology = topology(&vec![""; all]);
+            let members = Members::of_voters(topology.nodes().map(|node| node.id));
+            let node = *members.voters().last().unwrap();
+            apply(&mut topology, 50, Command::Leave { node, fewer: true });
+            assert_eq!(settled(&topology, members, silent).0, left);
+        }
     }
 
     #[test]

@@ -547,7 +547,14 @@ impl World {
             return Some("nobody knows what the cluster is".to_owned());
         };
         if let Some(dead) = self.dead {
-            return Some(format!("the dead {:?} is not removed", topology.node(dead)));
+            let up = self.members.iter().flat_map(|one| &one.up);
+            let group: Vec<_> = up
+                .map(|up| (up.cluster.id(), up.cluster.status()))
+                .collect();
+            return Some(format!(
+                "the dead {:?} is not removed by {group:?}",
+                topology.node(dead)
+            ));
         }
         if let Some(at) = self.members.iter().position(|one| one.is_rotten) {
             return Some(format!("n{at} has damaged tables"));
