@@ -22,7 +22,7 @@
 //! - `raft-3`: a leader commits an entry of its own term by counting copies, and earlier ones only
 //!   through it.
 //! - `raft-4`: members change by one voter at a time or jointly, one change after the other, and the
-//!   first of a term only behind a commit of that term.
+//!   first of a term only behind a commit of that term. Voters change only to such of whom a majority is there.
 //! - `raft-5`: a read shows everything that was committed before it was asked; no clock vouches for it.
 //! - `raft-6`: a proposal is applied at most once; its outcome is said truly, or to be unknown.
 //!

@@ -76,6 +76,7 @@ fn change_before_commit(planted: Planted) -> Option<String> {
     small.lose_all();
     small.elect(2, &[3, 4]);
     assert_eq!(small.role(2), Role::Leader);
+    small.talk(&[2, 4]);
     // 2 has committed nothing of its own, and takes a change all the same: without 3.
     small.change(2, 101, Change::Remove(node(3)));
     let refused = small.outcomes.get(&101) == Some(&Outcome::NotApplied);
@@ -334,6 +335,27 @@ fn who_never_answered_gets_no_vote() {
     small.talk(&[1, 2]);
     small.change(1, 3, Change::Promote(node(2)));
     assert_eq!(small.members(1).voters(), [node(1), node(2)]);
+}
+
+#[test]
+fn raft_4_voters_do_not_shrink_to_those_who_cannot_decide() {
+    // 3 has missed a decision just now, or has missed none and is long silent.
+    for just_now in [true, false] {
+        let mut small = Small::new(3, 3, true, None);
+        small.elect(1, &[2]);
+        small.talk(&[1, 2, 3]);
+        if just_now {
+            small.propose(1, 9);
+        } else {
+            small.now = Time::from_micros(1);
+            small.read(1, 9);
+        }
+        small.talk(&[1, 2]);
+        small.change(1, 1, Change::Demote(node(2)));
+        small.change(1, 2, Change::Remove(node(1)));
+        small.change(1, 3, Change::Demote(node(3)));
+        assert_eq!(small.members(1).voters(), [node(1), node(2)]);
+    }
 }
 
 /// Its disk had the entry that its late answer speaks of.

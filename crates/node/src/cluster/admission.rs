@@ -129,12 +129,7 @@ impl Cluster {
                 start,
                 until,
             } = self.readmitting[at];
-            // Without it the others may be too few to decide anything: then it is better that it comes back as it was.
-            let others = || members.voters().iter().filter(|one| **one != member);
-            let up = others().filter(|one| !self.unwell.contains_key(one));
-            if 2 * up.count() <= others().count() {
-                continue;
-            }
+            // The group refuses where the others would be too few: then it is better that it comes back as it was.
             if members.contains(member) {
                 let remove = metadata::Input::Change(Change::Remove(member));
                 self.metadata.handle(now, remove);

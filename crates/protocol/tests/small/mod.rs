@@ -40,6 +40,8 @@ pub struct Small {
     quick_disks: bool,
     pub violation: Option<String>,
     planted: Planted,
+    /// It stands still, unless a script moves it: then nobody was heard lately.
+    pub now: Time,
 }
 
 #[derive(Clone, Hash)]
@@ -89,6 +91,7 @@ impl Small {
             quick_disks,
             violation: None,
             planted,
+            now: Time::ZERO,
         };
         for id in 1..=nodes {
             let stored = if id <= voters {
@@ -298,7 +301,7 @@ impl Small {
     fn restart(&mut self, id: u64, durable: Stored) {
         let stored = durable.clone();
         #[allow(unused_mut)] // not without the feature
-        let mut group = Group::restore(NodeId::new(id), 0, Time::ZERO, stored, tuning()).unwrap();
+        let mut group = Group::restore(NodeId::new(id), 0, self.now, stored, tuning()).unwrap();
         #[cfg(feature = "plant")]
         if let Some(defect) = self.planted {
             group.plant(defect);
@@ -316,7 +319,7 @@ impl Small {
 
     fn input(&mut self, node: u64, input: Input) {
         let group = &mut self.nodes.get_mut(&node).unwrap().group;
-        group.handle(Time::ZERO, input);
+        group.handle(self.now, input);
         self.carry_out(node);
     }
 

@@ -26,7 +26,17 @@ impl Group {
         if !may_change {
             return None;
         }
-        members.changed(change, |node| self.has_caught_up(node))
+        let next = members.changed(change, |node| self.has_caught_up(node))?;
+        // They rule at once: if they decide nothing, they cannot be undone either.
+        let goes_on = next.voters() == members.voters() || next.decide(|node| self.is_there(node));
+        goes_on.then_some(next)
+    }
+
+    /// Whether it was heard lately, and since the last thing was decided: that is what a change follows from.
+    fn is_there(&self, node: NodeId) -> bool {
+        let peer = self.peers.get(&node);
+        let has_all = node == self.id || peer.is_some_and(|peer| peer.matched >= self.hard.commit);
+        has_all && self.was_heard_lately(node)
     }
 
     fn has_caught_up(&self, node: NodeId) -> bool {
@@ -35,10 +45,9 @@ impl Group {
         }
         self.peers.get(&node).is_some_and(|peer| {
             let lag = self.log.last().beyond(peer.matched);
-            let heard_lately = self.now.since(peer.heard) <= self.tuning.election;
             // Of who was added just now nothing was heard yet: it may never have come up.
             let has_answered = peer.matched > Index::ZERO;
-            has_answered && lag <= self.tuning.promotion_lag_max && heard_lately
+            has_answered && lag <= self.tuning.promotion_lag_max && self.was_heard_lately(node)
         })
     }
 

@@ -31,10 +31,13 @@ impl Group {
     /// Whether a majority has answered since the last look.
     pub(super) fn is_still_followed(&mut self) -> bool {
         self.quorum_check_at = self.now.after(self.tuning.election);
-        self.decides(|node| {
-            let lately = |heard| self.now.since(heard) <= self.tuning.election;
-            node == self.id || self.peers.get(&node).is_some_and(|peer| lately(peer.heard))
-        })
+        self.decides(|node| self.was_heard_lately(node))
+    }
+
+    /// By this member, which leads.
+    pub(super) fn was_heard_lately(&self, node: NodeId) -> bool {
+        let lately = |heard| self.now.since(heard) <= self.tuning.election;
+        node == self.id || self.peers.get(&node).is_some_and(|peer| lately(peer.heard))
     }
 
     /// Becomes a follower, in a later term or in this one.
