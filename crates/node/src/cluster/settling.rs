@@ -56,7 +56,12 @@ impl Cluster {
         if with_gone.is_empty() && leaving.is_empty() {
             return;
         }
-        let left = leaving.iter().filter_map(|node| heard.left(node));
+        // ORDER: who has left stops at once, and the group may need its vote to take that vote away. Until that is
+        // committed, the next leader may know nothing of it.
+        let status = self.metadata.status();
+        let may_vote = |node| status.commit < status.last || status.members.has_voter(node);
+        let free = leaving.iter().filter(|node| !may_vote(node.id));
+        let left = free.filter_map(|node| heard.left(node));
         let mut commands: Vec<Command> = left.collect();
         commands.extend(heard.close(topology, &with_gone));
         for &(id, partition) in &with_gone {

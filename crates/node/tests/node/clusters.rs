@@ -422,6 +422,55 @@ fn a_node_that_has_left_hears_so_while_it_runs() {
     assert_eq!(world.machines[3].stopped, Some(Stopped::Removed));
 }
 
+#[test]
+fn the_group_decides_on_whoever_leaves_just_after_another_has_died() {
+    for (dead, leaves) in [(1, 0), (1, 2), (2, 1)] {
+        let mut world = World::of(7, 3);
+        world.steps(8000, World::at_rest);
+        let (node, failed) = (world.id(leaves), world.id(dead));
+        world.machines[dead].up = None;
+        let leave = Command::Leave { node, fewer: true };
+        world.propose(0, leave).unwrap().unwrap();
+        (0..3000).for_each(|_| world.step());
+        let given_up = Command::MarkPermanentlyFailed {
+            node: failed,
+            by_operator: true,
+        };
+        let stays = 3 - dead - leaves;
+        world.propose(stays, given_up).unwrap().unwrap();
+        assert_eq!(voters(&world, stays), [world.id(stays)]);
+        let remove = Command::Remove {
+            node: failed,
+            fewer: true,
+        };
+        world.propose(stays, remove).unwrap().unwrap();
+        world.steps(20_000, |world| world.machines[leaves].stopped.is_some());
+    }
+}
+
+fn voters(world: &World, at: usize) -> Vec<NodeId> {
+    let (_, cluster) = world.machines[at].up.as_ref().unwrap();
+    cluster.status().members.voters().to_vec()
+}
+
+/// The first leads, and of two it votes alone.
+#[test]
+fn who_leaves_has_given_up_its_vote_before_it_stops() {
+    for (count, leaves) in [(2, 0), (2, 1), (3, 0), (3, 2), (4, 0)] {
+        let mut world = World::of(7, count);
+        (0..2000).for_each(|_| world.step());
+        let (node, stays) = (world.id(leaves), (leaves + 1) % count);
+        let leave = Command::Leave { node, fewer: true };
+        world.propose(stays, leave).unwrap().unwrap();
+        world.steps(20_000, |world| world.machines[leaves].stopped.is_some());
+        world.machines[leaves].up = None;
+        assert!(!voters(&world, stays).contains(&node));
+        let (name, policy) = ("later".into(), b"{}".to_vec().into());
+        let command = Command::CreateNamespace { name, policy };
+        world.propose(stays, command).unwrap().unwrap();
+    }
+}
+
 /// A node that was given up, and comes back with all that its disk ever had.
 #[test]
 fn a_node_that_was_given_up_is_no_older_copy() {
