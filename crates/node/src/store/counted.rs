@@ -1,6 +1,9 @@
-//! Where the ids of counts are remembered, in the system's keyspace (CAUSALITY rule 21).
+//! Where and how long the ids of counts are remembered, in the system's keyspace (CAUSALITY rule 21).
 
 use ringwood_types::PartitionId;
+
+/// How long the ids of what was counted are remembered.
+pub(super) const REMEMBERED_MS: u64 = 60 * 60 * 1000;
 
 const COUNTED: &[u8] = b"counted/";
 

@@ -9,11 +9,9 @@ use ringwood_env::{Clock, UnixMillis};
 use ringwood_lsm::ExpiryFilter;
 use ringwood_types::PartitionId;
 
+use super::counted::REMEMBERED_MS;
 use super::stored_key::split;
 use crate::plant::{Plant, is_planted};
-
-/// How long the ids of what was counted are remembered.
-pub(super) const REMEMBERED_MS: u64 = 60 * 60 * 1000;
 
 /// The partitions that other nodes hold too.
 #[derive(Debug)]

@@ -21,8 +21,7 @@ use ringwood_types::{
 };
 
 use super::arrival::{Arrival, Arrived, NotTaken, check_epoch};
-use super::counted::counted_key;
-use super::expiry::REMEMBERED_MS;
+use super::counted::{REMEMBERED_MS, counted_key};
 use super::partition_store::PartitionStore;
 use super::purge::Stable;
 use super::seen::Seen;
