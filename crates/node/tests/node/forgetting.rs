@@ -144,7 +144,7 @@ fn purge_1_nothing_is_forgotten_on_words_of_before_somebody_joined() {
     assert_eq!(cluster.purge_by(1, partition, &stable), 0);
 }
 
-fn with_namespace(name: &str, conflicts: ConflictPolicy) -> Cluster {
+pub(crate) fn with_namespace(name: &str, conflicts: ConflictPolicy) -> Cluster {
     let cluster = Cluster::replicas(3, 1);
     for world in &cluster.nodes {
         world.create(

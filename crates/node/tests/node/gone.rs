@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use ringwood_node::{
-    AskWords, ConflictPolicy, Consistency, Coordinate, Effect, KeyReply, Payload, PeerReply,
-    PeerRequest, Policy, Reply, Request, Step, Word,
+    AskWords, ConflictPolicy, Consistency, Coordinate, Effect, Found, KeyReply, KeyRequest,
+    Payload, PeerReply, PeerRequest, Policy, ReplicaRequest, Reply, Request, Step, Word,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
@@ -13,6 +13,8 @@ use ringwood_protocol::topology::{Command, Witness};
 use ringwood_protocol::transfer::Task;
 use ringwood_types::{Incarnation, PartitionId, Routing};
 
+use crate::forgetting::with_namespace;
+use crate::hints::run;
 use crate::replicated::Cluster;
 use crate::world::put;
 
@@ -163,6 +165,47 @@ fn moves(cluster: &mut Cluster, partition: PartitionId, to: &[usize], joins: usi
     let (done, _) = cluster.transfer(joins, partition, task, |_, _| {});
     cluster.end_join(partition, done);
     cluster.tell_all();
+}
+
+/// Seed 6121: what a read has found is replaced before its repair comes. That is as good as stored.
+#[test]
+fn a_replaced_tombstone_of_a_settled_minter_is_not_refused() {
+    let mut cluster = with_namespace("all", ConflictPolicy::Siblings);
+    let namespace = cluster.nodes[0].namespace("all");
+    let delete = Request::Delete {
+        namespace: namespace.clone(),
+        key: "key".into(),
+        context: None,
+        durability: None,
+    };
+    let Ok(Reply::Key(KeyReply::Deleted { context, .. })) = run(&cluster, &[], delete) else {
+        panic!("nothing is in the way");
+    };
+    let partition = cluster.partition_of(b"key");
+    moves(&mut cluster, partition, &[1, 2, 3], 3);
+    settle(&mut cluster, partition);
+    let ask = |request| {
+        let request = KeyRequest {
+            epoch: cluster.topology.partition(partition).unwrap().epoch,
+            namespace: namespace.id(),
+            key: "key".into(),
+            request,
+        };
+        cluster.answer(1, PeerRequest::Key(request))
+    };
+    let PeerReply::Found(Some(Found { record, deadline })) = ask(ReplicaRequest::Read) else {
+        panic!("nothing was purged");
+    };
+    let mut put = put("key", "value");
+    put.context = Some(context.as_str().to_owned());
+    let replaces = Request::Put {
+        namespace: namespace.clone(),
+        put,
+        durability: None,
+    };
+    run(&cluster, &[], replaces).unwrap();
+    let repaired = ask(ReplicaRequest::Store { record, deadline });
+    assert!(matches!(repaired, PeerReply::Stored(_)), "{repaired:?}");
 }
 
 /// A node leaves a partition while an incarnation is settled there and not forgotten yet; later it comes back.

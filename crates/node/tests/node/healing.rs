@@ -223,10 +223,17 @@ fn a_fill_that_was_over_goes_on_when_there_is_one_source_more() {
         let all = world.machines.iter().flat_map(|one| &one.up);
         all.map(|(_, one)| one.report(world.now).fills.len()).sum()
     };
+    let complete = |world: &World| -> u64 {
+        let all = world.machines.iter().flat_map(|one| &one.up);
+        let fills_on = all.map(|(_, one)| one.report(world.now));
+        let fills_on = fills_on.filter(|report| !report.fills.is_empty());
+        fills_on.map(|report| report.filled.partitions).sum()
+    };
     pass(&mut world, 5 * SECOND);
     assert_eq!(fills(&world), 0);
     world.words_lost = 0;
     world.steps(5 * SECOND, |world| fills(world) == 1);
+    assert_eq!(complete(&world), 0, "it would be counted twice");
     world.on_page = Box::new(|_, _, _| None);
     world.steps(10 * SECOND, |world| {
         decided(world, partition)
