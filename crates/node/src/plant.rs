@@ -17,6 +17,8 @@ pub enum Plant {
     SaidUnwritten,
     /// Row 72: a minter does not look whether its key is ahead.
     AheadIgnored,
+    /// After a start a minter counts from the beginning, and not from its mark.
+    CountsFromZero,
 }
 
 #[cfg(feature = "plant")]

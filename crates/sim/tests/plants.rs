@@ -33,6 +33,10 @@ const PLANTS: [(Plant, u64); 21] = [
     (Plant::Coordinator(Coordinator::FirstAnswerOnly), 200),
 ];
 
+fn wanted() -> usize {
+    std::env::var("RINGWOOD_SIM_FINDS").map_or(1, |finds| finds.parse().unwrap())
+}
+
 /// What goes wrong with a defect, and not without it.
 fn find(seed: u64, plant: Plant) -> Option<Violation> {
     let (sound, plant) = (plant.aimed_at(seed), Some(plant));
@@ -48,11 +52,10 @@ fn find(seed: u64, plant: Plant) -> Option<Violation> {
 #[test]
 fn every_planted_defect_is_found() {
     let mut alive = Vec::new();
-    let wanted = std::env::var("RINGWOOD_SIM_FINDS").map_or(1, |finds| finds.parse().unwrap());
     for (plant, budget) in PLANTS {
         let finds = (0..budget).filter_map(|seed| find(seed, plant));
         let told = finds
-            .take(wanted)
+            .take(wanted())
             .inspect(|found| println!("{plant:?}: {found}"));
         if told.count() == 0 {
             alive.push((plant, budget));
@@ -62,6 +65,14 @@ fn every_planted_defect_is_found() {
         alive.is_empty(),
         "these live through their seeds: {alive:?}"
     );
+}
+
+/// Other checks would notice what follows from it: this is for the check of dots itself.
+#[test]
+fn a_dot_that_is_given_twice_is_found_as_that() {
+    let finds = (0..200).filter_map(|seed| find(seed, Plant::Node(Node::CountsFromZero)));
+    let finds = finds.filter(|found| found.invariant == 7).take(wanted());
+    assert!(finds.inspect(|found| println!("{found}")).count() > 0);
 }
 
 #[test]

@@ -43,6 +43,7 @@ use super::expiry::Elsewhere;
 use super::lead::Lead;
 use super::seen::Seen;
 use crate::error::OpenError;
+use crate::plant::{Plant, is_planted};
 
 const DOTS: &[u8] = b"dots/";
 const TIME: &[u8] = b"time";
@@ -176,7 +177,10 @@ impl Mint {
                 Ok(Mutex::new(Counter {
                     stint,
                     expected: Epoch::default(),
-                    last: mark,
+                    last: match is_planted(Plant::CountsFromZero) {
+                        true => 0,
+                        false => mark,
+                    },
                     logged,
                     mark: Mark::at(mark),
                     ceiling: Ceiling::at(time_mark),
