@@ -56,7 +56,7 @@ impl Cluster {
         if with_gone.is_empty() && leaving.is_empty() {
             return;
         }
-        // ORDER: who has left stops at once, and the group may need its vote to take that vote away. Until that is
+        // ORDER: nobody speaks to who has left, and the group may need its vote to take that vote away. Until that is
         // committed, the next leader may know nothing of it.
         let status = self.metadata.status();
         let may_vote = |node| status.commit < status.last || status.members.has_voter(node);

@@ -465,10 +465,46 @@ fn who_leaves_has_given_up_its_vote_before_it_stops() {
         world.steps(20_000, |world| world.machines[leaves].stopped.is_some());
         world.machines[leaves].up = None;
         assert!(!voters(&world, stays).contains(&node));
-        let (name, policy) = ("later".into(), b"{}".to_vec().into());
-        let command = Command::CreateNamespace { name, policy };
-        world.propose(stays, command).unwrap().unwrap();
+        must_decide(&mut world, stays);
     }
+}
+
+#[track_caller]
+fn must_decide(world: &mut World, at: usize) {
+    let (name, policy) = ("later".into(), b"{}".to_vec().into());
+    let command = Command::CreateNamespace { name, policy };
+    world.propose(at, command).unwrap().unwrap();
+}
+
+/// It has nothing to hand over. Another voter is away, and so is the one who could take its vote.
+#[test]
+fn who_leaves_stays_while_its_vote_is_needed() {
+    let mut world = World::of(7, 4);
+    world.steps(8000, World::at_rest);
+    let node = *voters(&world, 0)
+        .iter()
+        .find(|&&one| one != world.id(0))
+        .unwrap();
+    let leaves = world.machine(node);
+    let others: Vec<usize> = (0..4).filter(|&at| at != leaves).collect();
+    let topology = world.topology(0).unwrap();
+    let wanted = topology.ring().partitions().iter().map(|partition| Wanted {
+        partition,
+        nodes: others.iter().map(|&at| world.id(at)).collect(),
+    });
+    let (based_on, wanted) = (topology.layout(), wanted.collect());
+    let plan = Command::ApplyPlan { based_on, wanted };
+    world.propose(0, plan).unwrap().unwrap();
+    world.steps(8000, |world| !world.topology(0).unwrap().holds(node));
+    for &at in &others[1..] {
+        world.machines[at].up = None;
+    }
+    let leave = Command::Leave { node, fewer: false };
+    world.propose(0, leave).unwrap().unwrap();
+    (0..3000).for_each(|_| world.step());
+    must_decide(&mut world, 0);
+    others[1..].iter().for_each(|&at| world.start(at, None));
+    world.steps(8000, |world| world.machines[leaves].stopped.is_some());
 }
 
 /// A node that was given up, and comes back with all that its disk ever had.
