@@ -220,13 +220,17 @@ fn a_learner_that_lags_gets_no_vote() {
 }
 
 fn lagging_learner(planted: Planted) {
-    let mut small = Small::new(2, 1, true, planted);
-    small.wake(1);
-    small.change(1, 1, Change::AddLearner(node(2)));
+    // Three are a majority without it: nothing else speaks against its vote.
+    let mut small = Small::new(4, 3, true, planted);
+    small.elect(1, &[2]);
+    small.talk(&[1, 2, 3]);
+    small.change(1, 1, Change::AddLearner(node(4)));
+    small.talk(&[1, 2, 3, 4]);
     for number in 10..80 {
         small.propose(1, number);
+        small.talk(&[1, 2, 3]);
     }
-    small.change(1, 2, Change::Promote(node(2)));
+    small.change(1, 2, Change::Promote(node(4)));
     assert_eq!(small.outcomes.get(&2), Some(&Outcome::NotApplied));
 }
 
@@ -325,16 +329,16 @@ fn raft_4_a_founder_that_lost_its_disk_does_not_lead_alone() {
 
 #[test]
 fn who_never_answered_gets_no_vote() {
-    let mut small = Small::new(2, 1, true, None);
-    small.elect(1, &[]);
-    small.talk(&[1]);
-    small.change(1, 1, Change::AddLearner(node(2)));
-    small.talk(&[1]);
-    small.change(1, 2, Change::Promote(node(2)));
-    assert_eq!(small.members(1).voters(), [node(1)]);
-    small.talk(&[1, 2]);
-    small.change(1, 3, Change::Promote(node(2)));
-    assert_eq!(small.members(1).voters(), [node(1), node(2)]);
+    let mut small = Small::new(4, 3, true, None);
+    small.elect(1, &[2]);
+    small.talk(&[1, 2, 3]);
+    small.change(1, 1, Change::AddLearner(node(4)));
+    small.talk(&[1, 2, 3]);
+    small.change(1, 2, Change::Promote(node(4)));
+    assert!(!small.members(1).has_voter(node(4)));
+    small.talk(&[1, 2, 3, 4]);
+    small.change(1, 3, Change::Promote(node(4)));
+    assert!(small.members(1).has_voter(node(4)));
 }
 
 #[test]
