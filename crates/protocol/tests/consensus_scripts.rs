@@ -177,6 +177,28 @@ fn joint_change(planted: Planted) {
 }
 
 #[test]
+fn raft_4_two_votes_come_and_go_jointly_and_neither_of_the_two_is_needed() {
+    let mut small = Small::new(3, 3, true, None);
+    small.elect(1, &[2]);
+    small.talk(&[1, 2, 3]);
+    let two = [node(2), node(3)];
+    for (id, change, voters) in [
+        (1, Change::DemoteTwo(two), 1),
+        (2, Change::PromoteTwo(two), 3),
+    ] {
+        small.wake(1);
+        small.talk(&[1, 2, 3]);
+        let before = small.commit(1);
+        small.change(1, id, change);
+        small.talk(&[1]);
+        assert_eq!(small.commit(1), before, "one is no majority of the three");
+        small.talk(&[1, 2]);
+        assert!(!small.members(1).is_joint());
+        assert_eq!(small.members(1).voters().len(), voters);
+    }
+}
+
+#[test]
 fn a_configuration_goes_with_its_entry_and_comes_with_a_snapshot() {
     configurations(None);
 }

@@ -113,7 +113,7 @@ impl Cluster {
 
     /// ORDER: nobody counts on what a member has promised the group once it has new incarnations.
     pub(super) fn go_on_readmitting(&mut self, now: Time) {
-        let members = self.metadata.status().members;
+        let status = self.metadata.status();
         let (over, rest) = std::mem::take(&mut self.readmitting)
             .into_iter()
             .partition(|one| one.until <= now || !self.leads());
@@ -130,9 +130,13 @@ impl Cluster {
                 until,
             } = self.readmitting[at];
             // The group refuses where the others would be too few: then it is better that it comes back as it was.
-            if members.contains(member) {
+            if status.members.contains(member) {
                 let remove = metadata::Input::Change(Change::Remove(member));
                 self.metadata.handle(now, remove);
+                continue;
+            }
+            // A proposal may reach the next leader, and a removal that is not committed may not.
+            if !status.members_are_settled {
                 continue;
             }
             let command = Command::NewIncarnation {

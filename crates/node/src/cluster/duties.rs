@@ -60,10 +60,9 @@ impl Cluster {
         };
         let (me, detector) = (self.me, &self.detector);
         let answers = |node| node == me || detector.state(node) == Some(State::Healthy);
-        let members = self.metadata.status().members;
         // Whoever is taken in anew goes from the group first, and is not brought back meanwhile.
         let change = match self.readmitting.is_empty() {
-            true => voters::next_change(topology, &members, answers),
+            true => voters::next_change(topology, &self.metadata.status(), answers),
             false => None,
         };
         let mut commands: Vec<Command> = Vec::new();

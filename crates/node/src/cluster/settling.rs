@@ -59,7 +59,7 @@ impl Cluster {
         // ORDER: nobody speaks to who has left, and the group may need its vote to take that vote away. Until that is
         // committed, the next leader may know nothing of it.
         let status = self.metadata.status();
-        let may_vote = |node| status.commit < status.last || status.members.has_voter(node);
+        let may_vote = |node| !status.members_are_settled || status.members.has_voter(node);
         let free = leaving.iter().filter(|node| !may_vote(node.id));
         let left = free.filter_map(|node| heard.left(node));
         let mut commands: Vec<Command> = left.collect();

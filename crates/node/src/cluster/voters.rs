@@ -1,9 +1,14 @@
 //! Who votes in the metadata group: one, three or five nodes, as there are, in different zones where they can
 //! be. All others learn.
+//!
+//! # Invariants
+//! - `voters-1`: on the way from one number to the next there is no even one: two voters stop when either dies.
+//! - `voters-2`: three stay three until one leaves or is removed. One that was given up may come back, and be the second
+//!   of a majority.
 
-use std::collections::BTreeMap;
+use std::cmp::Ordering::{Equal, Greater, Less};
 
-use ringwood_protocol::consensus::{Change, Members};
+use ringwood_protocol::consensus::{Change, Status};
 use ringwood_protocol::topology::{Node, NodeState, Topology};
 use ringwood_types::NodeId;
 
@@ -16,13 +21,14 @@ const fn wanted(living: usize) -> usize {
     }
 }
 
-/// The next change that brings the members of the group nearer to what they should be. `answers` says who is
-/// heard from.
+/// The next change that brings the members of the group nearer to what they should be. `status` is the leader's, and
+/// `answers` says who is heard from.
 pub(super) fn next_change(
     topology: &Topology,
-    members: &Members,
+    status: &Status,
     answers: impl Fn(NodeId) -> bool,
 ) -> Option<Change> {
+    let members = &status.members;
     if members.is_joint() {
         return None;
     }
@@ -35,90 +41,124 @@ pub(super) fn next_change(
     if let Some(new) = nodes.find(|one| !members.contains(one.id)) {
         return Some(Change::AddLearner(new.id));
     }
-    let stays = |node: &&Node| node.state == NodeState::Joined;
-    let living = topology.nodes().filter(stays).count();
+    let known = |nodes: &[NodeId]| -> Vec<&Node> {
+        let nodes = nodes.iter();
+        nodes.filter_map(|&node| topology.node(node)).collect()
+    };
+    let mut candidates = known(&status.caught_up);
+    candidates.retain(|node| node.state == NodeState::Joined && answers(node.id));
     let board = Board {
         topology,
-        members,
-        zones: zones(topology, members.voters()),
+        voters: known(members.voters()),
+        candidates,
+        leader: status.leader,
+        answers: &answers,
     };
-    let candidate = board.candidate(|node| answers(node.id));
-    match (members.voters().len(), wanted(living)) {
-        (voters, wanted) if voters < wanted => Some(Change::Promote(candidate?.id)),
-        (voters, wanted) if voters > wanted => {
-            // The others must be a majority without it, or nothing is decided any more: not even to undo this.
-            let is_away = |node: &Node| (!answers(node.id), !node.state.lives());
-            let spare = board
-                .voters()
-                .max_by_key(|node| (is_away(node), board.badness(node, &answers), node.id));
-            Some(Change::Demote(spare?.id))
-        }
-        _ => {
-            let (joins, leaves) = (candidate?, board.worst(&answers)?);
-            let better = board.badness(joins, &answers) < board.badness(leaves, &answers);
-            better.then_some(Change::Replace {
-                joins: joins.id,
-                leaves: leaves.id,
-            })
-        }
-    }
+    (board.clone().resize())
+        .or_else(|| board.replace())
+        .or_else(|| board.release_leaver())
 }
 
 fn belongs(state: NodeState) -> bool {
     !matches!(state, NodeState::Removing | NodeState::Removed)
 }
 
-/// How many voters each zone has.
-fn zones<'a>(topology: &'a Topology, voters: &[NodeId]) -> BTreeMap<&'a str, usize> {
-    let mut zones = BTreeMap::new();
-    for node in voters.iter().filter_map(|&node| topology.node(node)) {
-        *zones.entry(node.zone.as_str()).or_default() += 1;
-    }
-    zones
-}
-
+#[derive(Clone)]
 struct Board<'a> {
     topology: &'a Topology,
-    members: &'a Members,
-    zones: BTreeMap<&'a str, usize>,
+    voters: Vec<&'a Node>,
+    /// Learners that could vote at once.
+    candidates: Vec<&'a Node>,
+    leader: Option<NodeId>,
+    answers: &'a dyn Fn(NodeId) -> bool,
 }
 
 impl<'a> Board<'a> {
+    /// INVARIANT voters-1: by two, unless their number is even.
+    fn resize(mut self) -> Option<Change> {
+        let is_odd = self.voters.len() % 2 == 1;
+        match (self.voters.len().cmp(&self.wanted()), is_odd) {
+            (Less, true) => Some(Change::PromoteTwo([self.promote()?, self.promote()?])),
+            (Less, false) => Some(Change::Promote(self.promote()?)),
+            (Greater, true) => Some(Change::DemoteTwo([self.demote()?, self.demote()?])),
+            (Greater, false) => Some(Change::Demote(self.demote()?)),
+            (Equal, _) => None,
+        }
+    }
+
+    fn replace(&self) -> Option<Change> {
+        let joins = self.best()?;
+        let leaves = (self.voters.iter()).max_by_key(|node| (self.badness(node), node.id))?;
+        (self.badness(joins) < self.badness(leaves)).then_some(Change::Replace {
+            joins: joins.id,
+            leaves: leaves.id,
+        })
+    }
+
+    /// Who waits for nothing but a successor goes without one. The group refuses where the others need its vote.
+    fn release_leaver(&self) -> Option<Change> {
+        let mut leavers = self.voters.iter().filter(|node| leaves(node));
+        let ready = leavers.find(|node| !self.topology.holds(node.id))?;
+        // Two that are left would both be needed.
+        (self.voters.len() > 3).then_some(Change::Demote(ready.id))
+    }
+
+    fn wanted(&self) -> usize {
+        let stays = |node: &&Node| node.state == NodeState::Joined;
+        let wanted = wanted(self.topology.nodes().filter(stays).count());
+        // INVARIANT voters-2
+        match self.voters.len() == 3 && !self.voters.iter().any(|node| leaves(node)) {
+            true => wanted.max(3),
+            false => wanted,
+        }
+    }
+
     /// The learner that would be the best voter.
-    fn candidate(&self, answers: impl Fn(&Node) -> bool) -> Option<&'a Node> {
-        let learners = self.members.learners().iter();
-        let nodes = learners.filter_map(|&node| self.topology.node(node));
-        let fit = nodes.filter(|node| node.state == NodeState::Joined && answers(node));
-        fit.min_by_key(|node| (self.in_zone(node), node.id))
+    fn best(&self) -> Option<&'a Node> {
+        let candidates = self.candidates.iter().copied();
+        candidates.min_by_key(|node| (self.others_in_zone(node), node.id))
     }
 
-    fn voters(&self) -> impl Iterator<Item = &'a Node> {
-        let voters = self.members.voters().iter();
-        voters.filter_map(|&node| self.topology.node(node))
+    fn promote(&mut self) -> Option<NodeId> {
+        let best = self.best()?;
+        self.candidates.retain(|node| node.id != best.id);
+        self.voters.push(best);
+        Some(best.id)
     }
 
-    /// The voter that is replaced first.
-    fn worst(&self, answers: &impl Fn(NodeId) -> bool) -> Option<&'a Node> {
-        self.voters()
-            .max_by_key(|node| (self.badness(node, answers), node.id))
+    /// The others must be a majority without it, or nothing is decided any more, not even to undo this: so the silent go
+    /// first, and whoever leads, and lives for certain, last.
+    fn demote(&mut self) -> Option<NodeId> {
+        let spare = self.voters.iter().max_by_key(|node| {
+            let is_away = (!(self.answers)(node.id), !node.state.lives());
+            let follows = Some(node.id) != self.leader;
+            (is_away, self.badness(node), follows, node.id)
+        });
+        let spare = spare?.id;
+        self.voters.retain(|node| node.id != spare);
+        Some(spare)
     }
 
     /// Who leaves or has failed for good is worse than who crowds a zone. Silence alone is no reason: it passes.
-    fn badness(&self, node: &Node, answers: &impl Fn(NodeId) -> bool) -> (bool, bool) {
-        let votes = self.members.has_voter(node.id);
-        let others = self.in_zone(node) - usize::from(votes);
-        let goes = node.state != NodeState::Joined || !votes && !answers(node.id);
-        (goes, others > 0)
+    fn badness(&self, node: &Node) -> (bool, bool) {
+        let goes = node.state != NodeState::Joined;
+        (goes, self.others_in_zone(node) > 0)
     }
 
-    fn in_zone(&self, node: &Node) -> usize {
-        self.zones.get(node.zone.as_str()).copied().unwrap_or(0)
+    fn others_in_zone(&self, node: &Node) -> usize {
+        let others = self.voters.iter().filter(|other| other.id != node.id);
+        others.filter(|other| other.zone == node.zone).count()
     }
+}
+
+fn leaves(node: &Node) -> bool {
+    node.state == NodeState::Leaving
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ringwood_protocol::consensus::{Index, Members, Role, Term};
     use ringwood_protocol::topology::{Command, CommandId, NewNode, Origin, Request};
     use ringwood_types::{ClusterId, Incarnation, NamespaceId, PartitionCount, Ring};
 
@@ -162,34 +202,25 @@ mod tests {
     fn settled(topology: &Topology, mut members: Members, silent: &[u64]) -> (Vec<u64>, usize) {
         let answers = |node: NodeId| !silent.contains(&node.get());
         for changes in 0..100 {
-            let Some(change) = next_change(topology, &members, answers) else {
+            let Some(change) = next_change(topology, &status(&members), answers) else {
                 let voters = members.voters().iter().map(|node| node.get());
                 return (voters.collect(), changes);
             };
             let (mut voters, mut learners) =
                 (members.voters().to_vec(), members.learners().to_vec());
-            let drop = |set: &mut Vec<NodeId>, node| set.retain(|&one| one != node);
-            match change {
-                Change::AddLearner(node) => learners.push(node),
-                Change::Promote(node) => {
-                    drop(&mut learners, node);
-                    voters.push(node);
-                }
-                Change::Demote(node) => {
-                    drop(&mut voters, node);
-                    learners.push(node);
-                }
-                Change::Remove(node) => {
-                    drop(&mut voters, node);
-                    drop(&mut learners, node);
-                }
-                Change::Replace { joins, leaves } => {
-                    drop(&mut learners, joins);
-                    drop(&mut voters, leaves);
-                    voters.push(joins);
-                    learners.push(leaves);
-                }
-            }
+            let (promoted, demoted) = match change {
+                Change::AddLearner(node) | Change::Demote(node) => (vec![], vec![node]),
+                Change::Promote(node) => (vec![node], vec![]),
+                Change::PromoteTwo(nodes) => (nodes.to_vec(), vec![]),
+                Change::DemoteTwo(nodes) => (vec![], nodes.to_vec()),
+                Change::Replace { joins, leaves } => (vec![joins], vec![leaves]),
+                Change::Remove(_) => unreachable!("nobody is removed here"),
+            };
+            voters.retain(|node| !demoted.contains(node));
+            learners.retain(|node| !promoted.contains(node));
+            voters.extend(promoted);
+            learners.extend(demoted);
+            assert_eq!(voters.len() % 2, 1, "voters-1");
             let heard = voters.iter().filter(|&&node| answers(node)).count();
             assert!(
                 2 * heard > voters.len(),
@@ -198,6 +229,19 @@ mod tests {
             members = Members::from_parts(voters, learners, []);
         }
         panic!("it never ends");
+    }
+
+    fn status(members: &Members) -> Status {
+        Status {
+            role: Role::Leader,
+            term: Term::default(),
+            leader: None,
+            commit: Index::ZERO,
+            last: Index::ZERO,
+            members: members.clone(),
+            members_are_settled: true,
+            caught_up: members.learners().to_vec(),
+        }
     }
 
     fn first() -> Members {
@@ -240,5 +284,34 @@ mod tests {
             Command::MarkPermanentlyFailed { node, by_operator },
         );
         assert_eq!(settled(&topology, members, &[2]).0, [1, 3, 4]);
+    }
+
+    #[test]
+    fn voters_2_three_stay_three_when_one_is_given_up() {
+        let mut topology = topology(&[""; 3]);
+        let (node, by_operator) = (NodeId::new(3), true);
+        let given_up = Command::MarkPermanentlyFailed { node, by_operator };
+        apply(&mut topology, 50, given_up);
+        let all = Members::of_voters([1, 2, 3].map(NodeId::new));
+        assert_eq!(settled(&topology, all, &[3]).0, [1, 2, 3]);
+    }
+
+    /// The leaver has joined, and holds nothing yet.
+    #[test]
+    fn who_leaves_waits_for_no_learner_that_lags_unless_two_would_be_left() {
+        for (all, voters) in [(7, 5), (5, 3)] {
+            let mut topology = topology(&vec![""; all]);
+            let [leaves, lags, joins] = [voters, voters + 1, voters + 2].map(NodeId::new);
+            let (node, fewer) = (leaves, true);
+            apply(&mut topology, 50, Command::Leave { node, fewer });
+            let members = Members::from_parts((1..=voters).map(NodeId::new), [lags, joins], []);
+            let mut status = status(&members);
+            status.caught_up = vec![joins];
+            let replace = Change::Replace { joins, leaves };
+            assert_eq!(next_change(&topology, &status, |_| true), Some(replace));
+            status.caught_up.clear();
+            let demote = (voters == 5).then_some(Change::Demote(leaves));
+            assert_eq!(next_change(&topology, &status, |_| true), demote);
+        }
     }
 }

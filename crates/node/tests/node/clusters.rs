@@ -448,6 +448,37 @@ fn the_group_decides_on_whoever_leaves_just_after_another_has_died() {
     }
 }
 
+/// It has said that it has the leaving, so nobody can know that it is dead.
+#[test]
+fn voters_1_the_group_decides_on_whoever_dies_just_after_another_was_to_leave() {
+    for (dead, leaves) in [(1, 2), (2, 1)] {
+        let mut world = World::of(7, 3);
+        world.steps(8000, World::at_rest);
+        let node = world.id(leaves);
+        let leave = Command::Leave { node, fewer: true };
+        world.propose(0, leave).unwrap().unwrap();
+        world.machines[dead].up = None;
+        (0..3000).for_each(|_| world.step());
+        must_decide(&mut world, 0);
+    }
+}
+
+#[test]
+fn voters_2_who_was_given_up_comes_back_and_decides_with_any_other() {
+    for dies in [0, 1] {
+        let mut world = World::of(7, 3);
+        world.steps(8000, World::at_rest);
+        world.machines[2].up = None;
+        let (node, by_operator) = (world.id(2), true);
+        let given_up = Command::MarkPermanentlyFailed { node, by_operator };
+        world.propose(0, given_up).unwrap().unwrap();
+        (0..1000).for_each(|_| world.step());
+        world.machines[dies].up = None;
+        world.start(2, None);
+        world.steps(8000, |world| world.serves(2));
+    }
+}
+
 fn voters(world: &World, at: usize) -> Vec<NodeId> {
     let (_, cluster) = world.machines[at].up.as_ref().unwrap();
     cluster.status().members.voters().to_vec()

@@ -214,6 +214,10 @@ impl Group {
             commit: self.hard.commit,
             last: self.log.last(),
             members: self.members().clone(),
+            members_are_settled: self.members_are_settled(),
+            caught_up: (self.members().learners().iter().copied())
+                .filter(|&node| self.has_caught_up(node))
+                .collect(),
         }
     }
 

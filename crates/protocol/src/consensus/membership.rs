@@ -27,6 +27,10 @@ pub enum Change {
     Promote(NodeId),
     /// A voter becomes a learner.
     Demote(NodeId),
+    /// Two learners get a vote in one step: between one voter and three there are never two, who are both needed.
+    PromoteTwo([NodeId; 2]),
+    /// Two voters become learners in one step.
+    DemoteTwo([NodeId; 2]),
     /// A voter or learner leaves.
     Remove(NodeId),
     /// A learner that has caught up takes a voter's place, in one step; that one becomes a learner.
@@ -138,28 +142,39 @@ impl Members {
                 }
                 next.learners.push(node);
             }
-            Change::Promote(node) => {
-                take(&mut next.learners, node).filter(|_| caught_up(node))?;
-                next.voters.push(node);
-            }
-            Change::Demote(node) => {
-                take(&mut next.voters, node)?;
-                next.learners.push(node);
-            }
+            Change::Promote(node) => next.shift(&[node], &[], caught_up)?,
+            Change::Demote(node) => next.shift(&[], &[node], caught_up)?,
+            Change::PromoteTwo(nodes) => next.shift(&nodes, &[], caught_up)?,
+            Change::DemoteTwo(nodes) => next.shift(&[], &nodes, caught_up)?,
+            Change::Replace { joins, leaves } => next.shift(&[joins], &[leaves], caught_up)?,
             Change::Remove(node) => {
                 take(&mut next.learners, node).or_else(|| take(&mut next.voters, node))?;
-            }
-            Change::Replace { joins, leaves } => {
-                take(&mut next.learners, joins).filter(|_| caught_up(joins))?;
-                take(&mut next.voters, leaves)?;
-                next.voters.push(joins);
-                next.learners.push(leaves);
-                next.outgoing.clone_from(&self.voters);
             }
         }
         next.voters.sort_unstable();
         next.learners.sort_unstable();
         (!next.voters.is_empty()).then_some(next)
+    }
+
+    /// Gives votes, and takes others. INVARIANT raft-4: jointly, if that is more than one.
+    fn shift(
+        &mut self,
+        promoted: &[NodeId],
+        demoted: &[NodeId],
+        caught_up: impl Fn(NodeId) -> bool,
+    ) -> Option<()> {
+        if promoted.len() + demoted.len() > 1 {
+            self.outgoing.clone_from(&self.voters);
+        }
+        for &node in promoted {
+            take(&mut self.learners, node).filter(|_| caught_up(node))?;
+        }
+        for &node in demoted {
+            take(&mut self.voters, node)?;
+        }
+        self.voters.extend(promoted);
+        self.learners.extend(demoted);
+        Some(())
     }
 
     /// What a joint change ends in.

@@ -264,6 +264,10 @@ pub struct Status {
     pub last: Index,
     /// The newest members in its log, committed or not.
     pub members: Members,
+    /// Whether they are committed, and no joint change is under way: no later leader undoes them.
+    pub members_are_settled: bool,
+    /// Where it leads: the learners that could be given a vote now.
+    pub caught_up: Vec<NodeId>,
 }
 
 /// How patient a group is. The same for all its members.

@@ -136,6 +136,8 @@ impl World {
                     let leaves = *self.chance.pick(voters);
                     self.count("replacements asked");
                     self.change(leader, Change::Replace { joins, leaves });
+                } else if let &[a, b] = learners {
+                    self.change(leader, Change::PromoteTwo([a, b]));
                 } else if voters.len() < MEMBERS_MAX {
                     self.change(leader, Change::Promote(joins));
                 }
@@ -146,7 +148,11 @@ impl World {
             }
             6 if voters.len() > 1 => {
                 let node = *self.chance.pick(voters);
-                self.change(leader, Change::Demote(node));
+                let change = match voters[0] == node || voters.len() == 2 {
+                    true => Change::Demote(node),
+                    false => Change::DemoteTwo([voters[0], node]),
+                };
+                self.change(leader, change);
             }
             7 if learners.len() > 1 => {
                 let node = *self.chance.pick(learners);

@@ -18,11 +18,10 @@ impl Group {
 
     /// The members that `change` leads to, where it may be made now.
     pub(super) fn change(&self, change: Change) -> Option<Members> {
-        let (index, members) = self.configurations.newest();
-        let settled = index <= self.hard.commit && !members.is_joint();
+        let members = self.members();
         let may_change = self.takes_proposals()
             && (self.has_committed_in_term() || self.planted.has(Plant::ChangeBeforeCommit))
-            && (settled || self.planted.has(Plant::SecondChangeAtOnce));
+            && (self.members_are_settled() || self.planted.has(Plant::SecondChangeAtOnce));
         if !may_change {
             return None;
         }
@@ -32,6 +31,11 @@ impl Group {
         goes_on.then_some(next)
     }
 
+    pub(super) fn members_are_settled(&self) -> bool {
+        let (index, members) = self.configurations.newest();
+        index <= self.hard.commit && !members.is_joint()
+    }
+
     /// Whether it was heard lately, and since the last thing was decided: that is what a change follows from.
     fn is_there(&self, node: NodeId) -> bool {
         let peer = self.peers.get(&node);
@@ -39,7 +43,7 @@ impl Group {
         has_all && self.was_heard_lately(node)
     }
 
-    fn has_caught_up(&self, node: NodeId) -> bool {
+    pub(super) fn has_caught_up(&self, node: NodeId) -> bool {
         if self.planted.has(Plant::PromotedUnseen) {
             return true;
         }
