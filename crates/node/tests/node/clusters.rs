@@ -468,8 +468,8 @@ fn voters_2_who_was_given_up_comes_back_and_decides_with_any_other() {
     for dies in [0, 1] {
         let mut world = World::of(7, 3);
         world.steps(8000, World::at_rest);
-        world.machines[2].up = None;
         let (node, by_operator) = (world.id(2), true);
+        world.machines[2].up = None;
         let given_up = Command::MarkPermanentlyFailed { node, by_operator };
         world.propose(0, given_up).unwrap().unwrap();
         (0..1000).for_each(|_| world.step());
