@@ -1,10 +1,11 @@
 //! Compression of block payloads.
+//!
+//! LZ4 is written by one library and read by another, each the quicker at it (decision 42).
 
 use std::cell::RefCell;
 
-use lz4_flex::block::{
-    CompressTable, compress_into_with_table, decompress_into, get_maximum_output_size,
-};
+use lz4::block::decompress_to_buffer;
+use lz4_flex::block::{CompressTable, compress_into_with_table, get_maximum_output_size};
 
 use super::format::{COMPRESSED_RAW_LEN_MAX, Encoding, Malformed};
 use crate::options::Compression;
@@ -95,7 +96,10 @@ pub(super) fn decompress(
     let mut raw = vec![0; raw_len];
     let len = match encoding {
         Encoding::Raw => return Ok(stored.to_vec()),
-        Encoding::Lz4 => decompress_into(stored, &mut raw).map_err(|_| Malformed)?,
+        Encoding::Lz4 => {
+            let len = i32::try_from(raw_len).map_err(|_| Malformed)?;
+            decompress_to_buffer(stored, Some(len), &mut raw).map_err(|_| Malformed)?
+        }
         Encoding::Zstd => ZSTD.with_borrow_mut(|slot| {
             let decompressor = match slot {
                 Some(decompressor) => decompressor,
