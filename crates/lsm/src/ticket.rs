@@ -4,29 +4,25 @@ use std::fmt;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use crate::error::{Error, Result};
 use crate::key::SeqNo;
-use crate::sync::atomic::{AtomicBool, Ordering};
-use crate::sync::thread::{self, Thread};
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::{Mutex, MutexGuard, OnceLock};
 
 type Callback = Box<dyn FnOnce(Result<SeqNo>) + Send>;
 
 /// What became of one commit group; shared by the tickets of its members.
 #[derive(Default)]
 pub(crate) struct GroupOutcome {
-    done: AtomicBool,
-    /// Set before `done`: the group's first sequence number, or why it has none.
+    /// The group's first sequence number, or why it has none. Threads sleep on it, and are all woken by one call of the system.
     first_seq: OnceLock<Result<SeqNo, Error>>,
     waiters: Mutex<Waiters>,
 }
 
 #[derive(Default)]
 struct Waiters {
-    threads: Vec<Thread>,
     wakers: Vec<Waker>,
     callbacks: Vec<(u64, Callback)>,
 }
@@ -75,17 +71,8 @@ impl GroupOutcome {
         self.first_seq
             .set(first_seq)
             .expect("a group completes once");
-        let waiters = {
-            let mut waiters = self.lock();
-            self.done.store(true, Ordering::Release);
-            std::mem::take(&mut *waiters)
-        };
-        for thread in &waiters.threads {
-            thread.unpark();
-        }
-        let Waiters {
-            wakers, callbacks, ..
-        } = waiters;
+        // ORDER: whoever gets the lock after this sees that it is done, and lists itself no more.
+        let Waiters { wakers, callbacks } = std::mem::take(&mut *self.lock());
         let wanted = !(wakers.is_empty() && callbacks.is_empty());
         wanted.then(|| Calls {
             outcome: Arc::clone(self),
@@ -95,7 +82,7 @@ impl GroupOutcome {
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.done.load(Ordering::Acquire)
+        self.first_seq.get().is_some()
     }
 
     /// The outcome for the member whose last change is the group's change number `offset`.
@@ -110,16 +97,7 @@ impl GroupOutcome {
     /// Blocks until the group is done.
     fn wait(&self) {
         // No spinning first: it takes the core from the writer that is waited for.
-        {
-            let mut waiters = self.lock();
-            if self.is_done() {
-                return;
-            }
-            waiters.threads.push(thread::current());
-        }
-        while !self.is_done() {
-            thread::park();
-        }
+        self.first_seq.wait();
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiters> {
@@ -232,7 +210,7 @@ mod tests {
         let (sender, receiver) = std::sync::mpsc::channel();
         Ticket::new(Arc::clone(&outcome), 2)
             .on_complete(move |result| sender.send(result.unwrap()).unwrap());
-        let waiter = thread::spawn(move || blocked.wait());
+        let waiter = std::thread::spawn(move || blocked.wait());
         assert!(receiver.try_recv().is_err());
         outcome.complete(Ok(SeqNo::new(7))).unwrap().make();
         assert_eq!(waiter.join().unwrap().unwrap(), SeqNo::new(7));
