@@ -231,7 +231,7 @@ pub struct KeyspaceOptions {
     pub table_len: u64,
     /// How many times larger each level is than the one above.
     pub level_ratio: u32,
-    /// Sublevels of L0 that ask for a compaction.
+    /// Sublevels of L0 that ask for a compaction; twice as many while memtables fill within seconds.
     pub l0_trigger: usize,
     /// Sublevels of L0 at which writes stop until compaction catches up.
     pub l0_stop: usize,

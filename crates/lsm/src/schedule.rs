@@ -115,7 +115,7 @@ impl Store {
                         .or_else(|| pressed.pick_as_last_resort())
                 }
                 Some(room) => picker.without_rest().within(room).pick(),
-                None => picker.pick(),
+                None => picker.while_written(view.has_unflushed()).pick(),
             };
             // Workers ask whenever anything happens, in any keyspace, and writers wait for the lock meanwhile.
             if plan.is_none() && room.is_none() && self.jobs.has_threads {

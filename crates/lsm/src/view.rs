@@ -64,4 +64,9 @@ impl View {
     pub(crate) fn memtables(&self) -> impl Iterator<Item = &Arc<LoggedMemtable>> {
         std::iter::once(&self.active).chain(&self.sealed)
     }
+
+    /// Whether a memtable holds what only the log has besides.
+    pub(crate) fn has_unflushed(&self) -> bool {
+        self.memtables().any(|memtable| !memtable.table.is_empty())
+    }
 }

@@ -9,7 +9,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::compaction::plan::{CompactionKind, CompactionPlan, InProgress, Span, plan};
-use crate::compaction::shape::Shape;
+use crate::compaction::shape::{Shape, WritePressure, pressure};
 use crate::files::FileNumber;
 use crate::key::SeqNo;
 use crate::manifest::{BOTTOM, Table, Version};
@@ -20,6 +20,9 @@ const TABLES_MAX: u64 = 25;
 /// A table that overlaps more than this many tables two levels down is not moved as it is: it would
 /// be dear to compact from there.
 const GRANDPARENTS_MAX: u64 = 10;
+/// While writes go on, and the last flush is no older than this, L0 gathers twice as much before it goes down: the base
+/// level is rewritten half as often. Gets hardly notice, as filters answer for them; scans do, until writes ebb.
+const GATHERS_MS: u64 = 5_000;
 /// A table with this many deletes among a hundred entries is compacted for their sake.
 const DELETES_PERCENT: u64 = 50;
 /// A table is compacted for the sake of what has expired in it when that is so much of a hundred bytes which
@@ -52,6 +55,8 @@ pub(crate) struct Picker<'a> {
     rest_ms: u64,
     /// Whether values move on the way of other work. That takes room long before it gives any.
     tidies: bool,
+    /// Whether a memtable has changes.
+    is_written: bool,
 }
 
 impl<'a> Picker<'a> {
@@ -74,6 +79,7 @@ impl<'a> Picker<'a> {
             room: None,
             rest_ms: REST_MS,
             tidies: true,
+            is_written: false,
         }
     }
 
@@ -94,6 +100,11 @@ impl<'a> Picker<'a> {
     /// Deletes are driven down at once: where room will soon be short.
     pub(crate) fn without_rest(self) -> Self {
         Self { rest_ms: 0, ..self }
+    }
+
+    /// More is on its way to L0.
+    pub(crate) fn while_written(self, is_written: bool) -> Self {
+        Self { is_written, ..self }
     }
 
     /// What comes of a compaction fits into `room` bytes.
@@ -148,8 +159,21 @@ impl<'a> Picker<'a> {
     }
 
     fn score(&self, level: usize) -> f64 {
-        self.shape
-            .score(level, self.version, self.options, self.running)
+        let score = self
+            .shape
+            .score(level, self.version, self.options, self.running);
+        match level == 0 && self.l0_gathers() {
+            true => score / 2.0,
+            false => score,
+        }
+    }
+
+    /// Whether more will be there soon, and no writer is held back for waiting for it.
+    fn l0_gathers(&self) -> bool {
+        let mut tables = self.version.sublevels().iter().flat_map(|run| run.tables());
+        self.is_written
+            && pressure(self.version, self.options) == WritePressure::None
+            && tables.any(|table| !self.is_older_than(table, GATHERS_MS))
     }
 
     /// From a level below L0 to the next.
