@@ -257,7 +257,7 @@ impl Db {
             })
     }
 
-    /// Writes out every memtable and waits for it.
+    /// Writes out every memtable and waits for it. Unless writes go on, the log then gives its room back.
     ///
     /// # Errors
     /// As background work: [`Error::Io`], [`Error::DiskFull`], [`Error::Failed`].

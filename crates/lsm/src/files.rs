@@ -15,6 +15,10 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+/// Bytes after which a long file is synced while it is written. Whatever else needs the disk, the log above all, waits
+/// behind no more.
+pub(crate) const SYNCED_EVERY: u64 = 4 << 20;
+
 /// Names a file of a store; issued once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct FileNumber(u64);

@@ -86,6 +86,15 @@ fn a_thousand_opens_with_an_unflushed_key_each_take_little_room() {
 
 #[test]
 fn a_log_grows_with_the_rate_of_writes_and_gives_its_room_back_at_rest() {
+    grows_and_shrinks(|_, clock| clock.advance(Duration::from_secs(60)));
+}
+
+#[test]
+fn a_log_gives_its_room_back_behind_a_flush() {
+    grows_and_shrinks(|db, _| db.flush().unwrap());
+}
+
+fn grows_and_shrinks(end: impl Fn(&Db, &ManualClock)) {
     let disk = FaultyDisk::new(0);
     let clock = Arc::new(ManualClock::default());
     let db = Db::open(Options {
@@ -109,8 +118,12 @@ fn a_log_grows_with_the_rate_of_writes_and_gives_its_room_back_at_rest() {
             .max()
     };
     assert_eq!(longest(&disk), Some(4 * MIB));
+    // Little is in memory, and writes go on.
     db.flush().unwrap();
-    clock.advance(Duration::from_secs(60));
+    keyspace.put(b"last", b"", Durability::Buffered).unwrap();
+    run_jobs(&db);
+    assert_eq!(longest(&disk), Some(4 * MIB));
+    end(&db, &clock);
     run_jobs(&db);
     assert!(room(&disk, ".log") < MIB, "{}", room(&disk, ".log"));
     for i in 0..1600 {

@@ -8,12 +8,10 @@ use ringwood_env::{Disk, DiskFile, OpenMode};
 
 use super::format::{BlockHandle, BlockKind, Encoding, append_block, len_u32};
 use crate::error::{Error, Result};
-use crate::files::FileNumber;
+use crate::files::{FileNumber, SYNCED_EVERY};
 
 /// Bytes gathered before they are written.
 const BUFFER_LEN: usize = 256 << 10;
-/// Bytes after which a file is synced while it is written. Whatever else needs the disk, the log above all, waits behind no more.
-const SYNCED_EVERY: u64 = 4 << 20;
 
 pub(super) struct Output {
     file: Arc<dyn DiskFile>,

@@ -26,7 +26,7 @@ use super::format::{
     FIRST_FRAME, FRAME_HEADER_LEN, LogPosition, PAGE_LEN, RESERVED_LEN, SegmentHeader, to_usize,
 };
 use crate::error::{Error, Result};
-use crate::files::{FileNumber, log_path};
+use crate::files::{FileNumber, SYNCED_EVERY, log_path};
 use crate::options::Durability;
 
 /// Length of a store's first segment, and the shortest where longer ones are allowed.
@@ -170,6 +170,9 @@ fn write_zeros(file: &dyn DiskFile, len: u64) -> io::Result<()> {
     const CHUNK_LEN: u64 = 1 << 20;
     let zeros = vec![0; to_usize(CHUNK_LEN.min(len))];
     (0..len).step_by(zeros.len()).try_for_each(|offset| {
+        if offset > 0 && offset.is_multiple_of(SYNCED_EVERY) {
+            file.sync()?;
+        }
         file.write_at(&zeros[..to_usize(CHUNK_LEN.min(len - offset))], offset)
     })
 }
@@ -291,20 +294,25 @@ impl SegmentPool {
                 .unwrap_or(u64::MAX)
                 .clamp(self.len / GROWTH_MAX, self.len * GROWTH_MAX)
                 .max(self.live_len() / SHARE_OF_LIVE);
-            // Few lengths, so that obsolete segments can be used again.
-            self.len = wanted
-                .clamp(FIRST_LEN, self.len_max.max(FIRST_LEN))
-                .next_power_of_two()
-                .min(self.len_max);
+            // Few lengths, so that obsolete segments can be used again; and not back and forth where the rate is near a step.
+            if !(self.len..=self.len + self.len / 3).contains(&wanted) {
+                self.len = wanted
+                    .clamp(FIRST_LEN, self.len_max.max(FIRST_LEN))
+                    .next_power_of_two()
+                    .min(self.len_max);
+            }
         }
         self.begun_at = now;
     }
 
     /// Whether the log has grown so slowly that what [`give_back`](Self::give_back) gives is not missed.
     pub(crate) fn rests(&self, now: Duration) -> bool {
-        !self.preparing
-            && now.saturating_sub(self.begun_at) >= REST
-            && (!self.obsolete.is_empty() || self.len > FIRST_LEN.min(self.len_max))
+        self.can_give_back() && now.saturating_sub(self.begun_at) >= REST
+    }
+
+    /// Whether [`give_back`](Self::give_back) would change anything.
+    pub(crate) fn can_give_back(&self) -> bool {
+        !self.preparing && (self.has_obsolete() || self.len > FIRST_LEN.min(self.len_max))
     }
 
     /// Gives up the obsolete segments that are not as long as the next one, to be deleted.

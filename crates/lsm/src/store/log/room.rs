@@ -27,10 +27,7 @@ impl Store {
     /// Whether a memtable holds what only the log has besides.
     pub(super) fn has_unflushed(&self) -> bool {
         let keyspaces = self.contents.keyspaces.all();
-        keyspaces.values().any(|keyspace| {
-            let view = keyspace.view();
-            view.memtables().any(|memtable| !memtable.table.is_empty())
-        })
+        keyspaces.values().any(|one| one.view().has_unflushed())
     }
 
     /// Writes out what the next open would replay for long, or what keeps many segments. Nobody writes
@@ -109,9 +106,11 @@ impl Store {
         Ok(())
     }
 
-    /// Whether the log keeps room for a rate at which it does not grow any more.
+    /// Whether the log keeps room for a rate at which it does not grow any more; or for a load that has ended
+    /// with a flush of everything.
     pub(crate) fn log_rests(&self) -> bool {
-        lock(&self.log.segments).rests(self.clock.monotonic())
+        let segments = lock(&self.log.segments);
+        segments.rests(self.clock.monotonic()) || segments.can_give_back() && !self.has_unflushed()
     }
 
     /// Gives back the room that only a higher rate of writes needed.

@@ -32,6 +32,25 @@ fn segments_last_four_seconds_and_change_fourfold_at_most() {
 }
 
 #[test]
+fn segments_keep_their_length_where_the_rate_is_near_a_step() {
+    let (mut pool, mut now) = (pool(), Duration::ZERO);
+    let lens = [0, 3900, 4100, 3100, 2900, 7900].map(|lasted_ms| {
+        now += Duration::from_millis(lasted_ms);
+        fill(&mut pool, now)
+    });
+    assert_eq!(lens, [4, 4, 4, 4, 8, 8]);
+}
+
+#[test]
+fn zeros_are_synced_piece_by_piece() {
+    let disk = FaultyDisk::new(0);
+    Segment::prepare(&disk, Path::new(""), OLD, 12 << 20, 1, Synced).unwrap();
+    let calls = disk.trace().into_iter();
+    let syncs = calls.filter(|call| call.operation == Operation::Sync);
+    assert_eq!(syncs.count(), 3);
+}
+
+#[test]
 fn a_long_log_gets_longer_segments_however_slowly_it_grows() {
     let mut pool = pool();
     for number in 0..64 {
