@@ -60,6 +60,15 @@ pub(crate) enum Priority {
 impl Priority {
     pub(crate) const ALL: [Self; 3] = [Self::Metadata, Self::Data, Self::Scan];
 
+    /// A full cache takes one in so many that are offered.
+    const fn taken_one_in(self) -> usize {
+        match self {
+            Self::Metadata => 1,
+            Self::Data => 4,
+            Self::Scan => 8,
+        }
+    }
+
     /// Rounds of the hand that a new entry stays.
     const fn rounds_at_first(self) -> u64 {
         match self {
@@ -86,8 +95,6 @@ const LAPS_UNTIL_ALL: u64 = ROUNDS_MAX + 2;
 const PATIENCE: usize = 16;
 /// A large entry sweeps one more for each of these.
 const BYTES_PER_SHARD_SWEPT: usize = 64 << 10;
-/// A full cache takes one in so many blocks that scans come through.
-const SCANNED_ONE_IN: usize = 8;
 /// Removed files that the hand looks out for; blocks of older ones age like any other.
 const DEAD_FILES_MAX: usize = 1024;
 
@@ -96,8 +103,8 @@ pub(crate) struct BlockCache<V> {
     capacity: AtomicUsize,
     capacity_max: usize,
     used: AtomicUsize,
-    /// Blocks that scans have offered while it was full.
-    scanned: AtomicUsize,
+    /// By priority: blocks that were offered while it was full.
+    offered: [AtomicUsize; Priority::ALL.len()],
     hand: Mutex<Hand>,
     counters: Counters,
 }
@@ -128,7 +135,7 @@ impl<V: Send + Sync> BlockCache<V> {
             capacity_max,
             used: AtomicUsize::new(Self::SHARD_LEN),
             hand: Mutex::default(),
-            scanned: AtomicUsize::new(0),
+            offered: Default::default(),
             counters: Counters::default(),
         })
     }
@@ -144,15 +151,19 @@ impl<V: Send + Sync> BlockCache<V> {
         Some(value)
     }
 
-    /// As [`BlockCache::insert`], where it is likely to pay. Evicting for a block costs a scan about as much as reading it
-    /// again; what is scanned often gets in all the same.
+    /// Says that `key` is likely to be asked for soon. A hint to the processor.
+    pub(crate) fn will_get(&self, key: CacheKey) {
+        let hash = key.hash();
+        self.directory.shard(hash).will_get(hash);
+    }
+
+    /// As [`BlockCache::insert`], where it is likely to pay. Evicting for a block costs about half as much as reading it
+    /// again from the system's cache, and most are not asked for twice; what is read often gets in all the same.
     pub(crate) fn offer(&self, key: CacheKey, value: &Arc<V>, charge: usize, priority: Priority) {
-        let is_passed_over = priority == Priority::Scan
-            && self.used() + charge > self.capacity()
-            && !self
-                .scanned
+        let is_passed_over = self.used() + charge > self.capacity()
+            && !self.offered[priority as usize]
                 .fetch_add(1, Ordering::Relaxed)
-                .is_multiple_of(SCANNED_ONE_IN);
+                .is_multiple_of(priority.taken_one_in());
         if !is_passed_over {
             self.insert(key, Arc::clone(value), charge, priority);
         }

@@ -113,7 +113,7 @@ pub(crate) struct BlockRead {
     pub(crate) tier: ReadTier,
     /// Keep data blocks in the cache. Off for compactions and for exports: they pass once.
     pub(crate) fill_cache: bool,
-    /// Read this many bytes ahead when moving through blocks in order; 0: decide by the access pattern.
+    /// Read this many bytes ahead when moving through blocks in order, past the cache; 0: decide by the access pattern.
     pub(crate) read_ahead: usize,
 }
 

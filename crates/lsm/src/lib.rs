@@ -47,6 +47,7 @@ pub mod plant;
 #[cfg(not(feature = "plant"))]
 mod plant;
 mod pool;
+mod prefetch;
 mod pressure;
 mod range_tombstone;
 mod rate;

@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use super::{CacheKey, Priority};
 use crate::files::FileNumber;
+use crate::prefetch::prefetch;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::sync::{Mutex, MutexGuard, hint};
 
@@ -167,6 +168,13 @@ impl<V> Shard<V> {
             }
         }
         None
+    }
+
+    pub(super) fn will_get(&self, hash: u64) {
+        // Two cache lines: most searches end within them.
+        for index in probe(hash).step_by(2).take(2) {
+            prefetch(&raw const self.slots[index]);
+        }
     }
 
     pub(super) fn lock(&self) -> Guard<'_, V> {

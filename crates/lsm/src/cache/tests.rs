@@ -46,6 +46,19 @@ mod alone {
 
     use super::*;
 
+    #[test]
+    fn a_full_cache_takes_all_metadata_and_some_of_the_rest() {
+        for (priority, taken_when_full) in Priority::ALL.into_iter().zip([16, 4, 2]) {
+            let cache = Cache::new(TABLE + 16 * 1024);
+            let is_taken = |key| {
+                cache.offer(key, &Arc::new(Block { key, alive: None }), 1024, priority);
+                holds(&cache, key)
+            };
+            let taken = |file| (0..16).filter(|&at| is_taken(key(file, at))).count();
+            assert_eq!([taken(1), taken(2)], [16, taken_when_full], "{priority:?}");
+        }
+    }
+
     #[derive(Clone, Debug)]
     enum Op {
         Insert(u64, usize, Priority),

@@ -33,6 +33,7 @@ use super::arena::{ALIGN, Arena};
 use super::index::{self, KeyIndex};
 use crate::bytes::{compare, equal, head};
 use crate::key::{InternalKey, SeqNo};
+use crate::prefetch::{prefetch, prefetch_all};
 use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 
@@ -245,7 +246,13 @@ impl SkipList {
 
     /// The entry that follows `entry`.
     pub(super) fn after(&self, entry: Entry<'_>) -> Option<Entry<'_>> {
-        self.entry(self.next(entry.node, 0))
+        let next = self.entry(self.next(entry.node, 0))?;
+        // Neighbours in the list lie anywhere in memory: who goes on finds the next value, and the node behind it.
+        if let Some(ahead) = self.entry(self.next(next.node, 0)) {
+            prefetch_all(ahead.value());
+            Node::prefetch(self.next(ahead.node, 0));
+        }
+        Some(next)
     }
 
     fn entry_before(&self, is_before: impl Fn(NonNull<Node>) -> bool) -> Option<Entry<'_>> {
@@ -315,6 +322,11 @@ impl SkipList {
         let Gap { mut before, behind } = gap;
         loop {
             let next = self.next(before, level);
+            // Whichever way the comparison goes, the node after it is on its way meanwhile.
+            Node::prefetch(next);
+            if level > 0 {
+                Node::prefetch(self.next(before, level - 1));
+            }
             // `behind` was compared on the level above.
             match NonNull::new(next) {
                 Some(node) if next != behind && is_before(node) => before = node,
@@ -429,6 +441,13 @@ impl Node {
             });
             node
         }
+    }
+
+    /// Asks for what a search reads of `node`, which may be null: its lowest link, and the beginning of its key.
+    #[inline]
+    fn prefetch(node: *const Self) {
+        prefetch(node.cast::<Link>().wrapping_sub(1));
+        prefetch(node.wrapping_add(1).wrapping_byte_add(16));
     }
 
     /// # Safety

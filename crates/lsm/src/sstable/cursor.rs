@@ -14,7 +14,7 @@ use crate::slice::Slice;
 
 /// Blocks read one after another before reading ahead begins.
 const IN_ORDER_MIN: u32 = 2;
-const READ_AHEAD_MIN: usize = 16 << 10;
+const READ_AHEAD_MIN: usize = 12 << 10;
 const READ_AHEAD_MAX: usize = 256 << 10;
 
 impl TableReader {
@@ -287,8 +287,12 @@ impl ReadAhead {
             self.window = 0;
         }
         self.last = handle;
-        if let Some(block) = table.cached(handle) {
-            return Ok(block);
+        // Who reads all anyway would wait as long for the cache's answer as it takes to unpack the block.
+        if read.read_ahead == 0 {
+            table.will_ask_for(handle.end());
+            if let Some(block) = table.cached(handle) {
+                return Ok(block);
+            }
         }
         if read.tier == ReadTier::Memory {
             return Err(Error::WouldBlock);
@@ -325,7 +329,7 @@ impl ReadAhead {
         is_forward: bool,
     ) -> Result<()> {
         self.window = match read.read_ahead {
-            0 => (2 * self.window).clamp(READ_AHEAD_MIN, READ_AHEAD_MAX),
+            0 => (self.window + self.window / 2).clamp(READ_AHEAD_MIN, READ_AHEAD_MAX),
             fixed => fixed,
         };
         let window = (self.window as u64).max(u64::from(handle.len));

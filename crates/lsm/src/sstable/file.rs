@@ -66,11 +66,11 @@ impl TableFile {
 
     /// As [`TableFile::read`], into a buffer that is used again and again. After a failure it is empty.
     pub(super) fn read_into(&self, bytes: &mut Vec<u8>, offset: u64, len: usize) -> Result<()> {
-        bytes.clear();
         if offset
             .checked_add(len as u64)
             .is_none_or(|end| end > self.len)
         {
+            bytes.clear();
             return Err(self.corrupt(offset, CorruptionKind::Truncated));
         }
         bytes.resize(len, 0);

@@ -17,6 +17,7 @@ use super::payload::Payload;
 use crate::budget::allocated_len;
 use crate::bytes::{common_prefix, compare, head, starts_with};
 use crate::key::InternalKey;
+use crate::prefetch::prefetch_all;
 
 const FIXED_LEN: usize = 16;
 const ENTRY_LEN: usize = 16;
@@ -87,6 +88,7 @@ impl IndexBlock {
     /// change at or behind `target`, where that is of the same user key. [`IndexBlock::len`]: none.
     #[inline]
     pub(super) fn search(&self, target: InternalKey<'_>) -> usize {
+        prefetch_all(&self.heads);
         let prefix = self.prefix();
         if !starts_with(target.user, prefix) {
             return if target.user < prefix { 0 } else { self.len() };

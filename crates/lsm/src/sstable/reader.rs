@@ -262,6 +262,12 @@ impl TableReader {
         self.cache.get(self.cache_key(handle))
     }
 
+    /// Says that the cache is likely to be asked for the block at `offset` next.
+    pub(super) fn will_ask_for(&self, offset: u64) {
+        let file = self.file.number;
+        self.cache.will_get(CacheKey { file, offset });
+    }
+
     /// Makes a data block of its payload, and gives it to the cache where `read` says so.
     pub(super) fn keep(
         &self,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::{Block, DataBlock};
 use crate::key::InternalKey;
+use crate::prefetch::prefetch_all;
 use crate::sstable::format::Malformed;
 
 /// A position in a data block.
@@ -45,6 +46,7 @@ impl BlockCursor {
     /// Takes another block, standing on none of its entries. `block` is a data block.
     pub(in crate::sstable) fn set_block(&mut self, block: Arc<Block>) {
         debug_assert!(block.data().is_some());
+        prefetch_all(block.data().map_or(&[], DataBlock::bytes));
         self.block = Some(block);
         self.invalidate();
     }
