@@ -135,3 +135,20 @@ impl Drop for Caller<'_> {
         self.give_up();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peers_3_only_what_was_sent_can_be_answered_and_that_may_be_late() {
+        let calls = Calls::default();
+        let answer = |number| calls.settle(number, Some(Kind::ReplicaReply), Ok(Vec::new()));
+        let (caller, _answered) = calls.open(Kind::ReplicaReply);
+        assert!(!answer(caller.number), "it is not sent yet");
+        assert!(!answer(caller.number + 1), "nobody has asked that");
+        assert!(calls.is_sent_now(caller.number));
+        assert_eq!(caller.give_up(), Some(Failure::Silent));
+        assert!(answer(caller.number), "it breaks no connection");
+    }
+}

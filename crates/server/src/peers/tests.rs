@@ -17,7 +17,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Owner, PeerConfig, PeerListener, Peers};
 
+mod limits;
 mod messages;
+mod strangers;
 
 const SERVER: NodeId = NodeId::new(2);
 
@@ -289,4 +291,29 @@ async fn peers_1_a_node_that_never_shakes_hands_was_asked_nothing() {
     sleep(Duration::from_millis(100)).await;
     let reply = peers.ask(SERVER, &store, within(5)).await;
     assert_eq!(reply, Err(Failure::Overloaded));
+}
+
+#[tokio::test]
+async fn peers_1_what_was_said_not_to_be_sent_is_not_sent_later() {
+    let listener = PeerListener::bind(([127, 0, 0, 1], 0).into());
+    let listener = listener.await.unwrap();
+    let peers = peers_of(config(1, 7, None), listener.address().unwrap());
+    let reply = peers.ask(SERVER, &read("late"), within(0)).await;
+    assert_eq!(reply, Err(Failure::Unreachable));
+    let owner = Arc::new(Echoing::default());
+    tokio::spawn(listener.serve(config(2, 7, None), Arc::clone(&owner)));
+    until_answered(&peers).await;
+    assert_eq!(owner.asked.load(SeqCst), 1);
+}
+
+#[tokio::test]
+async fn a_node_that_has_moved_is_asked_where_it_is_now() {
+    let owners = [(); 2].map(|()| Arc::new(Echoing::default()));
+    let peers = Peers::new(config(1, 7, None));
+    for owner in &owners {
+        let (address, _serving) = listen("127.0.0.1:0", owner).await;
+        peers.set(SERVER, &address.to_string());
+        until_answered(&peers).await;
+        assert_eq!(owner.asked.load(SeqCst), 1);
+    }
 }

@@ -75,19 +75,19 @@ impl Question for Wish {
     const ANSWER: Kind = Kind::Joined;
 }
 
-fn newcomer() -> PeerConfig {
+pub(super) fn newcomer() -> PeerConfig {
     let mut config = config(1, 7, None);
     (config.local.identity.cluster, config.local.identity.node) = (None, None);
     config
 }
 
 /// A connection that stands, whose dialling side a test plays itself.
-async fn shaken(config: &PeerConfig, address: SocketAddr) -> Result<Standing, Broken> {
+pub(super) async fn shaken(config: &PeerConfig, address: SocketAddr) -> Result<Standing, Broken> {
     let (machine, hello) = Handshake::dial(config.local.clone(), None, config.challenge());
     stream::dial(&address.to_string(), machine, hello).await
 }
 
-fn question(number: u64) -> Vec<u8> {
+pub(super) fn question(number: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     let head = Kind::Replica.head(number, false);
     head.write(&read("k").to_vec(), &mut bytes);

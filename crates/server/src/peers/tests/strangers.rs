@@ -1,0 +1,75 @@
+//! What somebody can do who has not shown that it is a member.
+
+use ringwood_wire::frame::FrameError;
+use ringwood_wire::handshake::{Handshake, Message, PAYLOAD_LEN_MAX};
+
+use super::messages::{question, shaken};
+use super::*;
+use crate::peers::{Broken, stream};
+
+fn framed(message: &Message) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    message.kind().frame(message.payload()).write(&mut bytes);
+    bytes
+}
+
+#[tokio::test]
+async fn peers_2_a_hello_that_was_recorded_gets_another_challenge() {
+    let (address, _serving) = listen("127.0.0.1:0", &Arc::new(Echoing::default())).await;
+    let config = config(1, 7, None);
+    let (_, hello) = Handshake::dial(config.local.clone(), None, config.challenge());
+    let mut answers = [Vec::new(), Vec::new()];
+    for answer in &mut answers {
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        stream.write_all(&framed(&hello)).await.unwrap();
+        stream.shutdown().await.unwrap();
+        stream.read_to_end(answer).await.unwrap();
+    }
+    assert_ne!(answers[0], answers[1]);
+}
+
+#[tokio::test]
+async fn peers_2_whom_the_owner_refuses_does_not_come_in() {
+    struct Closed;
+
+    impl Owner for Closed {
+        fn admit(&self, _: &Identity) -> Result<(), Refusal> {
+            Err(Refusal::NoCluster)
+        }
+
+        async fn answer(&self, _: NodeId, _: Kind, _: Vec<u8>) -> Option<Vec<u8>> {
+            None
+        }
+    }
+
+    let (address, _serving) = listen("127.0.0.1:0", &Arc::new(Closed)).await;
+    let refused = shaken(&config(1, 7, None), address).await;
+    assert!(matches!(refused, Err(Broken::Handshake(_))));
+}
+
+#[tokio::test]
+async fn peers_2_an_id_without_a_cluster_makes_no_member() {
+    let (address, _serving) = listen("127.0.0.1:0", &Arc::new(Echoing::default())).await;
+    let mut nobody = config(1, 7, None);
+    nobody.local.identity.cluster = None;
+    let mut standing = shaken(&nobody, address).await.unwrap();
+    standing.write.write_all(&question(1)).await.unwrap();
+    assert!(matches!(standing.incoming.next().await, Ok(None) | Err(_)));
+}
+
+#[tokio::test]
+async fn peers_3_a_stranger_s_long_message_is_not_taken() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let mut stranger = TcpStream::connect(address).await.unwrap();
+    let (head, _) = Kind::Hello.head(0, false).seal(&[0; PAYLOAD_LEN_MAX + 1]);
+    stranger.write_all(&head).await.unwrap();
+    let (stream, _) = listener.accept().await.unwrap();
+    let config = config(2, 7, None);
+    let machine = Handshake::accept(config.local.clone(), config.challenge());
+    let why = stream::shake(stream, machine, None, &|_| Ok(())).await;
+    assert!(matches!(
+        why,
+        Err(Broken::Frame(FrameError::TooLong { .. }))
+    ));
+}
