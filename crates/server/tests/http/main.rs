@@ -10,6 +10,7 @@ mod cluster;
 mod connections;
 mod data;
 mod disk;
+mod members;
 mod pages;
 mod quotas;
 mod ranges;

@@ -1,0 +1,278 @@
+//! Whole members in one process: how they come in and stop, and what people are told who change their cluster.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringwood_env::SystemRandom;
+use ringwood_node::{AskReport, Node, Stopped};
+use ringwood_server::peers::{PeerConfig, Peers};
+use ringwood_server::{JoinError, Joining, Member, MemberConfig, PeerSecret, Server, ServerConfig};
+use ringwood_types::PartitionCount;
+use ringwood_wire::Versions;
+use ringwood_wire::handshake::{Identity, Local};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::client::{Answer, Client};
+use crate::{Running, settings};
+
+/// Long enough for anything that a test waits for.
+const PATIENCE: Duration = Duration::from_secs(30);
+const ANY_PORT: &str = "127.0.0.1:0";
+
+/// A member with threads of its own: when it is dropped it is gone, as a process that is killed.
+struct Whole {
+    address: SocketAddr,
+    peer_address: String,
+    member: Member,
+    runtime: Option<Runtime>,
+    _directory: TempDir,
+}
+
+impl Drop for Whole {
+    fn drop(&mut self) {
+        // It waits for its threads, which no task may do itself.
+        let runtime = self.runtime.take();
+        std::thread::spawn(move || drop(runtime)).join().unwrap();
+    }
+}
+
+fn config(name: &str, join: Option<&Whole>) -> MemberConfig {
+    MemberConfig {
+        listen: ANY_PORT.parse().unwrap(),
+        advertise: None,
+        join: Vec::from_iter(join.map(|one| one.peer_address.clone())),
+        name: Some(name.to_owned()),
+        zone: String::new(),
+        weight: 100,
+        secret: None,
+        insecure: false,
+    }
+}
+
+async fn begin(config: MemberConfig, is_new: bool) -> Result<Joining, JoinError> {
+    let joining = Joining::begin(config, ANY_PORT.parse().unwrap(), is_new);
+    timeout(PATIENCE, joining).await.expect("yes or no")
+}
+
+impl Whole {
+    async fn start(name: &str, join: Option<&Self>) -> Self {
+        Self::with(config(name, join), ServerConfig::default()).await
+    }
+
+    async fn with(config: MemberConfig, mut server: ServerConfig) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let mut settings = settings(&directory);
+        settings.partitions = PartitionCount::new(8);
+        server.listen.set_port(0);
+        let mut builder = Builder::new_multi_thread();
+        let runtime = builder.worker_threads(2).enable_all().build().unwrap();
+        let started = runtime.spawn(async move {
+            let joining = begin(config, true).await.unwrap();
+            settings.joins = joining.fixed();
+            let node = Node::open(settings).unwrap();
+            let server = Server::bind(server, node.clone()).unwrap();
+            let member = joining.member(&node, server.ring()).await.unwrap();
+            server.enter(member.clone());
+            let address = server.address();
+            tokio::spawn(server.serve(std::future::pending()));
+            timeout(PATIENCE, member.has_heard()).await.unwrap();
+            let me = node.identity().node;
+            let known = member.look(move |cluster| cluster.topology()?.node(me).cloned());
+            let peer_address = known.await.flatten().unwrap().peer_address;
+            (address, peer_address, member)
+        });
+        let (address, peer_address, member) = started.await.unwrap();
+        Self {
+            address,
+            peer_address,
+            member,
+            runtime: Some(runtime),
+            _directory: directory,
+        }
+    }
+
+    async fn get(&self, route: &str) -> Value {
+        let mut client = Client::connect(self.address).await;
+        client.get(&format!("/v1/cluster{route}")).await.json()
+    }
+
+    async fn change(&self, route: &str, body: Value) -> Answer {
+        let method = if route == "settings" { "PUT" } else { "POST" };
+        let mut client = Client::connect(self.address).await;
+        let path = format!("/v1/cluster/{route}");
+        client.json(method, &path, &body).await
+    }
+
+    async fn must(&self, route: &str, body: Value) -> Value {
+        let answer = self.change(route, body).await;
+        assert_eq!(answer.status, 200, "{}", answer.json());
+        answer.json()
+    }
+
+    async fn until(&self, is_so: impl Fn(&Value) -> bool) {
+        let until = Instant::now() + PATIENCE;
+        loop {
+            let summary = self.get("").await;
+            if is_so(&summary) {
+                return;
+            }
+            assert!(Instant::now() < until, "it stays at {summary}");
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    async fn stopped(&self) -> Stopped {
+        let stopped = timeout(PATIENCE, self.member.stopped());
+        stopped.await.expect("it stops")
+    }
+}
+
+/// The first of two nodes that both had everything; the other, `n2`, is down.
+async fn bereaved() -> Whole {
+    let first = Whole::start("n1", None).await;
+    first.must("settings", json!({"replicas": 2})).await;
+    let second = Whole::start("n2", Some(&first)).await;
+    let is_whole = |now: &Value| now["partitions_under_replicated"] == 0 && now["moves"] == 0;
+    first.until(is_whole).await;
+    drop(second);
+    let times = json!({"gossip_interval": 0.02, "suspicion_threshold": 0.1, "down_threshold": 0.2});
+    first.must("settings", times).await;
+    first.until(|now| now["nodes"]["down"] == 1).await;
+    first
+}
+
+fn refusal(status: u16, code: &str, outcome: &str) -> (u16, String, String) {
+    (status, code.to_owned(), outcome.to_owned())
+}
+
+#[tokio::test]
+async fn only_who_knows_the_secret_joins() {
+    let knowing = |secret: Option<&[u8]>, name, join| MemberConfig {
+        secret: secret.map(|secret| PeerSecret::new(secret).unwrap()),
+        ..config(name, join)
+    };
+    let secret = Some(&b"what all nodes know"[..]);
+    let first = Whole::with(knowing(secret, "n1", None), ServerConfig::default()).await;
+    for guess in [None, Some(&b"what a stranger guesses"[..])] {
+        let refused = begin(knowing(guess, "n2", Some(&first)), true).await.err();
+        assert!(matches!(refused, Some(JoinError::Stranger { .. })));
+    }
+    Whole::with(knowing(secret, "n2", Some(&first)), ServerConfig::default()).await;
+}
+
+#[tokio::test]
+async fn without_a_secret_no_port_is_opened_to_other_machines() {
+    let mut open = config("n1", None);
+    open.listen = "192.0.2.1:0".parse().unwrap();
+    let refused = begin(open, true).await.err();
+    assert!(matches!(refused, Some(JoinError::OpenPort(_))));
+}
+
+#[tokio::test]
+async fn a_store_of_its_own_joins_nobody_and_founds_nothing() {
+    let (first, alone) = (Whole::start("n1", None).await, Running::start().await);
+    let joining = begin(config("n2", Some(&first)), false).await.unwrap();
+    let refused = joining.member(&alone.node, &alone.ring).await;
+    assert!(matches!(refused, Err(JoinError::OwnData)));
+}
+
+#[tokio::test]
+async fn a_member_that_does_not_lead_lets_in_and_shows_what_it_had_decided() {
+    let first = Whole::start("n1", None).await;
+    let second = Whole::start("n2", Some(&first)).await;
+    for seconds in 100..110 {
+        second.must("settings", json!({"hint_ttl": seconds})).await;
+        assert_eq!(second.get("/settings").await["hint_ttl"], seconds);
+    }
+    Whole::start("n3", Some(&second)).await;
+}
+
+#[tokio::test]
+async fn peers_5_a_member_stops_once_another_has_met_a_later_start_of_it() {
+    let first = Whole::start("n1", None).await;
+    let second = Whole::start("n2", Some(&first)).await;
+    let identity = second.member.look(|cluster| Identity {
+        cluster: cluster.cluster_id(),
+        node: Some(cluster.id()),
+        name: "n2".to_owned(),
+        address: String::new(),
+        generation: cluster.generation() + 1,
+    });
+    let identity = identity.await.unwrap();
+    let generation = identity.generation;
+    let local = Local {
+        identity,
+        versions: Versions::OURS,
+        secret: None,
+    };
+    let random = Arc::new(SystemRandom);
+    let later = Peers::new(PeerConfig { local, random });
+    let to = first.member.look(|cluster| cluster.id()).await.unwrap();
+    later.set(to, &first.peer_address);
+    let until = Instant::now() + PATIENCE;
+    later.ask(to, &AskReport, until).await.unwrap();
+    assert_eq!(second.stopped().await, Stopped::Superseded { generation });
+}
+
+#[tokio::test]
+async fn a_member_stops_whose_part_in_the_cluster_has_panicked() {
+    let first = Whole::start("n1", None).await;
+    let looked: Option<()> = first.member.look(|_| panic!("a defect")).await;
+    assert_eq!((looked, first.stopped().await), (None, Stopped::Broken));
+}
+
+#[tokio::test]
+async fn only_a_plan_is_applied_that_was_shown_of_this_ring() {
+    let first = Whole::start("n1", None).await;
+    let refused = first.change("apply", json!({})).await;
+    assert_eq!(refused.code(), "PLAN_MISSING");
+    let based_on = first.must("plan", json!({})).await["based_on"].take();
+    let applied = first.must("apply", json!({})).await;
+    assert_eq!(applied["status"], "unchanged");
+    let _second = Whole::start("n2", Some(&first)).await;
+    for body in [json!({}), json!({"based_on": based_on})] {
+        let refused = first.change("apply", body).await.refusal();
+        assert_eq!(refused, refusal(409, "RING_CHANGED", "not_applied"));
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_is_down_is_missed_and_goes_only_by_the_right_command() {
+    let first = bereaved().await;
+    assert_eq!(first.get("").await["partitions_under_replicated"], 8);
+    assert_eq!(first.must("repair", json!({})).await["away"], json!(["n2"]));
+    for (route, body, code) in [
+        ("leave", json!({"node": "n2", "fewer": true}), "NODE_FAILED"),
+        ("remove", json!({"node": "n1", "fewer": true}), "NODE_LIVES"),
+        ("remove", json!({"node": "n2"}), "TOO_FEW_NODES"),
+    ] {
+        let refused = first.change(route, body).await.refusal();
+        assert_eq!(refused, refusal(409, code, "not_applied"));
+        assert_eq!(first.get("").await["nodes"]["down"], 1, "after {code}");
+    }
+    let gone = json!({"node": "n2", "fewer": true});
+    first.must("remove", gone.clone()).await;
+    first.until(|now| now["nodes"]["removed"] == 1).await;
+    // Its name is free for another.
+    assert_eq!(first.change("remove", gone).await.code(), "NODE_NOT_FOUND");
+}
+
+/// The second of two nodes, without the first, which decided alone.
+async fn leaderless() -> Whole {
+    let first = Whole::start("n1", None).await;
+    let mut hasty = ServerConfig::default();
+    hasty.limits.request_timeout = Duration::from_millis(500);
+    Whole::with(config("n2", Some(&first)), hasty).await
+}
+
+#[tokio::test]
+async fn what_nobody_decides_in_time_may_still_be_decided() {
+    let second = leaderless().await;
+    let refused = second.change("settings", json!({"hint_ttl": 100})).await;
+    let undecided = refusal(503, "CLUSTER_UNDECIDED", "unknown");
+    assert_eq!(refused.refusal(), undecided);
+}
