@@ -14,7 +14,8 @@
 //! - `peers-3`: whatever comes over a connection, it takes a bounded amount of memory, and at worst ends that
 //!   connection.
 //! - `peers-4`: no message waits behind one of a less urgent class.
-//! - `peers-5`: of two processes with one id only the one that started later is heard, and the other is told.
+//! - `peers-5`: of two processes with one id only the one that started later is heard, and the other is told: by
+//!   who has gone through the handshake, for it stops at that.
 //! - `peers-6`: the numbers of questions grow on a connection, and one that comes again ends it: a write is not minted
 //!   twice. What is told, and echoes, may be repeated at will.
 

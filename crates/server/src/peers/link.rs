@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use ringwood_protocol::coordinator::Failure;
 use ringwood_types::NodeId;
-use ringwood_wire::Kind;
 use ringwood_wire::frame::{Frame, Head};
-use ringwood_wire::handshake::{Failure as NoHandshake, Handshake, Refusal, Refused};
+use ringwood_wire::handshake::{Handshake, Refusal};
+use ringwood_wire::{Encoded, Kind};
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
@@ -171,10 +171,8 @@ impl Dialler {
                 if matches!(why, Broken::Idle) {
                     break;
                 }
-                if let Broken::Handshake(NoHandshake {
-                    why: Refused::ByPeer(Refusal::Replaced { generation, .. }),
-                }) = why
-                {
+                // INVARIANT peers-5: a refusal inside of the handshake may be anybody's.
+                if let Broken::Replaced(generation) = why {
                     self.replaced.send_replace(Some(generation));
                 }
                 let why = why.to_string();
@@ -303,6 +301,12 @@ async fn take_answers(incoming: &mut Incoming, version: u16, calls: &Calls) -> B
         let is_asked_for = frame.head.is_answer
             && match kind {
                 Kind::Echoed => true,
+                Kind::Refused => match Refusal::decode(&frame.payload) {
+                    Ok(Refusal::Replaced { generation, .. }) => {
+                        return Broken::Replaced(generation);
+                    }
+                    _ => false,
+                },
                 // Neither was looked at.
                 Kind::NotUnderstood => calls.settle(number, None, Err(Failure::Refused)),
                 Kind::Overloaded => calls.settle(number, None, Err(Failure::Overloaded)),

@@ -141,15 +141,20 @@ async fn attend<O: Owner>(
 ) -> Broken {
     let machine = Handshake::accept(config.local.clone(), config.challenge());
     let admit = |peer: &Identity| {
-        generations.admit(peer)?;
+        if let Some(node) = member(peer) {
+            generations.meet(node, peer.generation);
+            // It is told once the connection stands, and the owner hears nothing of it.
+            if generations.check(node, peer.generation).is_err() {
+                return Ok(());
+            }
+        }
         owner.admit(peer)
     };
     let standing = match stream::shake(stream, machine, None, &admit).await {
         Ok(standing) => standing,
         Err(why) => return why,
     };
-    let identity = &standing.peer.identity;
-    let Some(node) = identity.node.filter(|_| identity.cluster.is_some()) else {
+    let Some(node) = member(&standing.peer.identity) else {
         return welcome(standing, &**owner).await.unwrap_or_else(|why| why);
     };
     let Standing {
@@ -165,6 +170,11 @@ async fn attend<O: Owner>(
         why = send_answers(&mut write, owed) => why,
         why = watch(&received) => why,
     }
+}
+
+/// Which node of this cluster a peer is; none for a newcomer.
+fn member(peer: &Identity) -> Option<NodeId> {
+    peer.cluster.and(peer.node)
 }
 
 /// Lets a newcomer ask its one question.
@@ -204,10 +214,6 @@ async fn take<O: Owner>(
             Ok(None) => return Broken::Closed,
             Err(why) => return why,
         };
-        // INVARIANT peers-5
-        if !generations.is_latest(node, peer.identity.generation) {
-            return Broken::Replaced;
-        }
         let number = head.request;
         // INVARIANT peers-6
         let is_question = number != 0 && head.kind != Kind::Echo.number();
@@ -215,6 +221,11 @@ async fn take<O: Owner>(
             return Broken::Replayed;
         }
         let at_once = match Kind::of(&head, peer.version) {
+            // INVARIANT peers-5: it ends the connection itself; an end from here could overtake the reason.
+            _ if let Err(why) = generations.check(node, peer.identity.generation) => Frame {
+                head: Kind::Refused.head(number, true),
+                payload: why.to_vec(),
+            },
             // Nobody waits to hear that it was not understood.
             Err(_) if number == 0 => continue,
             Err(why) => not_understood(number, &why),

@@ -71,9 +71,9 @@ pub enum Broken {
     /// Nobody had anything to say.
     #[error("the connection was not used")]
     Idle,
-    /// Who speaks is not the node any more.
-    #[error("another process runs as that node")]
-    Replaced,
+    /// The other node knows a later start of this one, of that generation.
+    #[error("another process runs as this node")]
+    Replaced(u64),
     /// This node has no use for it any more.
     #[error("the connection is not needed any more")]
     Dropped,

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
 
 use ringwood_wire::frame::Frame;
-use ringwood_wire::handshake::{Failure as NoHandshake, Handshake, Refused};
+use ringwood_wire::handshake::Handshake;
 use ringwood_wire::{Question, Reader, Writer};
 use tokio::sync::mpsc;
 
@@ -162,7 +162,7 @@ async fn peers_2_a_newcomer_asks_to_join_and_nothing_else() {
 
 #[tokio::test]
 async fn peers_5_the_older_of_two_processes_with_one_id_is_refused() {
-    let (ear, _heard) = Ear::new();
+    let (ear, mut heard) = Ear::new();
     let (address, _serving) = listen("127.0.0.1:0", &ear).await;
     let mut newer = config(1, 7, None);
     newer.local.identity.generation = 5;
@@ -180,10 +180,12 @@ async fn peers_5_the_older_of_two_processes_with_one_id_is_refused() {
         }
     });
     assert_eq!(generation.await, Ok(5));
-    let refused = shaken(&config(1, 7, None), address).await.err().unwrap();
-    let (node, generation) = (NodeId::new(1), 5);
-    let why = Refused::ByPeer(Refusal::Replaced { node, generation });
-    assert!(matches!(refused, Broken::Handshake(NoHandshake { why: told }) if told == why));
+    // And where it comes later, with nothing to ask.
+    let late = peers_of(config(1, 7, None), address);
+    late.tell(SERVER, Kind::Membership, Vec::new());
+    let generation = timeout(Duration::from_secs(10), late.replaced());
+    assert_eq!(generation.await, Ok(5));
+    assert!(heard.try_recv().is_err());
 }
 
 #[tokio::test]

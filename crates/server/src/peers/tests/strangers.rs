@@ -73,3 +73,33 @@ async fn peers_3_a_stranger_s_long_message_is_not_taken() {
         Err(Broken::Frame(FrameError::TooLong { .. }))
     ));
 }
+
+#[tokio::test]
+async fn peers_5_a_stranger_at_a_member_s_address_stops_nobody() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let (node, generation) = (NodeId::new(1), u64::MAX);
+        let lie = Message::Refused(Refusal::Replaced { node, generation });
+        stream.write_all(&framed(&lie)).await.unwrap();
+        let _ = stream.read_to_end(&mut Vec::new()).await;
+    });
+    let peers = peers_of(config(1, 7, Some(b"0123456789abcdef")), address);
+    let reply = peers.ask(SERVER, &read("k"), within(20)).await;
+    assert_eq!(reply, Err(Failure::Unreachable));
+    let told = timeout(Duration::ZERO, peers.replaced()).await;
+    assert_eq!(told.ok(), None);
+}
+
+#[tokio::test]
+async fn peers_5_who_is_of_no_cluster_takes_no_member_s_place() {
+    let (address, _serving) = listen("127.0.0.1:0", &Arc::new(Echoing::default())).await;
+    let mut nobody = config(1, 7, None);
+    nobody.local.identity.cluster = None;
+    nobody.local.identity.generation = 5;
+    shaken(&nobody, address).await.unwrap();
+    let peers = peers_of(config(1, 7, None), address);
+    let reply = peers.ask(SERVER, &read("k"), within(20)).await;
+    assert_eq!(reply, Ok(echo("k".into())));
+}
