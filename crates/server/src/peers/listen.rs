@@ -1,5 +1,6 @@
 //! Being asked and told by other nodes.
 
+use std::collections::VecDeque;
 use std::future::{Future, ready};
 use std::io;
 use std::net::SocketAddr;
@@ -14,7 +15,7 @@ use ringwood_wire::kind::NotUnderstood;
 use ringwood_wire::{Encoded, Kind};
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -24,6 +25,8 @@ use super::{BYTES_MAX, CALL_LEN, IDLE_MAX, PeerConfig, WRITE_LEN, cost};
 
 /// Connections of other nodes at once, strangers before their handshake among them.
 const CONNECTIONS_MAX: usize = 4096;
+/// Of them, those whose handshake is not through. The oldest makes room, so that strangers keep no member out.
+pub(super) const STRANGERS_MAX: usize = 256;
 /// How long to leave a failing accept alone; it fails for want of descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Longest request to join.
@@ -104,6 +107,7 @@ impl PeerListener {
     pub async fn serve<O: Owner>(self, config: PeerConfig, owner: Arc<O>) {
         let mut connections = JoinSet::new();
         let generations = Arc::new(Generations::default());
+        let mut strangers = VecDeque::<oneshot::Sender<()>>::new();
         loop {
             while connections.try_join_next().is_some() {}
             let (stream, from) = match self.listener.accept().await {
@@ -118,10 +122,16 @@ impl PeerListener {
                 tracing::warn!(%from, "too many connections of nodes: one is closed");
                 continue;
             }
+            strangers.retain(|place| !place.is_closed());
+            if strangers.len() >= STRANGERS_MAX {
+                strangers.pop_front();
+            }
+            let (place, ousted) = oneshot::channel();
+            strangers.push_back(place);
             let (config, owner) = (config.clone(), Arc::clone(&owner));
             let generations = Arc::clone(&generations);
             connections.spawn(async move {
-                match attend(stream, &config, &owner, &generations).await {
+                match attend(stream, ousted, &config, &owner, &generations).await {
                     // Nodes come and go, and are told of when they do.
                     why @ (Broken::Closed | Broken::Dropped | Broken::Idle) => {
                         tracing::debug!(%from, %why, "a connection of a node is over");
@@ -135,6 +145,7 @@ impl PeerListener {
 
 async fn attend<O: Owner>(
     stream: TcpStream,
+    ousted: oneshot::Receiver<()>,
     config: &PeerConfig,
     owner: &Arc<O>,
     generations: &Generations,
@@ -150,7 +161,11 @@ async fn attend<O: Owner>(
         }
         owner.admit(peer)
     };
-    let standing = match stream::shake(stream, machine, None, &admit).await {
+    let shaken = tokio::select! {
+        shaken = stream::shake(stream, machine, None, &admit) => shaken,
+        _ = ousted => Err(Broken::Dropped),
+    };
+    let standing = match shaken {
         Ok(standing) => standing,
         Err(why) => return why,
     };

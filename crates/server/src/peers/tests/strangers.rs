@@ -1,10 +1,11 @@
 //! What somebody can do who has not shown that it is a member.
 
 use ringwood_wire::frame::FrameError;
-use ringwood_wire::handshake::{Handshake, Message, PAYLOAD_LEN_MAX};
+use ringwood_wire::handshake::{Handshake, Message, PAYLOAD_LEN_MAX, TIMEOUT};
 
 use super::messages::{question, shaken};
 use super::*;
+use crate::peers::listen::STRANGERS_MAX;
 use crate::peers::{Broken, stream};
 
 fn framed(message: &Message) -> Vec<u8> {
@@ -102,4 +103,25 @@ async fn peers_5_who_is_of_no_cluster_takes_no_member_s_place() {
     let peers = peers_of(config(1, 7, None), address);
     let reply = peers.ask(SERVER, &read("k"), within(20)).await;
     assert_eq!(reply, Ok(echo("k".into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn peers_3_strangers_who_say_nothing_keep_no_member_out() {
+    // While a thread is at work the clock stands, and nobody's time is over.
+    let (_standing_still, until) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || until.recv_timeout(Duration::from_secs(20)));
+    let began = Instant::now();
+    let (address, _serving) = listen("127.0.0.1:0", &Arc::new(Echoing::default())).await;
+    let before = peers_of(config(1, 7, None), address);
+    until_answered(&before).await;
+    let mut strangers = Vec::new();
+    for _ in 0..=STRANGERS_MAX {
+        strangers.push(TcpStream::connect(address).await.unwrap());
+    }
+    for peers in [before, peers_of(config(3, 7, None), address)] {
+        let reply = peers.ask(SERVER, &read("k"), within(5)).await;
+        assert_eq!(reply, Ok(echo("k".into())));
+    }
+    assert!(strangers[0].read_u8().await.is_err());
+    assert!(began.elapsed() < TIMEOUT, "the oldest one has made room");
 }
