@@ -57,6 +57,7 @@ impl Link {
             address,
             calls: Arc::clone(&calls),
             outgoing,
+            wanted_at: Instant::now(),
             replaced,
         };
         Self {
@@ -148,6 +149,8 @@ struct Dialler {
     address: Arc<str>,
     calls: Arc<Calls>,
     outgoing: mpsc::UnboundedReceiver<Outgoing>,
+    /// When it last had a connection, or was given something without one.
+    wanted_at: Instant,
     /// Hears of a later process that runs as this node.
     replaced: watch::Sender<Option<u64>>,
 }
@@ -157,6 +160,7 @@ impl Dialler {
         // What comes first, and behind it until there is a connection, waits for that.
         while let Some(first) = self.outgoing.recv().await {
             let mut first = Some(first);
+            self.wanted_at = Instant::now();
             let mut pause = BACKOFF_MIN;
             let mut dialled = self.dial().await;
             let mut told = None;
@@ -164,7 +168,9 @@ impl Dialler {
                 let why = match dialled {
                     Ok(standing) => {
                         (pause, told) = (BACKOFF_MIN, None);
-                        self.carry(standing, first.take()).await
+                        let why = self.carry(standing, first.take()).await;
+                        self.wanted_at = Instant::now();
+                        why
                     }
                     Err(why) => why,
                 };
@@ -187,6 +193,9 @@ impl Dialler {
                     .iter()
                     .for_each(|first| turn_away(first, &self.calls));
                 self.calls.fail(false);
+                if self.wanted_at.elapsed() > IDLE_MAX {
+                    break;
+                }
                 dialled = self.dial_again(pause).await;
                 pause = (pause * 2).min(BACKOFF_MAX);
             }
@@ -209,6 +218,7 @@ impl Dialler {
         };
         let turning_away = async {
             while let Some(outgoing) = self.outgoing.recv().await {
+                self.wanted_at = Instant::now();
                 turn_away(&outgoing, &self.calls);
             }
         };

@@ -149,3 +149,19 @@ async fn a_node_that_is_gone_is_dialled_ever_more_seldom() {
     let dialled = dialled.load(SeqCst);
     assert!((2..40).contains(&dialled), "{dialled}");
 }
+
+#[tokio::test]
+async fn a_node_that_is_gone_is_dialled_only_while_there_is_something_for_it() {
+    let (address, dialled) = deserted().await;
+    let peers = peers_of(config(1, 7, None), address);
+    hurry(4 * STEP);
+    for _ in 0..2 {
+        let before = dialled.load(SeqCst);
+        peers.tell(SERVER, Kind::Membership, Vec::new());
+        sleep(2 * IDLE_MAX).await;
+        let after = dialled.load(SeqCst);
+        assert!(after > before);
+        sleep(IDLE_MAX / 2).await;
+        assert_eq!(dialled.load(SeqCst), after);
+    }
+}
