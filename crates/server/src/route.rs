@@ -169,6 +169,7 @@ impl Action {
                 | Self::ClusterReplace
                 | Self::ClusterAcceptLoss
                 | Self::ClusterRebalance
+                | Self::ClusterCancel
                 | Self::ClusterStay
                 | Self::ClusterSet
         )

@@ -1,6 +1,7 @@
 //! What people change of the cluster: plans that are shown and applied, nodes that go, settings.
 //!
-//! Whatever is refused is refused before anything changes: commands that belong together are rehearsed first.
+//! Commands that belong together are rehearsed first, so that what is refused is refused before anything changes. Where
+//! the cluster changes between them, the outcome says so.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use super::shapes::{
 };
 use crate::app::FullResponse;
 use crate::call::Call;
-use crate::error::{Code, Problem, Result};
+use crate::error::{Code, Outcome, Problem, Result};
 use crate::json;
 
 pub(crate) async fn plan(mut call: Call<'_>) -> Result<FullResponse> {
@@ -180,11 +181,14 @@ async fn decide(
     if !picture.is_changed_by(&commands)? {
         return Ok(picture.change_reply("unchanged"));
     }
+    let mut so_far = Outcome::NotApplied;
     for command in commands {
         let outcome = super::decide(call.app, command, call.deadline.until).await?;
-        outcome.map_err(|refused| picture.refusal(refused))?;
+        outcome.map_err(|refused| picture.refusal(refused).with_outcome(Some(so_far)))?;
+        so_far = Outcome::Unknown;
     }
-    let picture = Picture::take(call.app).await?;
+    let picture = Picture::take(call.app).await;
+    let picture = picture.map_err(|problem| problem.with_outcome(Some(Outcome::Applied)))?;
     Ok(picture.change_reply("decided"))
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ringwood_env::SystemRandom;
 use ringwood_node::{AskReport, Node, Stopped};
+use ringwood_protocol::topology::{Command, Settings};
 use ringwood_server::peers::{PeerConfig, Peers};
 use ringwood_server::{JoinError, Joining, Member, MemberConfig, PeerSecret, Server, ServerConfig};
 use ringwood_types::PartitionCount;
@@ -275,4 +276,40 @@ async fn what_nobody_decides_in_time_may_still_be_decided() {
     let refused = second.change("settings", json!({"hint_ttl": 100})).await;
     let undecided = refusal(503, "CLUSTER_UNDECIDED", "unknown");
     assert_eq!(refused.refusal(), undecided);
+}
+
+#[tokio::test]
+async fn cancel_tells_its_outcome() {
+    let first = Whole::start("n1", None).await;
+    let refused = first.change("cancel", json!({"what": 1})).await;
+    assert_eq!(refused.refusal().2, "not_applied");
+}
+
+#[tokio::test]
+async fn a_change_that_is_refused_halfway_is_not_denied() {
+    let first = bereaved().await;
+    first.must("settings", json!({"replicas": 1})).await;
+    let before = first
+        .member
+        .look(|cluster| *cluster.topology().unwrap().settings());
+    let before = before.await.unwrap();
+    let after = Settings {
+        replicas: 2,
+        ..before
+    };
+    // The node is held up, so that it rehearses the removal before it hears that one node is too few.
+    let (go_on, held) = std::sync::mpsc::channel::<()>();
+    let hold = first.member.look(move |_| held.recv().ok());
+    let remove = first.change("remove", json!({"node": "n2"}));
+    let meanwhile = async {
+        sleep(Duration::from_millis(200)).await;
+        let set = first
+            .member
+            .propose(Command::SetSettings { before, after }, PATIENCE);
+        tokio::join!(biased; set, async { drop(go_on) })
+    };
+    let (_, answer, _) = tokio::join!(biased; hold, remove, meanwhile);
+    if answer.json()["outcome"] == "not_applied" {
+        assert_eq!(first.get("").await["nodes"]["down"], 1, "it was given up");
+    }
 }
