@@ -178,14 +178,20 @@ async fn decide(
     picture: &Picture,
     commands: Vec<Command>,
 ) -> Result<FullResponse> {
-    if !picture.is_changed_by(&commands)? {
+    // That nothing would change here says little of a cluster: this node may be behind, or cut off.
+    if !picture.is_changed_by(&commands)? && !picture.is_clustered() {
         return Ok(picture.change_reply("unchanged"));
     }
+    let mut epoch = picture.topology.epoch();
     let mut so_far = Outcome::NotApplied;
     for command in commands {
         let outcome = super::decide(call.app, command, call.deadline.until).await?;
-        outcome.map_err(|refused| picture.refusal(refused).with_outcome(Some(so_far)))?;
-        so_far = Outcome::Unknown;
+        let applied =
+            outcome.map_err(|refused| picture.refusal(refused).with_outcome(Some(so_far)))?;
+        (epoch, so_far) = (applied.epoch, Outcome::Unknown);
+    }
+    if epoch == picture.topology.epoch() {
+        return Ok(picture.change_reply("unchanged"));
     }
     let picture = Picture::take(call.app).await;
     let picture = picture.map_err(|problem| problem.with_outcome(Some(Outcome::Applied)))?;

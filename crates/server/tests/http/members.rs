@@ -313,3 +313,15 @@ async fn a_change_that_is_refused_halfway_is_not_denied() {
         assert_eq!(first.get("").await["nodes"]["down"], 1, "it was given up");
     }
 }
+
+/// Others may have decided since that a node leaves, and that partitions move.
+#[tokio::test]
+async fn a_node_that_hears_nothing_does_not_say_that_all_is_as_wanted() {
+    let second = leaderless().await;
+    for (route, body) in [("stay", json!({"node": "n1"})), ("cancel", json!({}))] {
+        let refused = second.change(route, body).await;
+        assert_eq!(refused.status, 503, "{route}: {}", refused.json());
+        let undecided = refusal(503, "CLUSTER_UNDECIDED", "unknown");
+        assert_eq!(refused.refusal(), undecided, "{route}");
+    }
+}
