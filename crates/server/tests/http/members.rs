@@ -132,11 +132,12 @@ impl Whole {
     }
 }
 
-/// The first of two nodes that both had everything; the other, `n2`, is down.
-async fn bereaved() -> Whole {
+/// The first of two nodes that shared so many replicas of everything; the other, `n2`, is down.
+async fn bereaved(replicas: u8) -> Whole {
     let first = Whole::start("n1", None).await;
-    first.must("settings", json!({"replicas": 2})).await;
+    first.must("settings", json!({"replicas": replicas})).await;
     let second = Whole::start("n2", Some(&first)).await;
+    first.must("rebalance", json!({})).await;
     let is_whole = |now: &Value| now["partitions_under_replicated"] == 0 && now["moves"] == 0;
     first.until(is_whole).await;
     drop(second);
@@ -243,7 +244,7 @@ async fn only_a_plan_is_applied_that_was_shown_of_this_ring() {
 
 #[tokio::test]
 async fn a_node_that_is_down_is_missed_and_goes_only_by_the_right_command() {
-    let first = bereaved().await;
+    let first = bereaved(2).await;
     assert_eq!(first.get("").await["partitions_under_replicated"], 8);
     assert_eq!(first.must("repair", json!({})).await["away"], json!(["n2"]));
     for (route, body, code) in [
@@ -287,7 +288,7 @@ async fn cancel_tells_its_outcome() {
 
 #[tokio::test]
 async fn a_change_that_is_refused_halfway_is_not_denied() {
-    let first = bereaved().await;
+    let first = bereaved(2).await;
     first.must("settings", json!({"replicas": 1})).await;
     let before = first
         .member
@@ -323,5 +324,17 @@ async fn a_node_that_hears_nothing_does_not_say_that_all_is_as_wanted() {
         assert_eq!(refused.status, 503, "{route}: {}", refused.json());
         let undecided = refusal(503, "CLUSTER_UNDECIDED", "unknown");
         assert_eq!(refused.refusal(), undecided, "{route}");
+    }
+}
+
+#[tokio::test]
+async fn topology_21_who_has_the_last_copy_is_neither_removed_nor_replaced() {
+    let first = bereaved(1).await;
+    for (route, body) in [
+        ("remove", json!({"node": "n2"})),
+        ("replace", json!({"old": "n2", "new": "n1"})),
+    ] {
+        let refused = first.change(route, body).await.refusal();
+        assert_eq!(refused, refusal(409, "LAST_COPY", "not_applied"), "{route}");
     }
 }

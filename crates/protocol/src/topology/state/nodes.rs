@@ -172,13 +172,7 @@ impl Topology {
             _ => return Err(Refused::NodeLives { node: id }),
         }
         self.check_left(id, fewer)?;
-        // INVARIANT topology-21: nobody goes who holds what nobody else does.
-        for (partition, at) in self.partition_ids().zip(&self.partitions) {
-            let elsewhere = at.members().any(|one| one.node != id && !one.rebuilding);
-            if at.replica(id).is_some() && !elsewhere && !at.loss_accepted {
-                return Err(Refused::LastCopy { partition });
-            }
-        }
+        self.check_copies(id)?;
         self.set_state(id, NodeState::Removing);
         self.let_go(id);
         Ok(Changed::Layout)
@@ -200,6 +194,9 @@ impl Topology {
         };
         if self.partitions.iter().any(nobody_follows) {
             self.check_left(old, false)?;
+        }
+        if state == NodeState::PermanentlyFailed {
+            self.check_copies(old)?;
         }
         let next = if state.lives() {
             NodeState::Leaving
@@ -274,6 +271,17 @@ impl Topology {
             }
             _ => Ok(()),
         }
+    }
+
+    /// INVARIANT topology-21: nobody goes who holds what nobody else does.
+    fn check_copies(&self, id: NodeId) -> Result<(), Refused> {
+        for (partition, at) in self.partition_ids().zip(&self.partitions) {
+            let elsewhere = at.members().any(|one| one.node != id && !one.rebuilding);
+            if at.replica(id).is_some() && !elsewhere && !at.loss_accepted {
+                return Err(Refused::LastCopy { partition });
+            }
+        }
+        Ok(())
     }
 
     /// Whether anything of a partition is, comes to or goes from the node.
