@@ -85,16 +85,10 @@ impl Calls {
         self.lock().waiting.is_empty()
     }
 
-    /// Fails what waits, `all` of it or only what was sent.
-    pub(super) fn fail(&self, all: bool) {
-        let failed: Vec<_> = {
-            let mut table = self.lock();
-            let failed = table
-                .waiting
-                .extract_if(|_, waiting| all || waiting.is_sent);
-            failed.map(|(_, waiting)| waiting).collect()
-        };
-        for waiting in failed {
+    /// Fails all that waits.
+    pub(super) fn fail(&self) {
+        let failed = std::mem::take(&mut self.lock().waiting);
+        for waiting in failed.into_values() {
             let _ = waiting.answer.send(Err(failure(waiting.is_sent)));
         }
     }

@@ -126,7 +126,7 @@ impl Link {
     /// Ends the connection. Who waits hears so.
     pub(super) fn close(&self) {
         self.task.abort();
-        self.calls.fail(true);
+        self.calls.fail();
     }
 
     fn room(&self, len: usize) -> Option<OwnedSemaphorePermit> {
@@ -188,11 +188,9 @@ impl Dialler {
                     tracing::info!(%node, %address, why, "no connection to a node; it is dialled again");
                     told = Some(why);
                 }
-                first
-                    .take()
-                    .iter()
-                    .for_each(|first| turn_away(first, &self.calls));
-                self.calls.fail(false);
+                // Also what is not sent yet: the connection may have taken it from the queue.
+                first = None;
+                self.calls.fail();
                 if self.wanted_at.elapsed() > IDLE_MAX {
                     break;
                 }
@@ -219,7 +217,7 @@ impl Dialler {
         let turning_away = async {
             while let Some(outgoing) = self.outgoing.recv().await {
                 self.wanted_at = Instant::now();
-                turn_away(&outgoing, &self.calls);
+                self.calls.turn_away(outgoing.head.request);
             }
         };
         tokio::select! {
@@ -246,10 +244,6 @@ impl Dialler {
 async fn dial(config: &PeerConfig, node: NodeId, address: &str) -> Result<Standing, Broken> {
     let (machine, hello) = Handshake::dial(config.local.clone(), Some(node), config.challenge());
     stream::dial(address, machine, hello).await
-}
-
-fn turn_away(outgoing: &Outgoing, calls: &Calls) {
-    calls.turn_away(outgoing.head.request);
 }
 
 async fn send(

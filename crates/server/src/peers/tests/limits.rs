@@ -165,3 +165,14 @@ async fn a_node_that_is_gone_is_dialled_only_while_there_is_something_for_it() {
         assert_eq!(dialled.load(SeqCst), after);
     }
 }
+
+#[tokio::test]
+async fn peers_1_what_is_asked_just_as_the_connection_breaks_fails_at_once() {
+    // Whether the end or the question is seen first is left to chance.
+    for _ in 0..20 {
+        let ((peers, standing), question) = (dialled().await, read("k"));
+        drop(standing);
+        let asked = timeout(SILENCE_MAX, peers.ask(SERVER, &question, within(3600)));
+        assert!(matches!(asked.await, Ok(Err(_))));
+    }
+}
