@@ -410,6 +410,16 @@ fn only_what_cannot_be_made_whole_is_stuck() {
 }
 
 #[test]
+fn who_dies_while_it_leaves_with_the_last_copy_may_come_back() {
+    let mut cluster = Cluster::new(1);
+    cluster.must(Command::AddNode { node: new_node(2) });
+    let (node, fewer, by_operator) = (node(1), true, false);
+    cluster.must(Command::Leave { node, fewer });
+    cluster.must(Command::MarkPermanentlyFailed { node, by_operator });
+    cluster.must(Command::Returned { node });
+}
+
+#[test]
 fn the_only_replica_s_dead_node_is_replaced_with_a_persons_word_only() {
     let mut cluster = Cluster::new(1);
     cluster.must(Command::AddNode { node: new_node(2) });

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
+use ringwood_lsm::{Batch, Durability};
 use ringwood_protocol::Time;
-use ringwood_protocol::consensus::{Change, Index, Term, Tuning};
+use ringwood_protocol::consensus::{Change, Tuning};
 use ringwood_protocol::topology::{Command, NewNode};
 use ringwood_types::NodeId;
 
@@ -101,7 +102,10 @@ impl Cluster {
     }
 
     fn readmit(&mut self, now: Time, ask: u64, member: NodeId, start: u64) {
-        self.readmitting.retain(|one| one.member != member);
+        if let Some(at) = self.readmitting.iter().position(|one| one.member == member) {
+            let earlier = self.readmitting.remove(at);
+            self.answer_joined(earlier.ask, Joined::NotNow);
+        }
         self.readmitting.push(Readmission {
             ask,
             member,
@@ -205,7 +209,7 @@ impl Cluster {
     pub(super) fn readmitted(&mut self, now: Time, answer: Option<Joined>) {
         match answer {
             Some(Joined::Welcome(welcome)) => {
-                if let Err(error) = self.begin_log_anew(now, welcome.log_end) {
+                if let Err(error) = self.begin_log_anew(now, &welcome) {
                     tracing::error!(%error, "this node's part in the metadata group cannot be begun anew");
                     return;
                 }
@@ -222,10 +226,14 @@ impl Cluster {
     fn begin_log_anew(
         &mut self,
         now: Time,
-        log_end: (Term, Index),
+        welcome: &Welcome,
     ) -> Result<(), crate::error::OpenError> {
         let (db, system) = (self.node.shared.store.db(), self.node.shared.store.system());
-        Metadata::join(db, system.clone(), self.me, log_end)?;
+        // ORDER: the topology goes with the old log, and after a crash only this says where the others are.
+        let mut batch = Batch::new();
+        welcome.store(system, &mut batch)?;
+        db.write(&batch, Durability::Buffered)?;
+        Metadata::join(db, system.clone(), self.me, welcome.log_end)?;
         let seed = self.node.shared.random.next_u64();
         let (db, system) = (db.clone(), system.clone());
         let metadata = Metadata::open(db, system, self.me, seed, now, Tuning::default())?;

@@ -126,6 +126,24 @@ fn cluster_2_starts_are_registered_and_an_older_disk_is_found_out() {
     assert_eq!(world.machines[2].stopped, None);
 }
 
+/// It has joined nobody, so no earlier welcome tells it of the others.
+#[test]
+fn a_founder_that_was_just_taken_in_anew_knows_its_cluster_after_a_crash() {
+    let mut world = World::of(3, 3);
+    world.steps(8000, World::at_rest);
+    let image = world.machines[0].disk.image(5);
+    world.restart(0);
+    world.steps(4000, |world| world.serves(0));
+    put_back(&mut world, 0, image);
+    world.start(0, None);
+    world.steps(8000, |world| world.topology(0).is_none());
+    world.restart(0);
+    let (_, cluster) = world.machines[0].up.as_ref().unwrap();
+    assert!(cluster.topology().is_none() && cluster.cluster_id().is_some());
+    assert_eq!(cluster.addresses().len(), 2);
+    world.steps(8000, |world| world.serves(0));
+}
+
 /// 1, 7, 10: it has forgotten what it acknowledged, and which dots it gave.
 #[test]
 fn cluster_2_an_older_disk_answers_for_no_data_before_it_is_taken_in_anew() {

@@ -143,9 +143,9 @@ impl Topology {
         if !by_operator && failed >= self.settings.failures_at_once_max {
             return Err(Refused::TooManyFailures { failed });
         }
-        // Who was to go anyway goes without being waited for.
+        // Who was to go anyway goes without being waited for, unless it may have to come back with a last copy.
         let next = match state {
-            NodeState::Leaving => NodeState::Removing,
+            NodeState::Leaving if self.check_copies(id).is_ok() => NodeState::Removing,
             _ => NodeState::PermanentlyFailed,
         };
         self.set_state(id, next);
