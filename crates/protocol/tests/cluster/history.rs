@@ -139,7 +139,7 @@ impl History {
                 (None, Joined) => !self.removed.contains(&is.id),
                 (Some(was), is) if was == is => true,
                 (Some(Joined), Leaving | PermanentlyFailed | Removed) => true,
-                (Some(Leaving), Joined | Removing | Removed) => true,
+                (Some(Leaving), Joined | PermanentlyFailed | Removing | Removed) => true,
                 (Some(PermanentlyFailed), Joined | Removing | Removed) => true,
                 (Some(Removing), Removed) => true,
                 _ => false,
