@@ -3,16 +3,20 @@
 //!
 //! An acknowledged write must be read until a later one, an error must say truly what became of the write, and in the
 //! end every key is read with each of the nodes gone in turn, and all replicas are equal. What may be read of a key that
-//! one client alone writes says `history`; what of those that all write, `elements` and `sum`. Each client asks any node.
+//! one client alone writes (`own`: at every level, with times to live, in batches and scans) say `history` and `walk`; what
+//! of those that all write (`shared`), `elements` and `sum`. Each client asks any node.
 
 mod client;
+mod clock;
 mod elements;
 mod faults;
 mod history;
 mod nodes;
+mod own;
 mod requests;
 mod shared;
 mod sum;
+mod walk;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -103,6 +107,7 @@ fn trial(mut nodes: Nodes, arguments: &Arguments, seed: u64) -> Result<Value> {
         broken.map(|()| faults.to_json())
     })?;
     let healed = nodes.until_whole()?;
+    clients.iter_mut().try_for_each(Client::check_levels)?;
     let checked = check_without_each(&nodes, &mut clients)?;
     for client in &clients {
         for name in client.names() {

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
+use super::clock::{Millis, now};
 use crate::http::{self, ask};
 use crate::process;
 
@@ -152,11 +153,7 @@ impl Nodes {
         loop {
             let found = ask(url, &path)?;
             let replicas = found["replicas"].as_array().context("it has replicas")?;
-            let held = |one: &Value| {
-                let fields = ["version", "siblings", "tombstone", "failure"];
-                fields.map(|field| one[field].clone())
-            };
-            if replicas.iter().all(|one| held(one) == held(&replicas[0])) {
+            if are_equal(replicas, now()) {
                 return Ok(());
             }
             ensure!(
@@ -224,10 +221,41 @@ impl Drop for Nodes {
     }
 }
 
+/// Whether replicas hold the same of a key. What is deleted or has expired each forgets in its own time.
+fn are_equal(replicas: &[Value], now: Millis) -> bool {
+    let is_empty = |one: &Value| one["siblings"] == 0 && one["failure"].is_null();
+    let is_over = |one: &Value| one["expires_at"].as_u64().is_some_and(|at| at <= now);
+    let is_dead = |one: &Value| is_empty(one) || one["tombstone"] == true || is_over(one);
+    let may_forget = replicas.iter().all(is_dead);
+    let mut held = replicas
+        .iter()
+        .filter(|one| !(may_forget && is_empty(one)))
+        .map(|one| ["version", "siblings", "tombstone", "failure"].map(|field| &one[field]));
+    let first = held.next();
+    held.all(|one| Some(one) == first)
+}
+
 fn terminate(process: &Child) -> Result<()> {
     let told = Command::new("kill")
         .arg(process.id().to_string())
         .status()?;
     ensure!(told.success(), "the cluster is gone");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_may_lack_only_what_is_deleted_or_has_expired() {
+        let none = || json!({ "siblings": 0 });
+        let value = || json!({ "siblings": 1, "version": "a", "expires_at": 10 });
+        let delete = |version| json!({ "siblings": 1, "version": version, "tombstone": true });
+        assert!(are_equal(&[value(), value()], 9) && are_equal(&[none(), none()], 9));
+        assert!(!are_equal(&[value(), none()], 9) && are_equal(&[value(), none()], 10));
+        assert!(are_equal(&[none(), delete("b"), delete("b")], 9));
+        assert!(!are_equal(&[none(), delete("b"), delete("c")], 9));
+        assert!(!are_equal(&[none(), delete("b"), value()], 9));
+    }
 }

@@ -1,8 +1,10 @@
 //! Requests of one client, each at any of the nodes, and how they were answered.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
+use anyhow::{Result, bail};
 use serde_json::{Value, json};
 use ureq::http::Request;
 use ureq::{Agent, AsSendBody};
@@ -14,6 +16,23 @@ use crate::draw::Draw;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The header that says what a client has read.
 const CONTEXT: &str = "ringwood-context";
+/// The header that says how many replicas take part.
+const CONSISTENCY: &str = "ringwood-consistency";
+/// What no node may answer to these clients, whatever is broken: a cursor goes on at any of them.
+const MISUNDERSTOOD: [&str; 4] = [
+    "CURSOR_INVALID",
+    "HEADER_INVALID",
+    "JSON_INVALID",
+    "PARAMETER_INVALID",
+];
+
+/// How many replicas take part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Level {
+    One,
+    Quorum,
+    All,
+}
 
 /// How a request was answered.
 pub(super) enum Reply {
@@ -37,10 +56,30 @@ pub(super) enum Outcome {
     Applied,
     /// The answer says that nothing has changed.
     NotApplied,
-    /// It says that it does not know, or it broke off: what there is of the write is older than any next one.
+    /// It says that it does not know, or it broke off: what there is of the write has its version by now.
     Unknown,
     /// Nobody waited for an answer: the write may still come about, at any time.
     GivenUp,
+}
+
+impl Reply {
+    pub(super) fn outcome(&self) -> Outcome {
+        match self {
+            Self::Failed(outcome) => *outcome,
+            Self::Done(_) | Self::Missing(_) => Outcome::Applied,
+        }
+    }
+}
+
+impl Outcome {
+    /// As a problem says, or an item of a batch that has failed.
+    pub(super) fn of(problem: &Value) -> Self {
+        match problem["outcome"].as_str() {
+            Some("not_applied") => Self::NotApplied,
+            Some("applied") => Self::Applied,
+            _ => Self::Unknown,
+        }
+    }
 }
 
 pub(super) struct Requests {
@@ -48,12 +87,16 @@ pub(super) struct Requests {
     urls: Urls,
     draw: Draw,
     counts: Counts,
+    /// A request that was in order and was refused as a mistake, and the answer.
+    misunderstood: Option<String>,
 }
 
 /// How many requests were answered in which way.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     done: u64,
+    /// Those about a client's own keys, by what they were and their level.
+    own: BTreeMap<String, u64>,
     /// By status and code, or the client's own words.
     failed: BTreeMap<String, u64>,
     slowest: Duration,
@@ -71,6 +114,7 @@ impl Requests {
             urls,
             draw,
             counts: Counts::default(),
+            misunderstood: None,
         }
     }
 
@@ -78,16 +122,48 @@ impl Requests {
         &self.counts
     }
 
+    pub(super) fn check_understood(&self) -> Result<()> {
+        match &self.misunderstood {
+            Some(refused) => bail!("{refused}"),
+            None => Ok(()),
+        }
+    }
+
+    /// Asks at a level; `what` it is counted as.
+    pub(super) fn at(
+        &mut self,
+        level: Level,
+        what: &str,
+        method: &str,
+        path: &str,
+        body: impl AsSendBody,
+    ) -> Reply {
+        let level = match level {
+            Level::One => "one",
+            Level::Quorum => "quorum",
+            Level::All => "all",
+        };
+        let reply = self.send(method, path, Some((CONSISTENCY, level)), body);
+        if !matches!(reply, Reply::Failed(_)) {
+            *self
+                .counts
+                .own
+                .entry(format!("{what} at {level}"))
+                .or_default() += 1;
+        }
+        reply
+    }
+
     pub(super) fn get(&mut self, path: &str) -> Reply {
         self.send("GET", path, None, ())
     }
 
     pub(super) fn delete(&mut self, path: &str, context: Option<&str>) -> Reply {
-        self.send("DELETE", path, context, ())
+        self.send("DELETE", path, context.map(|read| (CONTEXT, read)), ())
     }
 
     pub(super) fn put(&mut self, path: &str, context: Option<&str>, value: String) -> Reply {
-        self.send("PUT", path, context, value)
+        self.send("PUT", path, context.map(|read| (CONTEXT, read)), value)
     }
 
     pub(super) fn post(&mut self, path: &str, body: &Value) -> Reply {
@@ -98,7 +174,7 @@ impl Requests {
         &mut self,
         method: &str,
         path: &str,
-        context: Option<&str>,
+        header: Option<(&str, &str)>,
         body: impl AsSendBody,
     ) -> Reply {
         let urls = self.urls.get();
@@ -106,8 +182,8 @@ impl Requests {
         let request = Request::builder()
             .method(method)
             .uri(format!("{url}{path}"));
-        let request = match context {
-            Some(context) => request.header(CONTEXT, context),
+        let request = match header {
+            Some((name, value)) => request.header(name, value),
             None => request,
         };
         let request = request.body(body).expect("paths and contexts are in order");
@@ -125,6 +201,10 @@ impl Requests {
                 self.counts.failed("gave up");
                 return Reply::Failed(Outcome::GivenUp);
             }
+            Err(ureq::Error::Io(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+                self.counts.failed("nobody listens");
+                return Reply::Failed(Outcome::NotApplied);
+            }
             Err(_) => {
                 self.counts.failed("no connection");
                 return Reply::Failed(Outcome::Unknown);
@@ -141,11 +221,10 @@ impl Requests {
             return Reply::Missing(told);
         }
         self.counts.failed(&format!("{status} {code}"));
-        Reply::Failed(match problem["outcome"].as_str() {
-            Some("not_applied") => Outcome::NotApplied,
-            Some("applied") => Outcome::Applied,
-            _ => Outcome::Unknown,
-        })
+        if MISUNDERSTOOD.contains(&code) {
+            self.misunderstood = Some(format!("{method} {url}{path} is answered by {problem}"));
+        }
+        Reply::Failed(Outcome::of(&problem))
     }
 }
 
@@ -162,6 +241,9 @@ impl Counts {
     pub(super) fn add(&mut self, other: &Self) {
         self.done += other.done;
         self.slowest = self.slowest.max(other.slowest);
+        for (what, count) in &other.own {
+            *self.own.entry(what.clone()).or_default() += count;
+        }
         for (how, count) in &other.failed {
             *self.failed.entry(how.clone()).or_default() += count;
         }
@@ -170,6 +252,7 @@ impl Counts {
     pub(super) fn to_json(&self) -> Value {
         json!({
             "done": self.done,
+            "done_of_own_keys": self.own,
             "failed": self.failed,
             "slowest_ms": u64::try_from(self.slowest.as_millis()).unwrap_or(u64::MAX),
         })

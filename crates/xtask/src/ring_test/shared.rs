@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::elements::{Change, Elements};
 use super::nodes::SIBLINGS;
-use super::requests::{Outcome, Reply, Requests, Told};
+use super::requests::{Reply, Requests, Told};
 use super::sum::Sum;
 use crate::draw::Draw;
 
@@ -116,7 +116,7 @@ impl<'a> Party<'a> {
             Some(element) => requests.put(&path, context, element.to_string()),
             None => requests.delete(&path, context),
         };
-        lock(model).ended(&change, outcome(&reply));
+        lock(model).ended(&change, reply.outcome());
         if let Reply::Done(told) = reply {
             self.read[key] = Read {
                 context: told.context,
@@ -174,7 +174,7 @@ impl<'a> Party<'a> {
             model.now()
         };
         let reply = requests.post(&format!("/v1/sets/key{key}"), &body);
-        lock(model).ended(&change, outcome(&reply));
+        lock(model).ended(&change, reply.outcome());
         match reply {
             // It says what the set has then.
             Reply::Done(told) => self.check_set(key, sent, &told),
@@ -210,7 +210,7 @@ impl<'a> Party<'a> {
         let by = self.draw.below(9) + 1;
         lock(model).begins(by);
         let reply = requests.post(&format!("/v1/counters/key{key}"), &json!({ "by": by }));
-        lock(model).ended(by, outcome(&reply));
+        lock(model).ended(by, reply.outcome());
     }
 
     fn read_sum(&self, key: usize, requests: &mut Requests) -> Result<bool> {
@@ -230,13 +230,6 @@ impl<'a> Party<'a> {
             "the counter key{key} says {said}, was {least} at least, and is {model:?}"
         );
         Ok(true)
-    }
-}
-
-fn outcome(reply: &Reply) -> Outcome {
-    match reply {
-        Reply::Failed(outcome) => *outcome,
-        Reply::Done(_) | Reply::Missing(_) => Outcome::Applied,
     }
 }
 

@@ -1,0 +1,286 @@
+//! The keys that one client alone writes: one by one, in batches and in scans, at every level.
+
+use std::ops::Range;
+
+use anyhow::{Context, Result, bail, ensure};
+use serde_json::{Value, json};
+
+use super::clock::{Millis, now};
+use super::history::{Asked, Found, History, Written};
+use super::requests::{Level, Outcome, Reply, Requests};
+use super::walk::Walk;
+use crate::draw::Draw;
+
+/// Few, so that each is written often.
+const BUSY: Range<usize> = 0..40;
+/// Only these are written at `one`, after which little is certain.
+const WEAK: Range<usize> = BUSY.end..48;
+/// These are left alone for a while after each write: they expire, and scans must find them.
+const CALM: Range<usize> = WEAK.end..72;
+const LEFT_ALONE: Millis = 15_000;
+/// How often a page is asked for, each time at any node.
+const PAGE_TRIES: usize = 3;
+
+pub(super) struct Own {
+    /// What the names of its keys begin with.
+    prefix: String,
+    draw: Draw,
+    /// Of the last put.
+    number: u64,
+    keys: Vec<History>,
+}
+
+/// An item of a batch: a key, and what is written to it unless it is read.
+type Item = (usize, Option<Written>);
+
+impl Own {
+    pub(super) const KEYS: usize = CALM.end;
+
+    pub(super) fn new(client: u64, draw: Draw) -> Self {
+        Self {
+            prefix: format!("client{client}-key"),
+            draw,
+            number: 0,
+            keys: (0..Self::KEYS).map(|_| History::default()).collect(),
+        }
+    }
+
+    pub(super) fn name(&self, key: usize) -> String {
+        format!("{}{key:02}", self.prefix)
+    }
+
+    /// Does something to its keys, or reads them.
+    pub(super) fn act(&mut self, requests: &mut Requests) -> Result<()> {
+        let level = self.level();
+        match self.draw.below(32) {
+            0 => {
+                self.scan(level, true, requests)?;
+            }
+            1..=3 => self.batch(level, requests)?,
+            4..=17 => self.write(level, requests),
+            _ => {
+                let key = self.draw.index(Self::KEYS);
+                self.read(key, level, requests)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn level(&mut self) -> Level {
+        match self.draw.below(6) {
+            0 => Level::One,
+            1 => Level::All,
+            _ => Level::Quorum,
+        }
+    }
+
+    /// A key that may be written at this level, and what to.
+    fn change(&mut self, level: Level) -> (usize, Written) {
+        let key = self.draw.index(Self::KEYS);
+        let rests = CALM.contains(&key) && now() < self.keys[key].written_at() + LEFT_ALONE;
+        let key = match level {
+            Level::One => WEAK.start + key % WEAK.len(),
+            _ if rests => self.draw.index(BUSY.end),
+            _ => key,
+        };
+        self.number += 1;
+        let written = match self.draw.below(12) {
+            0 | 1 => Written::Delete,
+            2 | 3 if CALM.contains(&key) => Written::Put(self.number, Some(1)),
+            4 => Written::Put(self.number, Some(1 + self.draw.below(14))),
+            5 => Written::Put(self.number, Some(3600)),
+            _ => Written::Put(self.number, None),
+        };
+        (key, written)
+    }
+
+    /// Of every length up to some thousand bytes.
+    fn value(&mut self, number: u64) -> String {
+        format!("{number} {}", "x".repeat(self.draw.index(3000)))
+    }
+
+    fn write(&mut self, level: Level, requests: &mut Requests) {
+        let (key, written) = self.change(level);
+        let path = format!("/kv/{}", self.name(key));
+        let (what, method, path, body) = match written {
+            Written::Put(number, None) => ("put", "PUT", path, self.value(number)),
+            Written::Put(number, Some(ttl)) => {
+                let path = format!("{path}?ttl={ttl}");
+                ("put with ttl", "PUT", path, self.value(number))
+            }
+            Written::Delete => ("delete", "DELETE", path, String::new()),
+        };
+        let (reply, asked) = timed(level, || requests.at(level, what, method, &path, body));
+        self.keys[key].wrote(written, asked, reply.outcome());
+    }
+
+    /// Whether it was answered.
+    pub(super) fn read(&self, key: usize, level: Level, requests: &mut Requests) -> Result<bool> {
+        let path = format!("/v1/kv/{}?encoding=utf8", self.name(key));
+        let (reply, asked) = timed(level, || requests.at(level, "get", "GET", &path, ()));
+        let read = match reply {
+            Reply::Failed(_) => return Ok(false),
+            Reply::Missing(_) => None,
+            Reply::Done(told) => Some(found(&serde_json::from_str(&told.body)?)?),
+        };
+        self.check(key, read, asked)?;
+        Ok(true)
+    }
+
+    fn check(&self, key: usize, read: Option<Found>, asked: Asked) -> Result<()> {
+        let history = &self.keys[key];
+        ensure!(
+            history.allows(read, asked),
+            "{} reads {read:?} when {asked:?}, and holds {history:?}",
+            self.name(key)
+        );
+        Ok(())
+    }
+
+    /// Puts, deletes and gets in one request, some of the same key. They take effect in their order.
+    fn batch(&mut self, level: Level, requests: &mut Requests) -> Result<()> {
+        let mut items: Vec<Item> = Vec::new();
+        for _ in 0..2 + self.draw.below(8) {
+            let (key, written) = self.change(level);
+            let before = items.last().map(|&(key, _)| key);
+            let key = before.filter(|_| self.draw.below(3) == 0).unwrap_or(key);
+            items.push((key, (self.draw.below(3) > 0).then_some(written)));
+        }
+        let body: Vec<_> = items.iter().map(|&item| self.item(item)).collect();
+        let body = json!({ "items": body }).to_string();
+        let path = "/v1/batch?encoding=utf8";
+        let (reply, asked) = timed(level, || requests.at(level, "batch", "POST", path, body));
+        let Reply::Done(told) = reply else {
+            for (key, written) in items {
+                if let Some(written) = written {
+                    self.keys[key].wrote(written, asked, reply.outcome());
+                }
+            }
+            return Ok(());
+        };
+        let body: Value = serde_json::from_str(&told.body)?;
+        let results = body["results"].as_array().context("a batch has results")?;
+        ensure!(results.len() == items.len(), "{items:?} got {body}");
+        for (&item, result) in items.iter().zip(results) {
+            let taken = self.take_result(item, result, asked);
+            taken.with_context(|| format!("in the batch {items:?}"))?;
+        }
+        Ok(())
+    }
+
+    fn item(&mut self, (key, written): Item) -> Value {
+        let key = self.name(key);
+        match written {
+            None => json!({ "op": "get", "key": key }),
+            Some(Written::Delete) => json!({ "op": "delete", "key": key }),
+            Some(Written::Put(number, ttl)) => {
+                json!({ "op": "put", "key": key, "value": self.value(number), "ttl": ttl })
+            }
+        }
+    }
+
+    fn take_result(&mut self, (key, written): Item, result: &Value, asked: Asked) -> Result<()> {
+        ensure!(result["key"] == self.name(key), "out of order: {result}");
+        match (written, result["status"].as_str().unwrap_or_default()) {
+            (None, "failed") => {}
+            (None, "missing") => self.check(key, None, asked)?,
+            (None, "found") => self.check(key, Some(found(result)?), asked)?,
+            (Some(written), "failed") => self.keys[key].wrote(written, asked, Outcome::of(result)),
+            (Some(written @ Written::Put(..)), "stored")
+            | (Some(written @ Written::Delete), "deleted") => {
+                self.keys[key].wrote(written, asked, Outcome::Applied);
+            }
+            _ => bail!("{written:?} is answered by {result}"),
+        }
+        Ok(())
+    }
+
+    /// Lists all its keys, each page at any node, and `writes` between them. Whether it came to the end.
+    pub(super) fn scan(
+        &mut self,
+        level: Level,
+        writes: bool,
+        requests: &mut Requests,
+    ) -> Result<bool> {
+        let is_reverse = self.draw.below(3) == 0;
+        let range = format!(
+            "/v1/kv?prefix={}&reverse={is_reverse}&encoding=utf8",
+            self.prefix
+        );
+        let mut walk = Walk::new(Self::KEYS, is_reverse);
+        let mut cursor = String::new();
+        loop {
+            let limit = 1 + self.draw.index(40);
+            let path = format!("{range}&limit={limit}{cursor}");
+            let ask = |_| match timed(level, || requests.at(level, "page", "GET", &path, ())) {
+                (Reply::Done(told), asked) => Some((told, asked)),
+                _ => None,
+            };
+            let Some((told, asked)) = (0..PAGE_TRIES).find_map(ask) else {
+                return Ok(false);
+            };
+            let page: Value = serde_json::from_str(&told.body)?;
+            let taken = self.take_page(&page, limit, asked, &mut walk);
+            taken.with_context(|| format!("in the page {path}, when {asked:?}"))?;
+            match page["cursor"].as_str() {
+                Some(next) => cursor = format!("&cursor={next}"),
+                None => return Ok(true),
+            }
+            if writes {
+                let level = self.level();
+                self.write(level, requests);
+            }
+        }
+    }
+
+    fn take_page(&self, page: &Value, limit: usize, asked: Asked, walk: &mut Walk) -> Result<()> {
+        let items = page["items"].as_array().context("a page has items")?;
+        ensure!(items.len() <= limit, "{} items", items.len());
+        let mut listed = Vec::new();
+        for item in items {
+            let key = (0..Self::KEYS).find(|&key| item["key"] == self.name(key));
+            let key = key.with_context(|| format!("{} is not of the range", item["key"]))?;
+            self.check(key, Some(found(item)?), asked)?;
+            listed.push(key);
+        }
+        let may_be_missing = |key: usize| self.keys[key].allows(None, asked);
+        let walked = walk.page(&listed, page["cursor"].is_null(), may_be_missing);
+        walked.with_context(|| format!("it lists {listed:?}"))
+    }
+
+    /// While no replica moves or loses its disk, all of them together have what one has acknowledged. Whether it was
+    /// answered.
+    pub(super) fn write_one_read_all(&mut self, requests: &mut Requests) -> Result<bool> {
+        self.number += 1;
+        let path = format!("/kv/{}-of-{}", self.number, self.prefix);
+        let value = self.value(self.number);
+        let written = requests.at(Level::One, "put", "PUT", &path, value.clone());
+        if written.outcome() != Outcome::Applied {
+            return Ok(false);
+        }
+        let read = match requests.at(Level::All, "get", "GET", &path, ()) {
+            Reply::Failed(_) => return Ok(false),
+            Reply::Missing(_) => None,
+            Reply::Done(told) => Some(told.body),
+        };
+        ensure!(read == Some(value), "{path} reads {read:?}");
+        Ok(true)
+    }
+}
+
+fn timed(level: Level, ask: impl FnOnce() -> Reply) -> (Reply, Asked) {
+    let sent = now();
+    let reply = ask();
+    let ended = now();
+    (reply, Asked { level, sent, ended })
+}
+
+/// The value of an answer, an item of a page or a result of a batch.
+fn found(entry: &Value) -> Result<Found> {
+    let value = entry["value"].as_str();
+    let number = value.and_then(|value| value.split(' ').next()?.parse().ok());
+    Ok(Found {
+        number: number.with_context(|| format!("nobody has written {entry}"))?,
+        expires_at: entry["expires_at"].as_u64(),
+    })
+}
