@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
 use ringwood_node::{Cluster, ConflictPolicy, Namespace, NodeError, Policy, PolicyChange};
-use ringwood_protocol::topology::Command;
+use ringwood_protocol::topology::{Command, Settings};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -29,6 +29,18 @@ pub(crate) struct CreateBody {
     #[serde(default, deserialize_with = "object")]
     #[schema(value_type = PolicyShape)]
     policy: Policy,
+}
+
+/// What a [`CreateBody`] says of replicas: a [`Policy`] does not tell 1 from nothing said.
+#[derive(Debug, Deserialize)]
+struct Asked {
+    #[serde(default)]
+    policy: AskedPolicy,
+}
+
+#[derive(Debug, Default, Deserialize)]
+struct AskedPolicy {
+    replicas: Option<u8>,
 }
 
 /// A namespace.
@@ -63,7 +75,7 @@ pub(crate) struct DropReply<'a> {
 pub(crate) struct PolicyShape {
     /// `eventual` or `strong`. Fixed when the namespace is created.
     mode: String,
-    /// How many replicas there are.
+    /// How many replicas each key is to have: the cluster's number, and no other.
     replicas: u8,
     /// What becomes of concurrent writes: `lww`, `siblings`, `pn-counter`, `g-counter`, `or-set`, `g-set` or
     /// `lww-register`. Fixed when the namespace is created.
@@ -121,6 +133,22 @@ async fn replicas(app: &App) -> u8 {
     };
     let settings = |cluster: &Cluster| cluster.topology().map(|known| known.settings().replicas);
     member.look(settings).await.flatten().unwrap_or(1)
+}
+
+/// All namespaces lie in the same partitions, so they have the cluster's number of replicas (decision 63). A node that is
+/// alone also takes the number that it will want as the first of a cluster.
+fn check_replicas(asked: u8, replicas: u8, is_alone: bool) -> Result<()> {
+    let later = Settings::default().replicas;
+    let has = match is_alone {
+        _ if asked == replicas => return Ok(()),
+        true if asked == later => return Ok(()),
+        true => format!("1 while this node is alone, and {later} once it is a cluster"),
+        false => format!("{replicas}, which `ringwood cluster settings --replicas` changes"),
+    };
+    let detail = format!(
+        "policy replicas: {asked} cannot be had, as all namespaces share their partitions and have the same number: {has}; leave it out"
+    );
+    Err(Problem::new(Code::NamespaceInvalid, detail))
 }
 
 pub(crate) async fn list(mut call: Call<'_>) -> Result<FullResponse> {
@@ -206,7 +234,8 @@ pub(crate) async fn create(mut call: Call<'_>) -> Result<FullResponse> {
     let body: CreateBody = json::parse(&received.bytes)?;
     let CreateBody { name, mut policy } = body;
     let replicas = replicas(call.app).await;
-    if policy.replicas == replicas {
+    if let Some(asked) = json::parse::<Asked>(&received.bytes)?.policy.replicas {
+        check_replicas(asked, replicas, call.app.member.get().is_none())?;
         // It is the cluster's, and stands nowhere else.
         policy.replicas = Policy::default().replicas;
     }

@@ -74,7 +74,8 @@ impl ConflictPolicy {
 pub struct Policy {
     /// How replicas agree. Fixed when the namespace is created.
     pub mode: Mode,
-    /// How many replicas there are.
+    /// How many replicas there are. That is the cluster's number, which whoever shows a policy puts here: as it is made
+    /// and stored, a policy says 1 (decision 63).
     pub replicas: u8,
     /// What becomes of concurrent writes. Fixed when the namespace is created.
     pub conflicts: ConflictPolicy,

@@ -384,3 +384,18 @@ async fn acknowledged_writes_are_there_after_a_restart() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_alone_takes_the_replicas_that_it_has_or_will_have() {
+    let server = Running::start().await;
+    let mut client = Client::connect(server.address).await;
+    for (replicas, status) in [(0, 422), (1, 201), (2, 422), (3, 201), (5, 422)] {
+        let body = json!({ "name": format!("n{replicas}"), "policy": { "replicas": replicas } });
+        let made = client.json("POST", "/v1/namespaces", &body).await;
+        assert_eq!(made.status, status, "{replicas}");
+        match status {
+            201 => assert_eq!(made.json()["policy"]["replicas"], 1),
+            _ => assert_eq!(made.code(), "NAMESPACE_INVALID"),
+        }
+    }
+}
