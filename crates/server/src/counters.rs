@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 
 use crate::app::FullResponse;
 use crate::call::{Call, key_reply, misfit, not_found};
-use crate::error::{Code, Problem, Result};
+use crate::error::{Code, Outcome, Problem, Result};
 use crate::json;
 use crate::namespaces;
 use crate::request;
@@ -26,7 +26,7 @@ pub(crate) struct CountBody {
     /// How much more, or less; 1 if it is not said.
     #[serde(default = "one")]
     by: i64,
-    /// Names it: sent again with the same id, it counts once.
+    /// Names it: sent again with the same id within an hour, it counts once while the replicas stay the same.
     id: Option<String>,
     /// Who is to count it, as the header `Ringwood-Actor` has said: then it counts once also where replicas change.
     actor: Option<String>,
@@ -87,6 +87,7 @@ pub(crate) async fn count(mut call: Call<'_>) -> Result<FullResponse> {
     })?;
     let namespace = namespace(&call, true).await?.ok_or_else(misfit)?;
     let next = call.app.node.actor(&namespace, &key);
+    let may_be_repeated = body.id.is_some();
     let request = Request::Count {
         namespace,
         key,
@@ -95,7 +96,13 @@ pub(crate) async fn count(mut call: Call<'_>) -> Result<FullResponse> {
         actor,
         durability: terms.durability,
     };
-    tell(call.write(terms.consistency, request).await?, next)
+    match call.write(terms.consistency, request).await {
+        // Its actor alone knows whether an earlier try was counted (CAUSALITY rule 21).
+        Err(problem) if may_be_repeated && problem.code == Code::InsufficientReplicas => {
+            Err(problem.with_outcome(Some(Outcome::Unknown)))
+        }
+        counted => tell(counted?, next),
+    }
 }
 
 pub(crate) async fn delete(mut call: Call<'_>) -> Result<FullResponse> {
