@@ -71,6 +71,8 @@ counters! {
     siblings_refused,
     /// Writes that left their key with more than a fourth of the values that it may have.
     siblings_crowded,
+    /// Pages of a set that had no context, as they had more versions than one names.
+    contexts_withheld,
     /// Writes that were given a second version, as a replica had something later.
     writes_minted_again,
     /// Puts refused because their namespace had as many bytes as it may.

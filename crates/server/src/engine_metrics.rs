@@ -67,6 +67,11 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
             counts.siblings_refused,
         ),
         (
+            "ringwood_contexts_withheld_total",
+            "Answers with a set that had no context, as it had more versions than one names.",
+            counts.contexts_withheld,
+        ),
+        (
             "ringwood_cluster_keys_mended_total",
             "Keys of which this node had lost versions without a sign, and an audit has put them back.",
             counts.keys_mended,

@@ -130,7 +130,7 @@ const fn describe(action: Action) -> Described {
         ),
         Action::SetGet => (
             "Lists the elements of a set",
-            &["key64", "r", "w", "sloppy", "cursor"],
+            &["key64", "r", "w", "sloppy", "limit", "cursor"],
             Nothing,
             "200",
             Json("SetReply"),

@@ -44,7 +44,7 @@ pub(crate) struct SetBody {
 pub(crate) struct SetReply {
     /// In the order of their bytes.
     elements: Vec<String>,
-    /// To be sent with what is removed of it; `null` for more elements than one names.
+    /// To be sent with what is removed of it; `null` for more elements than one names: ask for fewer, with `limit`.
     context: Option<String>,
     /// For the rest of a long set.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -69,32 +69,42 @@ fn prefix(key: &[u8]) -> Result<Bytes> {
 pub(crate) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
     let prefix = prefix(&request::key(call.route.key, &mut call.query)?)?;
     let consistency = request::consistency(&call.head, &mut call.query)?;
-    let cursor = call.query.take("cursor")?.map(String::from);
+    let limit = call.query.take_number("limit", 1, u64::from(u32::MAX))?;
+    let all = all_of(&call, prefix);
+    let scan = Scan {
+        limit: limit.map_or(all.limit, |limit| {
+            usize::try_from(limit).unwrap_or(usize::MAX)
+        }),
+        cursor: call.query.take("cursor")?.map(String::from),
+        ..all
+    };
     call.query.finish()?;
     let reply = match namespace(&call, false).await? {
-        Some(namespace) => read(&call, namespace, prefix, consistency, cursor).await?,
+        Some(namespace) => read(&call, namespace, scan, consistency).await?,
         None => None,
     };
     let reply = reply.ok_or_else(|| not_found(None, &Default::default()))?;
     Ok(json::respond(StatusCode::OK, &reply))
 }
 
+/// As much of a set as a page holds.
+fn all_of(call: &Call<'_>, prefix: Bytes) -> Scan {
+    Scan {
+        prefix: Some(prefix),
+        limit: call.app.node.page_entries_max(),
+        ..Scan::default()
+    }
+}
+
 /// `None`: there is no such set.
 async fn read(
     call: &Call<'_>,
     namespace: Arc<Namespace>,
-    prefix: Bytes,
+    scan: Scan,
     consistency: Consistency,
-    cursor: Option<String>,
 ) -> Result<Option<SetReply>> {
-    let behind = prefix.len();
-    let is_first = cursor.is_none();
-    let scan = Scan {
-        prefix: Some(prefix),
-        limit: call.app.node.page_entries_max(),
-        cursor,
-        ..Scan::default()
-    };
+    let behind = scan.prefix.as_ref().map_or(0, Bytes::len);
+    let is_first = scan.cursor.is_none();
     let node = &call.app.node;
     let step = node.step(node.now(), consistency, Request::Scan { namespace, scan });
     let Reply::Page(page) = call.finish(step).await? else {
@@ -156,7 +166,7 @@ pub(crate) async fn change(mut call: Call<'_>) -> Result<FullResponse> {
         return Err(misfit());
     };
     done(replies)?;
-    let reply = read(&call, namespace, prefix, terms.consistency, None).await;
+    let reply = read(&call, namespace, all_of(&call, prefix), terms.consistency).await;
     // Only what the set has now is not known.
     let reply = reply.map_err(|problem| problem.with_outcome(Some(Outcome::Applied)))?;
     let empty = || SetReply {

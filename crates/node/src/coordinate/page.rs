@@ -8,7 +8,7 @@ use ringwood_env::UnixMillis;
 use ringwood_lsm::Slice;
 use ringwood_protocol::Time;
 use ringwood_protocol::coordinator::{Level, Standing};
-use ringwood_types::{ContextToken, Object, PartitionId};
+use ringwood_types::{ContextToken, Object, PartitionId, Past};
 
 use super::scan::{Gap, RangeOutcome, RangePage, ScanOf};
 use super::{Coordinate, Effect, Tag};
@@ -156,7 +156,29 @@ impl PageOverReplicas {
         let elements = elements.map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
         let secret = &self.node.identity().secret;
         let give_out = |past| history::give_out(secret, &self.namespace, partition, first, past);
-        Ok(context_of_set(elements.iter()).map(give_out))
+        let context = context_of_set(elements.iter());
+        if context.is_none() {
+            self.note_withheld(first, keys);
+        }
+        Ok(context.map(give_out))
+    }
+
+    /// Warns of a set that is too long for a context, and ever more seldom.
+    fn note_withheld(&self, first: &[u8], keys: &[(Bytes, Found)]) {
+        let routing = self.namespace.policy().routing;
+        let set = routing.group(first);
+        // A range over several sets has no use for one.
+        if keys.iter().any(|(key, _)| routing.group(key) != set) {
+            return;
+        }
+        let withheld = &self.node.shared.counters.contexts_withheld;
+        withheld.add(1);
+        if withheld.get().is_power_of_two() {
+            tracing::warn!(
+                namespace = %self.namespace.name(), set = %set.escape_ascii(), elements = keys.len(), limit = Past::DOTS_MAX,
+                "a set has more versions than a context names: read it in parts, with `limit`, or removals take what was added since"
+            );
+        }
     }
 
     fn entry(&self, key: Bytes, found: &Found) -> Result<PageEntry, NodeError> {

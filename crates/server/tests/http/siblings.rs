@@ -383,3 +383,47 @@ async fn a_count_that_names_its_actor_is_counted_by_no_other() {
     assert_eq!(gone.refusal(), (409, "ACTOR_GONE".into(), "unknown".into()));
     assert_eq!(client.get(counter).await.json(), json!({ "value": 1 }));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nobody_knows_of_a_count_with_an_id_while_its_actor_is_away() {
+    let mut members = cluster(3, ServerConfig::default()).await;
+    for member in &members {
+        make(&mut member.client().await, "counters", "pn-counter").await;
+    }
+    let counter = "/v1/counters/hits";
+    let mut client = members[2].client().await;
+    let first = client.json("POST", counter, &json!({ "by": 0 })).await;
+    let count = json!({ "id": "one", "actor": first.header("ringwood-actor") });
+    assert_eq!(client.json("POST", counter, &count).await.status, 200);
+    members[2].cut_off().await;
+    let mut client = members[0].client().await;
+    assert_eq!(
+        client.json("POST", counter, &count).await.refusal(),
+        (503, "INSUFFICIENT_REPLICAS".into(), "unknown".into())
+    );
+    assert_eq!(client.get(counter).await.json(), json!({ "value": 1 }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_set_too_long_for_a_context_is_counted_and_has_one_for_each_part() {
+    let (_server, mut client) = started().await;
+    let set = "/v1/sets/long";
+    let elements: Vec<_> = (0..=1024).map(|at| format!("{at:04}")).collect();
+    for some in elements.chunks(256) {
+        let added = client.json("POST", set, &json!({ "add": some })).await;
+        assert_eq!(added.json()["context"].is_null(), some.len() == 1);
+    }
+    let metrics = String::from_utf8(client.get("/metrics").await.body).unwrap();
+    assert!(metrics.contains("\nringwood_contexts_withheld_total 1\n"));
+
+    let first = client.get(&format!("{set}?limit=1000")).await.json();
+    assert!(first["context"].is_string());
+    let rest = format!("{set}?cursor={}", first["cursor"].as_str().unwrap());
+    let context = client.get(&rest).await.json()["context"].take();
+    client.json("POST", set, &json!({ "add": ["1024"] })).await;
+    let remove = json!({ "remove": ["0000", "1023", "1024"], "context": context });
+    let left = client.json("POST", set, &remove).await.json();
+    let has = |one: &str| left["elements"].as_array().unwrap().contains(&one.into());
+    // Of another part; read; added again since.
+    assert_eq!(["0000", "1023", "1024"].map(has), [true, false, true]);
+}
