@@ -205,7 +205,7 @@ fn change(client: &Client, how: &str, body: Value, wait: Wait, format: Format) -
         _ => None,
     };
     if let Some(goes) = goes.filter(|_| wait.wait) {
-        wait_until_gone(client, goes)?;
+        wait_until_gone(client, goes, format)?;
     }
     match (format, moves) {
         (Format::Json, _) => output::json(&mut io::stdout(), &done)?,
@@ -243,8 +243,9 @@ fn check_it_is_another(client: &Client, name: &str) -> Result<()> {
     .into())
 }
 
-/// A node that leaves also hands over what it keeps for others, as long as it lives.
-fn wait_until_gone(client: &Client, name: &str) -> Result<()> {
+/// A node that leaves also hands over what it keeps for others, as long as it lives, and its vote.
+fn wait_until_gone(client: &Client, name: &str, format: Format) -> Result<()> {
+    let mut said = "";
     loop {
         let now: Value = client.get_json("/v1/cluster/nodes")?;
         let nodes = now["nodes"].as_array().into_iter().flatten();
@@ -259,6 +260,11 @@ fn wait_until_gone(client: &Client, name: &str) -> Result<()> {
             node["leaving"] == true,
             "{name} has not left: somebody has had it stay, and it still holds data"
         );
+        let awaited = rows::awaited(node);
+        if awaited != said {
+            output::note(format, format_args!("waiting for {name} {awaited}"));
+            said = awaited;
+        }
         thread::sleep(LOOK);
     }
 }

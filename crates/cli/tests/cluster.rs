@@ -9,7 +9,7 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use support::{Server, place_in_log, ringwood, run, spoil};
 
 /// Long enough for anything here, on a machine that has much else to do.
@@ -48,17 +48,49 @@ fn summary(node: &Server) -> Value {
     }
 }
 
+/// One of a node's `ringwood_cluster_…`.
+fn metric(node: &Server, name: &str) -> f64 {
+    let status = node.run(&["-o", "json", "status"]).json();
+    let value = status["metrics"][format!("ringwood_cluster_{name}")].as_f64();
+    value.unwrap_or_else(|| panic!("there is no {name}: {status}"))
+}
+
+/// The names of the nodes of which a node says that.
+fn those(node: &Server, field: &str) -> Vec<String> {
+    let status = node.run(&["-o", "json", "status"]).json();
+    let members = status["members"].as_array().into_iter().flatten();
+    let those = members.filter(|one| one[field] == true);
+    those
+        .map(|one| one["name"].as_str().unwrap().to_owned())
+        .collect()
+}
+
 #[test]
 fn three_processes_are_one_store_that_outlives_one_of_them() {
     let directory = tempfile::tempdir().unwrap();
     let start = |name, join| start(directory.path(), name, join);
     let (first, peers) = start("n1", None);
     let join = Some(&*peers);
+    assert_eq!(metric(&first, "partitions_under_replicated"), 256.0);
+    let epoch = metric(&first, "epoch");
     let mut nodes = [first, start("n2", join).0, start("n3", join).0];
     wait_until("all have three replicas", || {
         let now = summary(&nodes[0]);
         now["partitions_under_replicated"] == 0 && now["moves"] == 0
     });
+    assert_eq!(metric(&nodes[0], "partitions_under_replicated"), 0.0);
+    assert!(metric(&nodes[0], "epoch") > epoch);
+    wait_until("all vote", || those(&nodes[0], "votes").len() == 3);
+    for (replicas, status) in [(1, 422), (3, 201)] {
+        let body = json!({ "name": "pets", "policy": { "replicas": replicas } });
+        let made = ureq::post(format!("{}/v1/namespaces", nodes[0].url));
+        let made = made
+            .config()
+            .proxy(None)
+            .http_status_as_error(false)
+            .build();
+        assert_eq!(made.send(body.to_string()).unwrap().status(), status);
+    }
     let put = |node: &Server, key: &str| {
         let put = node.run(&["put", key, key]);
         assert_eq!(put.code, 0, "{put:?}");
@@ -80,6 +112,8 @@ fn three_processes_are_one_store_that_outlives_one_of_them() {
     names.iter().for_each(|name| has(&nodes[0], name));
     let hints = |node: &Server| summary(node)["hints_waiting"].as_u64().unwrap();
     wait_until("what it misses is kept for it", || hints(&nodes[0]) == 6);
+    assert!(metric(&nodes[0], "hints_waiting") > 0.0);
+    assert!(metric(&nodes[0], "hint_bytes") > 0.0);
     // Whoever names several servers notices nothing.
     let urls = format!("{},{}", nodes[2].url, nodes[1].url);
     let got = run(&mut support::ringwood(&["get", "key/0", "--url", &urls]));
@@ -87,6 +121,9 @@ fn three_processes_are_one_store_that_outlives_one_of_them() {
 
     nodes[2].restart();
     wait_until("it has all of that", || hints(&nodes[2]) == 0);
+    wait_until("the metric says so too", || {
+        metric(&nodes[0], "hints_waiting") == 0.0
+    });
     names.iter().for_each(|name| has(&nodes[2], name));
     assert_eq!(holders(&nodes[2], "key/0"), ["n1", "n2", "n3"]);
 
@@ -101,6 +138,10 @@ fn three_processes_are_one_store_that_outlives_one_of_them() {
     let members = members.as_array().unwrap();
     let first = members.iter().find(|one| one["name"] == "n1").unwrap();
     assert_eq!(first["state"], "removed", "{first}");
+    assert!(those(&joining, "leaving").is_empty(), "it has left");
+    wait_until("the others vote", || {
+        those(&joining, "votes") == ["n2", "n3", "n4"]
+    });
     nodes[0].kill();
     for name in &names {
         assert_eq!(holders(&joining, name), ["n2", "n3", "n4"]);

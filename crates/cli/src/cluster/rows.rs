@@ -129,10 +129,29 @@ pub(super) fn holders(found: &Value) -> Vec<Vec<String>> {
     [head].into_iter().chain(holders).collect()
 }
 
+/// What a node that leaves has still to do, by its row of `/v1/cluster/nodes`.
+pub(super) fn awaited(node: &Value) -> &'static str {
+    match (number(&node["hints_waiting"]) > 0, node["votes"] == true) {
+        (true, true) => "to hand over its hints and its vote; nodes that are down hold up both",
+        (true, false) => "to hand over its hints; nodes that are down hold that up",
+        (false, true) => "to hand over its vote; most of those who vote then must answer",
+        (false, false) => "to be let go by the others",
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn who_waits_for_a_node_to_leave_hears_what_for() {
+        for (hints, votes) in [(0, false), (0, true), (4, false), (4, true)] {
+            let said = awaited(&json!({ "hints_waiting": hints, "votes": votes }));
+            assert_eq!(said.contains("its hints"), hints > 0, "{said}");
+            assert_eq!(said.contains("its vote"), votes, "{said}");
+        }
+    }
 
     #[test]
     fn a_plan_says_what_moves_how_much_how_long_and_why() {

@@ -148,6 +148,7 @@ fn row(now: &Reading, member: &Member, columns: &[usize; 3]) -> Line {
         human::count(member.partitions),
         plural(member.partitions, "partition")
     );
+    let votes = if member.votes { "votes" } else { "" };
     let since = member.since.map(|since| {
         let lasted = Duration::from_millis(now.unix_ms.saturating_sub(since));
         format!("for {}", human::span(lasted))
@@ -159,6 +160,9 @@ fn row(now: &Reading, member: &Member, columns: &[usize; 3]) -> Line {
     Line::new()
         .with(Style::Plain, format!("  {:<name$}", member.name))
         .with(style, format!("{:<of_state$}", state(member)))
-        .with(Style::Plain, format!("{:<zone$}{held}", member.zone))
+        .with(
+            Style::Plain,
+            format!("{:<zone$}{held}{votes:<7}", member.zone),
+        )
         .with(Style::Dim, since.unwrap_or_default() + &why)
 }

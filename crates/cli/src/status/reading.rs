@@ -100,6 +100,7 @@ pub(super) struct Member {
     pub(super) since: Option<u64>,
     pub(super) trouble: Option<String>,
     pub(super) leaving: bool,
+    pub(super) votes: bool,
     pub(super) zone: String,
     pub(super) weight: u64,
     pub(super) partitions: u64,

@@ -345,6 +345,7 @@ fn a_cluster_says_who_needs_attention_first() {
         why: why.to_owned(),
         since: Some(NOW_MS - 42_000),
         partitions: 154,
+        votes: name == "n1",
         ..Member::default()
     };
     let mut now = reading(State::Ready, BUSY);
@@ -361,8 +362,8 @@ fn a_cluster_says_who_needs_attention_first() {
     let lines = page(&now, None, 80);
     let expected = [
         "cluster     2 nodes, all healthy, 3 replicas",
-        "  n1        healthy     154 partitions  for 42 s",
-        "  n2        healthy     154 partitions  for 42 s",
+        "  n1        healthy     154 partitions  votes  for 42 s",
+        "  n2        healthy     154 partitions         for 42 s",
     ];
     assert_eq!(lines[3..6], expected, "{lines:#?}");
     now.cluster.partitions_under_replicated = 154;
@@ -372,7 +373,7 @@ fn a_cluster_says_who_needs_attention_first() {
     let expected = [
         "cluster     1 of 2 nodes are healthy, 154 of 256 partitions have fewer than 3 replicas",
         "            7 to move",
-        "  n2        down        154 partitions  for 42 s: silent for 35.0 s, says n1",
+        "  n2        down        154 partitions         for 42 s: silent for 35.0 s, says n1",
     ];
     let at = lines.iter().position(|line| line.starts_with("cluster"));
     assert_eq!(lines[at.unwrap()..][..3], expected, "{lines:#?}");

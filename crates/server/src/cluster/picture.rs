@@ -6,6 +6,7 @@ use std::time::Duration;
 use ringwood_env::UnixMillis;
 use ringwood_node::{Awaited, Backlog, Cluster, Report, Site};
 use ringwood_protocol::Time;
+use ringwood_protocol::consensus::Members;
 use ringwood_protocol::membership::{Brake, State};
 use ringwood_protocol::topology::{self, NodeState, Partition, Refused, Topology};
 use ringwood_types::{NodeId, PartitionId};
@@ -18,6 +19,8 @@ pub(crate) struct Picture {
     pub(super) topology: Topology,
     /// Who leads the metadata group, as far as this node knows.
     pub(super) leader: Option<NodeId>,
+    /// Who is in that group, and who votes there, by the latest that this node has heard.
+    pub(super) group: Members,
     /// What this node waits for before it answers for data, if others answer it.
     pub(super) awaits: Option<Awaited>,
     /// Why this node gives nobody up at the moment, if that is so.
@@ -71,9 +74,11 @@ impl Picture {
             };
             (member.node, seen)
         });
+        let status = cluster.status();
         Some(Self {
             topology: cluster.topology()?.clone(),
-            leader: cluster.status().leader,
+            leader: status.leader,
+            group: status.members,
             awaits: cluster.awaits(),
             brake: cluster.brake(),
             backlog: cluster.backlog(time),
@@ -97,6 +102,7 @@ impl Picture {
         Self {
             topology: Cluster::of_one(&app.node, &site),
             leader: Some(me),
+            group: Members::of_voters([me]),
             awaits: None,
             brake: None,
             backlog: Backlog::default(),

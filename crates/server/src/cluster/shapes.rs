@@ -74,8 +74,12 @@ pub(crate) struct NodeRow {
     pub(super) since: Option<UnixMillis>,
     /// What it says itself is wrong with it, though it answers: a store that has failed, a full disk, that it waits.
     pub(super) trouble: Option<String>,
-    /// Whether it is on its way out.
+    /// Whether somebody has had it leave, or removed it, and it is not gone yet.
     pub(super) leaving: bool,
+    /// Whether it votes in the metadata group.
+    pub(super) votes: bool,
+    /// Writes that it keeps for other nodes; `null` where it has not said.
+    pub(super) hints_waiting: Option<u64>,
     /// What fails together with it; empty for none.
     pub(super) zone: String,
     /// Its part of everything, relative to the others'.

@@ -79,6 +79,11 @@ pub(crate) async fn moves(call: Call<'_>) -> Result<FullResponse> {
     Ok(json::respond(StatusCode::OK, &reply))
 }
 
+/// Whether somebody has had it leave, or removed it, and it is not gone yet. One that was given up may come back.
+const fn goes(state: NodeState) -> bool {
+    matches!(state, NodeState::Leaving | NodeState::Removing)
+}
+
 /// What a node holds.
 #[derive(Clone, Copy, Default)]
 struct Held {
@@ -101,10 +106,7 @@ impl Picture {
     /// Whether a partition moves or is to. What a node has that goes is to move from the moment that is decided, also
     /// before anybody has planned where to.
     fn is_moving(&self, partition: &Partition) -> bool {
-        let goes = |node| {
-            let node = self.topology.node(node);
-            node.is_some_and(|node| matches!(node.state, NodeState::Leaving | NodeState::Removing))
-        };
+        let goes = |node| self.topology.node(node).is_some_and(|one| goes(one.state));
         partition.transition.is_some()
             || !partition.wanted.is_empty()
             || partition.replicas.iter().any(|one| goes(one.node))
@@ -181,7 +183,9 @@ impl Picture {
             why: self.named(why),
             since: seen.map(|seen| seen.since),
             trouble: trouble.map(|trouble| self.named(trouble)),
-            leaving: !matches!(node.state, NodeState::Joined),
+            leaving: goes(node.state),
+            votes: self.group.has_voter(node.id),
+            hints_waiting: report.map(|report| report.backlog.hints),
             zone: node.zone.clone(),
             weight: node.weight,
             partitions: held.partitions,
