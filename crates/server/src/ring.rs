@@ -5,7 +5,8 @@
 //! node and others, wakes it, hands it answers. [`Ring::serve`] is this node as a replica, for its own
 //! coordinators and for those of others.
 //!
-//! A coordinator is owned by the task of its request: requests share no lock here.
+//! A coordinator is owned by the task of its request: it takes no lock of its own. Those that requests share on their way,
+//! in `peers` and at the replica, are in decision 63.
 //!
 //! # Invariants
 //! - `ring-3`: what a coordinator has asked for is done also when its client is gone, or has its answer, as far as
