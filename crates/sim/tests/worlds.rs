@@ -70,6 +70,14 @@ fn the_group_goes_on_when_one_voter_is_dead_and_another_leaves() {
     run(8214).unwrap();
 }
 
+/// An older disk had a partition that has moved since: it went half a minute later, during the last audits.
+#[test]
+fn a_leftover_that_goes_is_no_loss() {
+    let mut mix = Mix::draw(100_611);
+    mix.faults_for = 300 * SECOND;
+    World::new(mix).live().unwrap();
+}
+
 /// Both were ahead, and the dots of two partitions had the same count.
 #[test]
 fn keys_of_two_partitions_may_have_the_same_version() {

@@ -7,6 +7,7 @@ use std::ops::Bound::Unbounded;
 use ringwood_lsm::{Batch, Durability, ReadOptions};
 use ringwood_node::{Audited, ClusterInput as Input, Node};
 
+use super::held::partition_of;
 use super::{World, says};
 use crate::queue::{Moment, SECOND};
 
@@ -75,6 +76,7 @@ impl World {
         written.expect("faults are over");
     }
 
+    /// What nodes hold as replicas. What an older disk has left of other partitions goes at any moment.
     fn contents(&self) -> Vec<Content> {
         let read = |node: &Node| -> ringwood_lsm::Result<Content> {
             let data = node.engine().keyspace("data")?;
@@ -84,7 +86,12 @@ impl World {
                 .map(|entry| entry.map(|(key, record)| (key, record.to_vec())))
                 .collect()
         };
-        let read = |node| read(node).expect("faults are over");
+        let read = |node: &Node| {
+            let mut content = read(node).expect("faults are over");
+            let (view, me) = (node.view().expect("it serves"), node.identity().node);
+            content.retain(|key, _| view.incarnation(partition_of(key), me).is_some());
+            content
+        };
         let members = self.members.iter();
         members
             .map(|one| one.serving().map(read).unwrap_or_default())

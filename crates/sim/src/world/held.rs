@@ -117,3 +117,7 @@ pub(super) fn stored_key(partition: PartitionId, key: u64) -> Vec<u8> {
     let (namespace, partition) = (NAMESPACE.get().to_be_bytes(), partition.get().to_be_bytes());
     [&namespace[..], &partition, &key_name(key)].concat()
 }
+
+pub(super) fn partition_of(stored_key: &[u8]) -> PartitionId {
+    PartitionId::new(u16::from_be_bytes([stored_key[4], stored_key[5]]))
+}
