@@ -14,6 +14,8 @@ const NUMBER_MAX: u64 = 1 << 62;
 /// An invariant that does not hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Violation {
+    /// Its number in the design. A state that no command leads to, and that has no other number, is 20.
+    pub invariant: u8,
     /// What is wrong.
     pub what: &'static str,
     /// Where.
@@ -39,6 +41,7 @@ impl Topology {
     /// The first [`Violation`].
     pub fn check(&self) -> Result<(), Violation> {
         let whole = |what| Violation {
+            invariant: 20,
             what,
             partition: None,
         };
@@ -79,47 +82,58 @@ impl Topology {
             return Err(whole("a removed node holds something"));
         }
         for (id, partition) in self.partition_ids().zip(&self.partitions) {
-            self.check_partition(partition).map_err(|what| Violation {
-                what,
-                partition: Some(id),
-            })?;
+            self.check_partition(partition)
+                .map_err(|(invariant, what)| Violation {
+                    invariant,
+                    what,
+                    partition: Some(id),
+                })?;
         }
         Ok(())
     }
 
-    fn check_partition(&self, partition: &Partition) -> Result<(), &'static str> {
-        let holds = |so: bool, what| so.then_some(()).ok_or(what);
+    fn check_partition(&self, partition: &Partition) -> Result<(), (u8, &'static str)> {
+        let holds = |invariant, so: bool, what| so.then_some(()).ok_or((invariant, what));
         let left = partition.transition.as_ref().and_then(|moves| moves.left);
         let all = || partition.members().chain(&left);
         let nodes: alloc::vec::Vec<_> = partition.members().map(|one| one.node).collect();
-        holds(!partition.replicas.is_empty(), "no replica")?;
-        holds(distinct(&nodes), "two replicas on one node")?; // topology-6
+        holds(21, !partition.replicas.is_empty(), "no replica")?;
+        holds(6, distinct(&nodes), "two replicas on one node")?;
         holds(
+            6,
             partition.replicas.len() <= usize::from(REPLICAS_MAX),
             "too many replicas",
         )?;
-        holds(distinct(&partition.wanted), "a node is wanted twice")?;
+        holds(6, distinct(&partition.wanted), "a node is wanted twice")?;
         let known = |one: &super::Replica| self.nodes.contains_key(&one.node);
-        holds(all().all(known), "a replica on a node that was never there")?;
+        holds(
+            6,
+            all().all(known),
+            "a replica on a node that was never there",
+        )?;
         let gone = partition.gone.iter().map(|gone| gone.incarnation);
         let stints: alloc::vec::Vec<_> = all().map(|one| one.incarnation).chain(gone).collect();
-        // topology-26
-        holds(distinct(&stints), "an incarnation stands for two stints")?;
+        holds(
+            26,
+            distinct(&stints),
+            "an incarnation stands for two stints",
+        )?;
         let issued = stints.iter().all(|&stint| self.was_issued(stint));
-        holds(issued, "an incarnation that nobody issued")?;
-        // topology-3
+        holds(26, issued, "an incarnation that nobody issued")?;
         let epochs = [partition.epoch, partition.members_since];
         holds(
+            3,
             epochs.iter().all(|at| *at <= self.epoch),
             "an epoch ahead of all",
         )?;
         holds(
+            3,
             partition.members_since <= partition.epoch,
             "members changed unseen",
         )?;
         if let Some(moves) = &partition.transition {
-            // topology-4
             holds(
+                4,
                 moves.joins.is_some() || moves.leaves.is_some(),
                 "nobody moves",
             )?;
@@ -128,12 +142,17 @@ impl Topology {
                 .leaves
                 .is_none_or(|node| partition.replica(node).is_some());
             holds(
+                4,
                 here != gone || moves.leaves.is_none(),
                 "a leaver that is none",
             )?;
-            holds(moves.left.is_some() == gone, "a leaver before its time")?;
-            holds(moves.began <= moves.since, "a stage before its move")?;
-            holds(partition.new_set().next().is_some(), "nobody behind a move")?;
+            holds(4, moves.left.is_some() == gone, "a leaver before its time")?;
+            holds(4, moves.began <= moves.since, "a stage before its move")?;
+            holds(
+                21,
+                partition.new_set().next().is_some(),
+                "nobody behind a move",
+            )?;
         }
         Ok(())
     }
