@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Views;
-use ringwood_protocol::topology::{GoneStage, Partition, Replica, Witness};
+use ringwood_protocol::topology::{GoneStage, Partition, Replica, Stage, Witness};
 use ringwood_protocol::transfer::{self, Task, Transfer};
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 
@@ -21,8 +21,7 @@ use crate::store::Stable;
 
 /// How long a partition is left alone that was repaired.
 const REPAIR_EVERY: Duration = Duration::from_secs(600);
-/// The same, while its replicas have to agree on what they have of an incarnation that is gone, and for how long that
-/// is tried.
+/// The same, while something waits for its replicas to agree, and for how long that is tried.
 const AGREE_EVERY: Duration = Duration::from_secs(5);
 const AGREE_WITHIN: Duration = Duration::from_secs(120);
 /// Partitions that are repaired at once.
@@ -53,7 +52,7 @@ pub(super) struct Repairs {
     /// When others have last handed over what they kept for this node.
     handed: Time,
     views: BTreeMap<PartitionId, Views>,
-    /// Since when replicas have to agree on what they have of an incarnation that is gone.
+    /// Since when something waits for replicas to agree.
     agreeing: BTreeMap<PartitionId, Time>,
     /// When this node did anything last.
     ran: Time,
@@ -114,6 +113,14 @@ impl Repairs {
         }
         Some(oldest)
     }
+}
+
+/// An incarnation is settled once replicas have the same of it. One leaves without a successor once those that stay have seen
+/// what it had, or where it is lost what any of them has: and that only repairs bring about.
+fn waits_for_agreement(at: &Partition) -> bool {
+    let mut moves = at.transition.iter();
+    at.gone.iter().any(|gone| gone.stage == GoneStage::Closed)
+        || moves.any(|moves| moves.stage == Stage::Join && moves.joins.is_none())
 }
 
 impl Cluster {
@@ -207,13 +214,12 @@ impl Cluster {
         gaps.retain(|id| mine.contains(id));
         views.retain(|id, _| mine.contains(id));
         let topology = self.metadata.topology();
-        let has_closed = |id: &PartitionId| {
+        let must_agree = |id: &PartitionId| {
             let at = topology.and_then(|topology| topology.partition(*id));
-            let mut gone = at.into_iter().flat_map(|partition| &partition.gone);
-            gone.any(|gone| gone.stage == GoneStage::Closed)
+            at.is_some_and(waits_for_agreement)
         };
-        agreeing.retain(|id, _| mine.contains(id) && has_closed(id));
-        for id in mine.iter().filter(|id| has_closed(id)) {
+        agreeing.retain(|id, _| mine.contains(id) && must_agree(id));
+        for id in mine.iter().filter(|id| must_agree(id)) {
             agreeing.entry(*id).or_insert(now);
         }
         let every = |id: &PartitionId| match agreeing.get(id) {
