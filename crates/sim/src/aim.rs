@@ -22,8 +22,12 @@ impl Plant {
                 (mix.kept, mix.wipe_every) = (ConflictPolicy::PnCounter, SECOND);
                 mix.aim = Some(Aim::CountsRepeated);
             }
-            // With times to live nodes make the coordinators, which have no defect.
-            Self::Coordinator(_) => mix.ttl = 0.0,
+            Self::GroupTorn => (mix.batches, mix.keys) = (0.3, 5),
+            Self::AllIsOne => mix.levels = 0.8,
+            // With times to live, levels and batches nodes make the coordinators, which have no defect.
+            Self::Coordinator(_) | Self::ReadNotMonotonic => {
+                (mix.ttl, mix.levels, mix.batches) = (0.0, 0.0, 0.0);
+            }
             _ => {}
         }
         mix

@@ -1,13 +1,13 @@
 //! What must not be, by the numbers of the design.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt;
 
 use ringwood_types::Version;
 
 use crate::history::{FIRST_KEPT, History, Kind, Op, OpId, Page, Told};
 use crate::lifetimes::Lifetimes;
-use crate::queue::Moment;
+use crate::promises::Promises;
 
 /// What must not be, and was.
 #[derive(Clone, Debug)]
@@ -33,29 +33,59 @@ impl fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
+/// What happened to one key where the later write wins.
+struct OfKey<'a> {
+    history: &'a History,
+    lifetimes: &'a Lifetimes,
+    promises: &'a Promises,
+    /// Those that were acknowledged, by their versions.
+    writes: Vec<(Version, &'a Op)>,
+    /// Monotonic reads, by what they found: those that found nothing first.
+    reads: Vec<(Option<Version>, &'a Op)>,
+}
+
 /// Looks at everything that clients were told.
-pub(crate) fn check(history: &History, lifetimes: &Lifetimes) -> Result<(), (u8, String)> {
-    let reads = history.ops.iter().filter(|op| op.kind == Kind::Get);
-    for read in reads {
-        if let Told::Read(version) = read.told {
-            check_read(history, lifetimes, read, version)?;
+pub(crate) fn check(
+    history: &History,
+    lifetimes: &Lifetimes,
+    promises: &Promises,
+) -> Result<(), (u8, String)> {
+    let mut keys = BTreeMap::new();
+    for op in history.ops.iter().filter(|op| op.key < FIRST_KEPT) {
+        let of_key = keys.entry(op.key).or_insert_with(|| OfKey {
+            history,
+            lifetimes,
+            promises,
+            writes: Vec::new(),
+            reads: Vec::new(),
+        });
+        match op.told {
+            Told::Applied(version) => of_key.writes.push((version, op)),
+            Told::Read(found) if op.terms.monotonic => of_key.reads.push((found, op)),
+            _ => {}
+        }
+    }
+    for of_key in keys.values_mut() {
+        of_key.writes.sort_by_key(|(version, _)| *version);
+        of_key.reads.sort_by_key(|(found, _)| *found);
+    }
+    for read in &history.ops {
+        match read.told {
+            Told::Read(Some(found)) => keys[&read.key].check_found(read, found)?,
+            Told::Read(None) => keys[&read.key].check_absent(read, 1)?,
+            _ => {}
         }
     }
     let pages = history.pages.iter();
     let told = pages.filter(|(id, _)| history.op(**id).told == Told::Listed);
     for (&id, page) in told {
-        check_page(history, lifetimes, history.op(id), page)?;
+        check_page(&keys, history.op(id), page)?;
     }
     Ok(())
 }
 
 /// Invariant 23: of the keys that a page covers it tells those that have a value, each once and in order.
-fn check_page(
-    history: &History,
-    lifetimes: &Lifetimes,
-    op: &Op,
-    page: &Page,
-) -> Result<(), (u8, String)> {
+fn check_page(keys: &BTreeMap<u64, OfKey<'_>>, op: &Op, page: &Page) -> Result<(), (u8, String)> {
     let told = page.keys.iter().map(|(key, _)| key);
     let in_order = told.is_sorted_by(|a, b| match page.reverse {
         true => a > b,
@@ -64,93 +94,97 @@ fn check_page(
     if !in_order || !page.keys.iter().all(|(key, _)| page.covers(*key)) {
         return Err((23, format!("keys out of order in {page:?}")));
     }
-    let keys = history.ops.iter().map(|op| op.key);
-    let keys: BTreeSet<u64> = keys.filter(|&key| key < FIRST_KEPT).collect();
-    for key in keys.into_iter().filter(|&key| page.covers(key)) {
+    for (&key, of_key) in keys.iter().filter(|(key, _)| page.covers(**key)) {
         let read = Op { key, ..*op };
         match page.keys.iter().find(|(one, _)| *one == key) {
-            Some((_, version)) => check_read(history, lifetimes, &read, Some(*version))?,
-            None => check_absent(history, lifetimes, &read, 23)?,
+            Some((_, version)) => of_key.check_found(&read, *version)?,
+            None => of_key.check_absent(&read, 23)?,
         }
     }
     Ok(())
 }
 
-/// Nothing may only be found where a delete may have taken it, or the last write may have expired.
-fn check_absent(
-    history: &History,
-    lifetimes: &Lifetimes,
-    read: &Op,
-    invariant: u8,
-) -> Result<(), (u8, String)> {
-    let version = |op: &&Op| match op.told {
-        Told::Applied(version) => Some(version),
-        _ => None,
-    };
-    let last = acknowledged_before(history, read.key, read.began).max_by_key(version);
-    let Some(last) = last.filter(|last| last.kind == Kind::Put) else {
-        return Ok(());
-    };
-    let explains = |(_, &id): (&Version, &OpId)| {
-        let op = history.op(id);
-        (op.kind == Kind::Delete || lifetimes.may_be_over(op, read))
-            && Some(op.began) <= read.ended
-            && op.told != Told::NotApplied
-    };
-    let from = version(&last).expect("it was acknowledged");
-    match history.versions(read.key).range(from..).any(explains) {
-        true => Ok(()),
-        false => Err((
-            invariant,
-            format!("{read:?} found nothing, and not {last:?}"),
-        )),
+impl OfKey<'_> {
+    /// Nothing may only be found where a delete may have taken it, or the last write may have expired.
+    fn check_absent(&self, read: &Op, invariant: u8) -> Result<(), (u8, String)> {
+        if let Some((version, last)) = self.last_written(read)
+            && !self.may_be_gone(version, read)
+        {
+            let what = format!("{read:?} found nothing, and not {last:?}");
+            return Err((invariant, what));
+        }
+        match self.last_read(read) {
+            Some((version, earlier)) if !self.may_be_gone(version, read) => {
+                Err((16, format!("{read:?} found nothing, behind {earlier:?}")))
+            }
+            _ => Ok(()),
+        }
     }
-}
 
-/// A strict read returns what was acknowledged before it began, or what may stand above that.
-fn check_read(
-    history: &History,
-    lifetimes: &Lifetimes,
-    read: &Op,
-    found: Option<Version>,
-) -> Result<(), (u8, String)> {
-    let Some(found) = found else {
-        return check_absent(history, lifetimes, read, 1);
-    };
-    let Some(source) = history
-        .versions(read.key)
-        .get(&found)
-        .map(|&id| history.op(id))
-    else {
-        return Err((
-            7,
-            format!("{read:?} found {found}, which nobody minted for it"),
-        ));
-    };
-    if source.told == Told::NotApplied {
-        return Err((18, format!("{read:?} found {source:?}")));
-    }
-    lifetimes.check_shown(source, read)?;
-    for write in acknowledged_before(history, read.key, read.began) {
-        let Told::Applied(version) = write.told else {
-            unreachable!("it was acknowledged")
+    /// A read returns what a client wrote, and no less than its level promises.
+    fn check_found(&self, read: &Op, found: Version) -> Result<(), (u8, String)> {
+        let Some(&source) = self.history.versions(read.key).get(&found) else {
+            let what = format!("{read:?} found {found}, which nobody minted for it");
+            return Err((7, what));
         };
-        if found < version {
+        let source = self.history.op(source);
+        if source.told == Told::NotApplied {
+            return Err((18, format!("{read:?} found {source:?}")));
+        }
+        self.lifetimes.check_shown(source, read)?;
+        if let Some((_, write)) = self.last_written(read).filter(|(last, _)| found < *last) {
             return Err((1, format!("{read:?} found {source:?} and not {write:?}")));
         }
-        let ended = source.ended.filter(|_| acknowledged(source));
-        if source.id != write.id && ended.is_some_and(|ended| ended < write.began) {
+        let must_win = |write: &&Op| {
+            source.is_before(write)
+                && source.is_strict()
+                && write.is_strict()
+                && self.promises.must_find(write, read)
+        };
+        if let Some(write) = self.writes.iter().map(|(_, op)| *op).find(must_win) {
             return Err((28, format!("{read:?} found {source:?} and not {write:?}")));
         }
+        let later = self.last_read(read).filter(|(last, _)| found < *last);
+        let later = later.map(|(_, earlier)| earlier);
+        match later.or_else(|| self.found_gone(source, found, read)) {
+            Some(earlier) => Err((16, format!("{read:?} found {source:?}, behind {earlier:?}"))),
+            None => Ok(()),
+        }
     }
-    Ok(())
-}
 
-fn acknowledged(op: &Op) -> bool {
-    matches!(op.told, Told::Applied(_))
-}
+    /// The latest write that a read must find.
+    fn last_written(&self, read: &Op) -> Option<(Version, &Op)> {
+        let mut writes = self.writes.iter().rev().copied();
+        writes.find(|(_, write)| self.promises.must_find(write, read))
+    }
 
-fn acknowledged_before(history: &History, key: u64, moment: Moment) -> impl Iterator<Item = &Op> {
-    let of_key = history.ops.iter().filter(move |op| op.key == key);
-    of_key.filter(move |op| acknowledged(op) && op.ended.is_some_and(|ended| ended < moment))
+    /// The latest of what others have found, of those that a read must follow.
+    fn last_read(&self, read: &Op) -> Option<(Version, &Op)> {
+        let mut reads = self.reads.iter().rev();
+        let &(found, earlier) = reads.find(|(_, one)| self.promises.must_follow(one, read))?;
+        Some((found?, earlier))
+    }
+
+    /// A read that this one must follow, and which knew of something that has replaced a value.
+    fn found_gone(&self, source: &Op, version: Version, read: &Op) -> Option<&Op> {
+        let empty = self.reads.iter().take_while(|(found, _)| found.is_none());
+        let is_value = source.kind == Kind::Put && source.told == Told::Applied(version);
+        empty.map(|(_, earlier)| *earlier).find(|earlier| {
+            is_value
+                && self.promises.must_find(source, earlier)
+                && self.promises.must_follow(earlier, read)
+                && !self.lifetimes.may_be_over(source, earlier)
+        })
+    }
+
+    /// Whether a version, or one above it, may be a delete or have expired.
+    fn may_be_gone(&self, from: Version, read: &Op) -> bool {
+        let explains = |(_, &id): (&Version, &OpId)| {
+            let op = self.history.op(id);
+            (op.kind == Kind::Delete || self.lifetimes.may_be_over(op, read))
+                && Some(op.began) <= read.ended
+                && op.told != Told::NotApplied
+        };
+        self.history.versions(read.key).range(from..).any(explains)
+    }
 }

@@ -1,8 +1,9 @@
 //! What clients do: one request after the other, of a few keys, to any node.
 
 use ringwood_env::SeededRandom;
+use ringwood_protocol::coordinator::Level;
 
-use crate::history::Kind;
+use crate::history::{Kind, Terms};
 use crate::mix::Mix;
 use crate::queue::{MILLI, Moment, SECOND};
 
@@ -22,6 +23,18 @@ pub(crate) fn next(random: &SeededRandom, keys: u64) -> (Moment, u64, Kind) {
         _ => Kind::Get,
     };
     (wait, random.below(keys), kind)
+}
+
+/// What a client asks of replicas, of which it takes there to be so many.
+pub(crate) fn terms(random: &SeededRandom, mix: &Mix, replicas: u8, may_be_sloppy: bool) -> Terms {
+    if mix.levels == 0.0 || !random.chance(mix.levels) {
+        return Terms::of(Level::Quorum);
+    }
+    let number = Level::Exactly(*random.pick(&[1, 2, replicas]));
+    Terms {
+        sloppy: may_be_sloppy && random.chance(0.4),
+        ..Terms::of(*random.pick(&[Level::One, Level::Quorum, Level::All, number]))
+    }
 }
 
 /// What becomes of a request where keys rest: each in its turn is written, then deleted, and then only read. Where there are

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use ringwood_protocol::coordinator::Level;
 use ringwood_types::{Dot, Incarnation, PartitionId, Version};
 
 use crate::queue::Moment;
@@ -42,7 +43,27 @@ pub(crate) enum Told {
     Refused,
 }
 
-/// One request.
+/// What a client asks of replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Terms {
+    pub(crate) level: Level,
+    /// Of a write where the later wins: copies count that others keep for a replica. Once it is acknowledged: some have.
+    pub(crate) sloppy: bool,
+    /// Of a read: no later one at its level finds less.
+    pub(crate) monotonic: bool,
+}
+
+impl Terms {
+    pub(crate) const fn of(level: Level) -> Self {
+        Self {
+            level,
+            sloppy: false,
+            monotonic: false,
+        }
+    }
+}
+
+/// One request, or one item of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Op {
     pub(crate) id: OpId,
@@ -51,6 +72,7 @@ pub(crate) struct Op {
     pub(crate) began: Moment,
     pub(crate) ended: Option<Moment>,
     pub(crate) told: Told,
+    pub(crate) terms: Terms,
 }
 
 /// A page of a scan over all keys.
@@ -113,6 +135,8 @@ pub(crate) struct Known {
     pub(crate) token: String,
     /// The writes that it was shown, with all that these have taken the place of.
     pub(crate) writes: BTreeSet<OpId>,
+    /// Whether it has all of that from quorums.
+    pub(crate) is_strict: bool,
 }
 
 impl fmt::Debug for Known {
@@ -135,6 +159,10 @@ pub(crate) enum Shown {
 pub(crate) struct History {
     pub(crate) ops: Vec<Op>,
     pub(crate) pages: BTreeMap<OpId, Page>,
+    /// The items of batches, by the first of each, which stands for all at its coordinator.
+    pub(crate) batches: BTreeMap<OpId, Vec<OpId>>,
+    /// Writes that were to be minted together while a wrong clock had left one of their keys ahead: that is refused (`ahead-2`).
+    pub(crate) beside_ahead: BTreeSet<OpId>,
     /// Requests for keys where concurrent writes stay.
     pub(crate) kept: BTreeMap<OpId, Kept>,
     /// Which write each version of each key names. One write may have several: it was minted again.
@@ -159,7 +187,7 @@ impl History {
         self.kept.get_mut(&id).expect("it is for such a key")
     }
 
-    pub(crate) fn begin(&mut self, key: u64, kind: Kind, now: Moment) -> OpId {
+    pub(crate) fn begin(&mut self, key: u64, kind: Kind, terms: Terms, now: Moment) -> OpId {
         let id = self.next();
         self.ops.push(Op {
             id,
@@ -168,6 +196,7 @@ impl History {
             began: now,
             ended: None,
             told: Told::Nothing,
+            terms,
         });
         id
     }
@@ -185,6 +214,10 @@ impl History {
 
     pub(crate) fn op(&self, id: OpId) -> &Op {
         &self.ops[usize::try_from(id.0).expect("an index")]
+    }
+
+    pub(crate) fn terms_mut(&mut self, id: OpId) -> &mut Terms {
+        &mut self.ops[usize::try_from(id.0).expect("an index")].terms
     }
 
     /// What a client knows that was shown these: what they have taken the place of too.

@@ -6,12 +6,14 @@ use ringwood_node::ConflictPolicy;
 
 use crate::history::{History, Kept, Kind, Op, OpId, Shown, Told};
 use crate::lifetimes::Lifetimes;
+use crate::promises::Promises;
 use crate::queue::Moment;
 
 /// What happened to one key.
 struct OfKey<'a> {
     history: &'a History,
     lifetimes: &'a Lifetimes,
+    promises: &'a Promises,
     conflicts: ConflictPolicy,
     /// Whether copies that other nodes keep count: then only what was read with all of them home has to be all.
     is_sloppy: bool,
@@ -22,6 +24,7 @@ struct OfKey<'a> {
 pub(crate) fn check(
     history: &History,
     lifetimes: &Lifetimes,
+    promises: &Promises,
     conflicts: ConflictPolicy,
     is_sloppy: bool,
     from: Moment,
@@ -35,6 +38,7 @@ pub(crate) fn check(
         let of_key = OfKey {
             history,
             lifetimes,
+            promises,
             conflicts,
             is_sloppy,
             ops,
@@ -49,11 +53,6 @@ pub(crate) fn check(
         }
     }
     Ok(())
-}
-
-/// Whether it was done before another began, as its client was told.
-fn is_before(op: &Op, other: &Op) -> bool {
-    matches!(op.told, Told::Applied(_)) && op.ended.is_some_and(|ended| ended < other.began)
 }
 
 /// Whether it may have been done before another was. What nobody knows of may be done at any later time.
@@ -85,7 +84,7 @@ impl OfKey<'_> {
         }
         let known = self.history.known(shown);
         for (write, _) in &self.ops {
-            let must_show = write.kind == Kind::Put && is_before(write, read);
+            let must_show = write.kind == Kind::Put && self.promises.must_find(write, read);
             if must_show && !known.contains(&write.id) && !self.may_be_gone(write, read, shown) {
                 return Err((8, format!("{read:?} is shown {shown:?} and not {write:?}")));
             }
@@ -95,11 +94,19 @@ impl OfKey<'_> {
 
     /// Whether `write` was taken by something that was done before `read` began.
     fn has_taken(&self, (by, kept): &(&Op, &Kept), write: &Op, read: &Op) -> bool {
-        is_before(by, read)
+        self.promises.must_find(by, read)
             && match &kept.read {
+                // Of what its context names, whoever removes an element takes what its own read finds.
+                Some(known)
+                    if self.conflicts.has_sets() && !(known.is_strict && by.is_strict()) =>
+                {
+                    false
+                }
                 Some(known) => known.writes.contains(&write.id),
                 // A delete by someone who has read nothing takes what was there.
-                None => by.kind == Kind::Delete && !self.is_sloppy && is_before(write, by),
+                None => {
+                    by.kind == Kind::Delete && !self.is_sloppy && self.promises.must_find(write, by)
+                }
             }
     }
 
@@ -129,7 +136,7 @@ impl OfKey<'_> {
         let mut counted = BTreeMap::<OpId, (i64, bool)>::new();
         for (op, kept) in self.ops.iter().filter(|(op, _)| op.kind == Kind::Count) {
             if may_be_before(op, read) {
-                let is_certain = op.id == read.id || is_before(op, read);
+                let is_certain = op.id == read.id || self.promises.must_find(op, read);
                 counted.entry(kept.first).or_insert((kept.by, false)).1 |= is_certain;
             }
         }

@@ -12,7 +12,7 @@ use ringwood_node::{
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Namespace, View};
-use ringwood_types::{NodeId, PartitionCount, PartitionId};
+use ringwood_types::{Hlc, NodeId, PartitionCount, PartitionId, Version};
 
 use crate::queue::{MILLI, Moment};
 
@@ -27,6 +27,9 @@ pub(crate) const fn wall(now: Moment) -> UnixMillis {
 /// Names a question of one node to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CallId(pub(crate) u64);
+
+/// Writes of one partition that were minted together: their keys and versions.
+pub(crate) type Group = (PartitionId, Vec<(u64, Version)>);
 
 /// One node.
 pub(crate) struct Member {
@@ -57,6 +60,10 @@ pub(crate) struct Member {
     on_other_disks: usize,
     /// What it has last told others of each partition that it still has, from this disk.
     pub(crate) said: BTreeMap<PartitionId, Word>,
+    /// The latest time of its own that it has given to a write and answered, from this disk.
+    pub(crate) minted_up_to: Hlc,
+    /// Groups that it has minted and not answered.
+    pub(crate) minted_groups: BTreeMap<CallId, Group>,
     /// What waits for the disk.
     pub(crate) persisting: Vec<(Ticket, Waiting)>,
     pub(crate) disk_is_busy: bool,
@@ -140,6 +147,8 @@ impl Member {
             generations: Vec::new(),
             on_other_disks: 0,
             said: BTreeMap::new(),
+            minted_up_to: Hlc::ZERO,
+            minted_groups: BTreeMap::new(),
             persisting: Vec::new(),
             disk_is_busy: false,
             disk,
@@ -165,6 +174,9 @@ impl Member {
                 .is_none()
         {
             return;
+        }
+        if resets {
+            self.minted_up_to = Hlc::ZERO;
         }
         self.config.joins = joins;
         let Some(node) = self.unless_faulty(Node::open(self.config.clone())) else {
@@ -239,6 +251,7 @@ impl Member {
         self.disk = disk;
         self.is_rotten = false;
         self.said.clear();
+        self.minted_up_to = Hlc::ZERO;
         self.on_other_disks = self.generations.len();
     }
 

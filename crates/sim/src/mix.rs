@@ -73,6 +73,22 @@ pub struct Mix {
     pub disk_max: Moment,
     /// Chance that one node's disk is a hundred times slower.
     pub slow_disk: f64,
+    /// Chance that a client asks for another level than a quorum, or to be sloppy.
+    pub levels: f64,
+    /// Chance that a client asks for several keys in one batch.
+    pub batches: f64,
+    /// Chance that a crash, a cut or a pause lasts longer than nodes wait for anything.
+    pub long: f64,
+    /// Silence after which a node is given up, which a person sets, with the other thresholds below it; 0 for as it is.
+    pub given_up_after: Moment,
+    /// How long hints are kept, which a person sets; 0 for as it is.
+    pub hints_kept_for: Moment,
+    /// Whether nodes are also replaced, stay after all, and leave or die where only two are left then.
+    pub reshapes: bool,
+    /// Zones that nodes stand in; 0 for none.
+    pub zones: u64,
+    /// Whether the weights of nodes differ.
+    pub weights: bool,
     /// What no seed draws: for tests that would need much luck.
     pub aim: Option<Aim>,
     /// What is wrong with the nodes.
@@ -106,7 +122,18 @@ impl Mix {
             self.change_every,
             self.rot_every,
             self.death_every,
-        ] == [0; 5]
+            self.given_up_after,
+        ] == [0; 6]
+    }
+
+    /// The same world with clients that ask for quorums of single keys, short faults, settings as they are, and nodes that are
+    /// all alike.
+    #[must_use]
+    pub const fn plain(mut self) -> Self {
+        (self.levels, self.batches, self.long) = (0.0, 0.0, 0.0);
+        (self.given_up_after, self.hints_kept_for) = (0, 0);
+        (self.reshapes, self.zones, self.weights) = (false, 0, false);
+        self
     }
 
     /// The world of a seed.
@@ -163,6 +190,14 @@ impl Mix {
             ttl: rate(&random, 0.35, 1.0),
             compact_every: often(&random, 0.3, SECOND, 20 * SECOND),
             fail_every: often(&random, 0.25, SECOND, 20 * SECOND),
+            levels: rate(&random, 0.4, 0.8),
+            batches: rate(&random, 0.4, 0.3),
+            long: rate(&random, 0.3, 0.5),
+            given_up_after: often(&random, 0.3, 6 * SECOND, 12 * SECOND),
+            hints_kept_for: often(&random, 0.15, SECOND, 10 * SECOND),
+            reshapes: random.chance(0.5),
+            zones: often(&random, 0.4, 2, 5),
+            weights: random.chance(0.4),
             aim: None,
             #[cfg(feature = "plant")]
             plant: None,

@@ -28,6 +28,18 @@ pub enum Plant {
     TtlShort,
     /// It is a second longer.
     TtlLong,
+    /// A replica stores a group without its first write.
+    GroupTorn,
+    /// A minter is not told what a write succeeds.
+    SuccessorIgnored,
+    /// A read's repair gives what it brings a new version.
+    RepairMints,
+    /// A monotonic read answers before it has repaired.
+    ReadNotMonotonic,
+    /// A node is given up as soon as it is suspected.
+    SuspectGivenUp,
+    /// A request for all replicas is content with one.
+    AllIsOne,
     /// A replica's.
     Node(NodePlant),
     /// A coordinator's.

@@ -1,11 +1,15 @@
 //! A cluster with its clients, from event to event.
 
 mod audits;
+mod batches;
+mod changes;
 mod cluster;
+mod epochs;
 mod expiring;
 mod faults;
 mod held;
 mod kept;
+mod minting;
 mod nodes;
 #[cfg(feature = "plant")]
 mod planted;
@@ -17,8 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ringwood_env::{Random, SeededRandom, UnixMillis};
 use ringwood_node::{
-    ClusterInput, Deferred, KeyRequest, Marked, Node, OverReplicas, PeerReply, PeerRequest, ReadOf,
-    ReplicaRequest, ScanOf, Serving, Tag, WriteOf,
+    ClusterInput, Coordinate, Deferred, KeyRequest, Marked, Node, NodeError, PeerReply,
+    PeerRequest, ReadOf, ReplicaRequest, Reply, ScanOf, Serving, Tag, WriteOf,
 };
 use ringwood_protocol::topology::Command;
 use ringwood_types::{Epoch, NamespaceId, NodeId, Object, PartitionId, Routing, counter};
@@ -27,11 +31,15 @@ use crate::checks::{Violation, check};
 use crate::client;
 use crate::history::{FIRST_KEPT, History, Known, OpId, Told};
 use crate::lifetimes::Lifetimes;
-use crate::member::{CallId, Member, wall};
+use crate::member::{CallId, Group, Member, wall};
 use crate::mix::Mix;
+use crate::promises::Promises;
 use crate::queue::{MILLI, Moment, Queue, SECOND};
+use crate::report::Report;
 
 use cluster::{Asked, CHANGES_WITHIN, Letter};
+use epochs::Epochs;
+use minting::Minting;
 
 pub use story::Story;
 
@@ -119,6 +127,11 @@ enum Event {
     Remove { node: NodeId },
     /// A person calls off what moves.
     Cancel,
+    /// A person wants a node to stay after all.
+    Stay { node: NodeId },
+    /// A defect wants the cluster to change.
+    #[cfg(feature = "plant")]
+    Propose(Command),
     /// The next fault of a kind is drawn.
     Next(FaultKind),
 }
@@ -178,6 +191,8 @@ struct Call {
     tag: Tag,
     /// Who asks, and in which life.
     from: (usize, u64),
+    /// What is to be stored together.
+    stores: Option<Group>,
 }
 
 /// A request at its coordinator.
@@ -190,56 +205,7 @@ enum Drive {
     Write(WriteOf),
     Read(ReadOf),
     Scan(Box<ScanOf>),
-    Step(Box<OverReplicas>),
-}
-
-/// What came of a world.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Report {
-    /// A number that another run of the seed has too.
-    pub trace: u64,
-    /// Microseconds that passed in it.
-    pub lived: u64,
-    /// Events.
-    pub events: u64,
-    /// Requests that clients made.
-    pub requests: u64,
-    /// Writes that were acknowledged.
-    pub applied: u64,
-    /// Writes of which nobody knows.
-    pub unknown: u64,
-    /// Reads that were answered.
-    pub read: u64,
-    /// Pages of scans that were answered.
-    pub listed: u64,
-    /// Reads that were answered of keys where concurrent writes stay.
-    pub shown: u64,
-    /// Writes that were minted more than once.
-    pub minted_again: u64,
-    /// Times that a node's power went.
-    pub crashes: u64,
-    /// Disks that were lost.
-    pub wiped: u64,
-    /// Disks that were older ones.
-    pub restored: u64,
-    /// Disks that were full for a while.
-    pub filled: u64,
-    /// Answers that said that a disk had failed.
-    pub disk_failed: u64,
-    /// Disks in whose tables bits have flipped.
-    pub rotten: u64,
-    /// Clocks that leapt.
-    pub leaps: u64,
-    /// Nodes that died, and were removed.
-    pub removed: u64,
-    /// Nodes that came or went.
-    pub changes: u64,
-    /// Deleted keys that replicas forgot.
-    pub purged: u64,
-    /// Spans of partitions that were audited.
-    pub audited: u64,
-    /// Records that replicas lost without a sign.
-    pub spoiled: u64,
+    Step(Box<dyn Coordinate<Outcome = Result<Reply, NodeError>>>),
 }
 
 /// A cluster with its clients.
@@ -254,14 +220,14 @@ pub struct World {
     last_letter: u64,
     /// When the cluster stood, and clients and faults began.
     began: Moment,
-    /// From when on every request must be done.
-    well: Option<Moment>,
+    promises: Promises,
+    epochs: Epochs,
     /// What must not be, and was noticed on the way.
     broken: Option<(u8, String)>,
     cut: BTreeSet<(usize, usize)>,
     calls: BTreeMap<CallId, Call>,
     /// Whose write is minted, whether or not anybody waits for the answer.
-    minting: BTreeMap<CallId, OpId>,
+    minting: BTreeMap<CallId, Minting>,
     running: BTreeMap<OpId, Running>,
     history: History,
     lifetimes: Lifetimes,
@@ -276,6 +242,8 @@ pub struct World {
     uncertain: Vec<Option<OpId>>,
     /// Who has died for good, and is not removed yet.
     dead: Option<NodeId>,
+    /// Who was last told to leave even if only two are left then.
+    leaves_fewer: Option<NodeId>,
     healing: bool,
     finishing: bool,
     report: Report,
@@ -293,7 +261,14 @@ impl World {
                 most => random.below(most),
             };
             let slow = random.chance(mix.slow_disk);
-            Member::new(at, random.next_u64(), skew, slow)
+            let mut member = Member::new(at, random.next_u64(), skew, slow);
+            if mix.zones > 0 {
+                member.site.zone = format!("z{}", random.below(mix.zones));
+            }
+            if mix.weights {
+                member.site.weight = *random.pick(&[1, 50, 100, 400]);
+            }
+            member
         };
         let members = (0..mix.members + mix.spares).map(member).collect();
         Self {
@@ -313,7 +288,8 @@ impl World {
             asked: BTreeMap::new(),
             last_letter: 0,
             began: 0,
-            well: None,
+            promises: Promises::default(),
+            epochs: Epochs::default(),
             broken: None,
             cut: BTreeSet::new(),
             calls: BTreeMap::new(),
@@ -322,6 +298,7 @@ impl World {
             history: History::default(),
             next_call: 0,
             dead: None,
+            leaves_fewer: None,
             healing: true,
             finishing: false,
             report: Report::default(),
@@ -355,7 +332,12 @@ impl World {
         self.live_until(self.now + CHANGES_WITHIN);
         let whole = self.until_whole(self.now + self.mix.healing_for);
         whole.map_err(|lacks| (27, format!("all was well, and not all is whole: {lacks}")))?;
-        self.well = Some(self.now + WELL_AFTER);
+        if self.mix.levels > 0.0 {
+            // Nodes repair every ten minutes: behind that a single replica is enough for any read.
+            self.promises.repair_began = Some(self.now);
+            (0..self.members.len()).for_each(|at| self.ask_for_audit(at));
+        }
+        self.promises.well = Some(self.now + WELL_AFTER);
         self.live_until(self.now + WELL_AFTER + WELL_FOR);
         self.finish();
         self.live_until(self.now + LAST_READS_FOR);
@@ -371,6 +353,7 @@ impl World {
         let formed = self.until_whole(FORMED_WITHIN);
         formed.map_err(|lacks| (27, format!("no cluster forms: {lacks}")))?;
         self.make_kept();
+        self.set_settings();
         (self.began, self.healing) = (self.now, false);
         for client in 0..self.mix.clients {
             self.queue.push(self.now, Event::Ask { client });
@@ -413,13 +396,20 @@ impl World {
         if let Some(broken) = self.broken.take() {
             return Err(broken);
         }
-        check(&self.history, &self.lifetimes)?;
+        check(&self.history, &self.lifetimes, &self.promises)?;
         let from = match self.mix.sloppy {
-            true => self.well.expect("it was lived through"),
+            true => self.promises.well.expect("it was lived through"),
             false => 0,
         };
         let Mix { kept, sloppy, .. } = self.mix;
-        crate::kept::check(&self.history, &self.lifetimes, kept, sloppy, from)?;
+        crate::kept::check(
+            &self.history,
+            &self.lifetimes,
+            &self.promises,
+            kept,
+            sloppy,
+            from,
+        )?;
         if let Some(lacks) = self.lacks() {
             return Err((27, format!("what was whole is not any more: {lacks}")));
         }
@@ -431,10 +421,11 @@ impl World {
 
     /// Invariant 27: what was begun when all was well, and could have been ended, was done.
     fn check_liveness(&self) -> Result<(), (u8, String)> {
-        let well = self.well.expect("it was lived through");
+        let well = self.promises.well.expect("it was lived through");
         let end = well + WELL_FOR - client::PATIENCE;
         for op in &self.history.ops {
             if (well..end).contains(&op.began)
+                && !self.history.beside_ahead.contains(&op.id)
                 && !matches!(
                     op.told,
                     Told::Applied(_) | Told::Read(_) | Told::Listed | Told::Shown | Told::Contended
@@ -556,7 +547,8 @@ impl World {
             Event::Start { member } => self.start(member),
             Event::Pause { member, lasts } => {
                 if !self.healing {
-                    self.members[member].paused_until = self.now + lasts;
+                    let until = &mut self.members[member].paused_until;
+                    *until = (*until).max(self.now + lasts);
                 }
             }
             Event::Cut { cut, lasts } => {
@@ -575,6 +567,9 @@ impl World {
             Event::SetClocks => self.set_clocks(),
             Event::ReplaceDisk { member } => self.replace_disk(member),
             Event::Cancel => self.propose(Command::Cancel { from: None }),
+            Event::Stay { node } => self.propose(Command::Stay { node }),
+            #[cfg(feature = "plant")]
+            Event::Propose(command) => self.propose(command),
             Event::Remove { node } => self.remove(node),
             Event::Next(kind) => self.strike(kind),
         }

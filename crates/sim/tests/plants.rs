@@ -67,15 +67,30 @@ fn every_planted_defect_is_found() {
     );
 }
 
-/// Other checks would notice what follows from it: this is for the check of dots itself.
+/// Other checks would notice what follows from these: this is for the check of each invariant itself.
 #[test]
-fn a_dot_that_is_given_twice_is_found_as_that() {
-    let finds = (0..200).filter_map(|seed| find(seed, Plant::Node(Node::CountsFromZero)));
-    let finds = finds.filter(|found| found.invariant == 7).take(wanted());
-    assert!(finds.inspect(|found| println!("{found}")).count() > 0);
+fn a_defect_is_found_as_what_it_is() {
+    for (plant, invariant, budget) in [
+        (Plant::AllIsOne, 1, 200),
+        (Plant::Node(Node::CountsFromZero), 7, 200),
+        (Plant::SuccessorIgnored, 13, 200),
+        (Plant::RepairMints, 15, 200),
+        (Plant::ReadNotMonotonic, 16, 200),
+        (Plant::SuspectGivenUp, 20, 200),
+        (Plant::GroupTorn, 24, 200),
+    ] {
+        let finds = (0..budget).filter_map(|seed| find(seed, plant));
+        let finds = finds
+            .filter(|found| found.invariant == invariant)
+            .take(wanted());
+        let told = finds.inspect(|found| println!("{plant:?}: {found}"));
+        assert!(told.count() > 0, "{plant:?}");
+    }
 }
 
 #[test]
 fn a_start_with_a_clock_ahead_forgets_no_counts() {
-    World::new(Plant::ActorIgnored.aimed_at(73)).live().unwrap();
+    World::new(Plant::ActorIgnored.aimed_at(73).plain())
+        .live()
+        .unwrap();
 }

@@ -14,6 +14,7 @@ fn seeds() -> u64 {
 fn clients_of_any_world_are_told_the_truth() {
     let (mut applied, mut read, mut again, mut crashes) = (0, 0, 0, 0);
     let (mut spoiled, mut disk_failed) = (0, 0);
+    let (mut weak, mut batches, mut returned) = (0, 0, 0);
     for seed in 0..seeds() {
         let report = run(seed).unwrap_or_else(|violation| panic!("{violation}"));
         applied += report.applied;
@@ -22,10 +23,14 @@ fn clients_of_any_world_are_told_the_truth() {
         crashes += report.crashes;
         spoiled += report.spoiled;
         disk_failed += report.disk_failed;
+        weak += report.weak;
+        batches += report.batches;
+        returned += report.returned;
     }
     // What worlds are there for does happen in them.
     assert!(applied > 0 && read > 0 && again > 0 && crashes > 0 && spoiled > 0);
-    assert!(seeds() < 200 || disk_failed > 0);
+    assert!(weak > 0 && batches > 0);
+    assert!(seeds() < 200 || disk_failed > 0 && returned > 0);
     // The others take thousands of worlds.
     let usual = [
         Rare::Fenced,
@@ -52,7 +57,7 @@ fn a_seed_is_a_world() {
 #[test]
 fn a_key_is_read_whose_tombstone_only_one_replica_still_has() {
     for (seed, seconds) in [(1453, 60), (1827, 60), (100_151, 300)] {
-        let mut mix = Mix::draw(seed);
+        let mut mix = Mix::draw(seed).plain();
         mix.faults_for = seconds * SECOND;
         (mix.ttl, mix.compact_every, mix.fail_every) = (0.0, 0, 0); // as when they failed
         World::new(mix).live().unwrap();
@@ -62,12 +67,20 @@ fn a_key_is_read_whose_tombstone_only_one_replica_still_has() {
 /// A write has replaced the tombstone between the read and its repair: a replica took it for one that it had never got.
 #[test]
 fn a_key_is_read_while_the_tombstone_of_a_settled_minter_is_replaced() {
-    run(6121).unwrap();
+    World::new(Mix::draw(6121).plain()).live().unwrap();
 }
 
 #[test]
 fn the_group_goes_on_when_one_voter_is_dead_and_another_leaves() {
-    run(8214).unwrap();
+    World::new(Mix::draw(8214).plain()).live().unwrap();
+}
+
+/// The two that were left had seen different things, and no repair was due for ten minutes.
+#[test]
+fn a_dead_node_is_removed_whose_place_nobody_takes() {
+    let mut mix = Mix::draw(100_010);
+    mix.faults_for = 300 * SECOND;
+    World::new(mix).live().unwrap();
 }
 
 /// An older disk had a partition that has moved since: it went half a minute later, during the last audits.
@@ -81,7 +94,7 @@ fn a_leftover_that_goes_is_no_loss() {
 /// Both were ahead, and the dots of two partitions had the same count.
 #[test]
 fn keys_of_two_partitions_may_have_the_same_version() {
-    let mut mix = Mix::draw(9030);
+    let mut mix = Mix::draw(9030).plain();
     mix.fail_every = 0; // as when it failed
     World::new(mix).live().unwrap();
 }
@@ -89,7 +102,7 @@ fn keys_of_two_partitions_may_have_the_same_version() {
 #[test]
 fn a_repair_that_comes_too_early_meets_the_purge_fence() {
     let meets = |seed| {
-        let mut mix = Mix::draw(seed);
+        let mut mix = Mix::draw(seed).plain();
         (mix.keys_rest, mix.audit_every, mix.wipe_every) = (true, SECOND, 30 * SECOND);
         mix.aim = Some(Aim::RepairWhileFilled);
         World::new(mix).live().unwrap();

@@ -213,6 +213,7 @@ impl World {
                 self.persist(at, ticket, Waiting::Cluster(number));
             }
             Effect::View { view, namespaces } => {
+                self.check_decided(at);
                 let life = self.members[at].life;
                 let up = self.members[at].up.as_mut().expect("it is up");
                 up.news.view = Some(view);
@@ -223,7 +224,11 @@ impl World {
                 let event = Event::Learn { member: at, life };
                 self.queue.push(self.now + takes, event);
             }
-            Effect::Unwell(unwell) => node.set_health(unwell),
+            Effect::Unwell(unwell) => {
+                #[cfg(feature = "plant")]
+                self.planted_suspicion(unwell.keys());
+                node.set_health(unwell);
+            }
             Effect::Decided { .. } | Effect::Addresses => {}
             Effect::Stopped(why) => self.stopped(at, why),
         }
@@ -482,6 +487,9 @@ impl World {
         }
         self.tell(|| format!("n{at} is up"));
         self.check_said(at);
+        for group in std::mem::take(&mut self.members[at].minted_groups).into_values() {
+            self.check_group(at, &group);
+        }
         self.carry_out(at);
     }
 

@@ -1,15 +1,12 @@
-//! Clients that give times to live. They ask a node as any client does, for it is the node that makes a deadline, and hides
-//! what is past it.
+//! Clients that give times to live, or ask for a level of their own. They ask a node as any client does, for it is the node that
+//! makes a deadline, hides what is past it, and says what a level means.
 
 use bytes::Bytes;
-use ringwood_node::{
-    DEFAULT_NAMESPACE, KeyReply, KeyRequest, Node, NodeError, Payload, PeerRequest, Put,
-    ReplicaRequest, Reply, Request, Ttl,
-};
+use ringwood_node::{DEFAULT_NAMESPACE, KeyReply, Node, NodeError, Put, Reply, Request, Ttl};
 
 use super::kept::told;
 use super::{Drive, World, key_name};
-use crate::history::{FIRST_KEPT, Kind, OpId, Told};
+use crate::history::{FIRST_KEPT, Kind, OpId, Terms, Told};
 
 /// So all has expired by the time that replicas are compared.
 const TTL_SECONDS_MAX: u64 = 10;
@@ -44,7 +41,7 @@ impl World {
         reads && self.mix.has_ttls() || self.lifetimes.seconds.contains_key(&id)
     }
 
-    pub(super) fn coordinate_expiring(&self, node: &Node, id: OpId) -> Result<Drive, Told> {
+    pub(super) fn coordinate_plain(&self, node: &Node, id: OpId) -> Result<Drive, Told> {
         let op = self.history.op(id);
         let namespace = node
             .namespace(DEFAULT_NAMESPACE)
@@ -56,32 +53,50 @@ impl World {
                 put: self.put(id, key),
                 durability: None,
             },
+            Kind::Delete => Request::Delete {
+                namespace,
+                key,
+                context: None,
+                durability: None,
+            },
             _ => Request::Get { namespace, key },
         };
-        self.step(node, request)
+        self.step(node, id, request)
     }
 
-    /// The deadline with which a write is first to be minted is its deadline for ever.
-    pub(super) fn note_deadline(&mut self, id: OpId, asked: &PeerRequest) {
-        if let PeerRequest::Key(KeyRequest { request, .. }) = asked
-            && let ReplicaRequest::Mint { payload, .. } = request
-            && let Payload::Put {
-                deadline: Some(deadline),
-                ..
-            } = *payload
-        {
-            self.lifetimes.deadlines.entry(id).or_insert(deadline);
-        }
-    }
-}
-
-/// What such a client is told.
-pub(super) fn answered(reply: Result<Reply, NodeError>) -> Told {
-    match reply {
-        Ok(Reply::Key(KeyReply::Stored { version, .. })) => Told::Applied(version),
-        Ok(Reply::Key(KeyReply::Entry(entry))) => Told::Read(Some(entry.version())),
-        Ok(Reply::Key(KeyReply::Missing { .. })) => Told::Read(None),
-        Ok(reply) => unreachable!("no answer to a put or a get: {reply:?}"),
-        Err(error) => told(&error),
+    /// What a client is told who has asked a node about a key where the later write wins.
+    pub(super) fn answered_plain(&mut self, id: OpId, reply: Result<Reply, NodeError>) -> Told {
+        let reply = match reply {
+            Ok(Reply::Key(reply)) => reply,
+            Ok(reply) => unreachable!("it was about one key: {reply:?}"),
+            Err(error) => return told(&error),
+        };
+        let found = match reply {
+            KeyReply::Stored {
+                version, answered, ..
+            }
+            | KeyReply::Deleted {
+                version, answered, ..
+            } => {
+                return self.applied(id, version, answered.hints());
+            }
+            KeyReply::Entry(entry) => {
+                let source = self
+                    .history
+                    .versions(self.history.op(id).key)
+                    .get(&entry.version());
+                if source.is_some_and(|source| source.0.to_le_bytes() != entry.value()) {
+                    let what = format!("{id:?} found {entry:?}, which {source:?} did not write");
+                    self.broken.get_or_insert((7, what));
+                }
+                Some(entry.version())
+            }
+            KeyReply::Missing { .. } => None,
+            KeyReply::Siblings(_) => unreachable!("the later write wins"),
+        };
+        // As nodes have it.
+        *self.history.terms_mut(id) = Terms::of(self.history.op(id).terms.level);
+        self.history.terms_mut(id).monotonic = self.history.op(id).is_strict();
+        Told::Read(found)
     }
 }

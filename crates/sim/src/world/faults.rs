@@ -2,12 +2,10 @@
 
 use ringwood_env::Random;
 use ringwood_env::faulty::CrashMode;
-use ringwood_protocol::topology::placement::Goal;
-use ringwood_protocol::topology::{Command, NodeState, Plan, Topology};
-use ringwood_types::NodeId;
+use ringwood_protocol::coordinator::Level;
 
 use super::{Event, FaultKind, World};
-use crate::history::{FIRST_KEPT, Kept, Kind};
+use crate::history::{FIRST_KEPT, Kept, Kind, Terms};
 use crate::mix::Aim;
 use crate::queue::{MILLI, Moment, SECOND};
 
@@ -18,6 +16,9 @@ const LEAP_FAR_MS_MAX: u64 = 3 * HOUR_MS;
 /// Far enough for `ringwood reset-clock` to take it back.
 const LEAP_FAR_MS_MIN: u64 = 2 * 60 * 1000;
 const HOUR_MS: u64 = 60 * 60 * 1000;
+/// From below the 20 s that a purge waits for reads to beyond the 30 s after which a node is down.
+const LONG_MIN: Moment = 15 * SECOND;
+const LONG_MAX: Moment = 50 * SECOND;
 
 impl World {
     pub(super) fn heal(&mut self) {
@@ -43,11 +44,12 @@ impl World {
             .iter()
             .position(|member| member.serving().is_some());
         let at = serving.unwrap_or_default();
+        let all = Terms::of(Level::All);
         for key in 0..self.mix.keys {
-            let op = self.history.begin(key, Kind::Get, self.now);
+            let op = self.history.begin(key, Kind::Get, all, self.now);
             self.coordinate_at(at, op, key, Kind::Get);
             let key = FIRST_KEPT + key;
-            let op = self.history.begin(key, Kind::Get, self.now);
+            let op = self.history.begin(key, Kind::Get, all, self.now);
             self.history.kept.insert(op, Kept::read(op));
             self.coordinate_at(at, op, key, Kind::Get);
         }
@@ -84,6 +86,11 @@ impl World {
             true => self.random.below(500 * MILLI),
             false => self.random.below(15 * SECOND),
         };
+        let may_be_long = matches!(kind, FaultKind::Crash | FaultKind::Cut | FaultKind::Pause);
+        let lasts = match may_be_long && self.mix.long > 0.0 && self.random.chance(self.mix.long) {
+            true => LONG_MIN + self.random.below(LONG_MAX - LONG_MIN),
+            false => lasts,
+        };
         match kind {
             FaultKind::Crash => {
                 let down_for = lasts;
@@ -104,6 +111,7 @@ impl World {
             // What two of three have lost is lost: a disk may go only while all else is whole.
             FaultKind::Wipe if self.can_lose(member) => {
                 self.report.wiped += 1;
+                self.upset();
                 self.begin_anew(member);
             }
             FaultKind::Wipe => {}
@@ -126,6 +134,7 @@ impl World {
             self.members[member].copy_disk(self.random.next_u64());
         } else if self.can_lose(member) {
             self.report.restored += 1;
+            self.upset();
             // A volume that is put back looks as it always did: it is found out by those who are there.
             let by_files = self.random.chance(0.5).then(|| self.random.next_u64());
             self.tell(|| format!("n{member} has an older disk, copied by files: {by_files:?}"));
@@ -173,7 +182,7 @@ impl World {
     }
 
     /// Whether the cluster can do without what a member has.
-    fn can_lose(&self, member: usize) -> bool {
+    pub(super) fn can_lose(&self, member: usize) -> bool {
         let one = &self.members[member];
         one.is_up() && !one.votes_alone() && self.is_whole()
     }
@@ -182,6 +191,7 @@ impl World {
     fn rot(&mut self, member: usize, lasts: Moment) {
         if self.can_lose(member) {
             self.report.rotten += 1;
+            self.upset();
             self.tell(|| format!("n{member} has damaged tables, for {lasts} µs"));
             self.members[member].rot(&self.random);
             self.queue
@@ -225,77 +235,6 @@ impl World {
                 self.members[at].was_far_ahead = true;
                 self.crash(at, self.random.below(SECOND));
             }
-        }
-    }
-
-    /// A node of more than three never comes back; after a while a person removes it.
-    fn die(&mut self, member: usize, unnoticed_for: Moment) {
-        let others = self.members.iter().filter(|one| one.is_up()).count() > 3;
-        let Some(node) = self
-            .node(member)
-            .filter(|_| others && self.can_lose(member))
-        else {
-            return;
-        };
-        let node = node.identity().node;
-        self.report.removed += 1;
-        self.tell(|| format!("n{member} dies"));
-        self.running.retain(|_, running| running.at.0 != member);
-        self.members[member].crash(CrashMode::LoseAll);
-        self.members[member].is_spare = true;
-        self.dead = Some(node);
-        let end = self.began + self.mix.faults_for;
-        self.queue
-            .push(end.min(self.now + unnoticed_for), Event::Remove { node });
-    }
-
-    pub(super) fn remove(&mut self, node: NodeId) {
-        let known = self.topology().and_then(|topology| topology.node(node));
-        match known.map(|known| known.state) {
-            Some(NodeState::Removed) => return self.dead = None,
-            Some(NodeState::PermanentlyFailed) => {
-                self.propose(Command::Remove { node, fewer: true })
-            }
-            Some(NodeState::Joined | NodeState::Leaving) => {
-                self.propose(Command::MarkPermanentlyFailed {
-                    node,
-                    by_operator: true,
-                })
-            }
-            Some(NodeState::Removing) | None => {}
-        }
-        self.queue
-            .push(self.now + 500 * MILLI, Event::Remove { node });
-    }
-
-    /// A spare node joins, a member is to leave, or a person has the ring balanced, and thinks better of it.
-    fn change(&mut self) {
-        if let Some(topology) = self.topology().filter(|_| self.random.chance(0.25)) {
-            self.propose(Plan::new(topology, Goal::Balance, &[]).command());
-            self.queue
-                .push(self.now + self.random.below(1000 * MILLI), Event::Cancel);
-            return;
-        }
-        let spares = self.members.iter().enumerate();
-        let spares: Vec<usize> = spares
-            .filter(|(_, one)| one.is_spare)
-            .map(|(at, _)| at)
-            .collect();
-        if self.random.chance(0.5) {
-            // Under the name of a dead member it would be that one.
-            if !spares.is_empty() && self.dead.is_none() {
-                self.report.changes += 1;
-                self.begin_anew(*self.random.pick(&spares));
-            }
-            return;
-        }
-        let nodes = self.topology().into_iter().flat_map(Topology::nodes);
-        let joined = nodes.filter(|node| node.state == NodeState::Joined);
-        let joined: Vec<NodeId> = joined.map(|node| node.id).collect();
-        if !joined.is_empty() {
-            self.report.changes += 1;
-            let node = *self.random.pick(&joined);
-            self.propose(Command::Leave { node, fewer: false });
         }
     }
 

@@ -1,17 +1,19 @@
 //! Looks into replicas, at the moments when they may lose something: the next write of the key would hide it from clients.
 
+use ringwood_env::UnixMillis;
 use ringwood_lsm::ReadOptions;
 use ringwood_node::{HandOver, HandedOver, KeyRequest, Node, PeerRequest, ReplicaRequest, Words};
 use ringwood_protocol::causality::Path;
-use ringwood_types::{Clock, Incarnation, Object, PartitionId, RecordHead, Routing};
+use ringwood_types::{Clock, Incarnation, Object, PartitionId, RecordHead, Routing, Version};
 use ringwood_wire::Encoded;
 
+use super::batches::stored;
 use super::{NAMESPACE, World, key_name};
 use crate::history::{Kind, Told};
 
 impl World {
-    /// Invariants 5 and 12: a replica that is read holds the acknowledged writes that it has seen, or later ones; and
-    /// 19: with the deadlines that they were given.
+    /// Invariants 5 and 12: a replica that is read holds the acknowledged writes that it has seen, or later ones;
+    /// 19: with the deadlines that they were given; and 15: no version but those that were minted for clients.
     pub(super) fn check_held(&mut self, at: usize) {
         let node = self.members[at]
             .serving()
@@ -31,14 +33,11 @@ impl World {
             .as_slice()
             .contains(&node.identity().node);
         let seen = seen(node, partition).filter(|_| is_read)?;
-        let data = node.engine().keyspace("data").ok()?;
-        let options = ReadOptions {
-            show_expired: true,
-            ..ReadOptions::default()
-        };
-        let found = data.get_with(&stored_key(partition, key), &options).ok()?;
-        let deadline = found.as_ref().and_then(|found| found.deadline);
-        let held = found.map(|found| RecordHead::decode(&found.value).expect("a record").version);
+        let found = held(node, partition, key)?;
+        let (held, deadline) = (found.map(|found| found.0), found.and_then(|found| found.1));
+        if held.is_some_and(|held| !self.history.versions(key).contains_key(&held)) {
+            return Some((15, format!("holds {held:?}, which no client has written")));
+        }
         if let Some(op) = held.and_then(|held| self.history.versions(key).get(&held))
             && let given = self.lifetimes.deadlines.get(op).copied()
             && given != deadline
@@ -58,7 +57,8 @@ impl World {
             if dies && held.is_none() && self.report.purged > 0 {
                 return None; // it may be purged
             }
-            if op.told == Told::Applied(version) {
+            // The dots of a minter that is gone count as seen, also those that nobody else had.
+            if op.told == Told::Applied(version) && self.promises.is_kept(op, self.now) {
                 return Some((12, format!("has seen {op:?}, and holds {held:?}")));
             }
         }
@@ -93,17 +93,43 @@ impl World {
             return;
         };
         for (hint, &is_taken) in sent.hints.iter().zip(answer.taken.iter().flatten()) {
-            if let Ok(PeerRequest::Key(KeyRequest { request, .. })) = PeerRequest::decode(hint)
-                && let ReplicaRequest::Store { record, .. } = request
-                && let Some(latest) = Object::decode(&record, None).expect("a record").latest()
-                && is_taken
-                && !seen.covers(latest.dot())
-            {
-                let what = format!("n{at} has not seen {}, whose hint goes", latest.version);
+            let mut brought = PeerRequest::decode(hint).into_iter().flat_map(brought);
+            if let Some(version) = brought.find(|version| is_taken && !seen.covers(version.dot)) {
+                let what = format!("n{at} has not seen {version}, whose hint goes");
                 self.broken.get_or_insert((14, what));
             }
         }
     }
+}
+
+/// The latest version of each key that a hint brings.
+fn brought(hint: PeerRequest) -> Vec<Version> {
+    if let PeerRequest::Key(KeyRequest { request, .. }) = &hint
+        && let ReplicaRequest::Store { record, .. } = request
+    {
+        let object = Object::decode(record, None).expect("a record");
+        return Vec::from_iter(object.latest().map(|latest| latest.version));
+    }
+    let writes = stored(&hint).into_iter().flat_map(|(_, writes)| writes);
+    writes.map(|(_, version)| version).collect()
+}
+
+/// The version of a key that an engine holds, if any, and until when. `None`: it cannot be read.
+pub(super) fn held(
+    node: &Node,
+    partition: PartitionId,
+    key: u64,
+) -> Option<Option<(Version, Option<UnixMillis>)>> {
+    let data = node.engine().keyspace("data").ok()?;
+    let options = ReadOptions {
+        show_expired: true,
+        ..ReadOptions::default()
+    };
+    let found = data.get_with(&stored_key(partition, key), &options).ok()?;
+    Some(found.map(|found| {
+        let head = RecordHead::decode(&found.value).expect("a record");
+        (head.version, found.deadline)
+    }))
 }
 
 /// What a replica has seen, as it would tell any source. Nothing is written for that.

@@ -8,7 +8,6 @@ use ringwood_node::{
     ClusterInput, Consistency, KeyReply, Node, NodeError, Outcome, Policy, Put, Reply, Request,
     Step,
 };
-use ringwood_protocol::coordinator::Level;
 use ringwood_types::Incarnation;
 
 use super::{Drive, World};
@@ -54,7 +53,7 @@ impl World {
         if let Some(open) = self.uncertain[client].take_if(|_| kind == Kind::Count)
             && let kept = &self.history.kept[&open]
             && (kept.actor.is_some() || self.mix.replicas_stay())
-            && self.well.is_none()
+            && self.promises.well.is_none()
             && self.random.chance(0.8)
         {
             let again = Kept {
@@ -125,23 +124,24 @@ impl World {
             },
             Kind::Get | Kind::Scan => Request::Get { namespace, key },
         };
-        self.step(node, request)
+        self.step(node, id, request)
     }
 
     /// Asks a node as its server does.
-    pub(super) fn step(&self, node: &Node, request: Request) -> Result<Drive, Told> {
+    pub(super) fn step(&self, node: &Node, id: OpId, request: Request) -> Result<Drive, Told> {
+        let terms = self.history.op(id).terms;
+        let level = terms.level;
+        #[cfg(feature = "plant")]
+        let level = self.planted_level(level);
         let consistency = Consistency {
-            read: match self.finishing {
-                true => Level::All,
-                false => Level::Quorum,
-            },
-            ..Consistency::default()
+            read: level,
+            write: level,
+            sloppy: terms.sloppy.then_some(true),
         };
+        let (now, deadline) = (self.time(), self.time().after(Duration::from_millis(2500)));
         match node.step(node.now(), consistency, request) {
-            Step::Replicated(step) => {
-                let deadline = self.time().after(Duration::from_millis(2500));
-                Ok(Drive::Step(Box::new(step.begin(self.time(), deadline))))
-            }
+            Step::Replicated(step) => Ok(Drive::Step(Box::new(step.begin(now, deadline)))),
+            Step::ReplicatedBatch(step) => Ok(Drive::Step(Box::new(step.begin(now, deadline)))),
             Step::Reply(Err(error)) => Err(told(&error)),
             step => unreachable!("there is one way for these keys, and not {step:?}"),
         }
@@ -179,7 +179,10 @@ impl World {
         }
         let client = self.waiting.iter().position(|one| *one == Some(id));
         if let (Some(client), Some(context)) = (client, context.filter(|_| !counts)) {
+            let read = self.history.kept[&id].read.as_ref();
             let known = Known {
+                is_strict: self.history.op(id).is_strict()
+                    && read.is_none_or(|read| read.is_strict),
                 token: context.as_str().to_owned(),
                 writes: self.history.known(&shown),
             };

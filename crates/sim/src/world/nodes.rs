@@ -3,10 +3,10 @@
 use ringwood_lsm::Ticket;
 use ringwood_node::{ClusterInput as Input, Deferred, Node, PeerReply, PeerRequest, Serving};
 use ringwood_protocol::coordinator::Failure;
-use ringwood_types::{Routing, Version};
+use ringwood_types::Routing;
 
 use super::cluster::Letter;
-use super::{Event, Message, NAMESPACE, World, key_name};
+use super::{Event, Message, NAMESPACE, World};
 use crate::member::{CallId, Waiting};
 use crate::mix::Aim;
 use crate::queue::Moment;
@@ -82,26 +82,11 @@ impl World {
         member.up.as_ref().map(|up| up.node.clone())
     }
 
-    /// Invariant 7: a dot names one write for ever. One that went with the power before anybody heard of it may come again.
-    fn check_dot(&mut self, node: &Node, call: CallId, version: Version) {
-        let (Some(op), Some(view)) = (self.minting.remove(&call), node.view()) else {
-            return;
-        };
-        let (partition, _) = view.route(&key_name(self.history.op(op).key), Routing::WholeKey);
-        if let Some(other) = self.history.dots.insert((partition, version.dot), op) {
-            let what = format!("{op:?} has the dot of {other:?}: {version:?}");
-            self.broken.get_or_insert((7, what));
-        }
-    }
-
     pub(super) fn serving(&mut self, member: usize, from: usize, call: CallId, serving: Serving) {
-        // Also where nobody hears of it, for want of power: it may be on the disk.
         if let Serving::Reply(reply) | Serving::Persisting(_, reply) = &serving
             && let PeerReply::Minted(version) = reply
-            && let Some(&op) = self.minting.get(&call)
         {
-            let versions = self.history.minted.entry(self.history.op(op).key);
-            versions.or_default().insert(*version, op);
+            self.minted(member, call, *version);
         }
         let is_early = matches!(serving, Serving::Early(_));
         match serving {
@@ -216,7 +201,16 @@ impl World {
             return;
         };
         match reply {
-            PeerReply::Minted(version) => self.check_dot(&node, call, version),
+            PeerReply::Minted(version) => self.check_dots(member, &node, call, version),
+            PeerReply::Stored(_) => {
+                if let Some(group) = self
+                    .calls
+                    .get_mut(&call)
+                    .and_then(|call| call.stores.take())
+                {
+                    self.check_group(member, &group);
+                }
+            }
             PeerReply::Failed(Failure::DiskFailed) => self.report.disk_failed += 1,
             _ => {}
         }
@@ -227,9 +221,12 @@ impl World {
 
 /// Invariant 3: whether a key of the first namespace is asked for in an earlier epoch than the node has applied.
 fn is_fenced(node: &Node, request: &PeerRequest) -> bool {
-    let (PeerRequest::Key(asked), Some(view)) = (request, node.view()) else {
-        return false;
-    };
-    let (_, replicas) = view.route(&asked.key, Routing::WholeKey);
-    asked.namespace == NAMESPACE && asked.epoch < replicas.epoch()
+    node.view().is_some_and(|view| match request {
+        PeerRequest::Key(asked) => {
+            let (_, replicas) = view.route(&asked.key, Routing::WholeKey);
+            asked.namespace == NAMESPACE && asked.epoch < replicas.epoch()
+        }
+        PeerRequest::Group(asked) => asked.epoch < view.replicas(asked.partition).epoch(),
+        PeerRequest::Range(_) | PeerRequest::Keep(_) => false,
+    })
 }

@@ -4,13 +4,16 @@ use ringwood_lsm::{Batch, Durability};
 use ringwood_node::plant::plant;
 use ringwood_node::{
     HandOver, KeyRequest, Node, Payload, PeerReply, PeerRequest, Pull, Pulled, ReplicaRequest,
+    WriteGroup,
 };
 use ringwood_protocol::causality::Path;
-use ringwood_types::{Incarnation, PartitionId};
+use ringwood_protocol::coordinator::Level;
+use ringwood_protocol::topology::Command;
+use ringwood_types::{Hlc, Incarnation, NodeId, PartitionId};
 
-use super::World;
 use super::held::stored_key;
-use crate::history::OpId;
+use super::{Event, NAMESPACE, World};
+use crate::history::{Kind, OpId};
 use crate::member::wall;
 use crate::plant::Plant;
 
@@ -49,7 +52,45 @@ impl World {
         {
             *deadline += wall(self.now) - wall(self.history.op(op).began);
         }
+        match (self.mix.plant, &mut asked) {
+            (Some(Plant::GroupTorn), PeerRequest::Group(group))
+                if matches!(group.request, WriteGroup::Store { .. }) && group.writes.len() > 1 =>
+            {
+                group.writes = group.writes[1..].into();
+            }
+            (Some(Plant::SuccessorIgnored), PeerRequest::Key(key)) => {
+                if let ReplicaRequest::Mint { above, .. } = &mut key.request {
+                    *above = Hlc::ZERO;
+                }
+            }
+            (Some(Plant::RepairMints), PeerRequest::Key(key)) if key.namespace == NAMESPACE => {
+                let is_store = matches!(key.request, ReplicaRequest::Store { .. });
+                if is_store && self.history.op(op).kind == Kind::Get {
+                    key.request = ReplicaRequest::Mint {
+                        payload: Payload::Delete,
+                        above: Hlc::ZERO,
+                        limit: Hlc::at(wall(self.now) + 1000),
+                    };
+                }
+            }
+            _ => {}
+        }
         asked
+    }
+
+    pub(super) fn planted_level(&self, level: Level) -> Level {
+        match (self.mix.plant, level) {
+            (Some(Plant::AllIsOne), Level::All) if !self.finishing => Level::One,
+            _ => level,
+        }
+    }
+
+    pub(super) fn planted_suspicion<'a>(&mut self, suspects: impl Iterator<Item = &'a NodeId>) {
+        for &node in suspects.filter(|_| self.mix.plant == Some(Plant::SuspectGivenUp)) {
+            let by_operator = false;
+            let command = Command::MarkPermanentlyFailed { node, by_operator };
+            self.queue.push(self.now, Event::Propose(command));
+        }
     }
 
     pub(super) fn planted_actor(&self, actor: Option<Incarnation>) -> Option<Incarnation> {

@@ -12,11 +12,11 @@ use ringwood_protocol::coordinator::write::{Conflict, Outcome as WriteOutcome};
 use ringwood_protocol::coordinator::{Failure, Level, Nodes, Standing, read, write};
 #[cfg(feature = "plant")]
 use ringwood_protocol::coordinator::{Read, Write};
-use ringwood_types::{Epoch, Hlc, NodeId, PartitionId, RecordHead, Routing};
+use ringwood_types::{Epoch, Hlc, NodeId, PartitionId, RecordHead, Routing, Version};
 
-use super::{Call, Drive, Event, Message, NAMESPACE, Running, World, expiring, key_name, key_of};
+use super::{Call, Drive, Event, Message, NAMESPACE, Running, World, batches, key_name, key_of};
 use crate::client;
-use crate::history::{Kind, OpId, Page, Told};
+use crate::history::{Kind, OpId, Page, Terms, Told};
 use crate::member::CallId;
 use crate::mix::Aim;
 #[cfg(feature = "plant")]
@@ -40,7 +40,7 @@ impl World {
             }
             reply => reply,
         };
-        let Some(Call { op, tag, from }) = self.calls.remove(&call) else {
+        let Some(Call { op, tag, from, .. }) = self.calls.remove(&call) else {
             return;
         };
         if self.members[from.0].life != from.1 {
@@ -84,11 +84,14 @@ impl World {
                 None => break,
                 Some(Wanted::Ask { to, tag, request }) => self.question(op, at, to, tag, request),
                 Some(Wanted::Told(told)) => self.end(op, told),
+                Some(Wanted::Answered(reply)) if self.history.batches.contains_key(&op) => {
+                    self.answered_batch(at.0, op, reply);
+                }
                 Some(Wanted::Listed { keys, up_to }) => self.listed(op, &keys, up_to.as_deref()),
                 Some(Wanted::Answered(reply)) => {
                     let told = match self.history.kept.contains_key(&op) {
                         true => self.answered_kept(op, reply),
-                        false => expiring::answered(reply),
+                        false => self.answered_plain(op, reply),
                     };
                     self.end(op, told);
                 }
@@ -146,13 +149,19 @@ impl World {
     ) {
         self.next_call += 1;
         let call = CallId(self.next_call);
-        if request.is_mint() {
-            self.minting.insert(call, op);
-            self.note_deadline(op, &request);
-        }
+        self.note_minting(call, op, &request);
+        let stores = batches::stored(&request);
         #[cfg(feature = "plant")]
         let request = self.planted_question(op, request);
-        self.calls.insert(call, Call { op, tag, from: at });
+        self.calls.insert(
+            call,
+            Call {
+                op,
+                tag,
+                from: at,
+                stores,
+            },
+        );
         self.queue
             .push(self.now + CALL_PATIENCE, Event::CallOver { call });
         let from = at.0;
@@ -189,9 +198,14 @@ impl World {
             .map(|(at, _)| at)
             .collect();
         let at = *self.random.pick(&members);
-        let op = self.history.begin(key, kind, self.now);
+        let may_be_sloppy = kept.is_none() && matches!(kind, Kind::Put | Kind::Delete);
+        // Behind the faults every request must be done, also where two nodes are left.
+        let replicas = if self.healing { 2 } else { 3 };
+        let terms = client::terms(&self.random, &self.mix, replicas, may_be_sloppy);
+        let op = self.history.begin(key, kind, terms, self.now);
         self.history.kept.extend(kept.map(|kept| (op, kept)));
         self.draw_ttl(op);
+        self.draw_batch(op);
         if kind == Kind::Scan {
             let after = self.scanning[client].take();
             let page = Page {
@@ -218,7 +232,10 @@ impl World {
         };
         let drive = match self.history.kept.contains_key(&op) {
             true => self.coordinate_kept(&node, op),
-            false if self.meets_ttl(op) => self.coordinate_expiring(&node, op),
+            false if self.history.batches.contains_key(&op) => self.coordinate_batch(&node, op),
+            false if self.meets_ttl(op) || self.has_own_terms(op) => {
+                self.coordinate_plain(&node, op)
+            }
             false => Ok(self.coordinate(&node, op, key, kind)),
         };
         let drive = match drive {
@@ -230,7 +247,13 @@ impl World {
         self.drive(op);
     }
 
-    pub(super) fn coordinate(&self, node: &Node, op: OpId, key: u64, kind: Kind) -> Drive {
+    /// Whether it is for the node to say what a level means. The last reads are of tombstones too.
+    fn has_own_terms(&self, op: OpId) -> bool {
+        let op = self.history.op(op);
+        op.kind != Kind::Scan && op.terms != Terms::of(Level::Quorum) && !self.finishing
+    }
+
+    pub(super) fn coordinate(&mut self, node: &Node, op: OpId, key: u64, kind: Kind) -> Drive {
         let me = node.identity().node;
         let name = key_name(key);
         let view = node.view().expect("it was told");
@@ -244,6 +267,10 @@ impl World {
         };
         match kind {
             Kind::Get => {
+                let monotonic = self.healing || self.random.chance(0.5);
+                self.history.terms_mut(op).monotonic = monotonic;
+                #[cfg(feature = "plant")]
+                let monotonic = monotonic && self.mix.plant != Some(Plant::ReadNotMonotonic);
                 let best = match replicas.contains(me) {
                     true => Nodes::of(&[me]),
                     false => Nodes::default(),
@@ -251,11 +278,8 @@ impl World {
                 let request = read::Request {
                     standing,
                     best,
-                    level: match self.finishing {
-                        true => Level::All,
-                        false => Level::Quorum,
-                    },
-                    monotonic: self.healing || self.random.chance(0.5),
+                    level: self.history.op(op).terms.level,
+                    monotonic,
                     digests: false,
                     deadline,
                 };
@@ -316,7 +340,7 @@ impl World {
             namespace: NAMESPACE,
             ring: view.ring(),
             routing: Routing::WholeKey,
-            level: Level::Quorum,
+            level: self.history.op(op).terms.level,
             lower,
             upper,
             reverse,
@@ -355,9 +379,25 @@ impl World {
     }
 
     pub(super) fn give_up(&mut self, client: usize, op: OpId) {
-        if self.waiting[client] == Some(op) {
-            self.end(op, Told::Nothing);
+        if self.waiting[client] != Some(op) {
+            return;
         }
+        // Some wait for a coordinator that stands still: what it has heard before is old when it answers.
+        let running = self.running.get(&op).filter(|_| self.mix.long > 0.0);
+        match running.map(|running| self.members[running.at.0].paused_until) {
+            Some(until) if until > self.now => {
+                self.queue
+                    .push(until + CALL_PATIENCE, Event::GiveUp { client, op });
+            }
+            _ => self.end(op, Told::Nothing),
+        }
+    }
+
+    /// A write is acknowledged, while others keep it for so many replicas. Without any it is as strict as its level.
+    pub(super) fn applied(&mut self, op: OpId, version: Version, hints: usize) -> Told {
+        self.history.terms_mut(op).sloppy &= hints > 0;
+        self.report.weak += u64::from(!self.history.op(op).is_strict());
+        Told::Applied(version)
     }
 
     pub(super) fn end(&mut self, op: OpId, told: Told) {
@@ -367,6 +407,17 @@ impl World {
         };
         if !self.history.end(op, told, self.now) {
             return;
+        }
+        // Items that were not told anything of their own share the fate of their batch.
+        for item in self.history.batches.get(&op).cloned().unwrap_or_default() {
+            self.end(
+                item,
+                if told == Told::Refused {
+                    Told::NotApplied
+                } else {
+                    told
+                },
+            );
         }
         self.trace(op, told);
         self.tell_op(op);

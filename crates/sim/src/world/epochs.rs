@@ -1,0 +1,169 @@
+//! Looks at what the metadata group decides, whenever a node hears of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringwood_node::Node;
+use ringwood_protocol::topology::{NodeState, Partition, Plan, Topology, majority};
+use ringwood_types::{Epoch, NodeId, PartitionId};
+
+use super::World;
+use crate::layout::{self, Checked};
+use crate::member::Member;
+use crate::queue::MILLI;
+
+/// What was decided so far.
+#[derive(Default)]
+pub(super) struct Epochs {
+    last: Option<Topology>,
+    partitions: BTreeMap<(PartitionId, Epoch), Partition>,
+    /// Whether there was a reason for replicas to move: a person's word, or a node that was given up.
+    pub(super) may_move: bool,
+    /// Whom a person has given up.
+    pub(super) by_operator: BTreeSet<NodeId>,
+}
+
+impl World {
+    /// A node has applied something.
+    pub(super) fn check_decided(&mut self, at: usize) {
+        let known = self.members[at]
+            .up
+            .as_ref()
+            .and_then(|up| up.cluster.topology());
+        let last = self.epochs.last.as_ref().map(Topology::epoch);
+        let Some(topology) = known.filter(|known| Some(known.epoch()) > last).cloned() else {
+            return;
+        };
+        let before = self.epochs.last.take().unwrap_or_else(|| topology.clone());
+        let checked = topology
+            .check()
+            .map_err(|broken| (broken.invariant, broken.to_string()));
+        let checked = checked
+            .and_then(|()| self.check_nodes(&before, &topology))
+            .and_then(|()| self.check_partitions(&before, &topology));
+        if let Err((invariant, what)) = checked {
+            let what = format!("in {:?}: {what}", topology.epoch());
+            self.broken.get_or_insert((invariant, what));
+        }
+        self.epochs.last = Some(topology);
+    }
+
+    /// Invariant 20: legal edges, and nobody is given up unasked before there was the time to be silent for so long.
+    fn check_nodes(&mut self, before: &Topology, after: &Topology) -> Result<(), (u8, String)> {
+        for was in before.nodes() {
+            let is = after.node(was.id).map(|node| node.state);
+            let told = |(invariant, what)| (invariant, format!("{what}: {was:?} is {is:?}"));
+            layout::check_edge(was.state, is).map_err(told)?;
+            let is_given_up = was.state.lives()
+                && matches!(is, Some(NodeState::PermanentlyFailed | NodeState::Removing));
+            if is_given_up && !self.epochs.by_operator.contains(&was.id) {
+                self.report.given_up += 1;
+                self.epochs.may_move = true;
+                if self.now < self.began + after.settings().permanent_failure_threshold_ms * MILLI {
+                    return Err(told((20, "it is given up too early")));
+                }
+            }
+            let is_back =
+                was.state == NodeState::PermanentlyFailed && is == Some(NodeState::Joined);
+            self.report.returned += u64::from(is_back);
+        }
+        Ok(())
+    }
+
+    fn check_partitions(
+        &mut self,
+        before: &Topology,
+        after: &Topology,
+    ) -> Result<(), (u8, String)> {
+        let pairs = before.partitions().iter().zip(after.partitions());
+        for (id, (was, is)) in after.ring().partitions().iter().zip(pairs) {
+            let told = |(invariant, what)| {
+                (
+                    invariant,
+                    format!("partition {id}: {what}: {was:?} is {is:?}"),
+                )
+            };
+            layout::check_step(was, is).map_err(told)?;
+            layout::check_copies(is).map_err(told)?;
+            check_placed(after, id, is).map_err(told)?;
+            self.epochs.partitions.insert((id, is.epoch), is.clone());
+            self.check_alive(id, is).map_err(told)?;
+            if self.began > 0 && is.transition.is_some() {
+                self.upset();
+                if !self.epochs.may_move {
+                    return Err(told((20, "it moves, and nobody was given up")));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Invariant 2: an earlier epoch is alive while a quorum of those that are read in it knows of no later one.
+    fn check_alive(&self, id: PartitionId, latest: &Partition) -> Checked {
+        let applied = |node: &Node| Some((node.identity().node, node.view()?.replicas(id).epoch()));
+        let nodes = self.members.iter().filter_map(Member::serving);
+        let applied: BTreeMap<NodeId, Epoch> = nodes.filter_map(applied).collect();
+        for &epoch in applied.values() {
+            let Some(earlier) = self.epochs.partitions.get(&(id, epoch)) else {
+                continue;
+            };
+            let read = earlier.read_set();
+            let whole = read.iter().filter(|one| !one.rebuilding);
+            let answer = whole.filter(|one| applied.get(&one.node).is_some_and(|at| *at <= epoch));
+            if answer.count() >= majority(read.len()) {
+                layout::check_quorums(earlier, latest)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Invariant 6: a plan for balance leaves nothing short that could be had.
+    pub(super) fn check_plan(&mut self, topology: &Topology, plan: &Plan) {
+        let is_lost = |state| matches!(state, NodeState::PermanentlyFailed | NodeState::Removing);
+        if topology.nodes().any(|node| is_lost(node.state)) {
+            return; // its places are kept for it
+        }
+        let zones: Vec<&str> = zones(topology, topology.nodes().map(|node| node.id));
+        let wants = usize::from(topology.settings().replicas).min(zones.len());
+        for (id, at) in topology
+            .ring()
+            .partitions()
+            .iter()
+            .zip(topology.partitions())
+        {
+            let wanted = plan.wanted.iter().find(|one| one.partition == id);
+            let nodes = wanted.map_or_else(|| at.intended(), |one| one.nodes.clone());
+            let held = self::zones(topology, nodes);
+            if layout::check_flags(&held, wants, distinct(&zones), &[]).is_err() {
+                let what = format!("partition {id} is planned for {held:?}, of {zones:?}");
+                self.broken.get_or_insert((6, what));
+            }
+        }
+    }
+
+    /// From now on what less than a quorum has may be lost.
+    pub(super) fn upset(&mut self) {
+        self.promises.first_upset.get_or_insert(self.now);
+    }
+}
+
+fn check_placed(topology: &Topology, id: PartitionId, partition: &Partition) -> Checked {
+    let all = zones(topology, topology.nodes().map(|node| node.id));
+    let held = zones(topology, partition.replicas.iter().map(|one| one.node));
+    let flags = topology.shortages().into_iter();
+    let flags: Vec<_> = flags
+        .filter_map(|(of, flag)| (of == id).then_some(flag))
+        .collect();
+    let wants = usize::from(topology.settings().replicas);
+    layout::check_flags(&held, wants, distinct(&all), &flags)
+}
+
+/// The zone of each of these that is to stay.
+fn zones(topology: &Topology, nodes: impl IntoIterator<Item = NodeId>) -> Vec<&str> {
+    let nodes = nodes.into_iter().filter_map(|id| topology.node(id));
+    let staying = nodes.filter(|node| node.state == NodeState::Joined);
+    staying.map(|node| node.zone.as_str()).collect()
+}
+
+fn distinct(zones: &[&str]) -> usize {
+    zones.iter().collect::<BTreeSet<_>>().len()
+}

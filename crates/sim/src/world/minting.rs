@@ -1,0 +1,131 @@
+//! The versions that replicas give to writes where the later wins: whose they are, and what must not be of them.
+
+use ringwood_node::{
+    GroupRequest, KeyRequest, Node, Payload, PeerRequest, ReplicaRequest, WriteGroup,
+};
+use ringwood_types::{Hlc, Routing, Version};
+
+use super::batches::in_a_row;
+use super::{World, key_name};
+use crate::history::OpId;
+use crate::member::{CallId, wall};
+
+/// Writes that a replica is asked to mint together.
+pub(super) struct Minting {
+    writes: Vec<OpId>,
+    /// What they succeed.
+    above: Hlc,
+    /// Whether their time is their minter's, and not that of a key which is ahead (`ahead-1`).
+    is_own: bool,
+}
+
+impl World {
+    /// A coordinator asks something. The deadline with which a write is first to be minted is its deadline for ever.
+    pub(super) fn note_minting(&mut self, call: CallId, op: OpId, asked: &PeerRequest) {
+        let (writes, above): (Vec<(OpId, &Payload)>, _) = match asked {
+            PeerRequest::Key(KeyRequest {
+                request: ReplicaRequest::Mint { payload, above, .. },
+                ..
+            }) => (vec![(op, payload)], *above),
+            PeerRequest::Group(GroupRequest {
+                writes,
+                request: WriteGroup::Mint { above, .. },
+                ..
+            }) => {
+                let writes = writes
+                    .iter()
+                    .map(|(key, payload)| (self.item(op, key), payload));
+                (writes.collect(), *above)
+            }
+            _ => return,
+        };
+        for &(id, payload) in &writes {
+            if let Payload::Put {
+                deadline: Some(deadline),
+                ..
+            } = *payload
+            {
+                self.lifetimes.deadlines.entry(id).or_insert(deadline);
+            }
+        }
+        let is_ahead = |&(id, _): &(OpId, _)| {
+            let latest = self
+                .history
+                .versions(self.history.op(id).key)
+                .last_key_value();
+            let now = wall(self.now) + self.mix.skew_ms_max;
+            latest.is_some_and(|(version, _)| version.time.millis() > now)
+        };
+        if writes.len() > 1 && self.report.leaps > 0 && writes.iter().any(is_ahead) {
+            self.history
+                .beside_ahead
+                .extend(writes.iter().map(|(id, _)| id));
+        }
+        let minting = Minting {
+            writes: writes.into_iter().map(|(id, _)| id).collect(),
+            above,
+            is_own: false,
+        };
+        self.minting.insert(call, minting);
+    }
+
+    /// A replica has minted, which may be on its disk whether or not anybody hears of it. Invariant 13: later than what the writes
+    /// succeed, and than all that this disk has given out.
+    pub(super) fn minted(&mut self, at: usize, call: CallId, last: Version) {
+        let (Some(node), Some(minting)) = (self.node(at), self.minting.get_mut(&call)) else {
+            return;
+        };
+        minting.is_own = last.time <= node.hybrid_time(node.now());
+        let (above, given) = (minting.above, self.members[at].minted_up_to);
+        let mut writes = Vec::new();
+        for (&op, version) in minting
+            .writes
+            .iter()
+            .zip(in_a_row(last, minting.writes.len()))
+        {
+            let key = self.history.op(op).key;
+            self.history
+                .minted
+                .entry(key)
+                .or_default()
+                .insert(version, op);
+            writes.push((key, version));
+            if version.time <= above.max(given) {
+                let what = format!("n{at} mints {version:?}, above {above:?} and behind {given:?}");
+                self.broken.get_or_insert((13, what));
+            }
+        }
+        if let (Some(view), [(key, _), _, ..]) = (node.view(), &writes[..]) {
+            let (partition, _) = view.route(&key_name(*key), Routing::WholeKey);
+            self.members[at]
+                .minted_groups
+                .insert(call, (partition, writes));
+        }
+    }
+
+    /// A replica answers with a version. Invariant 7: a dot names one write for ever. One that went with the power before anybody
+    /// heard of it may come again.
+    pub(super) fn check_dots(&mut self, at: usize, node: &Node, call: CallId, last: Version) {
+        let (Some(minting), Some(view)) = (self.minting.remove(&call), node.view()) else {
+            return;
+        };
+        let member = &mut self.members[at];
+        if minting.is_own {
+            member.minted_up_to = member.minted_up_to.max(last.time);
+        }
+        if let Some(group) = member.minted_groups.remove(&call) {
+            self.check_group(at, &group);
+        }
+        for (&op, version) in minting
+            .writes
+            .iter()
+            .zip(in_a_row(last, minting.writes.len()))
+        {
+            let (partition, _) = view.route(&key_name(self.history.op(op).key), Routing::WholeKey);
+            if let Some(other) = self.history.dots.insert((partition, version.dot), op) {
+                let what = format!("{op:?} has the dot of {other:?}: {version:?}");
+                self.broken.get_or_insert((7, what));
+            }
+        }
+    }
+}
