@@ -83,10 +83,16 @@ fn a_dead_node_is_removed_whose_place_nobody_takes() {
     World::new(mix).live().unwrap();
 }
 
+/// It had not heard that it was let in, and was told "not now" for ever.
+#[test]
+fn a_newcomer_joins_that_was_given_up_before_its_welcome_came() {
+    run(17).unwrap();
+}
+
 /// An older disk had a partition that has moved since: it went half a minute later, during the last audits.
 #[test]
 fn a_leftover_that_goes_is_no_loss() {
-    let mut mix = Mix::draw(100_611);
+    let mut mix = Mix::draw(100_611).plain();
     mix.faults_for = 300 * SECOND;
     World::new(mix).live().unwrap();
 }

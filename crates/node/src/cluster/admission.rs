@@ -8,7 +8,7 @@ use std::time::Duration;
 use ringwood_lsm::{Batch, Durability};
 use ringwood_protocol::Time;
 use ringwood_protocol::consensus::{Change, Tuning};
-use ringwood_protocol::topology::{Command, NewNode};
+use ringwood_protocol::topology::{Command, NewNode, NodeState, Refused};
 use ringwood_types::NodeId;
 
 use super::message::{Join, Joined};
@@ -51,11 +51,17 @@ impl Cluster {
         }
         let known = self.topology().and_then(|known| known.node(node.id));
         if let Some(known) = known {
-            let (member, is_in) = (known.id, known.state.lives() && known.start == node.start);
-            return match is_in {
-                // It was let in already, and has not heard it, or its question is late.
-                true => self.welcome(ask, member),
-                false => self.ask_whether_it_lives(ask, node, member),
+            let member = known.id;
+            return match (known.state, known.start == node.start) {
+                (NodeState::Removed, _) => {
+                    let refused = Refused::NodeRemoved { node: member };
+                    self.answer_joined(ask, Joined::Refused(refused));
+                }
+                // It was let in already, and has not heard it, or its question is late. Given up meanwhile, it returns.
+                (NodeState::Joined | NodeState::Leaving | NodeState::PermanentlyFailed, true) => {
+                    self.welcome(ask, member);
+                }
+                _ => self.ask_whether_it_lives(ask, node, member),
             };
         }
         let command = Command::AddNode { node: node.clone() };
