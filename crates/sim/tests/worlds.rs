@@ -89,6 +89,12 @@ fn a_newcomer_joins_that_was_given_up_before_its_welcome_came() {
     run(17).unwrap();
 }
 
+/// It was only held, and had one of two whole replicas: removed, it left the partition stuck.
+#[test]
+fn who_is_given_up_while_it_leaves_beside_a_rebuilding_comes_back() {
+    run(1620).unwrap();
+}
+
 /// An older disk had a partition that has moved since: it went half a minute later, during the last audits.
 #[test]
 fn a_leftover_that_goes_is_no_loss() {

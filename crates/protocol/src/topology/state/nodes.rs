@@ -5,8 +5,8 @@ use alloc::string::String;
 use ringwood_types::{Epoch, NodeId};
 
 use super::super::command::{NewNode, NodeChange, Refused};
-use super::super::model::{Node, NodeState, Partition, Settings};
-use super::{Change, Changed, Topology, stays};
+use super::super::model::{Node, NodeState, Partition, Replica, Settings};
+use super::{Change, Changed, Topology, meets_quorum, stays};
 
 /// Highest weight of a node.
 const WEIGHT_MAX: u32 = 1_000_000;
@@ -143,9 +143,9 @@ impl Topology {
         if !by_operator && failed >= self.settings.failures_at_once_max {
             return Err(Refused::TooManyFailures { failed });
         }
-        // Who was to go anyway goes without being waited for, unless it may have to come back with a last copy.
+        // Who was to go anyway goes without being waited for, unless it may have to come back with what it has.
         let next = match state {
-            NodeState::Leaving if self.check_copies(id).is_ok() => NodeState::Removing,
+            NodeState::Leaving if self.can_do_without(id) => NodeState::Removing,
             _ => NodeState::PermanentlyFailed,
         };
         self.set_state(id, next);
@@ -271,6 +271,15 @@ impl Topology {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Whether all that the node holds can be made anew from the others, and lacks nothing that was acknowledged.
+    fn can_do_without(&self, id: NodeId) -> bool {
+        let is_source = |one: &&Replica| one.node != id && !one.rebuilding && self.lives(one.node);
+        let mut held = self.partitions.iter().filter(|at| at.replica(id).is_some());
+        held.all(|at| {
+            at.replicas.iter().filter(is_source).count() >= meets_quorum(at.replicas.len())
+        })
     }
 
     /// INVARIANT topology-21: nobody goes who holds what nobody else does.
