@@ -29,7 +29,9 @@ impl World {
 
     pub(super) fn check_audited(&mut self, at: usize, found: &Audited) {
         self.report.audited += 1;
-        if found.disputed > 0 || found.mended > 0 && self.report.spoiled == 0 {
+        // What has expired by a wrong clock lives again once that is taken back, at the replicas that still have it.
+        let revives = self.mix.has_ttls() && self.members.iter().any(|one| one.was_far_ahead);
+        if found.disputed > 0 || found.mended > 0 && self.report.spoiled == 0 && !revives {
             let what = format!("n{at} does not hold what it has seen: {found:?}");
             self.broken.get_or_insert((12, what));
         }

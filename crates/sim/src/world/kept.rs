@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_node::{
-    ClusterInput, Consistency, KeyReply, Node, NodeError, Outcome, Policy, Put, Reply, Request,
-    Step,
+    ClusterInput, Consistency, KeyReply, Node, NodeError, Outcome, Policy, Put, ReplicasWhy, Reply,
+    Request, Step,
 };
+use ringwood_protocol::coordinator::write;
 use ringwood_types::Incarnation;
 
 use super::{Drive, World};
@@ -205,8 +206,12 @@ pub(super) fn name(key: u64) -> Bytes {
 }
 
 pub(super) fn told(error: &NodeError) -> Told {
+    let contended = ReplicasWhy::Write(write::Why::Contended);
     match error.outcome() {
         Outcome::NotApplied => Told::NotApplied,
+        _ if matches!(error, NodeError::Replicas(error) if error.why == contended) => {
+            Told::Contended
+        }
         Outcome::Applied | Outcome::Unknown => Told::Unknown,
     }
 }
