@@ -7,6 +7,7 @@ mod cluster;
 mod epochs;
 mod expiring;
 mod faults;
+mod group;
 mod held;
 mod kept;
 mod minting;

@@ -3,11 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use ringwood_node::{
-    BatchItem, DEFAULT_NAMESPACE, GroupRequest, Node, NodeError, PeerRequest, Reply, Request,
-    WriteGroup,
-};
-use ringwood_types::{Dot, Hlc, Routing, Version};
+use ringwood_node::{BatchItem, DEFAULT_NAMESPACE, Node, NodeError, Reply, Request};
+use ringwood_types::Routing;
 
 use super::held::held;
 use super::kept::told;
@@ -125,33 +122,4 @@ impl World {
             self.broken.get_or_insert((24, what));
         }
     }
-}
-
-/// What a question has a replica store together.
-pub(super) fn stored(asked: &PeerRequest) -> Option<Group> {
-    let PeerRequest::Group(GroupRequest {
-        partition,
-        writes,
-        request: WriteGroup::Store { last },
-        ..
-    }) = asked
-    else {
-        return None;
-    };
-    let keys = writes.iter().map(|(key, _)| key_of(key));
-    Some((
-        *partition,
-        keys.zip(in_a_row(*last, writes.len())).collect(),
-    ))
-}
-
-/// The versions of writes that were minted together.
-pub(super) fn in_a_row(last: Version, count: usize) -> impl Iterator<Item = Version> {
-    (0..count as u64).rev().map(move |before| Version {
-        time: Hlc::from_bits(last.time.to_bits() - before),
-        dot: Dot {
-            counter: last.dot.counter - before,
-            ..last.dot
-        },
-    })
 }

@@ -7,7 +7,7 @@ use ringwood_protocol::causality::Path;
 use ringwood_types::{Clock, Incarnation, Object, PartitionId, RecordHead, Routing, Version};
 use ringwood_wire::Encoded;
 
-use super::batches::stored;
+use super::group::stored;
 use super::{NAMESPACE, World, key_name};
 use crate::history::{Kind, Told};
 

@@ -5,7 +5,7 @@ use ringwood_node::{
 };
 use ringwood_types::{Hlc, Routing, Version};
 
-use super::batches::in_a_row;
+use super::group::in_a_row;
 use super::{World, key_name};
 use crate::history::OpId;
 use crate::member::{CallId, wall};

@@ -14,7 +14,7 @@ use ringwood_protocol::coordinator::{Failure, Level, Nodes, Standing, read, writ
 use ringwood_protocol::coordinator::{Read, Write};
 use ringwood_types::{Epoch, Hlc, NodeId, PartitionId, RecordHead, Routing, Version};
 
-use super::{Call, Drive, Event, Message, NAMESPACE, Running, World, batches, key_name, key_of};
+use super::{Call, Drive, Event, Message, NAMESPACE, Running, World, group, key_name, key_of};
 use crate::client;
 use crate::history::{Kind, OpId, Page, Terms, Told};
 use crate::member::CallId;
@@ -150,7 +150,7 @@ impl World {
         self.next_call += 1;
         let call = CallId(self.next_call);
         self.note_minting(call, op, &request);
-        let stores = batches::stored(&request);
+        let stores = group::stored(&request);
         #[cfg(feature = "plant")]
         let request = self.planted_question(op, request);
         self.calls.insert(
