@@ -2,12 +2,14 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
 use ringwood_node::{Cluster, ConflictPolicy, Namespace, NodeError, Policy, PolicyChange};
 use ringwood_protocol::topology::{Command, Settings};
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
 use utoipa::ToSchema;
 
 use crate::app::{App, FullResponse};
@@ -210,11 +212,21 @@ async fn make_for_all(
     };
     match make(call, name.to_owned(), policy).await {
         // Somebody else was faster.
-        Err(problem) if problem.code == Code::NamespaceExists => {
-            Ok(call.app.node.namespace(name)?)
-        }
+        Err(problem) if problem.code == Code::NamespaceExists => until_known(call, name).await,
         made => made,
     }
+}
+
+/// A namespace that the cluster has decided on: the node makes its own a moment later.
+async fn until_known(call: &Call<'_>, name: &str) -> Result<Arc<Namespace>> {
+    const LOOK: Duration = Duration::from_millis(5);
+    while Instant::now() < call.deadline.until {
+        match call.app.node.namespace(name) {
+            Err(NodeError::NoSuchNamespace { .. }) => sleep(LOOK).await,
+            known => return Ok(known?),
+        }
+    }
+    Err(NodeError::NoView.into())
 }
 
 async fn make(call: &Call<'_>, name: String, policy: Policy) -> Result<Arc<Namespace>> {

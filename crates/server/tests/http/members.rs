@@ -193,6 +193,26 @@ async fn a_member_that_does_not_lead_lets_in_and_shows_what_it_had_decided() {
     Whole::start("n3", Some(&second)).await;
 }
 
+/// All but one are told that the namespace is there, and may hear that before their node has it.
+#[tokio::test]
+async fn the_first_counts_of_a_cluster_may_come_together() {
+    let one = Whole::start("n1", None).await;
+    let counts = [(); 32].map(|()| {
+        let address = one.address;
+        tokio::spawn(async move {
+            let mut client = Client::connect(address).await;
+            let body = json!({ "by": 1 });
+            client
+                .json("POST", "/v1/counters/first", &body)
+                .await
+                .status
+        })
+    });
+    for count in counts {
+        assert_eq!(count.await.unwrap(), 200);
+    }
+}
+
 #[tokio::test]
 async fn peers_5_a_member_stops_once_another_has_met_a_later_start_of_it() {
     let first = Whole::start("n1", None).await;
