@@ -2,7 +2,8 @@
 //! be. All others learn.
 //!
 //! # Invariants
-//! - `voters-1`: on the way from one number to the next there is no even one: two voters stop when either dies.
+//! - `voters-1`: the group grows and shrinks by two: two voters stop when either dies. Their number is even only behind
+//!   one that was removed or is taken in anew, or that has left a group of five without a successor.
 //! - `voters-2`: three stay three until one leaves or is removed. One that was given up may come back, and be the second
 //!   of a majority.
 
