@@ -176,17 +176,21 @@ pub(crate) async fn get(call: Call<'_>) -> Result<FullResponse> {
 
 /// The namespace that a route names, or the one that is there for all, with the name of what it keeps (`kind`): where
 /// that is missing, it is made for whoever `writes`. `None`: nobody has yet.
+///
+/// In a cluster it is made for readers too. Others may have written there, of which this node has not heard: only those
+/// who decide can say, and once it is there its replicas are asked.
 pub(crate) async fn of_kind(
     call: &Call<'_>,
     kind: &str,
     conflicts: ConflictPolicy,
     writes: bool,
 ) -> Result<Option<Arc<Namespace>>> {
+    let is_alone = call.app.member.get().is_none();
     let namespace = match call.route.namespace {
         Some(_) => call.app.namespace(&call.route)?,
         None => match call.app.node.namespace(kind) {
             Ok(namespace) => namespace,
-            Err(NodeError::NoSuchNamespace { .. }) if !writes => return Ok(None),
+            Err(NodeError::NoSuchNamespace { .. }) if is_alone && !writes => return Ok(None),
             Err(NodeError::NoSuchNamespace { .. }) => make_for_all(call, kind, conflicts).await?,
             Err(error) => return Err(error.into()),
         },

@@ -299,6 +299,16 @@ async fn what_nobody_decides_in_time_may_still_be_decided() {
     assert_eq!(refused.refusal(), undecided);
 }
 
+/// Others may have made the namespace and written to it, of which a node that is cut off does not hear.
+#[tokio::test]
+async fn a_node_that_hears_nothing_does_not_say_that_sets_and_counters_are_missing() {
+    let second = leaderless().await;
+    let mut client = Client::connect(second.address).await;
+    for path in ["/v1/sets/key", "/v1/counters/key"] {
+        assert_eq!(client.get(path).await.code(), "CLUSTER_UNDECIDED");
+    }
+}
+
 #[tokio::test]
 async fn cancel_tells_its_outcome() {
     let first = Whole::start("n1", None).await;
