@@ -79,6 +79,11 @@ pub(crate) enum FileKind {
 }
 
 impl FileKind {
+    /// What the file at a path is.
+    pub(crate) fn of(path: &Path) -> Option<Self> {
+        Self::parse(path.file_name()?.to_str()?)
+    }
+
     /// What a name stands for; `None`: not ours, to be left alone.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let number = |digits: &str| {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ringwood_env::Clock;
 
 use crate::compaction::{CompactionKind, CompactionPlan, InProgress, ManualCompaction, ManualStep};
-use crate::error::{Error, Result};
+use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileKind;
 use crate::jobs::{Job, ManualJob, MarkKind, Marks, Role, Sealed, Work, WorkKind};
 use crate::keyspaces::OpenKeyspace;
@@ -345,16 +345,28 @@ impl Store {
 
 /// A compaction that met a damaged table or value log would meet it again and again.
 fn set_damaged_table_aside(marks: &mut Marks, work: &Work, error: &Error) {
-    let (Work::Compact(keyspace, plan), Error::Corruption(damage)) = (work, error) else {
+    let (Work::Compact(keyspace, plan), Some(damage)) = (work, damage_to_avoid(error)) else {
         return;
     };
-    let name = damage.file.file_name().unwrap_or_default();
-    if let Some(FileKind::Table(number) | FileKind::ValueLog(number)) =
-        FileKind::parse(&name.to_string_lossy())
+    if let Some(FileKind::Table(number) | FileKind::ValueLog(number)) = FileKind::of(&damage.file)
         && (plan.drained.contains(number) || plan.tables().any(|table| table.number == number))
         && let Some(running) = marks.compacting.get_mut(&keyspace.id)
     {
         tracing::error!(%damage, "a damaged file is set aside; repair salvages what is intact");
-        running.set_aside(number, damage.clone());
+        running.set_aside(number, damage);
+    }
+}
+
+/// A table that the disk does not read is tried again, as nothing goes on without it. Values can stay where they are.
+fn damage_to_avoid(error: &Error) -> Option<Corruption> {
+    match error {
+        Error::Corruption(damage) => Some(damage.clone()),
+        Error::Io {
+            operation: "read",
+            path,
+            ..
+        } => matches!(FileKind::of(path), Some(FileKind::ValueLog(_)))
+            .then(|| Corruption::new(path, 0, CorruptionKind::Unreadable)),
+        _ => None,
     }
 }

@@ -8,9 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringwood_env::{Disk, FaultyDisk, ManualClock};
+use ringwood_env::faulty::BadSector;
+use ringwood_env::{Disk, FaultPlan, FaultyDisk, ManualClock};
 use ringwood_lsm::Durability::{Buffered, Synced};
-use ringwood_lsm::{Compression, Db, Error, Keyspace, KeyspaceOptions, Options};
+use ringwood_lsm::{Compression, CorruptionKind, Db, Error, Keyspace, KeyspaceOptions, Options};
 use store_kit::options;
 
 const TABLE_LEN: u64 = 64 << 10;
@@ -251,4 +252,35 @@ fn space_3_deletes_on_a_full_disk_gather_no_values() {
     work(&db);
     assert_eq!(db.statistics().keyspaces[0].l0_sublevels, 0);
     assert_eq!(files(&disk, ".vlog"), before);
+}
+
+/// Writes keys around that of the first flush, until its value would be gathered; how many jobs have failed.
+fn write_around(db: &Db, data: &Keyspace) -> u64 {
+    for _ in 0..8 {
+        for i in 0..50 {
+            data.put(&key(2 * i), &LONG, Buffered).unwrap();
+        }
+        db.flush().unwrap();
+        for job in std::iter::from_fn(|| db.next_job()).take(50) {
+            let _ = db.run(job);
+        }
+    }
+    db.statistics().job_failures
+}
+
+#[test]
+fn a_bad_sector_in_a_value_log_stops_no_compaction() {
+    let disk = FaultyDisk::new(1);
+    let (db, data) = open(options(&disk));
+    data.put(&key(55), &LONG, Synced).unwrap();
+    db.flush().unwrap();
+    let path = files(&disk, ".vlog")[0][1..].to_owned();
+    disk.set_plan(FaultPlan {
+        bad_sectors: vec![BadSector { path, offset: 0 }],
+        ..FaultPlan::default()
+    });
+    assert_eq!(write_around(&db, &data), 1);
+    assert!(matches!(data.get(&key(55)), Err(Error::Io { .. })));
+    let damage = db.statistics().damaged_tables.remove(0);
+    assert_eq!(damage.kind, CorruptionKind::Unreadable);
 }
