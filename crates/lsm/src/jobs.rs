@@ -13,7 +13,7 @@ use crate::batch::KeyspaceNumber;
 use crate::compaction::{CompactionPlan, InProgress, JobId};
 use crate::error::{Corruption, Error, Result};
 use crate::key::SeqNo;
-use crate::keyspaces::OpenKeyspace;
+use crate::keyspaces::{Keyspaces, OpenKeyspace};
 use crate::locks::lock;
 use crate::view::LoggedMemtable;
 
@@ -155,13 +155,20 @@ impl Marks {
     }
 
     /// What keeps memtables or tables from being written out, as far as it is known.
-    fn failing(&self) -> Option<Error> {
-        let failing = self.failing.iter();
-        let mut failing = failing.filter(|kind| **kind != WorkKind::Other);
+    fn failing(&self, keyspaces: &Keyspaces) -> Option<Error> {
+        let mut failing = self.failing.iter().filter(|kind| match kind {
+            WorkKind::Flush(id) | WorkKind::Compact(id) => keyspaces.contains(*id),
+            WorkKind::Other => false,
+        });
         let failed = failing.find_map(|kind| self.failures.get(kind));
         let damage = || {
-            let mut damaged = self.compacting.values().flat_map(InProgress::damaged);
-            damaged.next().cloned().map(Error::from)
+            let mut left = self
+                .compacting
+                .iter()
+                .filter(|(id, _)| keyspaces.contains(**id));
+            left.find_map(|(_, running)| running.obstacle())
+                .cloned()
+                .map(Error::from)
         };
         failed.map(|(_, error)| error.clone()).or_else(damage)
     }
@@ -226,9 +233,9 @@ impl Jobs {
         self.changed.notify_all();
     }
 
-    /// Why memtables or tables that wait are not written out, if it is known.
-    pub(crate) fn failing(&self) -> Option<Error> {
-        self.lock().failing()
+    /// Why memtables or tables of these keyspaces are not written out, if it is known.
+    pub(crate) fn failing(&self, keyspaces: &Keyspaces) -> Option<Error> {
+        self.lock().failing(keyspaces)
     }
 
     /// A job, marked as being done.

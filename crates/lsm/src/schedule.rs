@@ -142,12 +142,10 @@ impl Store {
         let view = keyspace.view();
         match self.picker(keyspace, &view.version, running).manual(wish) {
             ManualStep::Run(plan) => ManualJob::Run(self.compaction_job(keyspace, plan, running)),
-            ManualStep::Wait if running.plans().next().is_none() => {
-                match running.damaged().next() {
-                    Some(damage) => ManualJob::Damaged(damage.clone()),
-                    None => ManualJob::WaitFor(self.jobs.ended() + 1),
-                }
-            }
+            ManualStep::Wait if running.plans().next().is_none() => match running.obstacle() {
+                Some(damage) => ManualJob::Damaged(damage.clone()),
+                None => ManualJob::WaitFor(self.jobs.ended() + 1),
+            },
             ManualStep::Wait => ManualJob::WaitFor(self.jobs.ended() + 1),
             ManualStep::Done => ManualJob::Done,
         }

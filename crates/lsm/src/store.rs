@@ -121,7 +121,7 @@ impl Store {
             return None;
         }
         // INVARIANT space-3: work that would not fit is not begun, and so does not fail.
-        let Some(cause) = self.jobs.failing() else {
+        let Some(cause) = self.jobs.failing(&self.contents.keyspaces) else {
             return self.limits.space.is_short().then(|| self.disk_full());
         };
         Some(Error::Blocked {

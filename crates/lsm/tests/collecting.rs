@@ -11,7 +11,9 @@ use std::time::Duration;
 use ringwood_env::faulty::BadSector;
 use ringwood_env::{Disk, FaultPlan, FaultyDisk, ManualClock};
 use ringwood_lsm::Durability::{Buffered, Synced};
-use ringwood_lsm::{Compression, CorruptionKind, Db, Error, Keyspace, KeyspaceOptions, Options};
+use ringwood_lsm::{
+    Batch, Compression, CorruptionKind, Db, Error, Keyspace, KeyspaceOptions, Options,
+};
 use store_kit::options;
 
 const TABLE_LEN: u64 = 64 << 10;
@@ -283,4 +285,29 @@ fn a_bad_sector_in_a_value_log_stops_no_compaction() {
     assert!(matches!(data.get(&key(55)), Err(Error::Io { .. })));
     let damage = db.statistics().damaged_tables.remove(0);
     assert_eq!(damage.kind, CorruptionKind::Unreadable);
+}
+
+#[test]
+fn stopped_writers_are_not_told_of_damage_that_is_not_in_their_way() {
+    let told = [".vlog", ".sst"].map(|damaged| {
+        let (disk, clock) = (FaultyDisk::new(1), Arc::new(ManualClock::new(1_000_000)));
+        let (db, data) = open(store_kit::options_by(&disk, &clock));
+        data.put(&key(55), &LONG, Synced).unwrap();
+        db.flush().unwrap();
+        assert!(disk.remove(&files(&disk, damaged)[0]));
+        assert!(write_around(&db, &data) > 0);
+        if damaged == ".sst" {
+            db.drop_keyspace("data").unwrap();
+        }
+        let busy = db.create_keyspace("busy", KeyspaceOptions::default());
+        let busy = busy.unwrap();
+        while busy.put(b"hot", b"v", Buffered).is_ok() {
+            db.flush().unwrap();
+        }
+        clock.advance(Duration::from_secs(60));
+        let mut batch = Batch::new();
+        batch.put(busy.id(), b"hot", b"v").unwrap();
+        db.submit(&batch, Buffered).unwrap_err()
+    });
+    assert!(matches!(told, [Error::Stalled, Error::Stalled]), "{told:?}");
 }

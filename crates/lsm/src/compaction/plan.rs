@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::compaction::output::Part;
 use crate::error::Corruption;
-use crate::files::FileNumber;
+use crate::files::{FileKind, FileNumber};
 use crate::manifest::{LEVELS, Table, Version, end_of};
 use crate::sstable::References;
 
@@ -295,9 +295,15 @@ impl InProgress {
         }
     }
 
-    /// Damage of the tables that are set aside.
+    /// Damage of the files that are set aside.
     pub(crate) fn damaged(&self) -> impl Iterator<Item = &Corruption> {
         self.damaged.values()
+    }
+
+    /// Damage that keeps compactions from being done: that of a table. They pass a value log by.
+    pub(crate) fn obstacle(&self) -> Option<&Corruption> {
+        self.damaged()
+            .find(|damage| matches!(FileKind::of(&damage.file), Some(FileKind::Table(_))))
     }
 
     /// Bytes of a level that running compactions take elsewhere.
