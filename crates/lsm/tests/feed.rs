@@ -13,7 +13,8 @@ use ringwood_env::faulty::{Class, Delay};
 use ringwood_env::{CrashMode, Disk, FaultPlan, FaultyDisk, OpenMode, SeededRandom};
 use ringwood_lsm::Durability::{Buffered, Synced};
 use ringwood_lsm::{
-    ChangeFeed, Db, Error, Keyspace, KeyspaceOptions, Operation, Options, ReadOptions, SeqNo,
+    ChangeFeed, Db, Durability, Error, Keyspace, KeyspaceOptions, Operation, Options, ReadOptions,
+    SeqNo,
 };
 use store_kit::{after_a_crash, key, options};
 
@@ -483,4 +484,36 @@ fn older_log_may_go_while_a_feed_reads_it() {
     });
     assert_eq!(db.changes(SeqNo::new(99)).poll().unwrap().len(), 1);
     assert_eq!(db.statistics().flushes, 1);
+}
+
+/// A store whose last changes were to a keyspace that is dropped, and whose log has given its room back; after a crash.
+/// With the number of the last of them.
+fn dropped_and_given_back(durability: Durability, log_len_kept: u64) -> (Db, Keyspace, SeqNo) {
+    let disk = FaultyDisk::new(1);
+    let options = |disk| Options {
+        log_segment_len: 4 << 20,
+        ..keeping(disk, log_len_kept)
+    };
+    let (db, data) = open(options(&disk));
+    let mut last = SeqNo::ZERO;
+    for i in 0..200 {
+        last = data.put(&key(i), &LONG, durability).unwrap();
+    }
+    db.drop_keyspace("data").unwrap();
+    work(&db);
+    db.sync().unwrap();
+    assert_eq!(db.synced(), last);
+    let left = after_a_crash(&disk);
+    let (db, data) = open(options(&left));
+    (db, data, last)
+}
+
+#[test]
+fn the_last_change_is_not_forgotten_with_the_log_of_a_dropped_keyspace() {
+    for durability in [Synced, Buffered] {
+        let (db, data, last) = dropped_and_given_back(durability, 0);
+        assert_eq!(db.open_report().last_change, last);
+        data.put(b"k", b"v", Synced).unwrap();
+        assert_eq!(db.changes(last).poll().unwrap().len(), 1);
+    }
 }

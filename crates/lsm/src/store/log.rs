@@ -136,9 +136,12 @@ impl Store {
     /// Edits that give up the logs below `needed`, but for what feeds may want.
     pub(crate) fn releasing_logs(&self, manifest: &Manifest, needed: FileNumber) -> Vec<Edit> {
         let segments = lock(&self.log.segments);
-        manifest
+        let mut edits = manifest
             .state()
-            .releasing_logs(needed, self.log_len_kept(), |log| segments.end_of(log))
+            .releasing_logs(needed, self.log_len_kept(), |log| segments.end_of(log));
+        // No table says how far they went where their last changes were to a keyspace that is dropped.
+        edits.extend(segments.last_seq_below(needed).map(Edit::LastSeq));
+        edits
     }
 
     /// INVARIANT space-2.

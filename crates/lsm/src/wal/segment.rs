@@ -27,6 +27,7 @@ use super::format::{
 };
 use crate::error::{Error, Result};
 use crate::files::{FileNumber, SYNCED_EVERY, log_path};
+use crate::key::SeqNo;
 use crate::options::Durability;
 
 /// Length of a store's first segment, and the shortest where longer ones are allowed.
@@ -197,6 +198,8 @@ pub(crate) struct SegmentPool {
     /// Of every segment that may be live.
     lens: BTreeMap<FileNumber, u64>,
     ends: BTreeMap<FileNumber, u64>,
+    /// The last change up to the end of each that was left since the store was opened.
+    last_seqs: BTreeMap<FileNumber, SeqNo>,
     spare: Option<Segment>,
     preparing: bool,
 }
@@ -222,6 +225,7 @@ impl SegmentPool {
             obsolete: VecDeque::new(),
             lens: BTreeMap::new(),
             ends: BTreeMap::new(),
+            last_seqs: BTreeMap::new(),
             spare: None,
             preparing: false,
         }
@@ -266,10 +270,24 @@ impl SegmentPool {
         self.ends.get(&number).copied()
     }
 
+    /// Notes the last change before the log goes on behind a segment.
+    pub(crate) fn note_last_seq(&mut self, number: FileNumber, last: SeqNo) {
+        self.last_seqs.insert(number, last);
+    }
+
+    /// The last change of the segments below `number`, as far as it was noted.
+    pub(crate) fn last_seq_below(&self, number: FileNumber) -> Option<SeqNo> {
+        self.last_seqs
+            .range(..number)
+            .next_back()
+            .map(|(_, last)| *last)
+    }
+
     /// Forgets a segment that is not live any more.
     pub(crate) fn forget(&mut self, number: FileNumber) {
         self.lens.remove(&number);
         self.ends.remove(&number);
+        self.last_seqs.remove(&number);
     }
 
     /// Says what the groups to come are likely to ask for.

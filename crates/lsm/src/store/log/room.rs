@@ -8,6 +8,7 @@ use ringwood_env::Clock;
 use crate::commit::Token;
 use crate::error::{Error, Result};
 use crate::files::{self, FileNumber};
+use crate::key::SeqNo;
 use crate::keyspaces::OpenKeyspace;
 use crate::locks::lock;
 use crate::manifest::Edit;
@@ -257,6 +258,10 @@ impl Store {
         let previous = log.has_begun().then(|| log.number());
         // ORDER: before a flush can see that the segment was left.
         lock(&self.log.segments).note_end(log.position());
+        if let Some(previous) = previous {
+            let last = SeqNo::new(log.next_seq().get() - 1);
+            lock(&self.log.segments).note_last_seq(previous, last);
+        }
         log.rotate(segment)?;
         self.log
             .current
