@@ -517,3 +517,10 @@ fn the_last_change_is_not_forgotten_with_the_log_of_a_dropped_keyspace() {
         assert_eq!(db.changes(last).poll().unwrap().len(), 1);
     }
 }
+
+#[test]
+fn log_that_is_kept_is_whole_though_no_flush_has_synced_it() {
+    let (db, data, _) = dropped_and_given_back(Buffered, u64::MAX);
+    data.put(b"k", b"v", Synced).unwrap();
+    assert_eq!(db.changes(SeqNo::ZERO).poll().unwrap().len(), 201);
+}

@@ -133,6 +133,10 @@ impl Store {
         if self.has_unflushed() {
             return Ok(()); // freed when that is written out
         }
+        // No flush has synced what was written to a keyspace that is dropped, and nothing will once it is given up.
+        if self.log_len_kept() > 0 {
+            self.sync_log()?;
+        }
         self.release_logs(self.first_needed_log(&[]), &[])
     }
 
