@@ -9,7 +9,7 @@ use std::ops::Bound::Unbounded;
 use std::path::Path;
 
 use ringwood_env::faulty::{Class, Failure, Fault};
-use ringwood_env::{Disk, FaultPlan, FaultyDisk, OpenMode, SeededRandom};
+use ringwood_env::{CrashMode, Disk, FaultPlan, FaultyDisk, OpenMode, SeededRandom};
 use ringwood_lsm::{
     Compression, Db, Durability, Error, Keyspace, KeyspaceOptions, KeyspaceStatistics, Options,
     ReadOptions, ValueLogOptions, repair, verify,
@@ -332,4 +332,24 @@ fn garbage_does_not_hide_from_a_checkpoint_that_a_log_was_cut() {
     bytes.pop();
     store.disk.write_file(&log, bytes);
     assert!(store.db.checkpoint("/copy".as_ref()).is_err());
+}
+
+#[test]
+fn a_repair_takes_no_flush_for_done_whose_value_log_a_crash_has_taken() {
+    for (call, seed) in (1..10).flat_map(|call| (0..40).map(move |seed| (call, seed))) {
+        let store = Store::new(SEPARATED);
+        let synced = store.data.put(b"k", &value(0, 0), Durability::Synced);
+        synced.unwrap();
+        store.disk.set_plan(FaultPlan::crash_at(call));
+        let _ = store.db.flush();
+        let left = store.disk.image(seed);
+        left.crash(CrashMode::Subset);
+        for path in left.paths().iter().filter(|path| path.contains("MANIFEST")) {
+            left.remove(path);
+        }
+        repair(&store_kit::options(&left)).unwrap();
+        let db = Db::open(store_kit::options(&left)).unwrap();
+        let data = db.keyspace(&db.keyspaces()[0]).unwrap();
+        assert!(data.get(b"k").unwrap().is_some(), "{call}, seed {seed}");
+    }
 }

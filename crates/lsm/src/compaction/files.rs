@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ringwood_env::{Disk, UnixMillis};
 
 use super::output::{NewTable, NewTables};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::files::{DataFile, FileNumber};
 use crate::key::InternalKey;
 use crate::range_tombstone::RangeTombstone;
@@ -44,6 +44,12 @@ impl<N: FnMut() -> FileNumber> TableFiles<N> {
     pub(super) fn create_value_log(&mut self) -> Result<ValueLogWriter> {
         let (number, path) = self.name(DataFile::ValueLog);
         ValueLogWriter::create(&*self.disk, &path, number, self.options.compression)
+    }
+
+    /// Makes the names of the files durable that were made so far.
+    pub(super) fn sync_names(&self) -> Result<()> {
+        let synced = self.disk.sync_dir(&self.directory);
+        synced.map_err(|error| Error::io("sync", &self.directory, error))
     }
 
     fn name(&mut self, kind: fn(FileNumber) -> DataFile) -> (FileNumber, PathBuf) {

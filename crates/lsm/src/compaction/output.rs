@@ -114,7 +114,7 @@ pub(crate) trait NewTables {
         0
     }
 
-    /// Writes the rest of the value logs and syncs.
+    /// Writes the rest of the value logs, and syncs them and their names.
     fn finish_values(&mut self) -> Result<Vec<ValueLogMeta>> {
         Ok(Vec::new())
     }

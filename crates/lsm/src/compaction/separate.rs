@@ -127,6 +127,9 @@ impl<N: FnMut() -> FileNumber> NewTables for Separating<N> {
 
     fn finish_values(&mut self) -> Result<Vec<ValueLogMeta>> {
         self.finish_log()?;
+        if !self.full.is_empty() {
+            self.files.sync_names()?;
+        }
         Ok(std::mem::take(&mut self.full))
     }
 
