@@ -311,3 +311,19 @@ fn stopped_writers_are_not_told_of_damage_that_is_not_in_their_way() {
     });
     assert!(matches!(told, [Error::Stalled, Error::Stalled]), "{told:?}");
 }
+
+#[test]
+fn a_job_that_would_move_values_of_a_dropped_keyspace_finds_no_damage() {
+    let (db, data) = open(options(&FaultyDisk::new(1)));
+    for keys in [55..56, 0..100, 0..100, 0..100] {
+        for i in keys.step_by(2) {
+            data.put(&key(i), &LONG, Buffered).unwrap();
+        }
+        db.flush().unwrap();
+    }
+    let jobs: Vec<_> = std::iter::from_fn(|| db.next_job()).collect();
+    db.drop_keyspace("data").unwrap();
+    for job in jobs {
+        db.run(job).unwrap();
+    }
+}
