@@ -164,7 +164,7 @@ pub(crate) fn open(
     report.is_set_back = lock
         .noted()
         .is_some_and(|noted| noted > report.last_change.get());
-    let next_seq = next_seq(report.last_change, &recovered);
+    let next_seq = next_seq(&options, report.last_change, &recovered);
     if time == TimeSource::Store {
         clock.raise(report.known_time);
         warn_of_time(&options, report.known_time);
@@ -724,11 +724,12 @@ fn seal_full_memtables(keyspaces: &Keyspaces, memtable_len: usize, budget: &Arc<
     }
 }
 
-/// INVARIANT recovery-2.
-fn next_seq(last: SeqNo, recovered: &Recovered) -> SeqNo {
+/// INVARIANT recovery-2. Who only reads does not leap: nothing would note it, and a power cut may still shorten the log.
+/// Then a writer would issue the number of its snapshots for another change.
+fn next_seq(options: &Options, last: SeqNo, recovered: &Recovered) -> SeqNo {
     let next = last.plus(1);
     let anything_lost = recovered.end.is_some() && !recovered.clean_close;
-    if anything_lost {
+    if anything_lost && !options.read_only {
         next.plus(SEQ_GAP)
     } else {
         next

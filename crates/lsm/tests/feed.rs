@@ -524,3 +524,30 @@ fn log_that_is_kept_is_whole_though_no_flush_has_synced_it() {
     data.put(b"k", b"v", Synced).unwrap();
     assert_eq!(db.changes(SeqNo::ZERO).poll().unwrap().len(), 201);
 }
+
+#[test]
+fn feed_1_a_snapshot_of_a_store_that_is_only_read_is_no_moment_of_later_writes() {
+    let disk = FaultyDisk::new(1);
+    let (_db, data) = open(keeping(&disk, u64::MAX));
+    data.put(b"synced", b"", Synced).unwrap();
+    data.put(b"taken back", &LONG, Buffered).unwrap();
+    let killed = disk.image(0);
+    let (reader, data) = open(Options {
+        read_only: true,
+        ..options(&killed)
+    });
+    let mut copy = copy_of(&data);
+    let position = reader.changes(reader.snapshot().seq()).position();
+
+    let (db, data) = open(keeping(&after_a_crash(&killed), u64::MAX));
+    data.put(b"passed over", b"", Synced).unwrap();
+    data.put(b"z", b"", Synced).unwrap();
+    let followed = follow(&mut db.resume_changes(position).unwrap(), &mut copy);
+    assert!(
+        matches!(followed, Err(Error::ChangesGone { .. })),
+        "{followed:?}, with {:?}",
+        copy.keys()
+            .map(|key| key.escape_ascii().to_string())
+            .collect::<Vec<_>>()
+    );
+}
