@@ -244,7 +244,8 @@ impl Db {
         )
     }
 
-    /// Goes on where an earlier feed stood, also before a restart.
+    /// Goes on where an earlier feed stood, also before a restart. Where the store's files were replaced by an older copy, that
+    /// is told only if it has not come as far again: resume before writing, or heed [`OpenReport::is_set_back`].
     ///
     /// # Errors
     /// [`Error::ChangesGone`]: that feed was of another store, or this one was repaired or restored from a checkpoint.

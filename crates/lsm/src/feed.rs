@@ -81,6 +81,8 @@ pub struct ChangeFeed {
     place: Place,
     /// The last change before the store was opened.
     recovered: SeqNo,
+    /// Whether it began ahead of the store: what comes to have that number is not what the follower has seen.
+    began_ahead: bool,
 }
 
 /// How far a feed has come.
@@ -105,6 +107,7 @@ impl ChangeFeed {
     pub(crate) fn new(store: Arc<Store>, after: SeqNo, recovered: SeqNo) -> Self {
         let identity = store.manifest().state().identity;
         Self {
+            began_ahead: after > store.commit.published(),
             store,
             identity,
             place: Place { after, log: None },
@@ -162,10 +165,10 @@ impl ChangeFeed {
         if commit.is_closed() {
             return Err(Error::Closed);
         }
-        let published = commit.published();
-        if after > published {
+        if self.began_ahead {
             return Err(self.gone());
         }
+        let published = commit.published();
         if (commit.synced()..published).contains(&after) && !self.store.options.read_only {
             self.store.sync()?;
         }

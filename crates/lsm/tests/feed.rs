@@ -551,3 +551,23 @@ fn feed_1_a_snapshot_of_a_store_that_is_only_read_is_no_moment_of_later_writes()
             .collect::<Vec<_>>()
     );
 }
+
+#[test]
+fn feed_1_a_feed_from_ahead_of_the_store_does_not_begin_once_that_has_caught_up() {
+    let disk = FaultyDisk::new(1);
+    open(keeping(&disk, u64::MAX)).0.close().unwrap();
+    let older = disk.image(0);
+    let (db, data) = open(keeping(&disk, u64::MAX));
+    let undone = data.put(b"undone", b"", Synced).unwrap();
+    let position = db.changes(undone).position();
+
+    let (db, data) = open(keeping(&older, u64::MAX));
+    let mut feed = db.resume_changes(position).unwrap();
+    data.put(b"passed over", b"", Synced).unwrap();
+    data.put(b"z", b"", Synced).unwrap();
+    let polled = feed.poll();
+    assert!(
+        matches!(polled, Err(Error::ChangesGone { .. })),
+        "{polled:?}"
+    );
+}
