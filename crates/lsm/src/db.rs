@@ -316,7 +316,8 @@ impl Db {
     /// Reads and checks everything the store has on the disk, while it is in use.
     ///
     /// # Errors
-    /// [`Error::Io`] where not even the directory can be read. Damage is no error: it is in the report.
+    /// [`Error::Io`] where not even the directory can be read, or a permission or a file descriptor is lacking. Damage is
+    /// no error: it is in the report.
     pub fn verify(&self) -> Result<VerifyReport> {
         self.inner.store.verify()
     }

@@ -4,6 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ringwood_env::is_too_many_files;
+
 use crate::key::SeqNo;
 
 /// Result of an engine operation.
@@ -237,6 +239,12 @@ impl Error {
             path: path.to_owned(),
             source: Arc::new(source),
         }
+    }
+
+    /// Whether a permission or a file descriptor was lacking, which says nothing of the file's bytes.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Io { source, .. }
+            if source.kind() == io::ErrorKind::PermissionDenied || is_too_many_files(source))
     }
 
     /// Whether this is the system saying that no space is left.

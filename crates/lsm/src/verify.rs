@@ -64,7 +64,7 @@ impl VerifyReport {
 ///
 /// # Errors
 /// [`Error::NotFound`], [`Error::Locked`], [`Error::UnsupportedFormat`], and [`Error::Io`] where not
-/// even the directory can be read. Damage is no error: it is in the report.
+/// even the directory can be read, or a permission or a file descriptor is lacking. Damage is no error: it is in the report.
 pub fn verify(options: &Options) -> Result<VerifyReport> {
     let disk = Arc::clone(&options.disk);
     let _lock = recovery::lock_to_read(&*disk, options)?;
@@ -250,6 +250,7 @@ pub(crate) fn levels_are_sound(keyspace: &KeyspaceState) -> bool {
 pub(crate) fn damage_of(error: Error) -> Result<Corruption> {
     match error {
         Error::Corruption(damage) => Ok(damage),
+        error if error.is_refusal() => Err(error),
         Error::Io {
             operation: "read" | "open",
             path,

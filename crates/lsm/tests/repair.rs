@@ -7,6 +7,7 @@ mod store_kit;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringwood_env::faulty::{Class, Failure, Fault, Operation};
 use ringwood_env::{CrashMode, FaultPlan, FaultyDisk, ManualClock};
 use ringwood_lsm::{
     Db, Durability, Error, Keyspace, KeyspaceOptions, RepairReport, repair, verify,
@@ -383,4 +384,29 @@ fn what_verify_has_found_in_the_log_is_shown_until_that_is_written_out() {
     assert_ne!(db.statistics().damaged_tables, []);
     db.flush().unwrap();
     assert_eq!(db.statistics().damaged_tables, []);
+}
+
+#[test]
+fn a_file_that_the_system_will_not_open_is_not_taken_for_damaged() {
+    let (sound, _) = closed_store();
+    for fault in [Fault::TooManyFiles, Fault::Denied] {
+        for ending in [".log", ".sst", ".vlog", "CURRENT"] {
+            for (nth, for_good) in (1..5).flat_map(|nth| [(nth, false), (nth, true)]) {
+                let refusing = || {
+                    let disk = sound.image(0);
+                    let once = Failure::once(Class::Only(Operation::Open), nth, fault).of(ending);
+                    disk.set_plan(FaultPlan::fail(Failure { for_good, ..once }));
+                    options(&disk)
+                };
+                let repaired = repair(&refusing()).map(|report| report.problems);
+                let verified = verify(&refusing()).map(|report| report.problems);
+                for found in [repaired, verified] {
+                    assert!(
+                        matches!(found.as_deref(), Ok([]) | Err(Error::Io { .. })),
+                        "{fault:?} at {ending} {nth}: {found:?}"
+                    );
+                }
+            }
+        }
+    }
 }

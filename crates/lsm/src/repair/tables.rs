@@ -180,7 +180,10 @@ fn identify(
         }
         Err(error) => damage_of(error)?,
     };
-    let salvaged = sstable::salvage(&*bench.disk, &path, number, &mut |_, _| Ok(())).ok();
+    let salvaged = match sstable::salvage(&*bench.disk, &path, number, &mut |_, _| Ok(())) {
+        Err(error) if error.is_refusal() => return Err(error),
+        salvaged => salvaged.ok(),
+    };
     let properties = salvaged.and_then(|salvaged| salvaged.properties);
     let listed = hint.keyspaces.iter().find_map(|(id, keyspace)| {
         let (_, meta) = keyspace.tables.get(&number)?;

@@ -39,7 +39,7 @@ pub(crate) struct Salvaged {
 /// Hands every whole frame of `segments`, which are in order, to `replay`, and returns what is damaged.
 ///
 /// # Errors
-/// [`Error::UnsupportedFormat`], and what `replay` returns. Parts that cannot be read are holes.
+/// [`Error::UnsupportedFormat`], a [refusal](Error::is_refusal), and what `replay` returns. Parts that cannot be read are holes.
 pub(crate) fn salvage(
     disk: &dyn Disk,
     segments: &[LiveSegment],
@@ -54,6 +54,7 @@ pub(crate) fn salvage(
         match SegmentReader::open_cut(disk, segment) {
             Ok(mut reader) => salvage.segment(&mut reader, segment.end, replay)?,
             Err(Error::Corruption(damage)) => salvage.miss(damage.file, 0..0, damage.kind),
+            Err(error) if error.is_refusal() => return Err(error),
             Err(Error::Io { path, .. }) => salvage.miss(path, 0..0, CorruptionKind::Unreadable),
             Err(error) => return Err(error),
         }
