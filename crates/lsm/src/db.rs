@@ -205,7 +205,7 @@ impl Db {
             .delay(&*self.inner.store.clock)
     }
 
-    /// Most bytes a second that flushes and compactions write together, from now on.
+    /// Most bytes a second that flushes and compactions write together, from now on: also for those that wait. 0 counts as 1.
     pub fn set_background_rate(&self, bytes_per_second: Option<u64>) {
         self.inner.store.limits.rate.set_rate(bytes_per_second);
     }

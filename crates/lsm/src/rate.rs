@@ -50,17 +50,16 @@ impl RateLimiter {
         Self {
             clock,
             sleep: Box::new(sleep),
-            state: Mutex::new(State {
-                bytes_per_second,
-                paid_at: Duration::ZERO,
-                flushes_paid_at: Duration::ZERO,
-            }),
+            state: Mutex::new(State::new(bytes_per_second)),
         }
     }
 
-    /// Holds from now on; what was taken before stays as it is, but without a rate nobody waits any more.
+    /// Holds from now on. What is owed at another rate is forgiven: at one that was far too low, that may be days.
     pub(crate) fn set_rate(&self, bytes_per_second: Option<u64>) {
-        self.state().bytes_per_second = bytes_per_second;
+        let mut state = self.state();
+        if state.bytes_per_second != bytes_per_second {
+            *state = State::new(bytes_per_second);
+        }
     }
 
     /// Takes `bytes` and waits as long as that needs, or until `cancelled`.
@@ -68,8 +67,12 @@ impl RateLimiter {
         if bytes == 0 {
             return;
         }
-        let mut wait = self.state().reserve(bytes, urgency, self.clock.as_ref());
-        let is_held = || self.state().bytes_per_second.is_some();
+        let (mut wait, rate) = {
+            let mut state = self.state();
+            let wait = state.reserve(bytes, urgency, self.clock.as_ref());
+            (wait, state.bytes_per_second)
+        };
+        let is_held = || self.state().bytes_per_second == rate;
         while !wait.is_zero() && !cancelled.load(Ordering::Relaxed) && is_held() {
             let nap = wait.min(NAP_MAX);
             (self.sleep)(nap);
@@ -84,6 +87,14 @@ impl RateLimiter {
 }
 
 impl State {
+    fn new(bytes_per_second: Option<u64>) -> Self {
+        Self {
+            bytes_per_second,
+            paid_at: Duration::ZERO,
+            flushes_paid_at: Duration::ZERO,
+        }
+    }
+
     /// Takes `bytes`; the time until they may be written.
     fn reserve(&mut self, bytes: u64, urgency: Urgency, clock: &dyn Clock) -> Duration {
         let Some(rate) = self.bytes_per_second else {

@@ -375,3 +375,25 @@ fn checkpoint_1_writers_go_on_during_the_flush_and_the_copy_is_one_moment() {
         assert!(!(counts[0] + 1..written).any(has), "none behind it");
     }
 }
+
+#[test]
+fn a_rate_that_was_far_too_low_holds_nobody_once_it_is_raised() {
+    let db = Db::open(Options {
+        disk: Arc::new(FaultyDisk::new(1)),
+        ..Options::new("/store")
+    })
+    .unwrap();
+    let data = db.create_keyspace("data", KeyspaceOptions::default());
+    let data = data.unwrap();
+    data.put(b"k", &[1; 1000], Durability::Buffered).unwrap();
+    db.set_background_rate(Some(1));
+    let (done, flushed) = std::sync::mpsc::channel();
+    let flusher = db.clone();
+    std::thread::spawn(move || done.send(flusher.flush()));
+    assert!(flushed.recv_timeout(Duration::from_millis(300)).is_err());
+    db.set_background_rate(Some(1 << 30));
+    flushed
+        .recv_timeout(Duration::from_secs(10))
+        .unwrap()
+        .unwrap();
+}
