@@ -1,5 +1,6 @@
 //! Flushes and compactions, from what the store is to what it becomes.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,7 +22,7 @@ use crate::iter::{LevelCursor, MergeCursor};
 use crate::jobs::{ManualJob, WorkKind};
 use crate::key::SeqNo;
 use crate::keyspaces::OpenKeyspace;
-use crate::manifest::{LEVELS, SortedRun, Version};
+use crate::manifest::{BOTTOM, LEVELS, SortedRun, Table, Version};
 use crate::plant::{Pause, Plant, is_planted, pause};
 use crate::range_tombstone::{RangeTombstones, Readers};
 use crate::rate::Urgency;
@@ -199,19 +200,27 @@ impl Store {
         end: Bound<Vec<u8>>,
     ) -> Result<()> {
         self.flush_all()?;
-        let wish = ManualCompaction {
+        let mut wish = ManualCompaction {
             start,
             end,
             upto: self.commit.published(),
             since: self.contents.numbers.next(),
+            with_history: BTreeSet::new(),
         };
+        self.fulfil(keyspace, &wish)?;
+        // ORDER: afterwards, so that only those tables are read that were left as they are.
+        wish.with_history = self.tables_with_history(keyspace, &wish)?;
+        self.fulfil(keyspace, &wish)
+    }
+
+    fn fulfil(&self, keyspace: &Arc<OpenKeyspace>, wish: &ManualCompaction) -> Result<()> {
         loop {
             keyspace.check_alive()?;
             self.check_writable()?;
             if self.jobs.stopping.load(Ordering::Acquire) {
                 return Err(Error::Closed);
             }
-            match self.next_manual_job(keyspace, &wish) {
+            match self.next_manual_job(keyspace, wish) {
                 ManualJob::Done => return Ok(()),
                 ManualJob::Damaged(damage) => return Err(damage.into()),
                 ManualJob::Run(job) => self.run_job(job)?,
@@ -221,6 +230,46 @@ impl Store {
                 }
             }
         }
+    }
+
+    /// The old tables of the lowest level that have kept changes for a snapshot, which may be gone by now.
+    fn tables_with_history(
+        &self,
+        keyspace: &OpenKeyspace,
+        wish: &ManualCompaction,
+    ) -> Result<BTreeSet<FileNumber>> {
+        let view = keyspace.view_owned();
+        let end = wish.end.as_ref().map(Vec::as_slice);
+        let mut found = BTreeSet::new();
+        for table in view.version.overlapping(BOTTOM, &wish.start, end) {
+            self.check_writable()?;
+            if table.number < wish.since && self.has_history(table)? {
+                found.insert(table.number);
+            }
+        }
+        Ok(found)
+    }
+
+    fn has_history(&self, table: &Arc<Table>) -> Result<bool> {
+        let mut entries = self
+            .tables
+            .reader(table, ReadTier::Disk)?
+            .cursor(BlockRead {
+                fill_cache: false,
+                read_ahead: READ_AHEAD,
+                ..BlockRead::default()
+            });
+        let mut last: Option<Vec<u8>> = None;
+        entries.seek_to_first()?;
+        while entries.valid() {
+            let key = entries.key().user;
+            if last.as_deref() == Some(key) {
+                return Ok(true);
+            }
+            key.clone_into(last.get_or_insert_default());
+            entries.next()?;
+        }
+        Ok(false)
     }
 
     fn compaction_inputs(&self, plan: &CompactionPlan) -> Result<MergeCursor> {

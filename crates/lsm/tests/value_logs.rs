@@ -353,3 +353,23 @@ fn a_repair_takes_no_flush_for_done_whose_value_log_a_crash_has_taken() {
         assert!(data.get(b"k").unwrap().is_some(), "{call}, seed {seed}");
     }
 }
+
+#[test]
+fn a_manual_compaction_gives_back_what_only_a_snapshot_needed() {
+    for value_log in [None, SEPARATED] {
+        let store = Store::new(value_log);
+        let len = || -> u64 { store.statistics().levels.iter().map(|one| one.bytes).sum() };
+        store.put(0..200, 1);
+        store.data.compact().unwrap();
+        let once = len();
+        let snapshot = store.db.snapshot();
+        store.put(0..200, 2);
+        store.data.compact().unwrap();
+        assert!(len() > once * 19 / 10);
+
+        drop(snapshot);
+        store.data.compact().unwrap();
+        assert!(len() < once * 11 / 10, "{} against {once}", len());
+        assert_eq!(store.statistics().table_entries, 200);
+    }
+}

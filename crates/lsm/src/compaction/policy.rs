@@ -5,6 +5,7 @@
 //! Within a level, the table that overlaps least below it for its size;
 //! all else equal, the levels are walked in key order.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -439,6 +440,8 @@ pub(crate) struct ManualCompaction {
     pub(crate) upto: SeqNo,
     /// Tables with this number or a higher one were made since.
     pub(crate) since: FileNumber,
+    /// Tables with several changes of one key, as far as they are known: only reading a table tells.
+    pub(crate) with_history: BTreeSet<FileNumber>,
 }
 
 /// What is next for a [`ManualCompaction`].
@@ -469,7 +472,8 @@ impl Picker<'_> {
             None => {
                 let stale = |table: &Table| {
                     let old = table.number < wish.since;
-                    let drops = old && (table.removes() || self.any_expired(table));
+                    let drops = old && (table.removes() || self.any_expired(table))
+                        || wish.with_history.contains(&table.number);
                     wanted(table) && (drops || self.is_untidy(table, wish.since))
                 };
                 let bottom = self.version.level(BOTTOM).overlapping(span.start, span.end);

@@ -369,6 +369,7 @@ fn a_manual_compaction_leaves_only_the_lowest_level_and_no_deletes() {
         end: Bound::Unbounded,
         upto: SeqNo::new(tree.seq),
         since: FileNumber::new(tree.number + 1),
+        with_history: [].into(),
     };
     for _ in 0..10_000 {
         match tree.picker().manual(&wish) {

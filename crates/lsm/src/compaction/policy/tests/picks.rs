@@ -238,6 +238,7 @@ fn a_manual_compaction_takes_what_was_there_when_it_was_wished_for() {
         end: Bound::Included(b"m".to_vec()),
         upto: SeqNo::new(5),
         since: FileNumber::new(9),
+        with_history: [].into(),
     };
     let next = |tables: &[(usize, TableMeta)]| {
         let tables = tables
