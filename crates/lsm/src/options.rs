@@ -48,6 +48,8 @@ pub struct Options {
     pub read_only: bool,
     /// ALL memory the engine may hold: memtables, block cache, open tables, write buffers, and what
     /// compactions need. More means fewer disk reads; the process's own few MiB come on top.
+    /// Two things go beyond it: values of many MiB, of which several copies are on their way to the disk; and the log of a
+    /// store that crashed with a larger budget, which is replayed into memory whole.
     pub memory_budget: usize,
     /// Most of the budget that the block cache takes, where the rest is better left to the system's cache of
     /// files. `None`: all that nothing else needs.
@@ -57,7 +59,7 @@ pub struct Options {
     /// compactions.
     /// `None`: an eighth of the budget, between 256 KiB and 64 MiB.
     pub memtable_len: Option<usize>,
-    /// Greatest length of a log segment, a multiple of 4 KiB; also the longest batch, nearly. Segments
+    /// Greatest length of a log segment, a multiple of 4 KiB; less 13 KiB, also the longest batch. Segments
     /// begin with 256 KiB and grow with the rate of writes; they are written with zeros once and
     /// recycled.
     pub log_segment_len: u64,
