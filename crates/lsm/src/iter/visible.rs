@@ -206,7 +206,8 @@ impl<C: Cursor> VisibleCursor<C> {
     /// Goes on from where the source stands to the first entry that is shown. `passing`: the changes
     /// of `self.key` are done with.
     fn find_forward(&mut self, mut passing: bool) -> Result<()> {
-        let mut passed = 0;
+        // `passed` begins anew with each key that is gone: most have few changes, and no search would pay.
+        let (mut passed, mut covered) = (0, 0);
         while self.entries.valid() {
             let key = self.entries.key();
             if is_above(&self.upper, key.user) {
@@ -229,20 +230,20 @@ impl<C: Cursor> VisibleCursor<C> {
                     break;
                 }
                 Verdict::Gone => {
-                    passing = true;
+                    (passing, passed) = (true, 0);
                     self.key.clear();
                     self.key.extend_from_slice(key.user);
                     self.entries.next()?;
                 }
                 // Whatever else the key has at this moment is older, hence covered too.
-                Verdict::Covered(cover) if passed % PATIENCE == 1 => {
-                    let end = self.judge.cover_end(key.user);
+                Verdict::Covered(cover) => {
+                    covered += 1;
+                    let end = (covered % PATIENCE == 1).then(|| self.judge.cover_end(key.user));
                     self.entries.next()?;
-                    if self.entries.valid() {
+                    if let Some(end) = end.filter(|_| self.entries.valid()) {
                         self.entries.skip_older(cover, before_all(end))?;
                     }
                 }
-                Verdict::Covered(_) => self.entries.next()?,
             }
         }
         Ok(())

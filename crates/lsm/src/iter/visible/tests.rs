@@ -199,13 +199,14 @@ fn entry(user: &str, seq: u64, kind: Kind, value: &[u8]) -> Entry {
     }
 }
 
-/// Counts the moves of what it wraps.
-struct Counted<C>(C, u32);
+/// Counts the moves of what it wraps, and the searches among them.
+struct Counted<C>(C, u32, u32);
 
 macro_rules! counted {
     ($($name:ident($($argument:ident: $type:ty),*)),*) => {
         $(fn $name(&mut self, $($argument: $type),*) -> Result<()> {
             self.1 += 1;
+            self.2 += u32::from(stringify!($name) == "seek");
             self.0.$name($($argument),*)
         })*
     };
@@ -233,6 +234,22 @@ impl<C: Cursor> Cursor for Counted<C> {
 }
 
 #[test]
+fn deleted_keys_with_few_changes_cost_no_search() {
+    let changes = |n: u32| {
+        let user = format!("{n:04}");
+        [
+            entry(&user, 2, Kind::Delete, b""),
+            entry(&user, 1, Kind::Put, b"x"),
+        ]
+    };
+    let counted = Counted(VecCursor::new((0..1000).flat_map(changes).collect()), 0, 0);
+    let mut cursor = VisibleCursor::new(counted, whole_view(9));
+    cursor.seek_to_first().unwrap();
+    assert!(!cursor.valid());
+    assert_eq!(cursor.entries.2, 0);
+}
+
+#[test]
 fn many_changes_of_one_key_cost_one_search() {
     let mut entries: Vec<_> = (1..=1000)
         .rev()
@@ -241,7 +258,7 @@ fn many_changes_of_one_key_cost_one_search() {
     entries.insert(0, entry("a", 2000, Kind::Put, b"first"));
     entries.push(entry("c", 2001, Kind::Put, b"last"));
     for at in [5000, 500] {
-        let counted = Counted(VecCursor::new(entries.clone()), 0);
+        let counted = Counted(VecCursor::new(entries.clone()), 0, 0);
         let mut cursor = VisibleCursor::new(counted, whole_view(at));
         cursor.seek_to_first().unwrap();
         while cursor.valid() {
@@ -271,7 +288,7 @@ fn a_wide_range_delete_is_passed_over_in_both_directions() {
         .map(|n| entry(&key(n), n + 1, Kind::Put, b"x"))
         .collect();
     let run = TestRun::cut(&entries, 100);
-    let counted = Counted(LevelCursor::new(run.clone()), 0);
+    let counted = Counted(LevelCursor::new(run.clone()), 0, 0);
     let cover = RangeTombstone {
         start: key(10).into(),
         end: key(9_990).into(),
