@@ -1,4 +1,4 @@
-//! A compaction of L0 in parts.
+//! A compaction of L0: in parts, and when.
 
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
 
@@ -59,4 +59,25 @@ fn job_1_where_one_part_fails_nothing_is_left_of_any() {
     ));
     assert!(data.compact().unwrap_err().is_disk_full());
     assert_eq!(disk.paths(), before);
+}
+
+#[test]
+fn l0_goes_down_once_no_more_is_on_its_way() {
+    let db = Db::open(store_kit::options(&FaultyDisk::new(1))).unwrap();
+    let options = KeyspaceOptions::default();
+    let data = db.create_keyspace("data", options.clone()).unwrap();
+    let tables_in_l0 = || {
+        while let Some(job) = db.next_job() {
+            db.run(job).unwrap();
+        }
+        db.statistics().keyspaces[0].levels[0].tables
+    };
+    for _ in 0..options.l0_trigger {
+        data.put(&key(0), b"old", Buffered).unwrap();
+        db.flush().unwrap();
+    }
+    data.put(&key(0), b"new", Buffered).unwrap();
+    assert_eq!(tables_in_l0(), options.l0_trigger);
+    db.flush().unwrap();
+    assert_eq!(tables_in_l0(), 0);
 }
