@@ -14,6 +14,7 @@
 
 mod arena;
 mod cursor;
+mod guide;
 mod index;
 mod skiplist;
 #[cfg(test)]

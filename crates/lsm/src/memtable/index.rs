@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicPtr, AtomicU64};
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::prefetch::prefetch;
+
 /// 32 bits for each of 64 MiB of 1 KB values, and 5 where they have 100 B. A key sets three bits of one word.
 const WORDS: usize = 1 << 15;
 /// One for each of 64 MiB of 1 KB values. Of the keys that share one, it leads to the last that was written.
@@ -26,6 +28,13 @@ impl<T> KeyIndex<T> {
             filter: (0..WORDS).map(|_| AtomicU64::new(0)).collect(),
             shortcuts: (0..SHORTCUTS).map(|_| AtomicPtr::default()).collect(),
         }
+    }
+
+    /// Says that the key is noted soon. A hint to the processor.
+    pub(super) fn will_note(&self, key: &[u8]) {
+        let (word, _, shortcut) = self.place(key);
+        prefetch(word);
+        prefetch(shortcut);
     }
 
     pub(super) fn note(&self, key: &[u8], entry: *mut T) {

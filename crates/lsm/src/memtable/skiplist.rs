@@ -30,6 +30,7 @@ use std::sync::OnceLock;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::arena::{ALIGN, Arena};
+use super::guide::{Guide, Keys};
 use super::index::{self, KeyIndex};
 use crate::bytes::{compare, equal, head};
 use crate::key::{InternalKey, SeqNo};
@@ -77,8 +78,7 @@ pub(super) struct SkipList {
 struct Writer {
     nodes: Arena,
     values: Arena,
-    /// The node last linked on each level, or the head: where an insertion in order goes on.
-    finger: [NonNull<Node>; HEIGHT_MAX],
+    guide: Guide<NonNull<Node>>,
 }
 
 // SAFETY: nodes are shared under list-1; the arenas own what they point to, and are behind the lock.
@@ -124,7 +124,7 @@ impl SkipList {
             writer: Mutex::new(Writer {
                 nodes,
                 values,
-                finger: [head; HEIGHT_MAX],
+                guide: Guide::new(head),
             }),
             index: OnceLock::new(),
             head,
@@ -165,18 +165,28 @@ impl SkipList {
         let Writer {
             nodes,
             values,
-            finger,
+            guide,
         } = &mut *self.writer.lock().expect("inserting does not panic");
         let height = tower_height(key);
         let node = Node::allocate(nodes, values, key, value, height);
-        self.allocated
-            .store(nodes.allocated() + values.allocated(), Ordering::Relaxed);
-        self.filled
-            .store(nodes.filled() + values.filled(), Ordering::Relaxed);
+        if let Some(index) = self.index.get() {
+            index.will_note(key.user);
+        }
         let probe = Probe::new(key);
+        let stored_height = u8::try_from(height).expect("at most HEIGHT_MAX");
+        let keys = (self, &probe);
+        let near = guide.insert(node, stored_height, &keys);
         let gaps = self
-            .gaps_at(&finger[..height], &probe)
+            .gaps_behind(near, height)
             .unwrap_or_else(|| self.gaps(&probe, height));
+        // In steps: the budget hears of each change.
+        let allocated =
+            nodes.allocated() + values.allocated() + guide.len().next_multiple_of(16 << 10);
+        self.allocated.store(allocated, Ordering::Relaxed);
+        self.filled.store(
+            nodes.filled() + values.filled() + guide.len(),
+            Ordering::Relaxed,
+        );
         debug_assert!(
             NonNull::new(gaps[0].behind).is_none_or(|node| self.is_behind(node, &probe)),
             "an internal key is inserted once"
@@ -192,7 +202,6 @@ impl SkipList {
             own.store(gap.behind, Ordering::Relaxed);
             // INVARIANT list-1: release.
             link.store(node.as_ptr(), Ordering::Release);
-            finger[level] = node;
         }
         if self.filled() >= INDEXED_FROM {
             self.note_next(self.index.get_or_init(|| self.index_all()), gaps[0].before);
@@ -297,21 +306,25 @@ impl SkipList {
         gaps
     }
 
-    /// The gaps for a key on the levels of `finger`, if they are where the last insertions went.
-    fn gaps_at(&self, finger: &[NonNull<Node>], probe: &Probe<'_>) -> Option<[Gap; HEIGHT_MAX]> {
+    /// The gaps on `height` levels behind the nodes that are right before a key, with their heights and the nearest first;
+    /// if one of them is high enough.
+    fn gaps_behind(
+        &self,
+        near: impl Iterator<Item = (NonNull<Node>, u8)>,
+        height: usize,
+    ) -> Option<[Gap; HEIGHT_MAX]> {
+        let mut near = near.peekable();
         let mut gaps = [Gap {
             before: self.head,
             behind: ptr::null_mut(),
         }; HEIGHT_MAX];
-        for (level, gap) in gaps.iter_mut().enumerate().take(finger.len()) {
-            gap.before = finger[level];
-            if gap.before != self.head && !self.is_before(gap.before, probe) {
-                return None;
-            }
+        for (level, gap) in gaps[..height].iter_mut().enumerate() {
+            while near
+                .next_if(|&(_, height)| usize::from(height) <= level)
+                .is_some()
+            {}
+            gap.before = near.peek()?.0;
             gap.behind = self.next(gap.before, level);
-            if NonNull::new(gap.behind).is_some_and(|node| self.is_before(node, probe)) {
-                return None;
-            }
         }
         Some(gaps)
     }
@@ -356,6 +369,18 @@ impl SkipList {
     fn is_behind(&self, node: NonNull<Node>, probe: &Probe<'_>) -> bool {
         // SAFETY: as in `is_before`.
         unsafe { Node::compare(node, probe).is_gt() }
+    }
+}
+
+impl Keys<NonNull<Node>> for (&SkipList, &Probe<'_>) {
+    fn user(&self, node: NonNull<Node>) -> &[u8] {
+        // SAFETY: the guide has nodes of this list only, which live as long and are initialised (list-1).
+        unsafe { Node::user(node) }
+    }
+
+    fn is_before(&self, node: NonNull<Node>) -> bool {
+        let (list, probe) = self;
+        list.is_before(node, probe)
     }
 }
 

@@ -82,7 +82,7 @@ proptest! {
     ) {
         let mut order = order;
         if sorted {
-            order.sort_by_key(|&i| &changes[i].0); // the finger's case
+            order.sort_by_key(|&i| &changes[i].0);
         }
         let (memtable, model) = filled(&changes, &order);
         let mut cursor = memtable.cursor();
