@@ -24,6 +24,7 @@ use crate::key::SeqNo;
 use crate::keyspaces::OpenKeyspace;
 use crate::manifest::{BOTTOM, LEVELS, SortedRun, Table, Version};
 use crate::plant::{Pause, Plant, is_planted, pause};
+use crate::pool::begin_beside;
 use crate::range_tombstone::{RangeTombstones, Readers};
 use crate::rate::Urgency;
 use crate::sstable::{References, TableOptions, TableOwner};
@@ -136,20 +137,14 @@ impl Store {
         let work = &work;
         std::thread::scope(|scope| {
             let begin = |(at, part)| {
-                let thread = std::thread::Builder::new().name("ringwood-part".to_owned());
                 (at > 0 && self.jobs.has_threads)
-                    .then(|| thread.spawn_scoped(scope, move || work(part)).ok())?
+                    .then(|| begin_beside(scope, "ringwood-part", move || work(part)))?
             };
             let threads: Vec<_> = parts.iter().enumerate().map(begin).collect();
             threads
                 .into_iter()
                 .zip(parts)
-                .map(|(thread, part)| match thread {
-                    Some(thread) => thread
-                        .join()
-                        .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
-                    None => work(part),
-                })
+                .map(|(outcome, part)| outcome.map_or_else(|| work(part), |outcome| outcome()))
                 .collect()
         })
     }

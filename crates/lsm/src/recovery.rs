@@ -44,7 +44,7 @@ use crate::view::LoggedMemtable;
 use crate::wal::format::LogPosition;
 use crate::wal::{
     LiveSegment, LogWriter, Recovered, Segment, SegmentPool, TornTail, holds_frames,
-    payload_len_max, read_log, recover,
+    payload_len_max, read_log, recover, recover_side_by_side,
 };
 
 /// What opening a store found.
@@ -644,7 +644,11 @@ fn replay_log(
     report: &mut OpenReport,
 ) -> Result<Recovered> {
     let live = live_segments(options, state);
-    let read = if options.read_only { read_log } else { recover };
+    let read = match (options.read_only, options.threads) {
+        (true, _) => read_log,
+        (false, 0) => recover,
+        (false, _) => recover_side_by_side,
+    };
     let recovered = read(disk, &live, &mut |frame| {
         let batches = BatchReader::new(frame.payload);
         refuse_unknown_keyspace(options, state, batches.clone())?;

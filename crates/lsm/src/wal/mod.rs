@@ -49,7 +49,7 @@ mod tests;
 pub(crate) use format::payload_len_max;
 pub(crate) use frame::Frame;
 pub(crate) use reader::{Recovered, TornTail, holds_frames, read_log};
-pub(crate) use recover::recover;
+pub(crate) use recover::{recover, recover_side_by_side};
 pub(crate) use salvage::salvage;
 pub(crate) use segment::{FIRST_LEN, Preparation, Segment, SegmentPool, segment_len_for};
 pub(crate) use segment_reader::LiveSegment;

@@ -10,10 +10,11 @@ use std::ops::Range;
 use ringwood_env::{Disk, DiskFile, OpenMode};
 
 use super::format::to_usize;
-use super::reader::{Recovered, RecoveredFrame, replay_all};
+use super::reader::{Recovered, RecoveredFrame, read_log, replay_all};
 use super::segment_reader::{LiveSegment, SegmentReader};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::plant::{Plant, is_planted};
+use crate::pool::begin_beside;
 
 /// Bytes written at once, unless a frame is longer.
 const WRITE_LEN: usize = 1 << 20;
@@ -46,6 +47,35 @@ pub(crate) fn recover(
         }
     }
     Ok(recovery.finish())
+}
+
+/// As [`recover`], in about half the time: another thread reads the log too, and makes it durable while this one replays it.
+///
+/// # Errors
+/// As [`recover`]; and [`Error::Corruption`] where the two have not read the same.
+pub(crate) fn recover_side_by_side(
+    disk: &dyn Disk,
+    segments: &[LiveSegment],
+    replay: &mut dyn FnMut(RecoveredFrame<'_>) -> Result<()>,
+) -> Result<Recovered> {
+    std::thread::scope(|scope| {
+        let secure = || recover(disk, segments, &mut |_| Ok(()));
+        let Some(secured) = begin_beside(scope, "ringwood-open", secure) else {
+            return recover(disk, segments, replay);
+        };
+        let replayed = read_log(disk, segments, replay);
+        let (secured, replayed) = (secured()?, replayed?);
+        // INVARIANT wal-6: pages that the system could not save may have left its cache between the two reads.
+        match secured.end.min(replayed.end) {
+            Some(end) if secured.end != replayed.end => {
+                let segment = segments.iter().find(|segment| segment.number == end.log);
+                let path = &segment.expect("it was read").path;
+                Err(Corruption::new(path, end.offset, CorruptionKind::Checksum).into())
+            }
+            // Only that one has seen every byte before it was mended.
+            _ => Ok(secured),
+        }
+    })
 }
 
 /// Writes `range` of a segment, which begins and ends where frames do, once more, durably and mended.

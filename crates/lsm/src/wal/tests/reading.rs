@@ -1,7 +1,7 @@
 //! Reading a segment: at the edges of what is read at once, and of the file.
 
 use ringwood_env::OpenMode;
-use ringwood_env::faulty::BadSector;
+use ringwood_env::faulty::{BadSector, Operation};
 
 use super::*;
 use crate::wal::segment_reader::{READ_LEN, SegmentReader};
@@ -93,4 +93,46 @@ fn who_follows_a_log_does_without_a_sync_only_where_nothing_is_ever_written() {
             .set_plan(FaultPlan::fail(Failure::once(Class::Syncs, 1, fault)));
         assert_eq!(Tail::sync(&log.disk, &log.live[0]).is_ok(), goes_on);
     }
+}
+
+#[test]
+fn wal_6_a_log_that_is_recovered_side_by_side_is_replayed_mended_and_durable() {
+    let mut log = Log::of_segments(SEGMENT_LEN);
+    for _ in 0..3 {
+        log.put_bytes(100, Buffered);
+    }
+    log.disk.flip(&log.live[0].path, PAGE_LEN + 80, 0);
+    let mut replayed = 0;
+    let recovered = recover_side_by_side(&log.disk, &log.live(), &mut |_| {
+        replayed += 1;
+        Ok(())
+    });
+    assert_eq!((replayed, recovered.unwrap().mended.len()), (3, 1));
+    log.disk.crash(CrashMode::LoseAll);
+    let (groups, recovered) = log.recover().unwrap();
+    assert_eq!((groups, recovered.mended.len()), (log.groups, 0));
+}
+
+/// Attacks wal-6: the store would go on behind changes that it does not have.
+#[test]
+fn a_log_that_changes_between_two_readers_is_an_error() {
+    let mut log = Log::of_segments(SEGMENT_LEN);
+    log.put_bytes(100, Buffered);
+    log.rotate().unwrap();
+    log.put_bytes(100, Buffered);
+    let syncs = || {
+        let calls = log.disk.trace().into_iter();
+        calls
+            .filter(|call| call.operation == Operation::Sync)
+            .count()
+    };
+    let before = syncs();
+    let recovered = recover_side_by_side(&log.disk, &log.live(), &mut |_| {
+        while syncs() < before + 2 {
+            std::thread::yield_now();
+        }
+        spoil(&log.disk, &log.live[1], PAGE_LEN + FRAME_HEADER_LEN);
+        Ok(())
+    });
+    assert!(matches!(recovered, Err(Error::Corruption(_))));
 }
