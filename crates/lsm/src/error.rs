@@ -301,6 +301,9 @@ pub enum CorruptionKind {
     /// A file that must be there is not.
     #[error("the file is missing")]
     MissingFile,
+    /// The bytes are sound, and not those that were written there.
+    #[error("it is not the file that this store wrote under that name")]
+    Foreign,
     /// The disk does not give the bytes back.
     #[error("the disk cannot read it")]
     Unreadable,

@@ -107,6 +107,7 @@ impl TableCache {
             let path = table_path(&self.directory, table.number);
             let blocks = Arc::clone(&self.blocks);
             let mut reader = TableReader::open(&*self.disk, &path, table.number, blocks)?;
+            reader.refuse_foreign(table.meta())?;
             // The other half is for what no table can do without: closing one to open another costs far more.
             if lock(&self.opened).memory.bytes() + reader.memory_used() > self.limits.bytes / 2 {
                 Arc::get_mut(&mut reader)

@@ -28,7 +28,7 @@ impl ValueReader<'_> {
     pub(crate) fn get(self, pointer: &[u8]) -> Result<Slice> {
         let pointer = decode(pointer)?;
         self.cached_or(pointer, Priority::Data, |log| {
-            log.read(self.read.tier, pointer.block)?.unpack()
+            log.read(self.read.tier, pointer)?.unpack()
         })
     }
 
@@ -98,7 +98,7 @@ impl ValueScan {
     ) -> Result<T> {
         let (reader, windows) = self.parts();
         let log = reader.open(pointer.log)?;
-        take(log.read_through(windows.of(pointer.log), pointer.block)?)
+        take(log.read_through(windows.of(pointer.log), pointer)?)
     }
 
     fn parts(&mut self) -> (ValueReader<'_>, &mut Windows) {
@@ -119,8 +119,7 @@ impl Values for ValueScan {
             if reader.read.tier == ReadTier::Memory {
                 return Err(Error::WouldBlock);
             }
-            log.read_through(windows.of(pointer.log), pointer.block)?
-                .unpack()
+            log.read_through(windows.of(pointer.log), pointer)?.unpack()
         })
     }
 }

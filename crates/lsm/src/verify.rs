@@ -144,9 +144,9 @@ pub(crate) fn check_table(
     meta: &TableMeta,
 ) -> Result<()> {
     let table = TableReader::open(disk, path, meta.number, BlockCache::<Block>::new(0))?;
+    table.refuse_foreign(meta)?;
     table.verify()?;
-    let properties = table.properties();
-    if properties.meta == *meta && properties.owner == *owner {
+    if table.properties().owner == *owner {
         Ok(())
     } else {
         Err(Corruption::new(path, 0, CorruptionKind::Encoding).into())
@@ -227,7 +227,7 @@ impl<'a> PlainValues<'a> {
             }
         };
         match log
-            .read_through(window, pointer.block)
+            .read_through(window, pointer)
             .and_then(|value| value.unpack())
         {
             Ok(block) => Ok(Ok(block.into_value().expect("it is from a value log"))),

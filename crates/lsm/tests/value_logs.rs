@@ -11,8 +11,8 @@ use std::path::Path;
 use ringwood_env::faulty::{Class, Failure, Fault};
 use ringwood_env::{CrashMode, Disk, FaultPlan, FaultyDisk, OpenMode, SeededRandom};
 use ringwood_lsm::{
-    Compression, Db, Durability, Error, Keyspace, KeyspaceOptions, KeyspaceStatistics, Options,
-    ReadOptions, ValueLogOptions, repair, verify,
+    Compression, CorruptionKind, Db, Durability, Error, Keyspace, KeyspaceOptions,
+    KeyspaceStatistics, Options, ReadOptions, ValueLogOptions, repair, verify,
 };
 use store_kit::key;
 
@@ -226,6 +226,31 @@ fn a_damaged_value_costs_one_key_and_stops_no_compaction() {
     assert!(all.seek_to_first().is_err() && !all.valid());
     all.seek(&key(1)).unwrap();
     assert_eq!(all.value(), value(1, 1));
+}
+
+#[test]
+fn a_file_of_another_store_is_neither_read_nor_saved() {
+    for ending in [".vlog", ".sst"] {
+        let [disk, other] = [(20, 1), (21, 2)].map(|(keys, round)| {
+            let store = Store::new(SEPARATED);
+            store.put(0..keys, round);
+            store.close()
+        });
+        let mut paths = disk.paths().into_iter();
+        let path = paths.find(|path| path.ends_with(ending)).unwrap();
+        disk.write_file(&path, other.read_file(&path).unwrap());
+        let store = Store::on(disk, SEPARATED);
+        let Err(Error::Corruption(damage)) = store.data.get(&key(3)) else {
+            panic!("{path} was read");
+        };
+        assert_eq!(damage.kind, CorruptionKind::Foreign);
+        let disk = store.close();
+        let options = store_kit::options(&disk);
+        assert_eq!(verify(&options).unwrap().problems[0].file, damage.file);
+        assert_eq!(repair(&options).unwrap().lost[0].entries, Some(20));
+        let store = Store::on(disk, SEPARATED);
+        assert!(store.data.get(&key(3)).unwrap().is_none());
+    }
 }
 
 #[test]

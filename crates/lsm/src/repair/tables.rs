@@ -215,7 +215,7 @@ fn save(
     number: FileNumber,
 ) -> Result<Option<TableMeta>> {
     let keyspace = options.owner.name.to_string();
-    if damage.kind == CorruptionKind::MissingFile {
+    if let CorruptionKind::MissingFile | CorruptionKind::Foreign = damage.kind {
         lose_whole(bench, damage, expected.map(|meta| (keyspace, meta)));
         return Ok(None);
     }

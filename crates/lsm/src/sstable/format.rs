@@ -153,7 +153,7 @@ impl BlockHeader {
     }
 }
 
-/// Appends the block that holds `payload` at `offset` of table `number`.
+/// Appends the block that holds `payload` at `offset` of table `number`; returns its [check](check_of).
 pub(super) fn append_block(
     out: &mut Vec<u8>,
     number: FileNumber,
@@ -162,7 +162,7 @@ pub(super) fn append_block(
     encoding: Encoding,
     raw_len: usize,
     payload: &[u8],
-) {
+) -> u32 {
     let mut header = [0; BLOCK_HEADER_LEN];
     header[..4].copy_from_slice(&len_u32(payload.len()).to_le_bytes());
     header[4..8].copy_from_slice(&len_u32(raw_len).to_le_bytes());
@@ -173,6 +173,12 @@ pub(super) fn append_block(
     header[16..].copy_from_slice(&xxh3_64_with_seed(payload, hash).to_le_bytes());
     out.extend_from_slice(&header);
     out.extend_from_slice(payload);
+    check_of(&header)
+}
+
+/// What a [pointer](super::Pointer) keeps of its block: the lower half of the checksum.
+pub(super) fn check_of(header: &[u8; BLOCK_HEADER_LEN]) -> u32 {
+    u32_at(header, 16)
 }
 
 /// Different for any two places below a tebibyte.

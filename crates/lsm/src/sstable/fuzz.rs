@@ -133,9 +133,13 @@ pub(crate) fn value_log(bytes: &[u8]) {
         raw_len,
         stored,
     );
-    let whole = BlockHandle {
-        offset: 0,
-        len: super::format::len_u32(file.len()),
+    let whole = Pointer {
+        log: NUMBER,
+        block: BlockHandle {
+            offset: 0,
+            len: super::format::len_u32(file.len()),
+        },
+        check: None,
     };
     let disk = FaultyDisk::new(0);
     disk.write_file("fuzz.vlog", file);
@@ -143,7 +147,7 @@ pub(crate) fn value_log(bytes: &[u8]) {
     let pointers = (0..stored.len().min(32)).filter_map(|len| Pointer::decode(&stored[..len]));
     let value = |read: Result<StoredValue<'_>>| read.ok()?.unpack().ok()?.into_value();
     let mut window = Window::default();
-    for at in pointers.map(|pointer| pointer.block).chain([whole]) {
+    for at in pointers.chain([whole]) {
         let alone = value(log.read(ReadTier::Disk, at));
         assert_eq!(alone, value(log.read_through(&mut window, at)));
     }

@@ -62,8 +62,19 @@ impl Output {
         raw_len: usize,
         stored: &[u8],
     ) -> Result<BlockHandle> {
+        Ok(self.append_checked(kind, encoding, raw_len, stored)?.0)
+    }
+
+    /// The same, with the block's [check](super::format::check_of).
+    pub(super) fn append_checked(
+        &mut self,
+        kind: BlockKind,
+        encoding: Encoding,
+        raw_len: usize,
+        stored: &[u8],
+    ) -> Result<(BlockHandle, u32)> {
         let offset = self.offset();
-        append_block(
+        let check = append_block(
             &mut self.buffer,
             self.number,
             offset,
@@ -79,10 +90,8 @@ impl Output {
         if self.written - self.synced >= SYNCED_EVERY {
             self.sync()?;
         }
-        Ok(BlockHandle {
-            offset,
-            len: len_u32(len),
-        })
+        let len = len_u32(len);
+        Ok((BlockHandle { offset, len }, check))
     }
 
     fn flush(&mut self) -> Result<()> {

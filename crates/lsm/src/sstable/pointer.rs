@@ -3,6 +3,7 @@
 //! # Format
 //! ```text
 //! pointer      value log's number | offset of the block | its length     (varints)
+//!              | lower half of the block's checksum u32                   (not in those of earlier builds)
 //! references   for each value log, ascending: its number | bytes pointed to   (varints)
 //! ```
 
@@ -16,6 +17,8 @@ use crate::varint;
 pub(crate) struct Pointer {
     pub(crate) log: FileNumber,
     pub(crate) block: BlockHandle,
+    /// Tells its block from a sound one in the same place of another store's log.
+    pub(crate) check: Option<u32>,
 }
 
 impl Pointer {
@@ -23,6 +26,7 @@ impl Pointer {
         for number in [self.log.get(), self.block.offset, self.block.len.into()] {
             varint::put(out, number);
         }
+        out.extend(self.check.into_iter().flat_map(u32::to_le_bytes));
     }
 
     /// The pointer of an entry, if it has one.
@@ -38,7 +42,11 @@ impl Pointer {
         let offset = varint::take(&mut bytes)?;
         let len = u32::try_from(varint::take(&mut bytes)?).ok()?;
         let block = BlockHandle { offset, len };
-        (bytes.is_empty() && len as usize >= BLOCK_HEADER_LEN).then_some(Self { log, block })
+        let check = match bytes {
+            [] => None,
+            check => Some(u32::from_le_bytes(check.try_into().ok()?)),
+        };
+        (len as usize >= BLOCK_HEADER_LEN).then_some(Self { log, block, check })
     }
 }
 
@@ -112,5 +120,19 @@ impl FromIterator<(FileNumber, u64)> for References {
             references.add(log, len);
         }
         references
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pointer_has_a_whole_check_or_is_of_an_earlier_build() {
+        let bytes = [7, 0, 30, 1, 2, 0, 0, 0];
+        let check = |len| Pointer::decode(&bytes[..len]).map(|pointer| pointer.check);
+        assert_eq!(check(3), Some(None));
+        assert_eq!(check(7), Some(Some(0x201)));
+        assert_eq!([2, 4, 6, 8].map(check), [None; 4]);
     }
 }

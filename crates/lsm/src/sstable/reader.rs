@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 
 use ringwood_env::Disk;
 
@@ -15,6 +15,7 @@ use super::file::TableFile;
 use super::filter::{Filter, partition_of};
 use super::format::{BlockHandle, BlockKind, FOOTER_LEN, Footer, HEADER_LEN};
 use super::index::IndexBlock;
+use super::meta::TableMeta;
 use super::payload::Payload;
 use super::properties::TableProperties;
 use super::tombstones::parse_tombstones;
@@ -39,6 +40,8 @@ pub(crate) struct TableReader {
     range_tombstones: Arc<RangeTombstones>,
     /// Read when first asked for: compactions never do. `None`: left to the cache.
     filter: Option<OnceLock<Filter>>,
+    /// Whether the disk was asked for the whole index.
+    index_is_asked_for: Once,
 }
 
 impl std::fmt::Debug for TableReader {
@@ -103,7 +106,16 @@ impl TableReader {
             properties,
             range_tombstones,
             filter: Some(OnceLock::new()),
+            index_is_asked_for: Once::new(),
         }))
+    }
+
+    /// Fails unless it is the table that the manifest lists: one of another store has sound checksums too.
+    pub(crate) fn refuse_foreign(&self, listed: &TableMeta) -> Result<()> {
+        match self.properties.meta == *listed {
+            true => Ok(()),
+            false => Err(self.file.corrupt(0, CorruptionKind::Foreign)),
+        }
     }
 
     /// The newest change to `user` at or before `at`; range tombstones are not looked at. `hash` is
@@ -233,6 +245,12 @@ impl TableReader {
         }
         let block = Arc::new(Block::Index(self.read_partition(read.tier, handle)?));
         self.offer(handle, &block, read, Priority::Metadata);
+        // Where there is room for the filter there is for the index: one long read spares the next hundred gets a short one each.
+        if read.tier == ReadTier::Disk && read.fill_cache && self.filter.is_some() {
+            let all = self.footer.partitions;
+            (self.index_is_asked_for)
+                .call_once(|| self.file.file.will_need(all.offset, all.len.into()));
+        }
         Ok(block)
     }
 

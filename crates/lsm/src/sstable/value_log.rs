@@ -2,7 +2,7 @@
 //!
 //! # Format
 //! One block of kind [`BlockKind::Value`] after another, and nothing else. A block's checksum is seeded with
-//! its place, so a pointer finds the value it was made for, or an error.
+//! its place, and a pointer has half of it: so that finds the value it was made for, or an error.
 //!
 //! *Not here*: which of them exist (`manifest`), and when values move to another (`compaction::collect`).
 
@@ -15,12 +15,12 @@ use ringwood_env::Disk;
 use super::block::Block;
 use super::codec::Compressor;
 use super::file::TableFile;
-use super::format::{BlockHandle, BlockKind};
+use super::format::{BlockHandle, BlockKind, Encoding, check_of};
 use super::output::Output;
 use super::payload::Payload;
 use super::pointer::Pointer;
 use crate::cursor::ReadTier;
-use crate::error::Result;
+use crate::error::{CorruptionKind, Result};
 use crate::files::FileNumber;
 use crate::options::Compression;
 use crate::slice::Slice;
@@ -60,30 +60,24 @@ impl ValueLogWriter {
 
     pub(crate) fn add(&mut self, value: &[u8]) -> Result<Pointer> {
         let (encoding, stored) = self.compressor.compress(value);
-        let block = self
-            .out
-            .append(BlockKind::Value, encoding, value.len(), stored)?;
-        Ok(Pointer {
-            log: self.number,
-            block,
-        })
+        append(&mut self.out, self.number, encoding, value.len(), stored)
     }
 
     /// Adds a value of another log: checked, but not decompressed where it would be compressed alike.
     pub(crate) fn add_stored(&mut self, value: StoredValue<'_>) -> Result<Pointer> {
-        let (header, stored) = value
-            .file
-            .check(&value.block, value.offset, BlockKind::Value)?;
+        value.refuse_foreign()?;
+        let offset = value.pointer.block.offset;
+        let (header, stored) = value.file.check(&value.block, offset, BlockKind::Value)?;
         if header.encoding != self.compressor.encoding() {
             return self.add(value.payload()?.bytes());
         }
-        let block = self
-            .out
-            .append(BlockKind::Value, header.encoding, header.raw_len, stored)?;
-        Ok(Pointer {
-            log: self.number,
-            block,
-        })
+        append(
+            &mut self.out,
+            self.number,
+            header.encoding,
+            header.raw_len,
+            stored,
+        )
     }
 
     /// Bytes so far.
@@ -98,6 +92,18 @@ impl ValueLogWriter {
             len: self.out.finish()?,
         })
     }
+}
+
+fn append(
+    out: &mut Output,
+    log: FileNumber,
+    encoding: Encoding,
+    raw_len: usize,
+    stored: &[u8],
+) -> Result<Pointer> {
+    let (block, check) = out.append_checked(BlockKind::Value, encoding, raw_len, stored)?;
+    let check = Some(check);
+    Ok(Pointer { log, block, check })
 }
 
 /// An open value log.
@@ -115,23 +121,24 @@ impl ValueLogReader {
     }
 
     /// Reads one value, and no byte more.
-    pub(crate) fn read(&self, tier: ReadTier, at: BlockHandle) -> Result<StoredValue<'_>> {
-        let block = self.file.read_in(tier, at)?;
-        Ok(self.stored(block.into(), at))
+    pub(crate) fn read(&self, tier: ReadTier, pointer: Pointer) -> Result<StoredValue<'_>> {
+        let block = self.file.read_in(tier, pointer.block)?;
+        Ok(self.stored(block.into(), pointer))
     }
 
     /// Reads one value of many that are read in order, either way.
     pub(crate) fn read_through<'a>(
         &'a self,
         window: &'a mut Window,
-        at: BlockHandle,
+        pointer: Pointer,
     ) -> Result<StoredValue<'a>> {
+        let at = pointer.block;
         if window.part(at).is_none() && u64::from(at.len) <= WINDOW_LEN_MAX {
             window.move_to(&self.file, at);
         }
         match window.part(at) {
-            Some(block) => Ok(self.stored(block.into(), at)),
-            None => self.read(ReadTier::Disk, at),
+            Some(block) => Ok(self.stored(block.into(), pointer)),
+            None => self.read(ReadTier::Disk, pointer),
         }
     }
 
@@ -139,11 +146,11 @@ impl ValueLogReader {
         self.file.file.will_need(at.offset, at.len.into());
     }
 
-    fn stored<'a>(&'a self, block: Cow<'a, [u8]>, at: BlockHandle) -> StoredValue<'a> {
+    fn stored<'a>(&'a self, block: Cow<'a, [u8]>, pointer: Pointer) -> StoredValue<'a> {
         StoredValue {
             file: &self.file,
             block,
-            offset: at.offset,
+            pointer,
         }
     }
 }
@@ -152,7 +159,7 @@ impl ValueLogReader {
 pub(crate) struct StoredValue<'a> {
     file: &'a TableFile,
     block: Cow<'a, [u8]>,
-    offset: u64,
+    pointer: Pointer,
 }
 
 impl StoredValue<'_> {
@@ -162,7 +169,21 @@ impl StoredValue<'_> {
     }
 
     fn payload(self) -> Result<Payload> {
-        self.file.unpack(self.block, self.offset, BlockKind::Value)
+        self.refuse_foreign()?;
+        let offset = self.pointer.block.offset;
+        self.file.unpack(self.block, offset, BlockKind::Value)
+    }
+
+    /// Fails unless it is the block that the pointer was made for.
+    fn refuse_foreign(&self) -> Result<()> {
+        let offset = self.pointer.block.offset;
+        let found = self.block.first_chunk().map(check_of);
+        if self.pointer.check.is_none_or(|check| Some(check) == found) {
+            return Ok(());
+        }
+        // More likely it is damaged, and is called so.
+        self.file.check(&self.block, offset, BlockKind::Value)?;
+        Err(self.file.corrupt(offset, CorruptionKind::Foreign))
     }
 }
 
