@@ -86,12 +86,14 @@ pub(crate) struct Marks {
     /// by themselves: a table that cannot be read must not keep memtables from being written out.
     pub(crate) flushes_rest_until: Duration,
     pub(crate) compactions_rest_until: Duration,
+    /// Compactions of one keyspace rest alone, unless the disk was full: others may well succeed.
+    pub(crate) keyspace_rests_until: BTreeMap<KeyspaceNumber, Duration>,
     /// Until then no room is made by force: what could be given up was.
     pub(crate) room_rests_until: Duration,
     /// How often work of a kind has failed, and why it did last.
     failures: BTreeMap<WorkKind, (u64, Error)>,
-    /// Kinds whose last work failed.
-    failing: BTreeSet<WorkKind>,
+    /// Kinds whose last work failed, in the order in which it did.
+    failing: Vec<WorkKind>,
     /// Memtables with later changes are not written out yet: a checkpoint is taken.
     flush_upto: Option<SeqNo>,
     /// Jobs that are being run.
@@ -147,11 +149,27 @@ impl Marks {
         let (count, last) = self.failures.entry(kind).or_insert((0, error.clone()));
         *count += 1;
         *last = error.clone();
-        self.failing.insert(kind);
+        self.failing.retain(|other| *other != kind);
+        self.failing.push(kind);
     }
 
     pub(crate) fn note_success(&mut self, kind: WorkKind) {
-        self.failing.remove(&kind);
+        self.failing.retain(|other| *other != kind);
+    }
+
+    /// In which order keyspaces get work of a kind: the one where it failed last comes last, as it may fail for ever.
+    pub(crate) fn in_turn<'a>(
+        &self,
+        keyspaces: &'a BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>,
+        kind: fn(KeyspaceNumber) -> WorkKind,
+    ) -> Vec<&'a Arc<OpenKeyspace>> {
+        let mut all: Vec<_> = keyspaces.values().collect();
+        all.sort_by_key(|one| {
+            self.failing
+                .iter()
+                .position(|failed| *failed == kind(one.id))
+        });
+        all
     }
 
     /// What keeps memtables or tables from being written out, as far as it is known.

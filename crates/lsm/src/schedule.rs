@@ -69,7 +69,7 @@ impl Store {
             return Some(self.jobs.job(Work::MakeRoom, MarkKind::Preparing));
         }
         let keyspaces = self.contents.keyspaces.all();
-        for keyspace in keyspaces.values() {
+        for keyspace in marks.in_turn(&keyspaces, WorkKind::Flush) {
             if flushes
                 && marks.has_flushable(&keyspace.view().sealed)
                 && marks.flushing.insert(keyspace.id)
@@ -99,7 +99,10 @@ impl Store {
             let for_deletes = for_deletes.saturating_sub(self.limits.reserve.len());
             self.free_space().saturating_sub(running + for_deletes)
         });
-        keyspaces.values().find_map(|keyspace| {
+        marks.keyspace_rests_until.retain(|_, until| now < *until);
+        let mut in_turn = marks.in_turn(&keyspaces, WorkKind::Compact);
+        in_turn.retain(|keyspace| !marks.keyspace_rests_until.contains_key(&keyspace.id));
+        in_turn.into_iter().find_map(|keyspace| {
             let running = marks.compacting.entry(keyspace.id).or_default();
             let view = keyspace.view();
             if room.is_none() && running.is_quiet(&view.version, now) {
@@ -237,7 +240,10 @@ impl Store {
             running.note_too_large(plan, self.clock.wall());
         }
         let rest_until = match work {
-            Work::Compact(..) => &mut marks.compactions_rest_until,
+            Work::Compact(..) if error.is_disk_full() => &mut marks.compactions_rest_until,
+            Work::Compact(keyspace, _) => {
+                marks.keyspace_rests_until.entry(keyspace.id).or_default()
+            }
             _ => &mut marks.flushes_rest_until,
         };
         // A caller who runs jobs by hand decides for himself when to try again.

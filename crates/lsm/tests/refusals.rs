@@ -397,3 +397,67 @@ fn a_rate_that_was_far_too_low_holds_nobody_once_it_is_raised() {
         .unwrap()
         .unwrap();
 }
+
+#[test]
+fn a_table_that_cannot_be_read_holds_up_no_other_keyspace() {
+    for threads in [0, 1] {
+        let disk = FaultyDisk::new(7);
+        let fill = |db: &Db, name, tables| {
+            let space = db.keyspace(name).unwrap();
+            for _ in 0..tables {
+                space.put(b"k", b"v", Durability::Synced).unwrap();
+                db.flush().unwrap();
+            }
+        };
+        let db = Db::open(options(&disk)).unwrap();
+        for name in ["bad", "good"] {
+            let eager = KeyspaceOptions {
+                l0_trigger: 1,
+                ..KeyspaceOptions::default()
+            };
+            db.create_keyspace(name, eager).unwrap();
+            fill(&db, name, 3);
+        }
+        db.close().unwrap();
+        let first = disk.paths().into_iter().find(|path| path.ends_with(".sst"));
+        let unreadable = Failure::for_good(Class::Only(Operation::Read), 1, Fault::Io);
+        disk.set_plan(FaultPlan::fail(unreadable.of(&first.unwrap())));
+        // The clock stands still: whoever rests, rests for good.
+        let db = Db::open(Options {
+            threads,
+            clock: Arc::new(ManualClock::new(1_000_000)),
+            ..options(&disk)
+        });
+        let db = db.unwrap();
+        let depth = |name| {
+            let mut all = db.statistics().keyspaces.into_iter();
+            all.find(|one| one.name == name).unwrap().l0_sublevels
+        };
+        let is_done = || depth("good") == 0 && db.statistics().job_failures > 0;
+        for _ in (0..500).take_while(|_| !is_done()) {
+            match threads {
+                0 => drop(db.next_job().map(|job| db.run(job))),
+                _ => thread::sleep(Duration::from_millis(10)),
+            }
+        }
+        assert_eq!((depth("bad"), depth("good")), (3, 0), "{threads} threads");
+    }
+}
+
+#[test]
+fn a_flush_that_has_failed_lets_other_keyspaces_go_first() {
+    let site = site();
+    let other = site.db.create_keyspace("other", KeyspaceOptions::default());
+    other.unwrap().put(b"k", b"v", Durability::Synced).unwrap();
+    site.put(0).unwrap();
+    let refused = Failure::for_good(Class::Only(Operation::Create), 1, Fault::Denied);
+    site.disk.set_plan(FaultPlan::fail(refused.of(".sst")));
+    site.db.flush().unwrap_err();
+    let mut tried = Vec::new();
+    while tried.len() < 4 {
+        let job = site.db.next_job().unwrap();
+        let name = format!("{job:?}");
+        tried.extend(site.db.run(job).err().map(|_| name));
+    }
+    assert!(tried.is_sorted_by(|one, next| one != next), "{tried:?}");
+}
