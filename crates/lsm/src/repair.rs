@@ -12,6 +12,7 @@
 //! - repair-2: a damaged original stands in `lost/`, durably, before anything else may remove it.
 //! - repair-3: no older change comes to hide a newer one: a table keeps its place, or is merged with all
 //!   that it overlaps.
+//! - repair-4: a value log that nothing points into any more, as a table is lost, stands in `lost/` too.
 //!
 //! *Durability on return*: the repaired store is on the disk.
 
@@ -55,7 +56,7 @@ pub struct RepairReport {
     pub log_entries_saved: u64,
     /// What could not be saved. Where entries are lost, older values of their keys may show.
     pub lost: Vec<Loss>,
-    /// Where damaged originals are kept.
+    /// Where damaged originals are kept, and value logs that only lost entries pointed into.
     pub set_aside: Vec<PathBuf>,
 }
 
@@ -154,6 +155,7 @@ impl<'a> Bench<'a> {
     /// Makes `state` what the store consists of.
     fn put_in_force(mut self, mut state: State) -> Result<RepairReport> {
         let directory = &self.options.path;
+        values::set_orphans_aside(&mut self, &state)?;
         // INVARIANT repair-2.
         self.report.set_aside = lost::keep(&*self.disk, directory, &self.asides)?;
         state.fork(&*self.options.random);

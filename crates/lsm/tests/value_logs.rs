@@ -398,3 +398,40 @@ fn a_manual_compaction_gives_back_what_only_a_snapshot_needed() {
         assert_eq!(store.statistics().table_entries, 200);
     }
 }
+
+#[test]
+fn repair_4_values_of_a_lost_table_are_set_aside_with_it() {
+    for (is_missing, without_manifest) in
+        [(false, false), (true, false), (false, true), (true, true)]
+    {
+        let store = Store::new(SEPARATED);
+        store.put(0..10, 1);
+        store.put(10..20, 1);
+        let [log, other] = <[_; 2]>::try_from(store.logs()).unwrap();
+        let disk = Store::on(store.close(), SEPARATED).close();
+        let values = disk.read_file(&log).unwrap();
+        let named = |part| disk.paths().into_iter().find(|path| path.contains(part));
+        let table = named(".sst").unwrap();
+        match is_missing {
+            true => assert!(disk.remove(&table)),
+            false => disk.write_file(&table, [0; 100]),
+        }
+        if without_manifest {
+            disk.remove(named("MANIFEST").unwrap());
+        }
+        let report = repair(&store_kit::options(&disk)).unwrap();
+        let store = Store::on(disk, SEPARATED);
+        assert_eq!(
+            store
+                .logs()
+                .iter()
+                .filter(|log| !log.contains("lost"))
+                .collect::<Vec<_>>(),
+            [&other]
+        );
+        let is_log = |path: &&std::path::PathBuf| path.extension().is_some_and(|end| end == "vlog");
+        let kept = report.set_aside.iter().filter(is_log);
+        let kept: Vec<_> = kept.map(|path| store.disk.read_file(path)).collect();
+        assert!(kept == [Some(values)], "{report:?}");
+    }
+}

@@ -3,13 +3,14 @@
 //! Its intact values go back beside their keys, until the next compaction separates them again. The key of a
 //! value that is lost is known, so it is deleted: no older value shows in its place.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Aside, Bench, KeyRange, Loss};
-use crate::error::Result;
-use crate::files::{FileNumber, table_path};
+use crate::error::{Error, Result};
+use crate::files::{FileKind, FileNumber, table_path};
 use crate::key::{InternalKey, Kind};
+use crate::manifest::State;
 use crate::range_tombstone::Fragment;
 use crate::sstable::{Pointer, TableMeta, TableOptions, TableWriter};
 use crate::verify::{PlainValues, damaged_values, walk_table};
@@ -44,6 +45,31 @@ pub(super) fn mend(
             link: true,
         });
         bench.report.lost.push(loss);
+    }
+    Ok(())
+}
+
+/// INVARIANT repair-4: the next open would remove them. Which logs a lost table pointed into is not always known,
+/// nor, without a manifest, that one is lost: so all are kept that `state` does not need.
+pub(super) fn set_orphans_aside(bench: &mut Bench<'_>, state: &State) -> Result<()> {
+    let is_table = |loss: &Loss| matches!(FileKind::of(&loss.file), Some(FileKind::Table(_)));
+    if !bench.report.manifest_rebuilt && !bench.report.lost.iter().any(is_table) {
+        return Ok(());
+    }
+    let tables = state.keyspaces.values().flat_map(|one| one.tables.values());
+    let needed: BTreeSet<_> = tables
+        .flat_map(|(_, meta)| meta.references.logs())
+        .collect();
+    let directory = &bench.options.path;
+    let names = bench.disk.read_dir(directory);
+    for entry in names.map_err(|error| Error::io("list", directory, error))? {
+        let path = bench.options.file(&entry.name);
+        let is_orphan =
+            matches!(FileKind::of(&path), Some(FileKind::ValueLog(log)) if !needed.contains(&log));
+        let aside = Aside { path, link: true };
+        if is_orphan && !bench.asides.contains(&aside) {
+            bench.asides.push(aside);
+        }
     }
     Ok(())
 }
