@@ -207,7 +207,7 @@ impl<C: Cursor> VisibleCursor<C> {
     /// of `self.key` are done with.
     fn find_forward(&mut self, mut passing: bool) -> Result<()> {
         // `passed` begins anew with each key that is gone: most have few changes, and no search would pay.
-        let (mut passed, mut covered) = (0, 0);
+        let (mut passed, mut covered, mut newer) = (0, 0, None);
         while self.entries.valid() {
             let key = self.entries.key();
             if is_above(&self.upper, key.user) {
@@ -215,7 +215,7 @@ impl<C: Cursor> VisibleCursor<C> {
             }
             passed += 1;
             if key.seq() > self.judge.at {
-                self.pass_newer(passed)?;
+                self.pass_newer(passed, &mut newer)?;
                 continue;
             }
             if passing && equal(key.user, &self.key) {
@@ -249,13 +249,20 @@ impl<C: Cursor> VisibleCursor<C> {
         Ok(())
     }
 
-    /// Passes over a change newer than the moment.
-    fn pass_newer(&mut self, passed: u32) -> Result<()> {
+    /// Passes over a change newer than the moment. `met`: the key at which patience last ran out; only
+    /// where that is this one has it many changes, and a search gets further than a step.
+    fn pass_newer(&mut self, passed: u32, met: &mut Option<Vec<u8>>) -> Result<()> {
         if !passed.is_multiple_of(PATIENCE) {
             return self.entries.next();
         }
-        let user = self.entries.key().user.to_vec();
-        self.entries.seek(self.judge.newest_of(&user))
+        let user = self.entries.key().user;
+        match met {
+            Some(met) if equal(met, user) => self.entries.seek(self.judge.newest_of(met)),
+            _ => {
+                user.clone_into(met.get_or_insert_default());
+                self.entries.next()
+            }
+        }
     }
 
     /// Passes over a change of `self.key`.

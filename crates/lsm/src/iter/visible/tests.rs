@@ -250,6 +250,16 @@ fn deleted_keys_with_few_changes_cost_no_search() {
 }
 
 #[test]
+fn keys_that_came_behind_the_moment_cost_no_search() {
+    let change = |n: u32| entry(&format!("{n:04}"), 10, Kind::Put, b"x");
+    let counted = Counted(VecCursor::new((0..1000).map(change).collect()), 0, 0);
+    let mut cursor = VisibleCursor::new(counted, whole_view(9));
+    cursor.seek_to_first().unwrap();
+    assert!(!cursor.valid());
+    assert_eq!(cursor.entries.2, 0);
+}
+
+#[test]
 fn many_changes_of_one_key_cost_one_search() {
     let mut entries: Vec<_> = (1..=1000)
         .rev()
