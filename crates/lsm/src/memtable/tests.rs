@@ -232,6 +232,60 @@ fn reserves_what_it_holds_for_as_long_as_a_reader_holds_it() {
 }
 
 #[test]
+#[cfg(not(any(shuttle, miri)))]
+fn the_guide_counts_towards_length_and_budget() {
+    const COUNT: usize = 10_000;
+    let memtable = Memtable::new();
+    let empty = memtable.filled();
+    for n in 0..COUNT as u64 {
+        memtable.insert(
+            InternalKey::new(&n.to_be_bytes(), SeqNo::new(n), Kind::Put),
+            b"",
+        );
+    }
+    // A node with its key has 40 bytes and, on average, 11 of links; pages of four have more than 20 for each entry.
+    let least = empty + COUNT * (51 + 20);
+    assert!(memtable.filled() > least, "{}", memtable.filled());
+    assert!(memtable.memory_used() >= memtable.filled());
+}
+
+#[test]
+#[cfg(not(any(shuttle, miri)))]
+fn list_2_list_3_every_entry_is_found_whatever_the_keys_and_their_order() {
+    let shapes: [fn(usize) -> Vec<u8>; 5] = [
+        |_| Vec::new(),
+        |n| vec![0; n],
+        |n| [vec![0xff; 300], vec![0; n % 20], vec![1; n / 20]].concat(),
+        |n| [vec![7; n % 40], n.to_be_bytes().into()].concat(),
+        |n| vec![0xff; n / 100],
+    ];
+    let orders: [fn(usize) -> usize; 4] = [
+        |n| n,
+        |n| 600 - n,
+        |n| n * 233 % 601,
+        |n| if n % 2 == 0 { n / 2 } else { 600 - n / 2 },
+    ];
+    for (shape, order) in shapes
+        .iter()
+        .flat_map(|shape| orders.map(|order| (shape, order)))
+    {
+        let changes: Vec<_> = (0..601)
+            .map(|n| (shape(n), Kind::Put, Vec::new()))
+            .collect();
+        let (memtable, model) = filled(&changes, &Vec::from_iter((0..601).map(order)));
+        let (mut walked, mut sought) = (memtable.cursor(), memtable.cursor());
+        walked.seek_to_first().unwrap();
+        for entry in &model {
+            assert_eq!(here(&walked), owned(Some(entry)));
+            sought.seek(walked.key()).unwrap();
+            assert_eq!(here(&sought), here(&walked));
+            walked.next().unwrap();
+        }
+        assert!(!walked.valid());
+    }
+}
+
+#[test]
 fn tallies_what_a_table_must_know() {
     let memtable = Memtable::new();
     assert!(memtable.is_empty());
