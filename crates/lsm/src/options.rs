@@ -129,7 +129,7 @@ impl Options {
     /// Bytes of log that ask for a flush.
     pub(crate) fn log_len_max(&self) -> u64 {
         self.log_len_max
-            .unwrap_or(4 * self.memtable_len() as u64)
+            .unwrap_or((self.memtable_len() as u64).saturating_mul(4))
             .max(2 * self.log_segment_len)
     }
 

@@ -461,3 +461,46 @@ fn a_flush_that_has_failed_lets_other_keyspaces_go_first() {
     }
     assert!(tried.is_sorted_by(|one, next| one != next), "{tried:?}");
 }
+
+#[test]
+fn options_may_be_as_large_as_their_types() {
+    let disk = FaultyDisk::new(7);
+    let largest = Options {
+        memory_budget: usize::MAX,
+        cache_len_max: Some(usize::MAX),
+        memtable_len: Some(usize::MAX / 2),
+        log_len_kept: u64::MAX,
+        subcompactions: Some(usize::MAX),
+        background_rate: Some(u64::MAX),
+        open_tables_max: usize::MAX,
+        clock_leap_max: Duration::MAX,
+        ..options(&disk)
+    };
+    for (l0_trigger, log_len_max) in [(1, None), (usize::MAX - 1, Some(u64::MAX))] {
+        let db = Db::open(Options {
+            log_len_max,
+            ..largest.clone()
+        });
+        let db = db.unwrap();
+        let options = KeyspaceOptions {
+            table_len: u64::MAX,
+            level_ratio: 100,
+            l0_trigger,
+            l0_stop: usize::MAX,
+            ..KeyspaceOptions::default()
+        };
+        let space = db.create_keyspace(&format!("of-{l0_trigger}"), options);
+        let space = space.unwrap();
+        for _ in 0..40 {
+            space.put(b"k", &[7; 10_000], Durability::Synced).unwrap();
+            db.flush().unwrap();
+            while let Some(job) = db.next_job() {
+                db.run(job).unwrap();
+            }
+        }
+        space.compact().unwrap();
+        assert_eq!(space.get(b"k").unwrap().unwrap().len(), 10_000);
+        assert_eq!(db.statistics().job_failures, 0);
+        db.close().unwrap();
+    }
+}

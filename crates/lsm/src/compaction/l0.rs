@@ -126,7 +126,7 @@ impl<'a> Picker<'a> {
     /// The tables are all those of a stretch of time: whatever is not among them is older than them
     /// all or newer than them all, and so stays below or above the outcome.
     pub(super) fn pick_intra_l0(&self) -> Option<CompactionPlan> {
-        if self.version.sublevels().len() < self.options.l0_trigger + INTRA_EXCESS {
+        if self.version.sublevels().len() < self.options.l0_trigger.saturating_add(INTRA_EXCESS) {
             return None;
         }
         let sublevels = self.version.sublevels().iter().enumerate();
