@@ -573,8 +573,11 @@ impl Keyspace {
     /// The same for the tables that hold anything from `start` up to `end`.
     ///
     /// # Errors
-    /// As background work.
+    /// As background work; [`Error::InvertedRange`].
     pub fn compact_range(&self, start: &[u8], end: &[u8]) -> Result<()> {
+        if start > end {
+            return Err(Error::InvertedRange);
+        }
         let end = Bound::Excluded(end.to_vec());
         let store = &self.inner.store;
         store.compact_range(&self.keyspace, start.to_vec(), end)

@@ -380,6 +380,9 @@ fn a_range_ends_behind_its_beginning() {
         assert!(matches!(inverted, Err(Error::InvertedRange)));
     }
     assert!(range(Bound::Included(b"b"), Bound::Included(b"b")).is_ok());
+    let inverted = space.compact_range(b"b", b"a");
+    assert!(matches!(inverted, Err(Error::InvertedRange)));
+    space.compact_range(b"b", b"b").unwrap();
 }
 
 #[test]
