@@ -33,7 +33,10 @@ impl SeqNo {
     /// Behind every change.
     pub const MAX: Self = Self((1 << 56) - 1);
 
-    /// The `n`th change; `n` is less than 2^56.
+    /// The `n`th change.
+    ///
+    /// # Panics
+    /// When `n` is 2^56 or more.
     #[must_use]
     pub const fn new(n: u64) -> Self {
         assert!(n <= Self::MAX.0, "sequence numbers have 56 bits");
