@@ -210,7 +210,18 @@ mod tests {
             assert_eq!(before, Vec::from_iter(expected.take(before.len().max(1))));
             model.insert((&users[comes], comes));
         }
+        check_shared(&guide.root, None, users);
         compared.get()
+    }
+
+    /// A page skips all that its keys have in common: less would be as right, but slow.
+    fn check_shared(page: &Page<usize>, limit: Option<usize>, users: &[Vec<u8>]) {
+        let common = |limit: usize| common_prefix(&users[page.entries[0]], &users[limit]);
+        assert_eq!(page.shared, limit.map_or(0, common));
+        for (at, below) in page.below.iter().enumerate() {
+            let behind = page.entries[..page.len].get(at + 1).copied();
+            check_shared(below, behind.or(limit), users);
+        }
     }
 
     proptest! {
