@@ -270,7 +270,7 @@ impl<'a> Picker<'a> {
             let tables = self.overlapping(level + 1, span);
             tables.map(|table| table.weight()).sum()
         };
-        let dear = || grandparents() > GRANDPARENTS_MAX * self.options.table_len;
+        let dear = || grandparents() > GRANDPARENTS_MAX.saturating_mul(self.options.table_len);
         !(is_bottom && droppable) && (is_bottom || !dear())
     }
 
