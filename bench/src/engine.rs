@@ -149,7 +149,7 @@ impl Engine for Ringwood {
         self.db.flush()?;
         loop {
             let before = self.db.statistics();
-            std::thread::sleep(std::time::Duration::from_millis(100));
+            std::thread::sleep(std::time::Duration::from_millis(10));
             let after = self.db.statistics();
             let debt: u64 = after.keyspaces.iter().map(|one| one.compaction_debt).sum();
             let is_idle = [&before, &after]
@@ -295,7 +295,7 @@ impl Engine for Fjall {
     fn settle(&self) -> Result<()> {
         self.keyspace.rotate_memtable_and_wait()?;
         while self.db.outstanding_flushes() > 0 || self.db.active_compactions() > 0 {
-            std::thread::sleep(std::time::Duration::from_millis(100));
+            std::thread::sleep(std::time::Duration::from_millis(10));
         }
         Ok(())
     }
