@@ -104,7 +104,7 @@ impl Db {
         }
         let threads = options.threads;
         let (store, lock, report) = recovery::open(options, threads > 0, TimeSource::Store)?;
-        let pool = Pool::start(&store, threads);
+        let pool = Pool::start(&store, threads)?;
         let running = Mutex::new(Some(Running { pool, lock }));
         let inner = Inner {
             store,

@@ -1,10 +1,11 @@
 //! The threads of an open store: one writes the log, the others run jobs.
 
+use std::io;
 use std::sync::Arc;
 use std::thread::{JoinHandle, Scope};
 
 use crate::commit::LogWork;
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::jobs::Role;
 use crate::store::Store;
 
@@ -19,10 +20,25 @@ pub(crate) struct Pool {
 
 impl Pool {
     /// Starts a log thread and `workers` workers; none at all for 0.
-    pub(crate) fn start(store: &Arc<Store>, workers: usize) -> Self {
-        let mut threads = Vec::new();
+    ///
+    /// # Errors
+    /// [`Error::Io`]: the system gives no more threads. Those that were started have ended.
+    pub(crate) fn start(store: &Arc<Store>, workers: usize) -> Result<Self> {
+        let mut pool = Self {
+            store: Arc::clone(store),
+            threads: Vec::new(),
+        };
+        if let Err(error) = pool.spawn_all(workers) {
+            pool.stop();
+            return Err(Error::io("start a thread for", &store.options.path, error));
+        }
+        Ok(pool)
+    }
+
+    fn spawn_all(&mut self, workers: usize) -> io::Result<()> {
+        let Self { store, threads } = self;
         if workers > 0 {
-            threads.push(spawn("ringwood-log", store, write_log));
+            threads.push(spawn("ringwood-log", store, write_log)?);
         }
         for worker in 0..workers {
             // With two or more, one is always free for flushes: writers wait for those.
@@ -33,12 +49,9 @@ impl Pool {
             };
             threads.push(spawn("ringwood-work", store, move |store| {
                 run_jobs(store, role)
-            }));
+            })?);
         }
-        Self {
-            store: Arc::clone(store),
-            threads,
-        }
+        Ok(())
     }
 
     /// Ends the threads; running jobs are cancelled or finished first.
@@ -61,7 +74,7 @@ fn spawn(
     name: &str,
     store: &Arc<Store>,
     body: impl FnOnce(&Arc<Store>) + Send + 'static,
-) -> JoinHandle<()> {
+) -> io::Result<JoinHandle<()>> {
     let store = Arc::clone(store);
     let name_inside = name.to_owned();
     std::thread::Builder::new()
@@ -73,7 +86,6 @@ fn spawn(
             };
             body(&store);
         })
-        .expect("the system gives the store its few threads")
 }
 
 /// Begins `work` on a thread of its own, and gives what waits for its outcome. `None`: there is no thread to be had.

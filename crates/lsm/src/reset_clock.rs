@@ -54,7 +54,7 @@ pub fn reset_clock(options: &Options) -> Result<ClockReset> {
         ..options.clone()
     };
     let (store, _lock, report) = recovery::open(options, false, TimeSource::Machine)?;
-    let pool = Pool::start(&store, 0);
+    let pool = Pool::start(&store, 0)?;
     let (before, now) = (report.known_time, store.clock.wall());
     let is_ahead = Duration::from_millis(before.saturating_sub(now)) > USUALLY_AHEAD;
     if is_ahead {

@@ -244,3 +244,27 @@ fn a_log_longer_than_a_memtable_is_replayed_into_several() {
     let statistics = Db::open(small).unwrap().statistics();
     assert_eq!(statistics.keyspaces[0].sealed_memtables, 2);
 }
+
+#[test]
+fn a_store_that_gets_no_threads_says_so_and_loses_nothing() {
+    const NO_STACK_IS_SO_LONG: &str = "1152921504606846976";
+    if std::env::var("RUST_MIN_STACK").as_deref() != Ok(NO_STACK_IS_SO_LONG) {
+        let again = std::process::Command::new(std::env::current_exe().unwrap())
+            .args(["--test-threads=1", "gets_no_threads"])
+            .env("RUST_MIN_STACK", NO_STACK_IS_SO_LONG)
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&again.stdout);
+        assert!(said.contains("1 passed"), "{again:?}");
+        return;
+    }
+    let disk = closed_with_a_key();
+    let refused = Db::open(Options {
+        threads: 2,
+        ..options(&disk)
+    });
+    let said = refused.unwrap_err().to_string();
+    assert!(said.starts_with("cannot start a thread for "), "{said}");
+    let db = Db::open(options(&disk)).unwrap();
+    assert!(db.keyspace("data").unwrap().get(b"key").unwrap().is_some());
+}
