@@ -1,6 +1,5 @@
 //! Rows measured with `wrk`: both servers in every round, in alternating order, with the same options.
 
-use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -127,25 +126,31 @@ fn wrk(server: &Server, load: &Load, round: usize, arguments: &Arguments) -> Res
             format!("{}-{round}", load.connections),
         ),
     };
-    let directory = tempfile::tempdir()?;
-    let path = directory.path().join("load.lua");
-    std::fs::write(&path, script)?;
-    run_wrk(server, load, &path, &argument, arguments.seconds)
+    run_wrk(
+        server,
+        load.connections,
+        &script,
+        &argument,
+        arguments.seconds,
+    )
 }
 
-fn run_wrk(
+pub(crate) fn run_wrk(
     server: &Server,
-    load: &Load,
-    script: &Path,
+    connections: u32,
+    script: &str,
     argument: &str,
     seconds: u64,
 ) -> Result<Wrk> {
+    let directory = tempfile::tempdir()?;
+    let path = directory.path().join("load.lua");
+    std::fs::write(&path, script)?;
     let output = Command::new("wrk")
-        .arg(format!("-t{}", load.connections.min(2)))
-        .arg(format!("-c{}", load.connections))
+        .arg(format!("-t{}", connections.min(2)))
+        .arg(format!("-c{connections}"))
         .arg(format!("-d{seconds}s"))
         .arg("-s")
-        .arg(script)
+        .arg(path)
         .arg(format!("http://{}/kv/hot/000000", server.address()))
         .args(["--", argument])
         .output()

@@ -8,6 +8,7 @@
 //! alternating rounds and the same options, and `pages` measures ranges with a client of its own.
 
 mod client;
+mod cold;
 mod load;
 mod pages;
 mod server;
@@ -39,6 +40,9 @@ struct Arguments {
     /// First pages that are measured, each with the one that follows.
     #[arg(long, default_value_t = 5000)]
     pages: usize,
+    /// In the place of all that: gets of two million keys in a budget of 128 MiB, against hot ones.
+    #[arg(long)]
+    cold: bool,
     /// Where data is kept while measuring: a disk like the one that is meant.
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     directory: PathBuf,
@@ -50,12 +54,15 @@ struct Arguments {
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let ringwood = server::build(Program::Ringwood)?;
+    if arguments.cold {
+        return cold::measure(&ringwood, &arguments);
+    }
     let bare = server::build(Program::Bare)?;
     let data = tempfile::tempdir_in(&arguments.directory)
         .with_context(|| format!("no directory in {}", arguments.directory.display()))?;
     let pair = load::Pair {
-        ringwood: Server::start(Program::Ringwood, &ringwood, data.path())?,
-        bare: Server::start(Program::Bare, &bare, data.path())?,
+        ringwood: Server::start(Program::Ringwood, &ringwood, data.path(), &[])?,
+        bare: Server::start(Program::Bare, &bare, data.path(), &[])?,
     };
     let rows = load::measure(&pair, &arguments)?;
     drop(pair);
@@ -67,7 +74,7 @@ fn main() -> Result<()> {
 /// Ranges are measured in a store that holds nothing else.
 fn measure_pages(ringwood: &Path, arguments: &Arguments) -> Result<Vec<Pages>> {
     let data = tempfile::tempdir_in(&arguments.directory)?;
-    let server = Server::start(Program::Ringwood, ringwood, data.path())?;
+    let server = Server::start(Program::Ringwood, ringwood, data.path(), &[])?;
     let mut client = Client::connect(server.address())?;
     pages::fill(&mut client, "range/", arguments.range_keys)?;
     [false, true]

@@ -52,7 +52,12 @@ pub(crate) struct Server {
 
 impl Server {
     /// Starts a program and waits until it listens. Its data is kept in `data`.
-    pub(crate) fn start(program: Program, path: &Path, data: &Path) -> Result<Self> {
+    pub(crate) fn start(
+        program: Program,
+        path: &Path,
+        data: &Path,
+        flags: &[&str],
+    ) -> Result<Self> {
         let mut command = Command::new(path);
         match program {
             Program::Ringwood => command
@@ -67,7 +72,7 @@ impl Server {
                 .arg(data.join("store")),
             Program::Bare => command.arg("0"),
         };
-        let mut process = command.stdout(Stdio::piped()).spawn()?;
+        let mut process = command.args(flags).stdout(Stdio::piped()).spawn()?;
         let stdout = process.stdout.take().context("it was asked for")?;
         let mut line = String::new();
         let read = BufReader::new(stdout).read_line(&mut line);
