@@ -254,6 +254,27 @@ fn a_file_of_another_store_is_neither_read_nor_saved() {
 }
 
 #[test]
+fn repair_3_nothing_is_saved_of_a_damaged_table_of_another_store() {
+    // Without its footer it still has its properties; without those, keys that ours had not.
+    for (keys, cut) in [(0..19, 1), (10..30, 2000)] {
+        let [disk, other] = [(0..20, 1), (keys, 2)].map(|(keys, round)| {
+            let store = Store::new(None);
+            store.put(keys, round);
+            store.close()
+        });
+        let mut paths = disk.paths().into_iter();
+        let path = paths.find(|path| path.ends_with(".sst")).unwrap();
+        let bytes = other.read_file(&path).unwrap();
+        disk.write_file(&path, &bytes[..bytes.len() - cut]);
+        let report = repair(&store_kit::options(&disk)).unwrap();
+        assert_eq!(report.table_entries_saved, 0, "{cut} bytes cut off");
+        assert_eq!(report.problems[1].kind, CorruptionKind::Foreign);
+        assert_eq!(report.lost[0].entries, Some(20));
+        assert!(Store::on(disk, None).data.get(&key(12)).unwrap().is_none());
+    }
+}
+
+#[test]
 fn no_older_value_shows_for_one_that_a_repair_lost() {
     for is_missing in [false, true] {
         let store = Store::new(SEPARATED);

@@ -220,6 +220,14 @@ fn save(
         return Ok(None);
     }
     let path = table_path(&bench.options.path, number);
+    if let Some(meta) = expected
+        && is_foreign(bench, &path, meta)?
+    {
+        let foreign = Corruption::new(&path, 0, CorruptionKind::Foreign);
+        bench.problem(damage);
+        lose_whole(bench, foreign, Some((keyspace, meta)));
+        return Ok(None);
+    }
     bench.problem(damage);
     bench.asides.push(Aside {
         path: path.clone(),
@@ -244,6 +252,28 @@ fn save(
     bench.report.tables_rewritten += 1;
     bench.last_seq = bench.last_seq.max(meta.last_seq);
     Ok(Some(meta))
+}
+
+/// INVARIANT repair-3: whether what is left of a damaged table shows that it never was the `expected` one.
+fn is_foreign(bench: &Bench<'_>, path: &Path, expected: &TableMeta) -> Result<bool> {
+    let keys = expected.smallest()..=expected.largest();
+    let seqs = expected.first_seq..=expected.last_seq;
+    let mut has_stranger = false;
+    let salvaged = sstable::salvage(&*bench.disk, path, expected.number, &mut |key, _| {
+        has_stranger |= key < *keys.start() || key > *keys.end() || !seqs.contains(&key.seq());
+        Ok(())
+    })?;
+    Ok(match salvaged.properties {
+        // Its length is that of the file, which may have been cut.
+        Some(properties) => {
+            let len = expected.len;
+            TableMeta {
+                len,
+                ..properties.meta
+            } != *expected
+        }
+        None => has_stranger,
+    })
 }
 
 /// Adds every intact entry of the table at `path`, but those that no table may hold.
