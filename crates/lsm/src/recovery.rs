@@ -6,8 +6,8 @@
 //! disk has no room for either, the store is opened without a log: see [`Opening::begin_log`].
 //!
 //! # Invariants
-//! - recovery-1: until that edit is durable nothing is changed, so a crash while opening changes
-//!   nothing either.
+//! - recovery-1: until that edit is durable the store says what it said, so a crash while opening changes
+//!   nothing either. Frames may be written anew (`wal-6`) or mended (`wal-7`), also where it is then refused.
 //! - recovery-2: sequence numbers of writes that were torn off are not issued again.
 
 use std::collections::BTreeSet;

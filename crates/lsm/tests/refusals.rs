@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use ringwood_env::faulty::{Class, Delay, Failure, Fault, FaultPlan, Operation};
-use ringwood_env::{Disk, FaultyDisk, ManualClock};
+use ringwood_env::{CrashMode, Disk, FaultyDisk, ManualClock};
 use ringwood_lsm::{
     Batch, Compression, Db, Durability, Error, Keyspace, KeyspaceOptions, Options, ReadOptions,
     TargetProblem,
@@ -502,5 +502,28 @@ fn options_may_be_as_large_as_their_types() {
         assert_eq!(space.get(b"k").unwrap().unwrap().len(), 10_000);
         assert_eq!(db.statistics().job_failures, 0);
         db.close().unwrap();
+    }
+}
+
+#[test]
+fn a_disk_that_takes_no_writes_does_not_hide_why_a_log_is_refused() {
+    let Site { disk, db, space } = site();
+    let mut paths = disk.paths().into_iter();
+    let manifest = paths.find(|path| path.contains("MANIFEST")).unwrap();
+    let older = disk.read_file(&manifest).unwrap();
+    let late = db.create_keyspace("late", KeyspaceOptions::default());
+    late.unwrap().put(b"k", b"v", Durability::Synced).unwrap();
+    disk.crash(CrashMode::LoseAll);
+    drop((space, db));
+    disk.write_file(&manifest, older);
+    let refused = Failure::for_good(Class::Only(Operation::Write), 1, Fault::Io);
+    for threads in [0, 1] {
+        disk.set_plan(FaultPlan::fail(refused.clone().of(".log")));
+        let opened = Db::open(Options {
+            threads,
+            ..options(&disk)
+        });
+        let error = opened.unwrap_err();
+        assert!(matches!(error, Error::Corruption(_)), "{threads}: {error}");
     }
 }

@@ -52,7 +52,8 @@ pub(crate) fn recover(
 /// As [`recover`], in about half the time: another thread reads the log too, and makes it durable while this one replays it.
 ///
 /// # Errors
-/// As [`recover`]; and [`Error::Corruption`] where the two have not read the same.
+/// As [`recover`]; and [`Error::Corruption`] where the two have not read the same. The log may have been written anew,
+/// and mended, although `replay` failed.
 pub(crate) fn recover_side_by_side(
     disk: &dyn Disk,
     segments: &[LiveSegment],
@@ -64,7 +65,8 @@ pub(crate) fn recover_side_by_side(
             return recover(disk, segments, replay);
         };
         let replayed = read_log(disk, segments, replay);
-        let (secured, replayed) = (secured()?, replayed?);
+        // ORDER: as in `recover`, what is wrong with the log comes before what the disk says to writing it.
+        let (replayed, secured) = (replayed?, secured()?);
         // INVARIANT wal-6: pages that the system could not save may have left its cache between the two reads.
         match secured.end.min(replayed.end) {
             Some(end) if secured.end != replayed.end => {
