@@ -92,8 +92,10 @@ pub(crate) struct Marks {
     pub(crate) room_rests_until: Duration,
     /// How often work of a kind has failed, and why it did last.
     failures: BTreeMap<WorkKind, (u64, Error)>,
-    /// Kinds whose last work failed, in the order in which it did.
-    failing: Vec<WorkKind>,
+    /// Kinds whose last work failed, each with how many failures there had been by then.
+    failing: BTreeMap<WorkKind, u64>,
+    /// Failures of all kinds.
+    failure_count: u64,
     /// Memtables with later changes are not written out yet: a checkpoint is taken.
     flush_upto: Option<SeqNo>,
     /// Jobs that are being run.
@@ -149,12 +151,12 @@ impl Marks {
         let (count, last) = self.failures.entry(kind).or_insert((0, error.clone()));
         *count += 1;
         *last = error.clone();
-        self.failing.retain(|other| *other != kind);
-        self.failing.push(kind);
+        self.failure_count += 1;
+        self.failing.insert(kind, self.failure_count);
     }
 
     pub(crate) fn note_success(&mut self, kind: WorkKind) {
-        self.failing.retain(|other| *other != kind);
+        self.failing.remove(&kind);
     }
 
     /// In which order keyspaces get work of a kind: the one where it failed last comes last, as it may fail for ever.
@@ -164,17 +166,15 @@ impl Marks {
         kind: fn(KeyspaceNumber) -> WorkKind,
     ) -> Vec<&'a Arc<OpenKeyspace>> {
         let mut all: Vec<_> = keyspaces.values().collect();
-        all.sort_by_key(|one| {
-            self.failing
-                .iter()
-                .position(|failed| *failed == kind(one.id))
-        });
+        if !self.failing.is_empty() {
+            all.sort_by_cached_key(|one| self.failing.get(&kind(one.id)));
+        }
         all
     }
 
     /// What keeps memtables or tables from being written out, as far as it is known.
     fn failing(&self, keyspaces: &Keyspaces) -> Option<Error> {
-        let mut failing = self.failing.iter().filter(|kind| match kind {
+        let mut failing = self.failing.keys().filter(|kind| match kind {
             WorkKind::Flush(id) | WorkKind::Compact(id) => keyspaces.contains(*id),
             WorkKind::Other => false,
         });
