@@ -10,7 +10,7 @@ use ringwood_env::faulty::{Class, Delay, Failure, Fault, FaultPlan, Operation};
 use ringwood_env::{CrashMode, Disk, FaultyDisk, ManualClock};
 use ringwood_lsm::{
     Batch, Compression, Db, Durability, Error, Keyspace, KeyspaceOptions, Options, ReadOptions,
-    TargetProblem,
+    TargetProblem, verify,
 };
 
 struct Site {
@@ -423,9 +423,10 @@ fn a_table_that_cannot_be_read_holds_up_no_other_keyspace() {
         let unreadable = Failure::for_good(Class::Only(Operation::Read), 1, Fault::Io);
         disk.set_plan(FaultPlan::fail(unreadable.of(&first.unwrap())));
         // The clock stands still: whoever rests, rests for good.
+        let clock = Arc::new(ManualClock::new(1_000_000));
         let db = Db::open(Options {
             threads,
-            clock: Arc::new(ManualClock::new(1_000_000)),
+            clock: clock.clone(),
             ..options(&disk)
         });
         let db = db.unwrap();
@@ -433,14 +434,24 @@ fn a_table_that_cannot_be_read_holds_up_no_other_keyspace() {
             let mut all = db.statistics().keyspaces.into_iter();
             all.find(|one| one.name == name).unwrap().l0_sublevels
         };
-        let is_done = || depth("good") == 0 && db.statistics().job_failures > 0;
-        for _ in (0..500).take_while(|_| !is_done()) {
-            match threads {
-                0 => drop(db.next_job().map(|job| db.run(job))),
-                _ => thread::sleep(Duration::from_millis(10)),
+        let work_until = |is_done: &dyn Fn() -> bool| {
+            for _ in (0..500).take_while(|_| !is_done()) {
+                match threads {
+                    0 => drop(db.next_job().map(|job| db.run(job))),
+                    _ => thread::sleep(Duration::from_millis(10)),
+                }
             }
-        }
+        };
+        work_until(&|| depth("good") == 0 && db.statistics().job_failures > 0);
         assert_eq!((depth("bad"), depth("good")), (3, 0), "{threads} threads");
+        if threads > 0 {
+            thread::sleep(Duration::from_millis(50));
+            assert_eq!(db.statistics().job_failures, 1, "it rests");
+        }
+        disk.set_plan(FaultPlan::default());
+        clock.advance(Duration::from_secs(1));
+        work_until(&|| depth("bad") == 0);
+        assert_eq!(depth("bad"), 0, "the rest has an end");
     }
 }
 
@@ -503,6 +514,29 @@ fn options_may_be_as_large_as_their_types() {
         assert_eq!(db.statistics().job_failures, 0);
         db.close().unwrap();
     }
+}
+
+#[test]
+fn wal_6_a_store_with_threads_writes_anew_what_it_replays() {
+    let Site { disk, db, space } = site();
+    space.put(b"k", b"needle", Durability::Synced).unwrap();
+    disk.crash(CrashMode::LoseAll);
+    drop((space, db));
+    for path in disk.paths() {
+        let bytes = disk.read_file(&path).unwrap();
+        if let Some(at) = bytes.windows(6).position(|bytes| bytes == b"needle") {
+            disk.flip(&path, at, 0);
+        }
+    }
+    let healed = || verify(&options(&disk)).unwrap().healed.len();
+    assert_eq!(healed(), 1);
+    let db = Db::open(Options {
+        threads: 1,
+        ..options(&disk)
+    });
+    disk.crash(CrashMode::LoseAll);
+    drop(db.unwrap());
+    assert_eq!(healed(), 0);
 }
 
 #[test]

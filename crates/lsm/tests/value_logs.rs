@@ -275,6 +275,35 @@ fn repair_3_nothing_is_saved_of_a_damaged_table_of_another_store() {
 }
 
 #[test]
+fn a_value_of_another_store_does_not_become_ours_by_being_moved() {
+    let [disk, other] = [1, 2].map(|round| {
+        let store = Store::new(SEPARATED);
+        store.put(0..20, round);
+        store.close()
+    });
+    let mut paths = disk.paths().into_iter();
+    let path = paths.find(|path| path.ends_with(".vlog")).unwrap();
+    disk.write_file(&path, other.read_file(&path).unwrap());
+    let store = Store::on(disk, SEPARATED);
+    store.put(0..15, 3);
+    let _ = store.data.compact();
+    store.work();
+    let read = store.data.get(&key(17));
+    assert!(matches!(read, Err(Error::Corruption(_))));
+}
+
+#[test]
+fn a_value_whose_checksum_is_damaged_is_not_called_foreign() {
+    let store = Store::new(SEPARATED);
+    store.put(0..1, 1);
+    store.disk.flip(&store.logs()[0], 16, 0);
+    let Err(Error::Corruption(damage)) = store.data.get(&key(0)) else {
+        panic!("it was read");
+    };
+    assert_eq!(damage.kind, CorruptionKind::Checksum);
+}
+
+#[test]
 fn no_older_value_shows_for_one_that_a_repair_lost() {
     for is_missing in [false, true] {
         let store = Store::new(SEPARATED);
