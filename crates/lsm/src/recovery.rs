@@ -213,6 +213,7 @@ pub(crate) fn open(
     };
     if segment.is_some() {
         segments.begun(None, clock.monotonic());
+        reserve.fill_holes();
     }
 
     let tables = TableCache::new(

@@ -53,6 +53,16 @@ impl Reserve {
         }
     }
 
+    /// Takes the room that the file's length stands for: in a sparse copy of a store it is a hole.
+    pub(crate) fn fill_holes(&self) {
+        let len = self.len();
+        if len > 0
+            && let Err(error) = self.file().and_then(|file| file.allocate(len))
+        {
+            tracing::debug!(%error, len, "less room may be kept aside than it seems");
+        }
+    }
+
     /// Bytes that are held.
     pub(crate) fn len(&self) -> u64 {
         self.len.load(Ordering::Relaxed)

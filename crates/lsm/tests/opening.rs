@@ -268,3 +268,21 @@ fn a_store_that_gets_no_threads_says_so_and_loses_nothing() {
     let db = Db::open(options(&disk)).unwrap();
     assert!(db.keyspace("data").unwrap().get(b"key").unwrap().is_some());
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_reserve_that_was_copied_as_a_hole_holds_room_again() {
+    use std::os::unix::fs::MetadataExt;
+
+    let directory = tempfile::tempdir().unwrap();
+    let open = || Db::open(Options::new(directory.path())).unwrap();
+    open().close().unwrap();
+    // As `rsync --sparse` leaves it.
+    let path = directory.path().join("RESERVE");
+    let hollow = fs::File::create(&path).unwrap();
+    hollow.set_len(256 << 10).unwrap();
+
+    let _db = open();
+    let reserve = fs::metadata(&path).unwrap();
+    assert!(reserve.blocks() * 512 >= reserve.len());
+}
