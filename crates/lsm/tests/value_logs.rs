@@ -231,9 +231,10 @@ fn a_damaged_value_costs_one_key_and_stops_no_compaction() {
 #[test]
 fn a_file_of_another_store_is_neither_read_nor_saved() {
     for ending in [".vlog", ".sst"] {
-        let [disk, other] = [(20, 1), (21, 2)].map(|(keys, round)| {
+        // Alike in all but their values.
+        let [disk, other] = [1, 2].map(|round| {
             let store = Store::new(SEPARATED);
-            store.put(0..keys, round);
+            store.put(0..20, round);
             store.close()
         });
         let mut paths = disk.paths().into_iter();

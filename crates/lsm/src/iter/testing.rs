@@ -193,6 +193,7 @@ impl TestTable {
         let seqs = seqs.chain(tombstones.iter().map(|t| t.seq));
         let deletes = entries.iter().filter(|entry| entry.kind == Kind::Delete);
         let meta = TableMeta {
+            fingerprint: None,
             number,
             len: entries.iter().map(entry_len).sum(),
             smallest: points.clone().chain(starts).min_by(by_order).unwrap(),

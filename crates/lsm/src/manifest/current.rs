@@ -140,7 +140,7 @@ mod tests {
         let newer = line(FORMAT_VERSION + 1, seven).repeat(2);
         assert!(matches!(
             read(newer.as_bytes()),
-            Err(Error::UnsupportedFormat { found: 3, .. })
+            Err(Error::UnsupportedFormat { found: 4, .. })
         ));
         let two = line(1, seven) + &line(1, FileNumber::new(8));
         assert!(matches!(read(two.as_bytes()), Err(Error::Corruption(_))));

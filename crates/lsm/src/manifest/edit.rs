@@ -90,6 +90,7 @@ const CLOCK_HIGH: u8 = 12;
 const FLUSHED: u8 = 13;
 const KEEP_LOG: u8 = 14;
 const MIN_KEPT_LOG: u8 = 15;
+const ADD_TABLE_WITH_FINGERPRINT: u8 = 16;
 
 impl Edit {
     /// Appends the encoded form.
@@ -127,8 +128,10 @@ impl Edit {
             } => {
                 put(body, keyspace.0.into());
                 body.push(*level);
+                body.extend(meta.fingerprint.into_iter().flat_map(u64::to_le_bytes));
                 put_meta(body, meta);
-                ADD_TABLE
+                meta.fingerprint
+                    .map_or(ADD_TABLE, |_| ADD_TABLE_WITH_FINGERPRINT)
             }
             Self::RemoveTable {
                 keyspace,
@@ -213,10 +216,10 @@ impl Edit {
                 id: body.keyspace()?,
             },
             NEXT_KEYSPACE => Self::NextKeyspace(body.keyspace()?),
-            ADD_TABLE => Self::AddTable {
+            ADD_TABLE | ADD_TABLE_WITH_FINGERPRINT => Self::AddTable {
                 keyspace: body.keyspace()?,
                 level: body.level()?,
-                meta: Arc::new(body.meta()?),
+                meta: Arc::new(body.meta(tag == ADD_TABLE_WITH_FINGERPRINT)?),
             },
             REMOVE_TABLE => Self::RemoveTable {
                 keyspace: body.keyspace()?,
@@ -424,8 +427,10 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn meta(&mut self) -> Result<TableMeta, MalformedEdit> {
+    fn meta(&mut self, has_fingerprint: bool) -> Result<TableMeta, MalformedEdit> {
+        let fingerprint = has_fingerprint.then(|| self.array()).transpose()?;
         let mut meta = TableMeta {
+            fingerprint: fingerprint.map(u64::from_le_bytes),
             number: self.file()?,
             len: self.number()?,
             smallest: self.bytes()?.to_vec(),
@@ -487,6 +492,7 @@ mod tests {
                         raw_key_len: f,
                         raw_value_len: g,
                         created_at_ms: h,
+                        fingerprint: (i % 3 == 0).then_some(u64::MAX),
                         references: (0..i % 4)
                             .map(|n| (FileNumber::new(i >> n), 1 + (i >> 8)))
                             .collect(),

@@ -31,8 +31,9 @@ pub(crate) const LEVELS: usize = 7;
 /// The lowest level.
 pub(crate) const BOTTOM: usize = LEVELS - 1;
 
-/// Format of the manifest, and with it of the whole directory. 2 has added value logs.
-pub(crate) const FORMAT_VERSION: u32 = 2;
+/// Format of the manifest, and with it of the whole directory. 2 has added value logs; 3 what tells them, and tables,
+/// from those of other stores.
+pub(crate) const FORMAT_VERSION: u32 = 3;
 
 /// Formats that are read. An older directory takes the newest one with its first change.
 const FORMATS_READ: std::ops::RangeInclusive<u32> = 1..=FORMAT_VERSION;

@@ -26,6 +26,7 @@ pub(crate) fn meta(number: u64, bounds: [&[u8]; 2], seqs: [u64; 2]) -> TableMeta
         raw_value_len: 900,
         created_at_ms: 0,
         references: Default::default(),
+        fingerprint: None,
     }
 }
 

@@ -41,6 +41,8 @@ pub(crate) struct TableMeta {
     pub(crate) raw_value_len: u64,
     pub(crate) created_at_ms: u64,
     pub(crate) references: References,
+    /// The sum of its blocks' checks: tells it from another store's table of the same shape. `None`: of an earlier build.
+    pub(crate) fingerprint: Option<u64>,
 }
 
 impl TableMeta {
@@ -67,6 +69,7 @@ impl TableMeta {
             raw_value_len: 0,
             created_at_ms,
             references: References::default(),
+            fingerprint: None,
         }
     }
 

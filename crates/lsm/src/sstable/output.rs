@@ -20,6 +20,8 @@ pub(super) struct Output {
     buffer: Vec<u8>,
     written: u64,
     synced: u64,
+    /// The sum of the checks of all blocks so far.
+    pub(super) fingerprint: u64,
 }
 
 impl Output {
@@ -34,6 +36,7 @@ impl Output {
             buffer: Vec::with_capacity(BUFFER_LEN + BUFFER_LEN / 16),
             written: 0,
             synced: 0,
+            fingerprint: 0,
         })
     }
 
@@ -83,6 +86,7 @@ impl Output {
             raw_len,
             stored,
         );
+        self.fingerprint += u64::from(check);
         let len = usize::try_from(self.offset() - offset).expect("it is in memory");
         if self.buffer.len() >= BUFFER_LEN {
             self.flush()?;

@@ -43,6 +43,7 @@ const TAG_DEADLINES: u8 = 0x42;
 const TAG_SPREAD: u8 = 0x44;
 const TAG_REFERENCES: u8 = 0x45;
 const TAG_FILTER_PARTITIONS: u8 = 0x46;
+const TAG_FINGERPRINT: u8 = 0x47;
 
 impl TableProperties {
     /// Counts the next entry in order.
@@ -104,6 +105,7 @@ impl TableProperties {
         Self {
             meta: TableMeta {
                 len: self.meta.len,
+                fingerprint: self.meta.fingerprint,
                 ..TableMeta::empty(self.meta.number, self.meta.created_at_ms)
             },
             data_blocks: 0,
@@ -168,6 +170,9 @@ impl TableProperties {
         }
         if self.meta.references.len() > 0 {
             append_record(&mut out, TAG_REFERENCES, &self.meta.references.encode());
+        }
+        if let Some(fingerprint) = self.meta.fingerprint {
+            append_record(&mut out, TAG_FINGERPRINT, &fingerprint.to_le_bytes());
         }
         out
     }
@@ -235,6 +240,9 @@ impl TableProperties {
                 created_at_ms: number(9)?,
                 references: References::decode(find(TAG_REFERENCES).unwrap_or_default())
                     .ok_or(Malformed)?,
+                fingerprint: find(TAG_FINGERPRINT)
+                    .map(|_| number(TAG_FINGERPRINT))
+                    .transpose()?,
             },
             owner,
             data_blocks: number(10)?,
@@ -331,6 +339,7 @@ mod tests {
                 raw_value_len: 10,
                 created_at_ms: 11,
                 references: Default::default(),
+                fingerprint: None,
             },
             owner: TableOwner {
                 id: KeyspaceNumber(19),

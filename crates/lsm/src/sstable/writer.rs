@@ -189,6 +189,7 @@ impl TableWriter {
         let last = (self.properties.meta.entries > 0)
             .then(|| last_key(&self.last_user, self.last_trailer));
         self.properties.finish(last, &self.tombstones);
+        self.properties.meta.fingerprint = Some(self.out.fingerprint);
         let encoded = self.properties.encode();
         let properties = self.out.append(
             BlockKind::Properties,

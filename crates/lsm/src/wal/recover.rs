@@ -5,6 +5,7 @@
 //! sync succeeds and saves nothing. No program can tell such pages from others, so every byte that no
 //! watermark vouches for is written again, as it is, and then synced.
 
+use std::io;
 use std::ops::Range;
 
 use ringwood_env::{Disk, DiskFile, OpenMode};
@@ -52,7 +53,7 @@ pub(crate) fn recover(
 /// As [`recover`], in about half the time: another thread reads the log too, and makes it durable while this one replays it.
 ///
 /// # Errors
-/// As [`recover`]; and [`Error::Corruption`] where the two have not read the same. The log may have been written anew,
+/// As [`recover`]; and [`Error::Io`] where the two have not read the same. The log may have been written anew,
 /// and mended, although `replay` failed.
 pub(crate) fn recover_side_by_side(
     disk: &dyn Disk,
@@ -72,7 +73,9 @@ pub(crate) fn recover_side_by_side(
             Some(end) if secured.end != replayed.end => {
                 let segment = segments.iter().find(|segment| segment.number == end.log);
                 let path = &segment.expect("it was read").path;
-                Err(Corruption::new(path, end.offset, CorruptionKind::Checksum).into())
+                let changed =
+                    io::Error::other("it changed while it was read; open the store again");
+                Err(Error::io("read", path, changed))
             }
             // Only that one has seen every byte before it was mended.
             _ => Ok(secured),

@@ -134,5 +134,5 @@ fn a_log_that_changes_between_two_readers_is_an_error() {
         spoil(&log.disk, &log.live[1], PAGE_LEN + FRAME_HEADER_LEN);
         Ok(())
     });
-    assert!(matches!(recovered, Err(Error::Corruption(_))));
+    assert!(matches!(recovered, Err(Error::Io { .. })));
 }
