@@ -11,6 +11,8 @@ use crate::{Arguments, load, pages};
 
 const KEYS: usize = 2_000_000;
 const CONNECTIONS: u32 = 64;
+/// Until compactions of the load have ended, and the system has what they wrote.
+const WARMING_SECONDS: u64 = 30;
 const MISSES: &str = "ringwood_cache_misses_total ";
 
 /// Prints medians of alternating rounds.
@@ -20,6 +22,13 @@ pub(crate) fn measure(ringwood: &Path, arguments: &Arguments) -> Result<()> {
     let server = Server::start(Program::Ringwood, ringwood, data.path(), &budget)?;
     pages::fill(&mut Client::connect(server.address())?, "hot/", KEYS)?;
     let script = concat!(include_str!("draw.lua"), include_str!("done.lua"));
+    load::run_wrk(
+        &server,
+        CONNECTIONS,
+        script,
+        &format!("{KEYS},99"),
+        WARMING_SECONDS,
+    )?;
     let mut rows = [
         ("hot", arguments.keys, Vec::new()),
         ("cold", KEYS, Vec::new()),
