@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use ringwood_env::{Clock, Disk};
 
+use crate::beside::begin_beside;
 use crate::budget::Consumer;
 use crate::compaction::files::TableFiles;
 use crate::compaction::job::{Compacted, Compaction};
@@ -24,7 +25,6 @@ use crate::key::SeqNo;
 use crate::keyspaces::OpenKeyspace;
 use crate::manifest::{BOTTOM, LEVELS, SortedRun, Table, Version};
 use crate::plant::{Pause, Plant, is_planted, pause};
-use crate::pool::begin_beside;
 use crate::range_tombstone::{RangeTombstones, Readers};
 use crate::rate::Urgency;
 use crate::sstable::{References, TableOptions, TableOwner};

@@ -20,6 +20,7 @@ mod options;
 mod slice;
 
 mod background;
+mod beside;
 mod budget;
 mod cache;
 mod checkpoint;

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::thread::{JoinHandle, Scope};
+use std::thread::JoinHandle;
 
 use crate::commit::LogWork;
 use crate::error::{Error, Result};
@@ -86,17 +86,6 @@ fn spawn(
             };
             body(&store);
         })
-}
-
-/// Begins `work` on a thread of its own, and gives what waits for its outcome. `None`: there is no thread to be had.
-pub(crate) fn begin_beside<'scope, T: Send + 'scope>(
-    scope: &'scope Scope<'scope, '_>,
-    name: &str,
-    work: impl FnOnce() -> T + Send + 'scope,
-) -> Option<impl FnOnce() -> T + 'scope> {
-    let thread = std::thread::Builder::new().name(name.to_owned());
-    let thread = thread.spawn_scoped(scope, work).ok()?;
-    Some(|| (thread.join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
 }
 
 /// Ends all writing when a thread of the pool panics: writers would wait for it for ever.

@@ -13,17 +13,17 @@ use ringwood_env::{Disk, DiskFile, OpenMode};
 use super::format::to_usize;
 use super::reader::{Recovered, RecoveredFrame, read_log, replay_all};
 use super::segment_reader::{LiveSegment, SegmentReader};
+use crate::beside::begin_beside;
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::plant::{Plant, is_planted};
-use crate::pool::begin_beside;
 
 /// Bytes written at once, unless a frame is longer.
 const WRITE_LEN: usize = 1 << 20;
 
-/// As [`read_log`](super::read_log), and what was handed over is durable on return.
+/// As [`read_log`], and what was handed over is durable on return.
 ///
 /// # Errors
-/// As [`read_log`](super::read_log).
+/// As [`read_log`].
 pub(crate) fn recover(
     disk: &dyn Disk,
     segments: &[LiveSegment],
