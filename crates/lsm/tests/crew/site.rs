@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ringwood_env::SeededRandom;
-use ringwood_lsm::{Db, Keyspace, Options};
+use ringwood_lsm::{Db, Durability, Keyspace, Options};
 
 use crate::oracle::coverage::Coverage;
 use crate::oracle::draw;
@@ -50,6 +50,7 @@ impl Site {
             begun: AtomicU64::new(*written),
             acknowledged: AtomicU64::new(*written),
         };
+        await_expiry(&db, &space(DATA[0]));
         Self {
             data: DATA.map(space).into(),
             journal: space(JOURNAL),
@@ -132,5 +133,16 @@ impl Site {
 impl fmt::Debug for Site {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Site").finish_non_exhaustive()
+    }
+}
+
+/// Waits until values expire on time. A store's first deadline passes only once a bound for it is on the disk (`expiry-1`),
+/// which the models know nothing of; later bounds are noted seconds ahead.
+fn await_expiry(db: &Db, space: &Keyspace) {
+    let key = b"of no writer";
+    let put = space.put_expiring(key, b"", db.now() + 1, Durability::Buffered);
+    put.unwrap();
+    while space.get(key).unwrap().is_some() {
+        std::thread::yield_now();
     }
 }
