@@ -140,7 +140,7 @@ impl fmt::Debug for Site {
 /// which the models know nothing of; later bounds are noted seconds ahead.
 fn await_expiry(db: &Db, space: &Keyspace) {
     let key = b"of no writer";
-    let put = space.put_expiring(key, b"", db.now() + 1, Durability::Buffered);
+    let put = space.put_expiring(key, b"", db.now(), Durability::Buffered);
     put.unwrap();
     while space.get(key).unwrap().is_some() {
         std::thread::yield_now();
