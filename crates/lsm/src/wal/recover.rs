@@ -50,7 +50,7 @@ pub(crate) fn recover(
     Ok(recovery.finish())
 }
 
-/// As [`recover`], in about half the time: another thread reads the log too, and makes it durable while this one replays it.
+/// As [`recover`], sooner where there are two cores: another thread reads the log too, and makes it durable while this one replays it.
 ///
 /// # Errors
 /// As [`recover`]; and [`Error::Io`] where the two have not read the same. The log may have been written anew,
