@@ -1,3 +1,11 @@
+-- The end of every script. Gives each thread an `id`.
+local threads = 0
+
+function setup(thread)
+    thread:set("id", threads)
+    threads = threads + 1
+end
+
 -- Prints what wrk counted as one line of JSON. Times are in microseconds.
 function done(summary, latency, requests)
     local errors = summary.errors

@@ -1,11 +1,5 @@
 -- As get.lua, of more keys than are worth preparing.
 -- Arguments: how many keys there are, a comma, and a seed.
-local threads = 0
-
-function setup(thread)
-    thread:set("id", threads)
-    threads = threads + 1
-end
 
 function init(args)
     local count, seed = args[1]:match("(%d+),(%d+)")

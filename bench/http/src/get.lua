@@ -1,11 +1,5 @@
 -- Gets keys drawn at random.
 -- Arguments: how many keys there are.
-local threads = 0
-
-function setup(thread)
-    thread:set("id", threads)
-    threads = threads + 1
-end
 
 function init(args)
     math.randomseed(id + 1)

@@ -1,11 +1,5 @@
 -- Puts 1 KiB under keys that were never used before.
 -- Arguments: a word that no other run uses.
-local threads = 0
-
-function setup(thread)
-    thread:set("id", threads)
-    threads = threads + 1
-end
 
 function init(args)
     run, n = args[1], 0
