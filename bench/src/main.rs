@@ -35,15 +35,8 @@ struct Arguments {
 enum Action {
     /// Runs the rows on every engine in turn and writes JSON, a page and plots.
     Engines(Comparison),
-    /// Loads, compacts, scans and reads five million pairs within 512 MiB and prints the peak RSS.
-    Memory {
-        #[arg(long, default_value_t = 5_000_000)]
-        entries: u64,
-        #[arg(long, default_value_t = 512)]
-        budget_mib: usize,
-        #[arg(long)]
-        scratch: Option<PathBuf>,
-    },
+    /// Loads, compacts, scans, reads and overwrites five million pairs within 512 MiB and prints the peak RSS.
+    Memory(memory::Trial),
     /// Times an iterator over thousands of tables, a put beside thousands of keyspaces, a get through filters that do not fit.
     Cliffs {
         #[arg(long, default_value = "target")]
@@ -108,14 +101,7 @@ fn main() -> Result<()> {
             .tables
             .iter()
             .try_for_each(|setup| comparison.measure(*setup)),
-        Action::Memory {
-            entries,
-            budget_mib,
-            scratch,
-        } => {
-            let scratch = scratch.unwrap_or_else(|| PathBuf::from("target/memory-scratch"));
-            memory::run(entries, budget_mib, &scratch)
-        }
+        Action::Memory(trial) => trial.run(),
         Action::Cliffs { scratch } => cliffs::run(&scratch),
         Action::Part { part, trial } => trial.trial().run(part),
         Action::WriteUntilKilled(trial) => trial.trial().write_until_killed(),

@@ -3,6 +3,7 @@
 //! A reservation never fails. It makes the cache give way, down to a floor, so that a write does not wait
 //! for memory that only cached blocks occupy. Those who can do with less (by writing a memtable out) ask
 //! [`MemoryBudget::available`] when to.
+//! That what one gives up serves the next is the business of the [heap](crate::heap).
 //!
 //! *Not here*: blocks that readers hold when the cache has let go of them, or never kept them. A hit takes
 //! no lock and counts in no place that others write to; to know who lets go last, each would have to. So
@@ -16,6 +17,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::heap::GiveBack;
 use crate::sync::Mutex;
 
 /// The cache is left a sixteenth of the whole: without its metadata every read is several.
@@ -65,6 +67,8 @@ pub(crate) struct MemoryBudget {
     cache: Arc<dyn Elastic>,
     /// By consumer. Held while the cache adapts, so that it adapts to the latest state.
     reserved: Mutex<[usize; Consumer::ALL.len()]>,
+    /// Last, behind the cache. Memtables have gone before, as each has a reservation.
+    _give_back: GiveBack,
 }
 
 impl MemoryBudget {
@@ -75,6 +79,7 @@ impl MemoryBudget {
             total,
             cache,
             reserved: Mutex::default(),
+            _give_back: GiveBack,
         })
     }
 

@@ -157,16 +157,13 @@ impl<V: Send + Sync> BlockCache<V> {
         self.directory.shard(hash).will_get(hash);
     }
 
-    /// As [`BlockCache::insert`], where it is likely to pay. Evicting for a block costs about half as much as reading it
+    /// Whether it is likely to pay to [insert](BlockCache::insert) a block. Evicting for one costs about half as much as reading it
     /// again from the system's cache, and most are not asked for twice; what is read often gets in all the same.
-    pub(crate) fn offer(&self, key: CacheKey, value: &Arc<V>, charge: usize, priority: Priority) {
-        let is_passed_over = self.used() + charge > self.capacity()
-            && !self.offered[priority as usize]
+    pub(crate) fn wants(&self, charge: usize, priority: Priority) -> bool {
+        self.used() + charge <= self.capacity()
+            || self.offered[priority as usize]
                 .fetch_add(1, Ordering::Relaxed)
-                .is_multiple_of(priority.taken_one_in());
-        if !is_passed_over {
-            self.insert(key, Arc::clone(value), charge, priority);
-        }
+                .is_multiple_of(priority.taken_one_in())
     }
 
     /// Keeps a block that takes `charge` bytes (see [`allocated_len`]), if there is room or room can be

@@ -35,6 +35,7 @@ mod flush;
 #[cfg(fuzzing)]
 #[doc(hidden)]
 pub mod fuzz;
+mod heap;
 mod install;
 mod iter;
 mod jobs;
@@ -79,6 +80,7 @@ pub use db::{Db, Keyspace, Update};
 pub use error::{Corruption, CorruptionKind, Error, Result, TargetProblem};
 pub use feed::{Change, ChangeFeed, FeedPosition, Operation};
 pub use files::is_store_file;
+pub use heap::give_back_memory;
 pub use iter::{Entries, Iter};
 pub use jobs::Job;
 pub use key::{MAX_KEY_LEN, MAX_VALUE_LEN, SeqNo};

@@ -47,7 +47,7 @@ impl ValueReader<'_> {
         self,
         pointer: Pointer,
         priority: Priority,
-        read: impl FnOnce(&ValueLogReader) -> Result<Arc<Block>>,
+        read: impl FnOnce(&ValueLogReader) -> Result<Block>,
     ) -> Result<Slice> {
         let cache = self.files.blocks();
         let key = cache_key(pointer);
@@ -56,9 +56,11 @@ impl ValueReader<'_> {
         }
         let log = self.open(pointer.log)?;
         let block = read(&log)?;
-        if self.read.fill_cache {
-            cache.offer(key, &block, block.memory_used(), priority);
-        }
+        let block = if self.read.fill_cache {
+            block.offer(cache, key, priority)
+        } else {
+            Arc::new(block)
+        };
         block.into_value().ok_or_else(leads_nowhere)
     }
 

@@ -230,7 +230,9 @@ impl<'a> PlainValues<'a> {
             .read_through(window, pointer)
             .and_then(|value| value.unpack())
         {
-            Ok(block) => Ok(Ok(block.into_value().expect("it is from a value log"))),
+            Ok(block) => Ok(Ok(Arc::new(block)
+                .into_value()
+                .expect("it is from a value log"))),
             Err(error) => damage_of(error).map(Err),
         }
     }

@@ -51,7 +51,9 @@ mod alone {
         for (priority, taken_when_full) in Priority::ALL.into_iter().zip([16, 4, 2]) {
             let cache = Cache::new(TABLE + 16 * 1024);
             let is_taken = |key| {
-                cache.offer(key, &Arc::new(Block { key, alive: None }), 1024, priority);
+                if cache.wants(1024, priority) {
+                    cache.insert(key, Arc::new(Block { key, alive: None }), 1024, priority);
+                }
                 holds(&cache, key)
             };
             let taken = |file| (0..16).filter(|&at| is_taken(key(file, at))).count();

@@ -1,30 +1,35 @@
 //! Memory that is handed out piece by piece, and given back all at once when the arena is dropped.
 //!
-//! Chunks double from 64 KiB to 1 MiB, so that an idle keyspace costs little; a piece that would fill a good
-//! part of one gets its own.
+//! Short pieces are cut from chunks; a long one is a chunk of its own. A cache that gives way to a memtable leaves gaps as long as
+//! its blocks, all over the [heap](crate::heap); so chunks are no longer than those.
 //!
 //! # Invariants
 //! - arena-1: no byte belongs to two pieces.
 //! - arena-2: a piece stays in place, writable through its pointer, until the arena is dropped.
 
+use std::alloc::Layout;
 use std::ptr::{self, NonNull};
+
+use crate::heap::Piece;
 
 /// What every piece's address and length is a multiple of.
 pub(super) const ALIGN: usize = size_of::<u64>();
 
-const FIRST_CHUNK_LEN: usize = 64 << 10;
-const LAST_CHUNK_LEN: usize = 1 << 20;
-/// Left free at the end of what we ask for, so that the allocator's own header fits the size class too.
-const ALLOCATOR_HEADER_LEN: usize = 32;
+const CHUNK_LEN_MAX: usize = 4096;
+/// No more than this is left unused at the end of a chunk.
+const SHORT_LEN_MAX: usize = CHUNK_LEN_MAX / 4;
+/// What the heap and the list of chunks take for each.
+const CHUNK_OVERHEAD: usize = 16 + size_of::<Piece>();
+/// So that an idle keyspace costs little.
+const FIRST_STEP: usize = 64 << 10;
+const LAST_STEP: usize = 1 << 20;
 
 pub(super) struct Arena {
-    /// Each is empty, and is never touched again: pieces are cut from its capacity.
-    chunks: Vec<Vec<u64>>,
+    chunks: Vec<Piece>,
     /// Where the next piece begins, and how many bytes are left there.
     next: *mut u8,
     unused: usize,
-    next_chunk_len: usize,
-    allocated: usize,
+    taken: usize,
 }
 
 impl Arena {
@@ -33,8 +38,7 @@ impl Arena {
             chunks: Vec::new(),
             next: ptr::null_mut(),
             unused: 0,
-            next_chunk_len: FIRST_CHUNK_LEN,
-            allocated: 0,
+            taken: 0,
         }
     }
 
@@ -42,12 +46,12 @@ impl Arena {
     pub(super) fn allocate(&mut self, len: usize) -> NonNull<u8> {
         let len = len.next_multiple_of(ALIGN);
         if len > self.unused {
-            if len > self.next_chunk_len / 4 {
+            if len > SHORT_LEN_MAX {
                 return self.add_chunk(len);
             }
-            self.unused = self.next_chunk_len - ALLOCATOR_HEADER_LEN;
+            // The next pieces are likely to be as long as this one.
+            self.unused = CHUNK_LEN_MAX - CHUNK_LEN_MAX % len;
             self.next = self.add_chunk(self.unused).as_ptr();
-            self.next_chunk_len = (2 * self.next_chunk_len).min(LAST_CHUNK_LEN);
         }
         let piece = self.next;
         self.next = piece.wrapping_add(len);
@@ -55,23 +59,27 @@ impl Arena {
         NonNull::new(piece).expect("it lies in a chunk")
     }
 
-    /// Bytes taken from the allocator, used or not.
+    /// Bytes to be reserved for it. They grow in steps, ahead of the chunks, so that the cache is seldom asked to give way.
     pub(super) fn allocated(&self) -> usize {
-        self.allocated
+        match self.taken {
+            0 => 0,
+            1..LAST_STEP => self.taken.next_power_of_two().max(FIRST_STEP),
+            _ => self.taken.next_multiple_of(LAST_STEP),
+        }
     }
 
     /// Bytes of them that no piece will be cut from any more.
     pub(super) fn filled(&self) -> usize {
-        self.allocated - self.unused
+        self.taken - self.unused
     }
 
-    #[cold]
     fn add_chunk(&mut self, len: usize) -> NonNull<u8> {
-        let mut chunk = Vec::<u64>::with_capacity(len / ALIGN);
-        let start = chunk.as_mut_ptr();
+        let layout = Layout::from_size_align(len, ALIGN).expect("it is to hold what is in memory");
+        let chunk = Piece::new(layout);
+        let start = chunk.start();
         self.chunks.push(chunk);
-        self.allocated += len + ALLOCATOR_HEADER_LEN;
-        NonNull::new(start.cast()).expect("a vector has an address")
+        self.taken += len + CHUNK_OVERHEAD;
+        start
     }
 }
 
@@ -82,7 +90,7 @@ mod tests {
     #[test]
     fn pieces_lie_apart_and_within_chunks_arena_1_arena_2() {
         let mut arena = Arena::new();
-        let lens = [1, 8, 100, 5000, 20_000, 70_000, 300_000, 3, 1 << 21].repeat(20);
+        let lens = [1, 8, 100, 1000, 1024, 1025, 70_000, 3, 1 << 21].repeat(40);
         let mut pieces: Vec<_> = lens
             .iter()
             .map(|&len| (arena.allocate(len).addr().get(), len))
@@ -92,27 +100,26 @@ mod tests {
         for (start, len) in pieces {
             assert!(start.is_multiple_of(ALIGN));
             assert!(arena.chunks.iter().any(|chunk| {
-                let first = chunk.as_ptr().addr();
-                first <= start && start + len <= first + ALIGN * chunk.capacity()
+                let first = chunk.start().addr().get();
+                first <= start && start + len <= first + chunk.len()
             }));
         }
     }
 
     #[test]
-    fn takes_little_at_first_and_counts_everything() {
+    fn counts_everything_and_reserves_ahead_in_steps() {
         let mut arena = Arena::new();
         assert_eq!(arena.allocated(), 0);
         arena.allocate(100);
-        assert_eq!(arena.allocated(), FIRST_CHUNK_LEN);
-        let taken = arena.filled();
-        assert!((100..200).contains(&taken), "a piece and a header");
+        let filled = 104 + CHUNK_OVERHEAD;
+        assert_eq!((arena.filled(), arena.allocated()), (filled, 64 << 10));
         arena.allocate(100_000);
-        let large = arena.allocated() - FIRST_CHUNK_LEN;
-        assert!((100_000..100_100).contains(&large), "a chunk of its own");
+        let filled = filled + 100_000 + CHUNK_OVERHEAD;
+        assert_eq!((arena.filled(), arena.allocated()), (filled, 128 << 10));
         for _ in 0..3000 {
             arena.allocate(1000);
         }
-        assert!(arena.allocated() - large >= 3_000_000);
-        assert!(arena.allocated() - large < 3_000_000 + 2 * LAST_CHUNK_LEN);
+        assert!((3_000_000..3_050_000).contains(&(arena.filled() - filled)));
+        assert_eq!(arena.allocated(), 3 << 20);
     }
 }

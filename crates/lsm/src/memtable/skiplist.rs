@@ -132,7 +132,7 @@ impl SkipList {
         }
     }
 
-    /// Bytes taken from the allocator.
+    /// Bytes to be reserved for it.
     pub(super) fn allocated(&self) -> usize {
         self.allocated.load(Ordering::Relaxed) + self.index.get().map_or(0, |_| index::LEN)
     }

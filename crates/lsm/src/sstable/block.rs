@@ -18,6 +18,7 @@ mod builder;
 mod cursor;
 
 use std::ops::Range;
+use std::sync::Arc;
 
 pub(super) use builder::DataBlockBuilder;
 pub(super) use cursor::BlockCursor;
@@ -28,6 +29,7 @@ use super::index::IndexBlock;
 use super::payload::Payload;
 use crate::budget::allocated_len;
 use crate::bytes::{common_prefix, compare};
+use crate::cache::{BlockCache, CacheKey, Priority};
 use crate::key::{InternalKey, TRAILER_LEN};
 
 const BUCKET_EMPTY: u8 = 0xff;
@@ -44,6 +46,27 @@ pub(crate) enum Block {
 }
 
 impl Block {
+    /// Shares it with the cache, if that wants it.
+    pub(crate) fn offer(
+        mut self,
+        cache: &BlockCache<Self>,
+        key: CacheKey,
+        priority: Priority,
+    ) -> Arc<Self> {
+        let charge = self.memory_used();
+        if !cache.wants(charge, priority) {
+            return Arc::new(self);
+        }
+        match &mut self {
+            Self::Data(DataBlock { payload, .. }) | Self::Value(payload) => payload.keep(),
+            Self::Index(block) => block.keep(),
+            Self::Filter(partition) => partition.keep(),
+        }
+        let block = Arc::new(self);
+        cache.insert(key, Arc::clone(&block), charge, priority);
+        block
+    }
+
     /// Bytes of memory that it takes behind an `Arc`, all told.
     pub(crate) fn memory_used(&self) -> usize {
         let heap = match self {

@@ -12,6 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::format::Malformed;
 use crate::budget::allocated_len;
+use crate::heap::Buffer;
 use crate::plant::{Plant, is_planted};
 
 const LINE_LEN: usize = 64;
@@ -25,7 +26,7 @@ pub(crate) fn filter_hash(user: &[u8]) -> u64 {
 
 /// The filter of a table, or one partition of it, as it is probed.
 pub(crate) struct Filter {
-    lines: Box<[Line]>,
+    lines: Buffer<Line>,
     probes: u8,
 }
 
@@ -41,7 +42,11 @@ impl Filter {
         if lines.is_empty() || !rest.is_empty() || !(1..=PROBES_MAX).contains(&probes) {
             return Err(Malformed);
         }
-        let lines = lines.iter().map(|line| Line(*line)).collect();
+        let lines = lines
+            .iter()
+            .map(|line| Line(*line))
+            .collect::<Vec<_>>()
+            .into();
         Ok(Self { lines, probes })
     }
 
@@ -64,6 +69,10 @@ impl Filter {
 
     pub(super) fn memory_used(&self) -> usize {
         allocated_len((self.lines.len() + 1) * LINE_LEN)
+    }
+
+    pub(super) fn keep(&mut self) {
+        self.lines.keep();
     }
 
     /// False: no key with this hash is in the table.

@@ -145,7 +145,7 @@ pub(crate) fn value_log(bytes: &[u8]) {
     disk.write_file("fuzz.vlog", file);
     let log = ValueLogReader::open(&disk, Path::new("fuzz.vlog"), NUMBER).expect("it is there");
     let pointers = (0..stored.len().min(32)).filter_map(|len| Pointer::decode(&stored[..len]));
-    let value = |read: Result<StoredValue<'_>>| read.ok()?.unpack().ok()?.into_value();
+    let value = |read: Result<StoredValue<'_>>| Arc::new(read.ok()?.unpack().ok()?).into_value();
     let mut window = Window::default();
     for at in pointers.chain([whole]) {
         let alone = value(log.read(ReadTier::Disk, at));

@@ -16,6 +16,7 @@ use super::format::{BlockHandle, Malformed, len_u32, u32_at, u64_at};
 use super::payload::Payload;
 use crate::budget::allocated_len;
 use crate::bytes::{common_prefix, compare, head, starts_with};
+use crate::heap::Buffer;
 use crate::key::InternalKey;
 use crate::prefetch::prefetch_all;
 
@@ -28,7 +29,7 @@ pub(crate) struct IndexBlock {
     base: u64,
     prefix_len: usize,
     /// First eight bytes of each suffix as a number that sorts as they do: most searches need no more.
-    heads: Box<[u64]>,
+    heads: Buffer<u64>,
     suffixes: usize,
 }
 
@@ -49,11 +50,14 @@ impl IndexBlock {
             base: u64_at(bytes, 0),
             payload,
             prefix_len,
-            heads: Box::default(),
+            heads: Vec::new().into(),
             suffixes,
         };
         block.check_ends(count)?;
-        block.heads = (0..count).map(|i| head(block.suffix(i), 0)).collect();
+        block.heads = (0..count)
+            .map(|i| head(block.suffix(i), 0))
+            .collect::<Vec<_>>()
+            .into();
         Ok(block)
     }
 
@@ -82,6 +86,11 @@ impl IndexBlock {
 
     pub(super) fn memory_used(&self) -> usize {
         self.payload.memory_used() + allocated_len(8 * self.heads.len())
+    }
+
+    pub(super) fn keep(&mut self) {
+        self.payload.keep();
+        self.heads.keep();
     }
 
     /// The first block with a separator at or behind `target`: the only one that may hold the first

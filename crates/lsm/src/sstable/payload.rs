@@ -2,10 +2,11 @@
 
 use super::format::BLOCK_HEADER_LEN;
 use crate::budget::allocated_len;
+use crate::heap::Buffer;
 
 /// A decompressed payload. One that was stored raw keeps its header before it, which saves a copy.
 pub(crate) struct Payload {
-    bytes: Vec<u8>,
+    bytes: Buffer<u8>,
     start: usize,
 }
 
@@ -13,7 +14,7 @@ impl Payload {
     pub(super) fn behind_header(block: Vec<u8>) -> Self {
         debug_assert!(block.len() >= BLOCK_HEADER_LEN);
         Self {
-            bytes: block,
+            bytes: block.into(),
             start: BLOCK_HEADER_LEN,
         }
     }
@@ -24,12 +25,19 @@ impl Payload {
     }
 
     pub(super) fn memory_used(&self) -> usize {
-        allocated_len(self.bytes.capacity())
+        allocated_len(self.bytes.len())
+    }
+
+    pub(super) fn keep(&mut self) {
+        self.bytes.keep();
     }
 }
 
 impl From<Vec<u8>> for Payload {
     fn from(bytes: Vec<u8>) -> Self {
-        Self { bytes, start: 0 }
+        Self {
+            bytes: bytes.into(),
+            start: 0,
+        }
     }
 }

@@ -243,8 +243,8 @@ impl TableReader {
         if let Some(block) = self.cache.get(self.cache_key(handle)) {
             return Ok(block);
         }
-        let block = Arc::new(Block::Index(self.read_partition(read.tier, handle)?));
-        self.offer(handle, &block, read, Priority::Metadata);
+        let block = Block::Index(self.read_partition(read.tier, handle)?);
+        let block = self.offer(handle, block, read, Priority::Metadata);
         // Where there is room for the filter there is for the index: one long read spares the next hundred gets a short one each.
         if read.tier == ReadTier::Disk && read.fill_cache && self.filter.is_some() {
             let all = self.footer.partitions;
@@ -295,15 +295,20 @@ impl TableReader {
         priority: Priority,
     ) -> Result<Arc<Block>> {
         let block = DataBlock::parse(payload).map_err(|_| self.file.malformed(handle.offset))?;
-        let block = Arc::new(Block::Data(block));
-        self.offer(handle, &block, read, priority);
-        Ok(block)
+        Ok(self.offer(handle, Block::Data(block), read, priority))
     }
 
-    fn offer(&self, handle: BlockHandle, block: &Arc<Block>, read: BlockRead, priority: Priority) {
+    fn offer(
+        &self,
+        handle: BlockHandle,
+        block: Block,
+        read: BlockRead,
+        priority: Priority,
+    ) -> Arc<Block> {
         if read.fill_cache {
-            self.cache
-                .offer(self.cache_key(handle), block, block.memory_used(), priority);
+            block.offer(&self.cache, self.cache_key(handle), priority)
+        } else {
+            Arc::new(block)
         }
     }
 
@@ -333,7 +338,8 @@ impl TableReader {
         if tier == ReadTier::Memory {
             return Err(Error::WouldBlock);
         }
-        let filter = self.read_filter()?;
+        let mut filter = self.read_filter()?;
+        filter.keep();
         Ok(whole.get_or_init(|| filter))
     }
 
@@ -362,9 +368,8 @@ impl TableReader {
             Some(block) => block,
             None => {
                 let partition = self.unpack_filter(&self.file.read_in(tier, handle)?, handle)?;
-                let block = Arc::new(Block::Filter(partition));
-                self.offer(handle, &block, BlockRead::default(), Priority::Metadata);
-                block
+                let block = Block::Filter(partition);
+                self.offer(handle, block, BlockRead::default(), Priority::Metadata)
             }
         };
         match &*block {

@@ -164,8 +164,8 @@ pub(crate) struct StoredValue<'a> {
 
 impl StoredValue<'_> {
     /// Checks and decompresses it.
-    pub(crate) fn unpack(self) -> Result<Arc<Block>> {
-        Ok(Arc::new(Block::Value(self.payload()?)))
+    pub(crate) fn unpack(self) -> Result<Block> {
+        self.payload().map(Block::Value)
     }
 
     fn payload(self) -> Result<Payload> {

@@ -1,0 +1,69 @@
+//! What the process takes of memory, as the system sees it.
+#![cfg(all(target_os = "linux", not(shuttle)))]
+#![allow(clippy::unwrap_used, missing_docs)]
+
+use std::sync::mpsc;
+
+use ringwood_lsm::{Db, Durability, Keyspace, KeyspaceOptions, Options};
+
+const BUDGET: usize = 64 << 20;
+const THREADS: u8 = 4;
+
+fn resident() -> usize {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let line = status.lines().find(|line| line.starts_with("RssAnon"));
+    let kib = line.unwrap().split_whitespace().nth(1).unwrap();
+    kib.parse::<usize>().unwrap() << 10
+}
+
+/// Writes a part of the keys, and reads it so often that it takes the whole cache.
+fn work(db: &Db, keyspace: &Keyspace, part: u8, value: &[u8]) {
+    let keys = || (0..BUDGET / value.len()).map(|i| [&[part][..], &i.to_be_bytes()].concat());
+    for key in keys() {
+        keyspace.put(&key, value, Durability::Buffered).unwrap();
+    }
+    db.flush().unwrap();
+    for key in keys().cycle().take(4 * BUDGET / value.len()) {
+        assert_eq!(keyspace.get(&key).unwrap().unwrap(), value);
+    }
+}
+
+// One test: others would take memory at the same time.
+#[test]
+fn threads_that_take_turns_stay_near_the_budget_and_a_closed_store_gives_it_back_heap_2() {
+    // In tables, and in value logs.
+    for value in [vec![7; 1000], vec![7; 10_000]] {
+        let before = resident();
+        let directory = tempfile::tempdir().unwrap();
+        let db = Db::open(Options {
+            memory_budget: BUDGET,
+            ..Options::new(directory.path())
+        })
+        .unwrap();
+        let keyspace = db.create_keyspace("k", KeyspaceOptions::default()).unwrap();
+        std::thread::scope(|scope| {
+            // Each stays until the last is done: the next would inherit what the allocator keeps for it.
+            let mut staying = Vec::new();
+            for part in 0..THREADS {
+                let (done, is_done) = mpsc::channel::<()>();
+                let (stay, until_end) = mpsc::channel::<()>();
+                let (db, keyspace, value) = (&db, &keyspace, &value);
+                scope.spawn(move || {
+                    work(db, keyspace, part, value);
+                    drop(done);
+                    until_end.recv().ok();
+                });
+                is_done.recv().ok();
+                staying.push(stay);
+            }
+        });
+        let taken = resident() - before;
+        assert!((BUDGET / 2..BUDGET * 3 / 2).contains(&taken), "{taken}");
+
+        drop(keyspace);
+        db.close().unwrap();
+        let left = resident().saturating_sub(before);
+        assert!(left < BUDGET / 2, "{left}");
+        println!("{taken} {left}");
+    }
+}
