@@ -1,0 +1,110 @@
+//! A directory of format 2: its tables have no fingerprints, and its pointers no checks.
+//!
+//! `fixtures/format-2` is what a power failure left of the [`changes`], as the last build without either made them. Values
+//! from the tenth on stand in value logs. Round 0 was compacted, round 1 flushed, and round 2 is in the log only.
+
+#![allow(clippy::unwrap_used, missing_docs)] // helpers of the tests, outside their functions
+
+mod store_kit;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use ringwood_env::{CrashMode, Disk, FaultPlan, FaultyDisk, OpenMode, RealDisk};
+use ringwood_lsm::{Db, Durability, Options, repair, verify};
+use store_kit::{Expected, PATH, key, options, read_everything, value};
+
+fn fixture() -> FaultyDisk {
+    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/format-2");
+    let disk = FaultyDisk::new(0);
+    disk.create_dir_all(Path::new(PATH)).unwrap();
+    for entry in RealDisk.read_dir(&from).unwrap() {
+        let file = RealDisk.open(&from.join(&entry.name), OpenMode::Read);
+        let mut bytes = vec![0; usize::try_from(entry.len).unwrap()];
+        assert_eq!(file.unwrap().read_at(&mut bytes, 0).unwrap(), bytes.len());
+        disk.write_file(Path::new(PATH).join(&entry.name), bytes);
+    }
+    disk
+}
+
+fn changes() -> Expected {
+    let mut model = BTreeMap::new();
+    for (round, step) in [(0, 1), (1, 3), (2, 5)] {
+        model.extend((0..30).step_by(step).map(|i| (key(i), value(i, round))));
+        model.remove(&key(11 + round));
+        if round == 1 {
+            model.retain(|one, _| !(key(22)..key(24)).contains(one));
+        }
+    }
+    Expected::from([("data", model)])
+}
+
+fn is_of_format(disk: &FaultyDisk, format: u32) -> bool {
+    let current = disk.read_file(Path::new(PATH).join("CURRENT")).unwrap();
+    current.starts_with(format!("ringwood format {format} ").as_bytes())
+}
+
+fn open_and_read(options: Options, expected: &Expected) -> Db {
+    let db = Db::open(options).unwrap();
+    let errors = read_everything(&db, expected, &"format 2");
+    assert!(errors.is_empty(), "{errors:?}");
+    db
+}
+
+#[test]
+fn it_is_read_as_it_is() {
+    let disk = fixture();
+    assert!(verify(&options(&disk)).unwrap().is_clean());
+    assert!(repair(&options(&disk)).unwrap().is_clean());
+    let read_only = Options {
+        read_only: true,
+        ..options(&disk)
+    };
+    open_and_read(read_only, &changes()).close().unwrap();
+    assert!(is_of_format(&disk, 2));
+}
+
+#[test]
+fn it_is_written_to_copied_compacted_and_opened_again() {
+    let (disk, mut expected) = (fixture(), changes());
+    for compacts in [false, true] {
+        let db = open_and_read(options(&disk), &expected);
+        assert!(is_of_format(&disk, 3));
+        let data = db.keyspace("data").unwrap();
+        for i in (u32::from(compacts)..40).step_by(4) {
+            let (key, value) = (key(i), value(i, 3));
+            data.put(&key, &value, Durability::Synced).unwrap();
+            expected.get_mut("data").unwrap().insert(key, value);
+        }
+        if compacts {
+            data.compact().unwrap();
+        }
+        let copy = Options {
+            path: format!("/copy-{compacts}").into(),
+            ..options(&disk)
+        };
+        db.checkpoint(&copy.path).unwrap();
+        db.close().unwrap();
+        for options in [options(&disk), copy] {
+            assert!(verify(&options).unwrap().is_clean());
+            open_and_read(options, &expected).close().unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_crash_at_any_call_of_the_upgrade_loses_nothing() {
+    for call in 1.. {
+        let disk = fixture();
+        disk.set_plan(FaultPlan::crash_at(call));
+        let _ = Db::open(options(&disk)).and_then(|db| db.keyspace("data")?.compact());
+        if !disk.is_crashed() {
+            assert!(call > 20);
+            return;
+        }
+        let left = disk.image(call);
+        left.crash(CrashMode::Subset);
+        open_and_read(options(&left), &changes()).close().unwrap();
+        assert!(verify(&options(&left)).unwrap().is_clean(), "call {call}");
+    }
+}
