@@ -91,3 +91,26 @@ pub(super) fn cases(count: u32) -> ProptestConfig {
         ProptestConfig::with_cases(count)
     }
 }
+
+/// By the offsets of `docs/format.md`, and with none of the code that reads tables.
+#[test]
+fn the_fingerprint_is_the_sum_that_the_format_names() {
+    let disk = disk();
+    let entry = |i: u32| (i.to_be_bytes().to_vec(), 1, Kind::Put, vec![7; 500]);
+    let entries: Vec<_> = (0..200).map(entry).collect();
+    let meta = write(&disk, options(), &entries, &[tombstone(b"a", b"b", 2)]);
+    let bytes = disk.read_file(PATH).unwrap();
+    let u32_at = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap());
+    let (mut at, mut sum, mut kinds) = (32, 0, Vec::new());
+    while bytes[at + 8] != 5 {
+        kinds.push(bytes[at + 8]);
+        sum += u64::from(u32_at(at + 16));
+        at += 24 + u32_at(at) as usize;
+    }
+    kinds.dedup();
+    assert_eq!(kinds, [1, 2, 3, 4, 2]);
+    assert!(sum > u32::MAX.into(), "it is not cut to 32 bits");
+    assert_eq!(meta.fingerprint, Some(sum));
+    let record = [&[0x47, 8, 0, 0, 0][..], &sum.to_le_bytes()].concat();
+    assert!(bytes[at..].windows(record.len()).any(|one| one == record));
+}
