@@ -10,6 +10,7 @@ mod store_kit;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use ringwood_env::faulty::{Class, Failure, Fault};
 use ringwood_env::{CrashMode, Disk, FaultPlan, FaultyDisk, OpenMode, RealDisk};
 use ringwood_lsm::{Db, Durability, Options, repair, verify};
 use store_kit::{Expected, PATH, key, options, read_everything, value};
@@ -107,4 +108,18 @@ fn a_crash_at_any_call_of_the_upgrade_loses_nothing() {
         open_and_read(options(&left), &changes()).close().unwrap();
         assert!(verify(&options(&left)).unwrap().is_clean(), "call {call}");
     }
+}
+
+/// An earlier build would not refuse the directory, but call it damaged, and offer to repair it.
+#[test]
+fn no_table_of_format_3_is_listed_in_a_manifest_of_format_2() {
+    let disk = fixture();
+    let failure = Failure::once(Class::Writes, 1, Fault::NoSpace).of("CURRENT.tmp");
+    disk.set_plan(FaultPlan::fail(failure));
+    let db = open_and_read(options(&disk), &changes());
+    assert!(is_of_format(&disk, 2), "the store opens all the same");
+    db.flush().unwrap();
+    db.close().unwrap();
+    assert!(is_of_format(&disk, 3));
+    open_and_read(options(&disk), &changes());
 }

@@ -223,6 +223,11 @@ impl Manifest {
                 panic!("{invalid}: {edit:?}");
             }
         }
+        // A build of the older format would take a new table for damage, and lose its values in a repair.
+        let adds_table = |edit| matches!(edit, &Edit::AddTable { .. });
+        if self.format < FORMAT_VERSION && self.owed.iter().chain(edits).any(adds_table) {
+            return self.checkpoint(state);
+        }
         if self.wants_checkpoint() {
             match self.checkpoint(state.clone()) {
                 Err(error) if self.may_go_on_without(&error) => self.put_checkpoint_off(&error),
