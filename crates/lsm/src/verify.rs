@@ -146,6 +146,7 @@ pub(crate) fn check_table(
     let table = TableReader::open(disk, path, meta.number, BlockCache::<Block>::new(0))?;
     table.refuse_foreign(meta)?;
     table.verify()?;
+    table.verify_fingerprint()?;
     if table.properties().owner == *owner {
         Ok(())
     } else {

@@ -276,6 +276,28 @@ fn repair_3_nothing_is_saved_of_a_damaged_table_of_another_store() {
 }
 
 #[test]
+fn a_table_that_was_overwritten_in_part_by_another_stores_is_found_and_not_saved() {
+    let [disk, other] = [1, 2].map(|round| {
+        let store = Store::new(None);
+        store.put(0..20, round);
+        store.close()
+    });
+    let mut paths = disk.paths().into_iter();
+    let path = paths.find(|path| path.ends_with(".sst")).unwrap();
+    let [mut ours, theirs] = [&disk, &other].map(|disk| disk.read_file(&path).unwrap());
+    // The file's header, and the first block with its own.
+    let end = 32 + 24 + usize::from(u16::from_le_bytes([ours[32], ours[33]]));
+    ours[..end].copy_from_slice(&theirs[..end]);
+    disk.write_file(&path, ours);
+    let options = store_kit::options(&disk);
+    let problems = verify(&options).unwrap().problems;
+    let kinds: Vec<_> = problems.iter().map(|problem| problem.kind).collect();
+    assert_eq!(kinds, [CorruptionKind::Foreign]);
+    assert_eq!(repair(&options).unwrap().lost[0].entries, Some(20));
+    assert!(Store::on(disk, None).data.get(&key(0)).unwrap().is_none());
+}
+
+#[test]
 fn a_value_of_another_store_does_not_become_ours_by_being_moved() {
     let [disk, other] = [1, 2].map(|round| {
         let store = Store::new(SEPARATED);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::block::{Block, BlockCursor, DataBlock};
 use super::filter::{Filter, filter_hash};
-use super::format::{BlockHandle, BlockKind, HEADER_LEN};
+use super::format::{BLOCK_HEADER_LEN, BlockHandle, BlockHeader, BlockKind, HEADER_LEN, check_of};
 use super::index::IndexBlock;
 use super::properties::TableProperties;
 use super::reader::TableReader;
@@ -56,6 +56,27 @@ impl TableReader {
             Ok(())
         } else {
             Err(self.file.malformed(self.footer.properties.offset))
+        }
+    }
+
+    /// Fails unless the blocks add up to the fingerprint: a copy over the file that was cut short leaves sound blocks of
+    /// another store before our properties.
+    pub(crate) fn verify_fingerprint(&self) -> Result<()> {
+        let Some(fingerprint) = self.properties().meta.fingerprint else {
+            return Ok(());
+        };
+        let (mut offset, mut sum) = (HEADER_LEN as u64, 0);
+        while offset < self.footer.properties.offset {
+            let bytes = self.file.read(offset, BLOCK_HEADER_LEN)?;
+            let bytes = bytes.first_chunk().expect("so many were read");
+            let header = BlockHeader::parse(bytes, self.file.number, offset)
+                .map_err(|kind| self.file.corrupt(offset, kind))?;
+            sum += u64::from(check_of(bytes));
+            offset += header.block_len() as u64;
+        }
+        match sum == fingerprint {
+            true => Ok(()),
+            false => Err(self.file.corrupt(0, CorruptionKind::Foreign)),
         }
     }
 
