@@ -323,10 +323,14 @@ impl CommitTarget for Store {
         }
         // Many keyspaces share one budget: none need be full for all of it to be taken.
         if self.limits.budget.available() == 0 {
-            let large = self.contents.keyspaces.filled_to(memtable_len / 8);
-            if let Some(largest) = large.iter().max_by_key(|one| one.filled())
-                && largest.view().sealed.is_empty()
-            {
+            // Where none has this much, memtables are not what takes it.
+            let share = self.limits.budget.total() / 4 / self.contents.keyspaces.all().len().max(1);
+            let mut large = self
+                .contents
+                .keyspaces
+                .filled_to(share.min(memtable_len / 8));
+            large.retain(|one| one.view().sealed.is_empty());
+            if let Some(largest) = large.iter().max_by_key(|one| one.filled()) {
                 self.seal_memtable(largest, token);
             }
         }

@@ -21,7 +21,7 @@ const SHORT_LEN_MAX: usize = CHUNK_LEN_MAX / 4;
 /// What the heap and the list of chunks take for each.
 const CHUNK_OVERHEAD: usize = 16 + size_of::<Piece>();
 /// So that an idle keyspace costs little.
-const FIRST_STEP: usize = 64 << 10;
+const FIRST_STEP: usize = 8 << 10;
 const LAST_STEP: usize = 1 << 20;
 
 pub(super) struct Arena {
@@ -112,7 +112,7 @@ mod tests {
         assert_eq!(arena.allocated(), 0);
         arena.allocate(100);
         let filled = 104 + CHUNK_OVERHEAD;
-        assert_eq!((arena.filled(), arena.allocated()), (filled, 64 << 10));
+        assert_eq!((arena.filled(), arena.allocated()), (filled, 8 << 10));
         arena.allocate(100_000);
         let filled = filled + 100_000 + CHUNK_OVERHEAD;
         assert_eq!((arena.filled(), arena.allocated()), (filled, 128 << 10));

@@ -9,7 +9,7 @@ use ringwood_env::{Clock, LatchedDisk};
 
 use crate::budget::MemoryBudget;
 use crate::compaction::{self, WritePressure};
-use crate::keyspaces::Keyspaces;
+use crate::keyspaces::{Keyspaces, OpenKeyspace};
 use crate::locks::lock;
 use crate::options::Options;
 use crate::pressure::Pressure;
@@ -74,7 +74,31 @@ impl Limits {
                 compaction::pressure(&view.version, &keyspace.options),
             ]
         });
-        self.pressure.update(wanted, clock.monotonic());
+        let by_budget = self.pressure_of_budget(keyspaces.values());
+        self.pressure
+            .update(wanted.chain([by_budget]), clock.monotonic());
+    }
+
+    /// Many keyspaces can overrun the budget while none of them is behind. One alone is stopped by [`SEALED_MAX`].
+    fn pressure_of_budget<'a>(
+        &self,
+        keyspaces: impl Iterator<Item = &'a Arc<OpenKeyspace>>,
+    ) -> WritePressure {
+        if self.budget.available() > 0 {
+            return WritePressure::None;
+        }
+        let (mut waiting, mut len) = (0, 0);
+        for keyspace in keyspaces {
+            for sealed in &keyspace.view().sealed {
+                waiting += 1;
+                len += sealed.table.memory_used();
+            }
+        }
+        if waiting >= SEALED_MAX && len >= self.budget.total() / 4 {
+            WritePressure::Stop
+        } else {
+            WritePressure::None
+        }
     }
 
     /// Whether the disk has room for puts, where `in_memory_len` bytes are still to be written out.
