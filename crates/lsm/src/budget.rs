@@ -17,7 +17,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::heap::GiveBack;
 use crate::sync::Mutex;
 
 /// The cache is left a sixteenth of the whole: without its metadata every read is several.
@@ -67,8 +66,6 @@ pub(crate) struct MemoryBudget {
     cache: Arc<dyn Elastic>,
     /// By consumer. Held while the cache adapts, so that it adapts to the latest state.
     reserved: Mutex<[usize; Consumer::ALL.len()]>,
-    /// Last, behind the cache. Memtables have gone before, as each has a reservation.
-    _give_back: GiveBack,
 }
 
 impl MemoryBudget {
@@ -79,7 +76,6 @@ impl MemoryBudget {
             total,
             cache,
             reserved: Mutex::default(),
-            _give_back: GiveBack,
         })
     }
 

@@ -29,6 +29,7 @@ pub(crate) use self::statistics::Statistics;
 use self::statistics::{Counters, Event};
 use crate::budget::{Elastic, allocated_len};
 use crate::files::FileNumber;
+use crate::heap::GiveBack;
 use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicUsize, Ordering};
 
@@ -107,6 +108,8 @@ pub(crate) struct BlockCache<V> {
     offered: [AtomicUsize; Priority::ALL.len()],
     hand: Mutex<Hand>,
     counters: Counters,
+    /// Last, behind the blocks. Nothing of a store outlives its cache: tables hold it, and memtables by way of the budget.
+    _give_back: Option<GiveBack>,
 }
 
 /// Where the next eviction goes on.
@@ -137,6 +140,7 @@ impl<V: Send + Sync> BlockCache<V> {
             hand: Mutex::default(),
             offered: Default::default(),
             counters: Counters::default(),
+            _give_back: (capacity > 0).then(|| GiveBack),
         })
     }
 

@@ -29,7 +29,7 @@ const REGION_LEN_MIN: usize = 4 << 20;
 /// A region is such a part of all before it, at least, so that they are few: the heap walks through all when it grows.
 const REGION_SHARE: usize = 8;
 const PAGE_LEN: usize = 4096;
-const GIVEN_BACK_LEN_MIN: usize = 32 << 10;
+const GIVEN_BACK_LEN_MIN: usize = 8 << 10;
 
 static HEAP: Heap = Heap::new();
 
@@ -40,44 +40,75 @@ impl Heap {
         let mut heap = Dlmalloc::new_with_allocator(Regions {
             may_grow: true,
             total_len: Cell::new(0),
+            new_len: Cell::new(0),
         });
         heap.set_max_release_check_rate(0);
         Self(Mutex::new(heap))
     }
 
     fn take(&self, layout: Layout) -> Option<NonNull<u8>> {
+        let mut heap = lock(&self.0);
         // SAFETY: the alignment of a layout is a power of two.
-        NonNull::new(unsafe { lock(&self.0).malloc(layout.size(), layout.align()) })
+        let start = unsafe { heap.malloc(layout.size(), layout.align()) };
+        give_back_if_grown(&mut heap);
+        NonNull::new(start)
     }
 
-    /// The heap does not tell what is free: so all of it is taken, the longest first.
-    fn give_back(&self) {
-        // INVARIANT heap-2: locked to the end, or others would find nothing free meanwhile.
+    /// Notes a piece that was too long for it.
+    fn note_passed_by(&self, len: usize) {
         let mut heap = lock(&self.0);
-        heap.allocator_mut().may_grow = false;
-        let mut taken = Vec::new();
-        let mut len = heap.allocator().total_len.get();
-        // SAFETY: what is taken is ours alone, and is freed once.
-        unsafe {
-            while len >= GIVEN_BACK_LEN_MIN {
-                let start = heap.c_malloc(len);
-                if start.is_null() {
-                    len /= 2;
-                } else {
-                    discard(start, len);
-                    taken.push(start);
-                }
-            }
-            taken.into_iter().for_each(|start| heap.c_free(start));
-        }
-        heap.allocator_mut().may_grow = true;
+        heap.allocator().note_new(len);
+        give_back_if_grown(&mut heap);
     }
+}
+
+/// What is free while much new memory is taken is of no use: gaps of short blocks, say, since values have become long.
+fn give_back_if_grown(heap: &mut Dlmalloc<Regions>) {
+    let regions = heap.allocator();
+    if regions.new_len.get() >= REGION_LEN_MIN.max(regions.total_len.get() / (2 * REGION_SHARE)) {
+        give_back(heap);
+    }
+}
+
+/// The heap does not tell what is free: so all of it is taken, the longest first.
+///
+/// INVARIANT heap-2: it is locked to the end, or others would find nothing free meanwhile.
+#[cold]
+fn give_back(heap: &mut Dlmalloc<Regions>) {
+    heap.allocator_mut().may_grow = false;
+    heap.allocator().new_len.set(0);
+    let mut taken = Vec::new();
+    let mut len = heap.allocator().total_len.get();
+    // SAFETY: what is taken is ours alone, and is freed once.
+    unsafe {
+        while len >= GIVEN_BACK_LEN_MIN {
+            let start = heap.c_malloc(len);
+            if start.is_null() {
+                len /= 2;
+            } else {
+                discard(start, len);
+                taken.push(start);
+            }
+        }
+        for start in taken {
+            heap.c_free(start);
+        }
+    }
+    heap.allocator_mut().may_grow = true;
 }
 
 /// Where the heap's memory comes from: the program's allocator, for good. Pages go back by [`give_back_memory`].
 struct Regions {
     may_grow: bool,
     total_len: Cell<usize>,
+    /// Of regions and of pieces that are too long for them, since pages were last given back.
+    new_len: Cell<usize>,
+}
+
+impl Regions {
+    fn note_new(&self, len: usize) {
+        self.new_len.set(self.new_len.get() + len);
+    }
 }
 
 // SAFETY: a region is as long as is said, nobody else's, and never freed. It is flagged so that it is not joined with another.
@@ -90,6 +121,7 @@ unsafe impl dlmalloc::Allocator for Regions {
         let share = (self.total_len.get() / REGION_SHARE).next_multiple_of(PAGE_LEN);
         let len = share.max(REGION_LEN_MIN).max(least_len);
         self.total_len.set(self.total_len.get() + len);
+        self.note_new(len);
         let region = Box::<[u8]>::new_uninit_slice(len);
         (Box::into_raw(region).cast(), len, NEITHER_JOINED_NOR_FREED)
     }
@@ -135,6 +167,7 @@ impl Piece {
         let start = if layout.size() <= PIECE_LEN_MAX {
             HEAP.take(layout)
         } else {
+            HEAP.note_passed_by(layout.size());
             // SAFETY: the size is not zero.
             NonNull::new(unsafe { alloc::alloc(layout) })
         };
@@ -167,10 +200,10 @@ impl Drop for Piece {
 
 /// Hands the system back what memtables and caches have held and no longer do, of all stores of this process.
 ///
-/// Until then it is kept for the next that need it. A store calls this when it is gone; call it when one rests behind a load. Writes and
+/// Until then it is kept for the next that need it. A store calls this when its last handle is gone; call it when one rests behind a load. Writes and
 /// reads from the disk may wait meanwhile, about a tenth of a second for a gigabyte. Gives nothing back but on Linux.
 pub fn give_back_memory() {
-    HEAP.give_back();
+    give_back(&mut lock(&HEAP.0));
 }
 
 /// Gives memory back when it is dropped.
@@ -213,15 +246,18 @@ impl<T: Copy> Buffer<T> {
     /// Moves the items to the heap.
     pub(crate) fn keep(&mut self) {
         const { assert!(size_of::<T>() > 0) };
-        if let Place::Passing(items) = &self.0
-            && size_of_val(&**items) <= PIECE_LEN_MAX
-        {
-            let piece = Piece::new(Layout::for_value(&**items));
-            let to = piece.start.cast::<T>().as_ptr();
-            // SAFETY: the piece has their layout and is ours alone (heap-1); a copy of a `T` is one.
-            unsafe { to.copy_from_nonoverlapping(items.as_ptr(), items.len()) };
-            self.0 = Place::Kept(piece);
+        let Place::Passing(items) = &self.0 else {
+            return;
+        };
+        let layout = Layout::for_value(&**items);
+        if layout.size() > PIECE_LEN_MAX {
+            return HEAP.note_passed_by(layout.size());
         }
+        let piece = Piece::new(layout);
+        let to = piece.start.cast::<T>().as_ptr();
+        // SAFETY: the piece has their layout and is ours alone (heap-1); a copy of a `T` is one.
+        unsafe { to.copy_from_nonoverlapping(items.as_ptr(), items.len()) };
+        self.0 = Place::Kept(piece);
     }
 }
 
@@ -285,11 +321,30 @@ mod tests {
                 // SAFETY: it was taken so.
                 unsafe { lock(&heap.0).free(piece.unwrap().as_ptr(), 4200, 1) };
             }
-            heap.give_back();
+            give_back(&mut lock(&heap.0));
             lock(&heap.0).allocator().total_len.get()
         };
         let lens =
             [(); 3].map(|()| std::thread::scope(|s| s.spawn(fill_and_empty).join().unwrap()));
         assert_eq!(lens, [4 * REGION_LEN_MIN; 3]);
+    }
+
+    #[test]
+    #[cfg(all(target_os = "linux", not(miri)))]
+    fn free_pages_go_back_when_much_new_memory_is_taken() {
+        const LEN: usize = 256 << 10;
+        let heap = Heap::new();
+        let start = heap.take(Layout::new::<[u8; LEN]>()).unwrap().as_ptr();
+        // SAFETY: it was taken so; regions stay, and nobody else has this heap.
+        let middle = || unsafe { start.add(LEN / 2).read_volatile() };
+        // SAFETY: as above.
+        unsafe {
+            start.write_bytes(7, LEN);
+            lock(&heap.0).free(start, LEN, 1);
+        }
+        heap.note_passed_by(REGION_LEN_MIN - 1);
+        assert_eq!(middle(), 7);
+        heap.note_passed_by(1);
+        assert_eq!(middle(), 0);
     }
 }

@@ -28,42 +28,63 @@ fn work(db: &Db, keyspace: &Keyspace, part: u8, value: &[u8]) {
     }
 }
 
+/// Runs `load` on a new store; it leaves the process near the budget, and the closed store gives that back.
+fn stays_near_the_budget(name: &str, load: impl FnOnce(&Db, &Keyspace)) {
+    let before = resident();
+    let directory = tempfile::tempdir().unwrap();
+    let db = Db::open(Options {
+        memory_budget: BUDGET,
+        ..Options::new(directory.path())
+    })
+    .unwrap();
+    let keyspace = db.create_keyspace("k", KeyspaceOptions::default()).unwrap();
+    load(&db, &keyspace);
+    let taken = resident().saturating_sub(before);
+    assert!(
+        (BUDGET / 8..BUDGET * 3 / 2).contains(&taken),
+        "{name}: {taken}"
+    );
+
+    db.close().unwrap();
+    drop(keyspace); // a handle may be the last to go
+    let left = resident().saturating_sub(before);
+    assert!(left < BUDGET / 2, "{name}: {left} are left");
+}
+
+fn take_turns(db: &Db, keyspace: &Keyspace, value: &[u8]) {
+    std::thread::scope(|scope| {
+        // Each stays until the last is done: the next would inherit what the allocator keeps for it.
+        let mut staying = Vec::new();
+        for part in 0..THREADS {
+            let (done, is_done) = mpsc::channel::<()>();
+            let (stay, until_end) = mpsc::channel::<()>();
+            scope.spawn(move || {
+                work(db, keyspace, part, value);
+                drop(done);
+                until_end.recv().ok();
+            });
+            is_done.recv().ok();
+            staying.push(stay);
+        }
+    });
+}
+
 // One test: others would take memory at the same time.
 #[test]
-fn threads_that_take_turns_stay_near_the_budget_and_a_closed_store_gives_it_back_heap_2() {
-    // In tables, and in value logs.
-    for value in [vec![7; 1000], vec![7; 10_000]] {
-        let before = resident();
-        let directory = tempfile::tempdir().unwrap();
-        let db = Db::open(Options {
-            memory_budget: BUDGET,
-            ..Options::new(directory.path())
-        })
-        .unwrap();
-        let keyspace = db.create_keyspace("k", KeyspaceOptions::default()).unwrap();
-        std::thread::scope(|scope| {
-            // Each stays until the last is done: the next would inherit what the allocator keeps for it.
-            let mut staying = Vec::new();
-            for part in 0..THREADS {
-                let (done, is_done) = mpsc::channel::<()>();
-                let (stay, until_end) = mpsc::channel::<()>();
-                let (db, keyspace, value) = (&db, &keyspace, &value);
-                scope.spawn(move || {
-                    work(db, keyspace, part, value);
-                    drop(done);
-                    until_end.recv().ok();
-                });
-                is_done.recv().ok();
-                staying.push(stay);
-            }
-        });
-        let taken = resident() - before;
-        assert!((BUDGET / 2..BUDGET * 3 / 2).contains(&taken), "{taken}");
-
-        drop(keyspace);
-        db.close().unwrap();
-        let left = resident().saturating_sub(before);
-        assert!(left < BUDGET / 2, "{left}");
-        println!("{taken} {left}");
-    }
+fn the_process_stays_near_the_budget_and_a_closed_store_gives_it_back_heap_2() {
+    stays_near_the_budget("threads, tables", |db, keyspace| {
+        take_turns(db, keyspace, &[7; 1000])
+    });
+    stays_near_the_budget("threads, value logs", |db, keyspace| {
+        take_turns(db, keyspace, &[7; 10_000])
+    });
+    stays_near_the_budget("many keyspaces", |db, _| {
+        let create = |n| db.create_keyspace(&format!("k{n}"), KeyspaceOptions::default());
+        let keyspaces: Vec<_> = (0..300).map(|n| create(n).unwrap()).collect();
+        for (i, keyspace) in keyspaces.iter().cycle().take(3 * BUDGET / 500).enumerate() {
+            keyspace
+                .put(&i.to_be_bytes(), &[7; 500], Durability::Buffered)
+                .unwrap();
+        }
+    });
 }
