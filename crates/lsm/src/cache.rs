@@ -108,7 +108,7 @@ pub(crate) struct BlockCache<V> {
     offered: [AtomicUsize; Priority::ALL.len()],
     hand: Mutex<Hand>,
     counters: Counters,
-    /// Last, behind the blocks. Nothing of a store outlives its cache: tables hold it, and memtables by way of the budget.
+    /// Last, behind the blocks. Only slices outlive a store's cache: tables hold it, and memtables by way of the budget.
     _give_back: Option<GiveBack>,
 }
 

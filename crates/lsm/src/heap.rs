@@ -40,7 +40,7 @@ impl Heap {
         let mut heap = Dlmalloc::new_with_allocator(Regions {
             may_grow: true,
             total_len: Cell::new(0),
-            new_len: Cell::new(0),
+            passed_by_len: 0,
         });
         heap.set_max_release_check_rate(0);
         Self(Mutex::new(heap))
@@ -48,25 +48,27 @@ impl Heap {
 
     fn take(&self, layout: Layout) -> Option<NonNull<u8>> {
         let mut heap = lock(&self.0);
+        let len_before = heap.allocator().total_len.get();
         // SAFETY: the alignment of a layout is a power of two.
         let start = unsafe { heap.malloc(layout.size(), layout.align()) };
-        give_back_if_grown(&mut heap);
+        // What is free all the same is of no use: gaps of short blocks, say, since values have become long.
+        if heap.allocator().total_len.get() > len_before {
+            heap.allocator_mut().passed_by_len = 0;
+            give_back(&mut heap);
+        }
         NonNull::new(start)
     }
 
-    /// Notes a piece that was too long for it.
+    /// Notes a piece that is too long for it, to which what is free is of no use either. Pages go back whenever such pieces have
+    /// come to twice as much: soon where they begin to come, and ever more seldom while they go on.
     fn note_passed_by(&self, len: usize) {
         let mut heap = lock(&self.0);
-        heap.allocator().note_new(len);
-        give_back_if_grown(&mut heap);
-    }
-}
-
-/// What is free while much new memory is taken is of no use: gaps of short blocks, say, since values have become long.
-fn give_back_if_grown(heap: &mut Dlmalloc<Regions>) {
-    let regions = heap.allocator();
-    if regions.new_len.get() >= REGION_LEN_MIN.max(regions.total_len.get() / (2 * REGION_SHARE)) {
-        give_back(heap);
+        let passed_by_len = &mut heap.allocator_mut().passed_by_len;
+        let due = (*passed_by_len + 1).next_power_of_two();
+        *passed_by_len += len as u64;
+        if *passed_by_len >= due.max(REGION_LEN_MIN as u64) {
+            give_back(&mut heap);
+        }
     }
 }
 
@@ -76,7 +78,6 @@ fn give_back_if_grown(heap: &mut Dlmalloc<Regions>) {
 #[cold]
 fn give_back(heap: &mut Dlmalloc<Regions>) {
     heap.allocator_mut().may_grow = false;
-    heap.allocator().new_len.set(0);
     let mut taken = Vec::new();
     let mut len = heap.allocator().total_len.get();
     // SAFETY: what is taken is ours alone, and is freed once.
@@ -97,18 +98,12 @@ fn give_back(heap: &mut Dlmalloc<Regions>) {
     heap.allocator_mut().may_grow = true;
 }
 
-/// Where the heap's memory comes from: the program's allocator, for good. Pages go back by [`give_back_memory`].
+/// Where the heap's memory comes from: the program's allocator, for good. Only pages go back, by [`give_back`].
 struct Regions {
     may_grow: bool,
     total_len: Cell<usize>,
-    /// Of regions and of pieces that are too long for them, since pages were last given back.
-    new_len: Cell<usize>,
-}
-
-impl Regions {
-    fn note_new(&self, len: usize) {
-        self.new_len.set(self.new_len.get() + len);
-    }
+    /// Of pieces that were too long for them, since the last was added.
+    passed_by_len: u64,
 }
 
 // SAFETY: a region is as long as is said, nobody else's, and never freed. It is flagged so that it is not joined with another.
@@ -121,7 +116,6 @@ unsafe impl dlmalloc::Allocator for Regions {
         let share = (self.total_len.get() / REGION_SHARE).next_multiple_of(PAGE_LEN);
         let len = share.max(REGION_LEN_MIN).max(least_len);
         self.total_len.set(self.total_len.get() + len);
-        self.note_new(len);
         let region = Box::<[u8]>::new_uninit_slice(len);
         (Box::into_raw(region).cast(), len, NEITHER_JOINED_NOR_FREED)
     }
@@ -200,7 +194,7 @@ impl Drop for Piece {
 
 /// Hands the system back what memtables and caches have held and no longer do, of all stores of this process.
 ///
-/// Until then it is kept for the next that need it. A store calls this when its last handle is gone; call it when one rests behind a load. Writes and
+/// Otherwise it is mostly kept for the next that need it. A store calls this when its last handle is gone; call it when one rests behind a load. Writes and
 /// reads from the disk may wait meanwhile, about a tenth of a second for a gigabyte. Gives nothing back but on Linux.
 pub fn give_back_memory() {
     give_back(&mut lock(&HEAP.0));
@@ -346,5 +340,9 @@ mod tests {
         assert_eq!(middle(), 7);
         heap.note_passed_by(1);
         assert_eq!(middle(), 0);
+        // SAFETY: as above; the heap keeps nothing in the middle of what is free.
+        unsafe { start.add(LEN / 2).write(7) };
+        heap.note_passed_by(REGION_LEN_MIN - 1);
+        assert_eq!(middle(), 7, "not before they have come to twice as much");
     }
 }
