@@ -215,6 +215,7 @@ impl Store {
         self.counters.job_failures.add(1);
         if error.is_disk_full() {
             self.limits.space.note_full();
+            self.update_pressure();
         }
         // Until memtables are written out no log can go, and while L0 is too deep nothing can be deleted. Other
         // compactions may never fit: they have the first half only.

@@ -240,6 +240,43 @@ impl Store {
         self.jobs.wake();
     }
 
+    /// Many keyspaces share one budget: none need be full for all of it to be taken.
+    fn seal_for_budget(&self, memtable_len: usize, token: &Token<'_>) {
+        let large = self.contents.keyspaces.filled_to(memtable_len / 8);
+        if let Some(largest) = large.iter().max_by_key(|one| one.filled())
+            && largest.view().sealed.is_empty()
+        {
+            self.seal_memtable(largest, token);
+        } else if self.limits.memtables_have_grown() {
+            self.seal_largest_of_many(token);
+        }
+    }
+
+    /// Where small memtables together are a quarter of the budget, seals the largest until a sixteenth is on its way out.
+    fn seal_largest_of_many(&self, _token: &Token<'_>) {
+        let (all, total) = (self.contents.keyspaces.all(), self.limits.budget.total());
+        let mut filled: Vec<_> = all
+            .values()
+            .filter(|one| !one.view().active.table.is_empty())
+            .map(|one| (one.filled(), one))
+            .collect();
+        if filled.iter().map(|(len, _)| len).sum::<usize>() < total / 4 {
+            return;
+        }
+        filled.retain(|(_, one)| one.view().sealed.is_empty());
+        filled.sort_by_key(|(len, _)| *len);
+        let mut sealed_len = 0;
+        while sealed_len < total / 16
+            && let Some((len, largest)) = filled.pop()
+        {
+            largest.seal(&self.new_memtable());
+            sealed_len += len;
+        }
+        // Once for all of them: it walks all keyspaces.
+        self.update_pressure();
+        self.jobs.wake();
+    }
+
     pub(crate) fn new_memtable(&self) -> Arc<LoggedMemtable> {
         LoggedMemtable::new(&self.limits.budget)
     }
@@ -321,18 +358,8 @@ impl CommitTarget for Store {
         for keyspace in self.contents.keyspaces.filled_to(memtable_len) {
             self.seal_memtable(&keyspace, token);
         }
-        // Many keyspaces share one budget: none need be full for all of it to be taken.
         if self.limits.budget.available() == 0 {
-            // Where none has this much, memtables are not what takes it.
-            let share = self.limits.budget.total() / 4 / self.contents.keyspaces.all().len().max(1);
-            let mut large = self
-                .contents
-                .keyspaces
-                .filled_to(share.min(memtable_len / 8));
-            large.retain(|one| one.view().sealed.is_empty());
-            if let Some(largest) = large.iter().max_by_key(|one| one.filled()) {
-                self.seal_memtable(largest, token);
-            }
+            self.seal_for_budget(memtable_len, token);
         }
         if self.log.has_grown() {
             self.bound_log(token);

@@ -3,11 +3,12 @@
 //! # Invariants
 //! - limits-1: the pressure on writers is that of the latest views: an older picture never replaces a newer one.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use ringwood_env::{Clock, LatchedDisk};
 
-use crate::budget::MemoryBudget;
+use crate::budget::{Consumer, MemoryBudget};
 use crate::compaction::{self, WritePressure};
 use crate::keyspaces::{Keyspaces, OpenKeyspace};
 use crate::locks::lock;
@@ -33,6 +34,8 @@ pub(crate) struct Limits {
     pub(crate) rate: RateLimiter,
     pub(crate) pressure: Pressure,
     pressure_update: Mutex<()>,
+    /// The least that memtables were seen to take since [`Limits::memtables_have_grown`] last said so.
+    memtables_least: AtomicUsize,
 }
 
 impl Limits {
@@ -54,7 +57,19 @@ impl Limits {
             ),
             pressure: Pressure::new(options.threads > 0),
             pressure_update: Mutex::default(),
+            memtables_least: AtomicUsize::new(0),
         }
+    }
+
+    /// Whether they take so much more than before that it is worth walking all keyspaces.
+    pub(super) fn memtables_have_grown(&self) -> bool {
+        let (_, len) = self.budget.usage()[Consumer::Memtables as usize];
+        let least = self.memtables_least.fetch_min(len, Relaxed);
+        let have_grown = len >= least + self.budget.total() / 64;
+        if have_grown {
+            self.memtables_least.store(len, Relaxed);
+        }
+        have_grown
     }
 
     /// Recomputes how far background work is behind.
@@ -84,7 +99,8 @@ impl Limits {
         &self,
         keyspaces: impl Iterator<Item = &'a Arc<OpenKeyspace>>,
     ) -> WritePressure {
-        if self.budget.available() > 0 {
+        // On a full disk puts are refused, and deletes must go on.
+        if self.budget.available() > 0 || self.space.is_short() {
             return WritePressure::None;
         }
         let (mut waiting, mut len) = (0, 0);

@@ -1,0 +1,76 @@
+//! Many keyspaces in one memory budget, with jobs run by hand.
+#![allow(clippy::unwrap_used, missing_docs)]
+
+mod store_kit;
+
+use ringwood_env::FaultyDisk;
+use ringwood_lsm::{Db, Durability, Error, Keyspace, KeyspaceOptions, Options, Result};
+use store_kit::{key, options};
+
+fn open(disk: &FaultyDisk, memory_budget: usize, keyspaces: usize) -> (Db, Vec<Keyspace>) {
+    let db = Db::open(Options {
+        memory_budget,
+        memtable_len: Some(memory_budget / 2),
+        log_segment_len: 16 << 20,
+        ..options(disk)
+    })
+    .unwrap();
+    let create = |n| db.create_keyspace(&format!("k{n}"), KeyspaceOptions::default());
+    let keyspaces = (0..keyspaces).map(|n| create(n).unwrap()).collect();
+    (db, keyspaces)
+}
+
+fn put(keyspace: &Keyspace, i: u32) -> Result<()> {
+    keyspace
+        .put(&key(i), &[7; 500], Durability::Buffered)
+        .map(drop)
+}
+
+fn work(db: &Db) {
+    while let Some(job) = db.next_job() {
+        db.run(job).unwrap();
+    }
+}
+
+/// Writes to all in turn, and runs no job.
+fn write_until_stopped(keyspaces: &[Keyspace]) {
+    let mut puts = (0..20_000).zip(keyspaces.iter().cycle());
+    let refused = puts.find_map(|(i, keyspace)| put(keyspace, i).err());
+    assert!(matches!(refused, Some(Error::Stalled)), "{refused:?}");
+}
+
+#[test]
+fn writers_wait_for_flushes_where_many_small_memtables_take_the_budget() {
+    const BUDGET: usize = 4 << 20;
+    let (db, keyspaces) = open(&FaultyDisk::new(0), BUDGET, 40);
+    write_until_stopped(&keyspaces);
+    let memory = db.statistics().memory;
+    let (_, taken) = memory.iter().find(|(of, _)| *of == "memtables").unwrap();
+    assert!(*taken < BUDGET * 3 / 2, "{memory:?}");
+    work(&db);
+    put(&keyspaces[0], 0).unwrap();
+}
+
+#[test]
+fn deletes_go_on_where_those_flushes_find_no_room() {
+    let disk = FaultyDisk::new(0);
+    let (db, keyspaces) = open(&disk, 4 << 20, 40);
+    write_until_stopped(&keyspaces);
+    disk.set_capacity(Some(0));
+    let failed = (0..10).find_map(|_| db.run(db.next_job()?).err());
+    assert!(failed.unwrap().is_disk_full());
+    disk.set_capacity(None); // for the log; the store has yet to notice
+    keyspaces[0].delete(&key(0), Durability::Buffered).unwrap();
+}
+
+#[test]
+fn idle_keyspaces_that_take_the_budget_bring_no_flood_of_flushes() {
+    let (db, keyspaces) = open(&FaultyDisk::new(0), 1 << 20, 200);
+    let before = db.statistics().flushes;
+    for i in 0..1000 {
+        put(&keyspaces[0], i).unwrap();
+        work(&db);
+    }
+    let flushes = db.statistics().flushes - before;
+    assert!((1..20).contains(&flushes), "{flushes}");
+}
