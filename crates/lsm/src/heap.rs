@@ -195,7 +195,7 @@ impl Drop for Piece {
 /// Hands the system back what memtables and caches have held and no longer do, of all stores of this process.
 ///
 /// Otherwise it is mostly kept for the next that need it. A store calls this when its last handle is gone; call it when one rests behind a load. Writes and
-/// reads from the disk may wait meanwhile, about a tenth of a second for a gigabyte. Gives nothing back but on Linux.
+/// reads from the disk may wait meanwhile, the longer the more is free. Gives nothing back but on Linux.
 pub fn give_back_memory() {
     give_back(&mut lock(&HEAP.0));
 }
