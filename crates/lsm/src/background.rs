@@ -99,8 +99,8 @@ impl Store {
         if plan.kind == CompactionKind::TrivialMove {
             return self.install_move(keyspace, &inputs, plan.output_level);
         }
-        let view = keyspace.view_owned();
-        // ORDER: asked after the view was taken, which then has the value logs of the inputs.
+        let version = keyspace.version();
+        // ORDER: asked after the version was taken, which then has the value logs of the inputs.
         if keyspace.is_dropped() {
             return Ok(());
         }
@@ -109,7 +109,7 @@ impl Store {
         let buffers = parts.len() * (READ_AHEAD * inputs.len() + OUTPUT_BUFFERS);
         let _buffers = self.limits.budget.reserve(Consumer::Compactions, buffers);
         let mut outcomes = self.side_by_side(&parts, |part| {
-            self.compact_part(keyspace, plan, &view.version, part)
+            self.compact_part(keyspace, plan, &version, part)
         });
         let mut made = Compacted::default();
         for part in outcomes.iter_mut().flatten().flatten() {
@@ -233,10 +233,10 @@ impl Store {
         keyspace: &OpenKeyspace,
         wish: &ManualCompaction,
     ) -> Result<BTreeSet<FileNumber>> {
-        let view = keyspace.view_owned();
+        let version = keyspace.version();
         let end = wish.end.as_ref().map(Vec::as_slice);
         let mut found = BTreeSet::new();
-        for table in view.version.overlapping(BOTTOM, &wish.start, end) {
+        for table in version.overlapping(BOTTOM, &wish.start, end) {
             self.check_writable()?;
             if table.number < wish.since && self.has_history(table)? {
                 found.insert(table.number);

@@ -16,12 +16,11 @@ use ringwood_env::{Disk, LatchedDisk, OpenMode};
 use crate::error::{Corruption, CorruptionKind, Error, Result, TargetProblem};
 use crate::files::DataFile;
 use crate::locks::lock;
-use crate::manifest::{Manifest, State};
+use crate::manifest::{Manifest, State, Version};
 use crate::rate::Urgency;
 use crate::recovery;
 use crate::statistics::CheckpointProgress;
 use crate::store::Store;
-use crate::view::View;
 
 /// Copied at once.
 const CHUNK_LEN: usize = 1 << 20;
@@ -58,7 +57,7 @@ pub(crate) fn make(
 struct Moment {
     state: State,
     /// Keep the tables' files.
-    views: Vec<Arc<View>>,
+    versions: Vec<Arc<Version>>,
 }
 
 /// INVARIANT checkpoint-1.
@@ -78,7 +77,7 @@ fn capture(store: &Store) -> Result<Moment> {
     state.fork(&*store.options.random);
     let moment = Moment {
         state,
-        views: keyspaces.values().map(|one| one.view_owned()).collect(),
+        versions: keyspaces.values().map(|one| one.version()).collect(),
     };
     drop(manifest);
     drop(held);
@@ -190,9 +189,9 @@ impl Target {
         let mut files = moment.state.data_files();
         // The manifest knows what is pointed to in a value log, and not how much garbage lies between.
         for usage in moment
-            .views
+            .versions
             .iter()
-            .flat_map(|view| view.version.value_logs().iter())
+            .flat_map(|version| version.value_logs().iter())
         {
             files.insert(
                 DataFile::ValueLog(usage.number),

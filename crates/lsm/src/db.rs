@@ -258,7 +258,8 @@ impl Db {
             })
     }
 
-    /// Writes out every memtable and waits for it. Unless writes go on, the log then gives its room back.
+    /// Writes out every memtable and waits for it. Unless writes go on or iterators hold them, their memory is free on return,
+    /// and the log then gives its room back.
     ///
     /// # Errors
     /// As background work: [`Error::Io`], [`Error::DiskFull`], [`Error::Failed`].

@@ -62,6 +62,11 @@ impl OpenKeyspace {
         self.view.load_full()
     }
 
+    /// Its tables, for work that takes long: a view would keep its memtables too, when they are written out.
+    pub(crate) fn version(&self) -> Arc<Version> {
+        Arc::clone(&self.view().version)
+    }
+
     /// Replaces the view by what `change` makes of it. Memtables are switched by the commit token's
     /// holder and tables by the manifest's; neither waits for the other, so `change` may run twice.
     pub(crate) fn change_view(&self, change: impl Fn(&View) -> View) {

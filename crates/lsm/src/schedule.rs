@@ -260,7 +260,21 @@ impl Store {
             self.check_writable()?;
             self.seal_all(&token)
         };
-        self.wait_for_flush(&sealed)
+        self.wait_for_flush(&sealed)?;
+        if self.jobs.has_threads {
+            for (keyspace, _) in &sealed {
+                self.wait_for_last_flush_to_end(keyspace);
+            }
+        }
+        Ok(())
+    }
+
+    /// A job holds its memtables for a while after its table is in force. Where more are sealed, there is no last one.
+    fn wait_for_last_flush_to_end(&self, keyspace: &OpenKeyspace) {
+        let is_ending = |marks: &mut Marks| {
+            marks.flushing.contains(&keyspace.id) && keyspace.view().sealed.is_empty()
+        };
+        drop(self.jobs.changed.wait_while(self.jobs.lock(), is_ending));
     }
 
     /// Waits until these memtables are written out. Fails as soon as one of their flushes does, whatever

@@ -112,9 +112,8 @@ impl Store {
         end: &[u8],
     ) -> Result<u64> {
         keyspace.check_alive()?;
-        let view = keyspace.view_owned();
-        let tables = view
-            .version
+        let version = keyspace.version();
+        let tables = version
             .runs()
             .flat_map(|run| run.overlapping(start, Bound::Excluded(end)));
         let mut len = 0;

@@ -95,14 +95,9 @@ impl Store {
         let (reading, _pinned) = {
             // Views follow the manifest: while it is held, they name the same tables.
             let _manifest = self.manifest();
-            let views: Vec<_> = self
-                .contents
-                .keyspaces
-                .all()
-                .values()
-                .map(|one| one.view_owned())
-                .collect();
-            (Manifest::read(&*self.disk, &self.options.path), views)
+            let keyspaces = self.contents.keyspaces.all();
+            let versions: Vec<_> = keyspaces.values().map(|one| one.version()).collect();
+            (Manifest::read(&*self.disk, &self.options.path), versions)
         };
         match reading {
             Ok(reading) => {

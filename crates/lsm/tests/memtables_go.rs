@@ -1,0 +1,104 @@
+//! A memtable that is written out goes, whatever else the store is busy with.
+#![allow(clippy::unwrap_used, missing_docs)]
+
+mod store_kit;
+
+use std::path::Path;
+use std::sync::{Mutex, mpsc};
+use std::time::Duration;
+
+use ringwood_env::faulty::{Class, Delay, Operation};
+use ringwood_env::{FaultPlan, FaultyDisk};
+use ringwood_lsm::{Db, Durability, Keyspace, KeyspaceOptions, Options};
+use store_kit::{key, options};
+
+const LOAD_LEN: usize = 400_000;
+/// What an empty memtable may take.
+const LEFT_MAX: usize = LOAD_LEN / 10;
+
+fn open(disk: &FaultyDisk, threads: usize) -> (Db, Keyspace) {
+    let db = Db::open(Options {
+        threads,
+        ..options(disk)
+    })
+    .unwrap();
+    let keyspace = db.create_keyspace("k", KeyspaceOptions::default()).unwrap();
+    (db, keyspace)
+}
+
+fn load(keyspace: &Keyspace) {
+    for key in (0..).map(key).take(LOAD_LEN / 1000) {
+        let put = keyspace.put(&key, &[7; 1000], Durability::Buffered);
+        put.unwrap();
+    }
+}
+
+fn left_by_a_flush(db: &Db) -> usize {
+    db.flush().unwrap();
+    let memory = db.statistics().memory;
+    memory.iter().find(|(of, _)| *of == "memtables").unwrap().1
+}
+
+fn delay(disk: &FaultyDisk, operation: Operation, suffix: &'static str) {
+    disk.set_plan(FaultPlan {
+        delays: vec![Delay {
+            on: Class::Only(operation),
+            suffix,
+            chance: 1.0,
+            by: Duration::from_millis(20),
+        }],
+        ..FaultPlan::default()
+    });
+}
+
+#[test]
+fn before_a_flush_returns() {
+    let disk = FaultyDisk::new(0);
+    let (db, keyspace) = open(&disk, 2);
+    load(&keyspace);
+    // Logs are removed when the table is in force already.
+    disk.on_delay(std::thread::sleep);
+    delay(&disk, Operation::Remove, ".log");
+    let left = left_by_a_flush(&db);
+    assert!(left < LEFT_MAX, "{left}");
+}
+
+/// Fills a memtable and flushes it when `work` first does this to a table.
+fn goes_during(operation: Operation, work: impl FnOnce(&Db, &Keyspace)) {
+    let disk = FaultyDisk::new(0);
+    let (db, keyspace) = open(&disk, 0);
+    for _ in 0..2 {
+        load(&keyspace);
+        db.flush().unwrap();
+    }
+    let (sender, left) = mpsc::channel();
+    let beside = Mutex::new(Some((db.clone(), keyspace.clone())));
+    disk.on_delay(move |_| {
+        let beside = beside.lock().unwrap().take();
+        if let Some((db, keyspace)) = beside {
+            load(&keyspace);
+            sender.send(left_by_a_flush(&db)).unwrap();
+        }
+    });
+    delay(&disk, operation, ".sst");
+    work(&db, &keyspace);
+    let left = left.try_recv().unwrap();
+    assert!(left < LEFT_MAX, "{left}");
+}
+
+#[test]
+fn during_a_compaction() {
+    goes_during(Operation::Create, |_, keyspace| keyspace.compact().unwrap());
+}
+
+#[test]
+fn during_a_checkpoint() {
+    goes_during(Operation::Link, |db, _| {
+        db.checkpoint(Path::new("/copy")).unwrap();
+    });
+}
+
+#[test]
+fn during_a_check() {
+    goes_during(Operation::Read, |db, _| drop(db.verify().unwrap()));
+}
