@@ -344,5 +344,7 @@ mod tests {
         unsafe { start.add(LEN / 2).write(7) };
         heap.note_passed_by(REGION_LEN_MIN - 1);
         assert_eq!(middle(), 7, "not before they have come to twice as much");
+        heap.take(Layout::new::<[u8; REGION_LEN_MIN]>()).unwrap();
+        assert_eq!(middle(), 0, "at once where it grows");
     }
 }

@@ -19,6 +19,10 @@ const REQUESTS: usize = 2000;
 /// What a server that did nothing yet may take.
 const CPU_PERCENT_MAX: f64 = 1.0;
 const RSS_KIB_MAX: u64 = 64 << 10;
+/// What a load may leave behind: stacks, buffers, the program's own pages. Less than a memtable.
+const LEFT_KIB_MAX: u64 = 24 << 10;
+/// By then a node has begun its rest, and written its memtables out.
+const RESTED_AFTER: Duration = Duration::from_secs(40);
 
 /// What to do.
 #[derive(clap::Args, Debug)]
@@ -56,7 +60,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
             load::VALUE_LEN,
         )?;
         let at_once = process::rss_kib(server.pid())?;
-        thread::sleep(rest);
+        thread::sleep(RESTED_AFTER);
         let mut figures = resting(&server, rest)?;
         figures["rss_kib_at_once"] = at_once.into();
         figures
@@ -75,6 +79,10 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     }
     let rss = empty["rss_kib"].as_u64().unwrap_or_default();
     ensure!(rss < RSS_KIB_MAX, "an idle server takes {rss} KiB");
+    let before_load = connections["rss_kib_after"].as_u64().unwrap_or_default();
+    let rested = loaded["rss_kib"].as_u64().unwrap_or_default();
+    let left = rested.saturating_sub(before_load);
+    ensure!(left < LEFT_KIB_MAX, "a load has left {left} KiB behind");
     Ok(())
 }
 
