@@ -287,9 +287,9 @@ impl Store {
         self.work_until(&kinds, |_| {
             sealed.iter().all(|(keyspace, sealed)| {
                 let view = keyspace.view();
-                !sealed
-                    .iter()
-                    .any(|one| view.sealed.iter().any(|left| Arc::ptr_eq(left, one)))
+                let waits = |one| view.sealed.iter().any(|left| Arc::ptr_eq(left, one));
+                // It may have been sealed just after it was dropped: no job writes that out.
+                keyspace.is_dropped() || !sealed.iter().any(waits)
             })
         })
     }

@@ -3,9 +3,13 @@
 
 mod store_kit;
 
-use ringwood_env::FaultyDisk;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use ringwood_env::faulty::{Class, Failure, Fault, Operation};
+use ringwood_env::{Clock, FaultPlan, FaultyDisk, SystemClock};
 use ringwood_lsm::{Db, Durability, Error, Keyspace, KeyspaceOptions, Options, Result};
-use store_kit::{key, options};
+use store_kit::{after_a_crash, key, options};
 
 fn open(disk: &FaultyDisk, memory_budget: usize, keyspaces: usize) -> (Db, Vec<Keyspace>) {
     let db = Db::open(Options {
@@ -32,6 +36,19 @@ fn work(db: &Db) {
     }
 }
 
+fn taken(db: &Db) -> usize {
+    let memory = db.statistics().memory;
+    memory.iter().find(|(of, _)| *of == "memtables").unwrap().1
+}
+
+/// Puts as a writer does who is faster than the disk: a job ends only when he waits for one.
+fn put_ahead_of_jobs(db: &Db, keyspace: &Keyspace, i: u32) {
+    while let Err(error) = put(keyspace, i) {
+        assert!(matches!(error, Error::Stalled), "{error:?}");
+        db.run(db.next_job().unwrap()).unwrap();
+    }
+}
+
 /// Writes to all in turn, and runs no job.
 fn write_until_stopped(keyspaces: &[Keyspace]) {
     let mut puts = (0..20_000).zip(keyspaces.iter().cycle());
@@ -44,9 +61,7 @@ fn writers_wait_for_flushes_where_many_small_memtables_take_the_budget() {
     const BUDGET: usize = 4 << 20;
     let (db, keyspaces) = open(&FaultyDisk::new(0), BUDGET, 40);
     write_until_stopped(&keyspaces);
-    let memory = db.statistics().memory;
-    let (_, taken) = memory.iter().find(|(of, _)| *of == "memtables").unwrap();
-    assert!(*taken < BUDGET * 3 / 2, "{memory:?}");
+    assert!(taken(&db) < BUDGET * 3 / 2, "{}", taken(&db));
     work(&db);
     put(&keyspaces[0], 0).unwrap();
 }
@@ -73,4 +88,33 @@ fn idle_keyspaces_that_take_the_budget_bring_no_flood_of_flushes() {
     }
     let flushes = db.statistics().flushes - before;
     assert!((1..20).contains(&flushes), "{flushes}");
+}
+
+#[test]
+fn a_keyspace_dropped_while_it_is_sealed_is_not_waited_for() {
+    let (db, _) = open(&FaultyDisk::new(0), 4 << 20, 0);
+    let mut head_start = Duration::ZERO;
+    for _ in 0..3000 {
+        let keyspace = db.create_keyspace("k", KeyspaceOptions::default()).unwrap();
+        put(&keyspace, 0).unwrap();
+        let has_begun = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                has_begun.store(true, Ordering::Relaxed);
+                db.drop_keyspace("k").unwrap();
+            });
+            while !has_begun.load(Ordering::Relaxed) {
+                std::thread::yield_now();
+            }
+            let until = SystemClock.monotonic() + head_start;
+            while SystemClock.monotonic() < until {}
+            // Homes in on the moment at which the keyspace goes.
+            head_start = match db.keyspace("k") {
+                Ok(_) => head_start + Duration::from_nanos(300),
+                Err(_) => head_start.saturating_sub(Duration::from_nanos(300)),
+            };
+            db.flush().unwrap();
+        });
+        work(&db);
+    }
 }
