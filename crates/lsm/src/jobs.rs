@@ -159,15 +159,29 @@ impl Marks {
         self.failing.remove(&kind);
     }
 
-    /// In which order keyspaces get work of a kind: the one where it failed last comes last, as it may fail for ever.
+    /// Whose memtables are written out next: the oldest, so that none waits for ever behind those of others. Where that
+    /// failed last comes last, as it may fail for ever.
+    pub(crate) fn next_to_flush<'a>(
+        &self,
+        keyspaces: &'a BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>,
+    ) -> Option<&'a Arc<OpenKeyspace>> {
+        let waiting = keyspaces.values().filter(|one| {
+            self.has_flushable(&one.view().sealed) && !self.flushing.contains(&one.id)
+        });
+        waiting.min_by_key(|one| {
+            let oldest = one.view().sealed.last().map(|last| last.table.first_seq());
+            (self.failing.get(&WorkKind::Flush(one.id)), oldest)
+        })
+    }
+
+    /// In which order keyspaces are compacted: the one where it failed last comes last, as it may fail for ever.
     pub(crate) fn in_turn<'a>(
         &self,
         keyspaces: &'a BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>,
-        kind: fn(KeyspaceNumber) -> WorkKind,
     ) -> Vec<&'a Arc<OpenKeyspace>> {
         let mut all: Vec<_> = keyspaces.values().collect();
         if !self.failing.is_empty() {
-            all.sort_by_cached_key(|one| self.failing.get(&kind(one.id)));
+            all.sort_by_cached_key(|one| self.failing.get(&WorkKind::Compact(one.id)));
         }
         all
     }

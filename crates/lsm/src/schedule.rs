@@ -69,14 +69,10 @@ impl Store {
             return Some(self.jobs.job(Work::MakeRoom, MarkKind::Preparing));
         }
         let keyspaces = self.contents.keyspaces.all();
-        for keyspace in marks.in_turn(&keyspaces, WorkKind::Flush) {
-            if flushes
-                && marks.has_flushable(&keyspace.view().sealed)
-                && marks.flushing.insert(keyspace.id)
-            {
-                let mark = MarkKind::Flushing(keyspace.id);
-                return Some(self.jobs.job(Work::Flush(Arc::clone(keyspace)), mark));
-            }
+        if flushes && let Some(keyspace) = marks.next_to_flush(&keyspaces) {
+            marks.flushing.insert(keyspace.id);
+            let mark = MarkKind::Flushing(keyspace.id);
+            return Some(self.jobs.job(Work::Flush(Arc::clone(keyspace)), mark));
         }
         if flushes && !marks.preparing && !is_short && self.log_rests() {
             marks.preparing = true;
@@ -100,7 +96,7 @@ impl Store {
             self.free_space().saturating_sub(running + for_deletes)
         });
         marks.keyspace_rests_until.retain(|_, until| now < *until);
-        let mut in_turn = marks.in_turn(&keyspaces, WorkKind::Compact);
+        let mut in_turn = marks.in_turn(&keyspaces);
         in_turn.retain(|keyspace| !marks.keyspace_rests_until.contains_key(&keyspace.id));
         in_turn.into_iter().find_map(|keyspace| {
             let running = marks.compacting.entry(keyspace.id).or_default();

@@ -118,3 +118,21 @@ fn a_keyspace_dropped_while_it_is_sealed_is_not_waited_for() {
         work(&db);
     }
 }
+
+#[test]
+fn the_last_keyspace_is_written_out_while_the_first_keep_the_disk_busy() {
+    const BUDGET: usize = 4 << 20;
+    let (db, keyspaces) = open(&FaultyDisk::new(0), BUDGET, 40);
+    for (i, keyspace) in (0..20_000).zip(keyspaces.iter().cycle()) {
+        put_ahead_of_jobs(&db, keyspace, i);
+    }
+    let statistics = db.statistics();
+    let written: Vec<_> = statistics
+        .keyspaces
+        .iter()
+        .map(|one| one.table_entries)
+        .collect();
+    assert!(written.iter().all(|entries| *entries > 0), "{written:?}");
+    assert!(statistics.flushes < 500, "{}", statistics.flushes);
+    assert!(taken(&db) < BUDGET * 3 / 2, "{}", taken(&db));
+}
