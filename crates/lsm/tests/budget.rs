@@ -136,3 +136,22 @@ fn the_last_keyspace_is_written_out_while_the_first_keep_the_disk_busy() {
     assert!(statistics.flushes < 500, "{}", statistics.flushes);
     assert!(taken(&db) < BUDGET * 3 / 2, "{}", taken(&db));
 }
+
+#[test]
+fn writers_wait_where_every_keyspace_has_a_small_flush_that_fails() {
+    const BUDGET: usize = 4 << 20;
+    let disk = FaultyDisk::new(0);
+    let (db, keyspaces) = open(&disk, BUDGET, 40);
+    for keyspace in &keyspaces {
+        put(keyspace, 0).unwrap();
+    }
+    let denied = Failure::for_good(Class::Only(Operation::Create), 1, Fault::Denied);
+    disk.set_plan(FaultPlan::fail(denied));
+    db.flush().unwrap_err();
+    disk.set_plan(FaultPlan::default());
+    let mut puts = (0..60_000).zip(keyspaces.iter().cycle());
+    let refused = puts.find_map(|(i, keyspace)| put(keyspace, i).err());
+    assert!(taken(&db) < BUDGET * 3 / 2, "{} {refused:?}", taken(&db));
+    work(&db);
+    put(&keyspaces[0], 0).unwrap();
+}

@@ -104,10 +104,14 @@ impl Limits {
             return WritePressure::None;
         }
         let (mut waiting, mut len) = (0, 0);
-        for keyspace in keyspaces {
-            for sealed in &keyspace.view().sealed {
-                waiting += 1;
-                len += sealed.table.memory_used();
+        for view in keyspaces.map(|one| one.view()) {
+            if !view.sealed.is_empty() {
+                waiting += view.sealed.len();
+                // The active one too: it is not sealed for the budget before they are written out.
+                len += view
+                    .memtables()
+                    .map(|one| one.table.memory_used())
+                    .sum::<usize>();
             }
         }
         if waiting >= SEALED_MAX && len >= self.budget.total() / 4 {
