@@ -257,13 +257,13 @@ impl Store {
         let (all, total) = (self.contents.keyspaces.all(), self.limits.budget.total());
         let mut filled: Vec<_> = all
             .values()
-            .filter(|one| !one.view().active.table.is_empty())
+            .filter(|one| one.view().sealed.is_empty() && !one.view().active.table.is_empty())
             .map(|one| (one.filled(), one))
             .collect();
         if filled.iter().map(|(len, _)| len).sum::<usize>() < total / 4 {
-            return;
+            // What has grown may stand behind flushes, for which writers must wait then.
+            return self.update_pressure();
         }
-        filled.retain(|(_, one)| one.view().sealed.is_empty());
         filled.sort_by_key(|(len, _)| *len);
         let mut sealed_len = 0;
         while sealed_len < total / 16

@@ -155,3 +155,17 @@ fn writers_wait_where_every_keyspace_has_a_small_flush_that_fails() {
     work(&db);
     put(&keyspaces[0], 0).unwrap();
 }
+
+#[test]
+fn a_busy_keyspace_does_not_have_quiet_ones_written_out() {
+    let (db, keyspaces) = open(&FaultyDisk::new(0), 4 << 20, 40);
+    let (busy, quiet) = keyspaces.split_last().unwrap();
+    for i in 0..20_000 {
+        put_ahead_of_jobs(&db, busy, i);
+        if i % 50 == 0 {
+            put_ahead_of_jobs(&db, &quiet[i as usize / 50 % quiet.len()], i);
+        }
+    }
+    let flushes = db.statistics().flushes;
+    assert!(flushes < 20, "{flushes}");
+}
