@@ -258,7 +258,7 @@ pub(crate) fn open(
     store.free_logs(store.manifest(), state.all_logs());
     store.measure_reserve();
     store.look_for_space();
-    store.flush_many_logs();
+    store.flush_replayed();
     store.update_pressure();
     Ok((store, lock, report))
 }

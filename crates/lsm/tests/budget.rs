@@ -169,3 +169,17 @@ fn a_busy_keyspace_does_not_have_quiet_ones_written_out() {
     let flushes = db.statistics().flushes;
     assert!(flushes < 20, "{flushes}");
 }
+
+#[test]
+fn what_was_replayed_beyond_the_budget_is_written_out_without_a_write() {
+    const BUDGET: usize = 4 << 20;
+    let disk = FaultyDisk::new(0);
+    let (db, keyspaces) = open(&disk, 16 * BUDGET, 40);
+    for (i, keyspace) in (0..20_000).zip(keyspaces.iter().cycle()) {
+        put(keyspace, i).unwrap();
+    }
+    db.sync().unwrap();
+    let (db, _) = open(&after_a_crash(&disk), BUDGET, 0);
+    work(&db);
+    assert!(taken(&db) < BUDGET, "{}", taken(&db));
+}

@@ -76,9 +76,10 @@ impl Store {
     }
 
     /// Writes out what was replayed, where many segments hold it: a store that is opened often, and
-    /// never closed, must not grow by it. Waits for it where it is little.
-    pub(crate) fn flush_many_logs(&self) {
-        if !self.has_many_logs() {
+    /// never closed, must not grow by it. Also where it takes the budget: no write may come to see to that.
+    /// Waits for it where it is little.
+    pub(crate) fn flush_replayed(&self) {
+        if !self.has_many_logs() && self.limits.budget.available() > 0 {
             return;
         }
         let Some(token) = self.commit.take_token() else {
