@@ -145,6 +145,7 @@ impl Store {
             version: Arc::clone(&version),
         });
         self.free_logs(manifest, logs_before);
+        self.limits.space.note_flush(true);
         self.update_pressure();
         Ok(())
     }

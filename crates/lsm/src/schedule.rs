@@ -211,6 +211,9 @@ impl Store {
         self.counters.job_failures.add(1);
         if error.is_disk_full() {
             self.limits.space.note_full();
+            if matches!(work, Work::Flush(_)) {
+                self.limits.space.note_flush(false);
+            }
             self.update_pressure();
         }
         // Until memtables are written out no log can go, and while L0 is too deep nothing can be deleted. Other

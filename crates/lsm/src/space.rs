@@ -133,6 +133,7 @@ impl Share {
 pub(crate) struct Space {
     short: AtomicBool,
     tight: AtomicBool,
+    blocks_flushes: AtomicBool,
     /// When a quota was last asked for more, on the monotonic clock.
     asked: Mutex<Option<Duration>>,
 }
@@ -154,6 +155,15 @@ impl Space {
         if !self.short.swap(true, Ordering::Relaxed) {
             tracing::warn!("the disk is full: only reads and deletes until there is room again");
         }
+    }
+
+    /// Whether a flush has found no room, and none has succeeded since.
+    pub(crate) fn blocks_flushes(&self) -> bool {
+        self.blocks_flushes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_flush(&self, found_room: bool) {
+        self.blocks_flushes.store(!found_room, Ordering::Relaxed);
     }
 
     /// Whether it is time to ask a quota for more.

@@ -183,3 +183,22 @@ fn what_was_replayed_beyond_the_budget_is_written_out_without_a_write() {
     work(&db);
     assert!(taken(&db) < BUDGET, "{}", taken(&db));
 }
+
+#[test]
+fn deletes_keep_to_the_budget_where_room_is_short_and_flushes_succeed() {
+    const BUDGET: usize = 4 << 20;
+    let disk = FaultyDisk::new(0);
+    disk.set_capacity(Some(8 << 30));
+    let (db, keyspaces) = open(&disk, BUDGET, 40);
+    disk.set_capacity(Some(512 << 20));
+    let mut puts = (0..2000).zip(keyspaces.iter().cycle());
+    let refused = puts.find_map(|(i, keyspace)| put(keyspace, i).err());
+    assert!(refused.unwrap().is_disk_full());
+    for (i, keyspace) in (0..40_000).zip(keyspaces.iter().cycle()) {
+        while let Err(error) = keyspace.delete(&key(i).repeat(50), Durability::Buffered) {
+            assert!(matches!(error, Error::Stalled), "{error:?}");
+            db.run(db.next_job().unwrap()).unwrap();
+        }
+    }
+    assert!(taken(&db) < BUDGET * 3 / 2, "{}", taken(&db));
+}

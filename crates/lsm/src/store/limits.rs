@@ -99,8 +99,9 @@ impl Limits {
         &self,
         keyspaces: impl Iterator<Item = &'a Arc<OpenKeyspace>>,
     ) -> WritePressure {
-        // On a full disk puts are refused, and deletes must go on.
-        if self.budget.available() > 0 || self.space.is_short() {
+        // INVARIANT space-3: deletes do not wait for flushes that wait for them. Puts are refused then.
+        let is_in_vain = self.space.is_short() && self.space.blocks_flushes();
+        if self.budget.available() > 0 || is_in_vain {
             return WritePressure::None;
         }
         let (mut waiting, mut len) = (0, 0);
