@@ -94,6 +94,8 @@ pub(crate) struct Marks {
     failures: BTreeMap<WorkKind, (u64, Error)>,
     /// Kinds whose last work failed, each with how many failures there had been by then.
     failing: BTreeMap<WorkKind, u64>,
+    /// For keyspaces whose last flush failed: the last change by then.
+    flush_failed_at: BTreeMap<KeyspaceNumber, SeqNo>,
     /// Failures of all kinds.
     failure_count: u64,
     /// Memtables with later changes are not written out yet: a checkpoint is taken.
@@ -147,20 +149,26 @@ pub(crate) enum MarkKind {
 }
 
 impl Marks {
-    pub(crate) fn note_failure(&mut self, kind: WorkKind, error: &Error) {
+    pub(crate) fn note_failure(&mut self, kind: WorkKind, error: &Error, published: SeqNo) {
         let (count, last) = self.failures.entry(kind).or_insert((0, error.clone()));
         *count += 1;
         *last = error.clone();
         self.failure_count += 1;
         self.failing.insert(kind, self.failure_count);
+        if let WorkKind::Flush(id) = kind {
+            self.flush_failed_at.insert(id, published);
+        }
     }
 
     pub(crate) fn note_success(&mut self, kind: WorkKind) {
         self.failing.remove(&kind);
+        if let WorkKind::Flush(id) = kind {
+            self.flush_failed_at.remove(&id);
+        }
     }
 
     /// Whose memtables are written out next: the oldest, so that none waits for ever behind those of others. Where that
-    /// failed last comes last, as it may fail for ever.
+    /// failed, they go behind all that there were then, as it may fail for ever; not behind later ones, as it may not.
     pub(crate) fn next_to_flush<'a>(
         &self,
         keyspaces: &'a BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>,
@@ -169,8 +177,13 @@ impl Marks {
             self.has_flushable(&one.view().sealed) && !self.flushing.contains(&one.id)
         });
         waiting.min_by_key(|one| {
-            let oldest = one.view().sealed.last().map(|last| last.table.first_seq());
-            (self.failing.get(&WorkKind::Flush(one.id)), oldest)
+            let oldest = one
+                .view()
+                .sealed
+                .last()
+                .and_then(|last| last.table.first_seq());
+            let since = oldest.max(self.flush_failed_at.get(&one.id).copied());
+            (since, self.failing.get(&WorkKind::Flush(one.id)))
         })
     }
 

@@ -228,7 +228,7 @@ impl Store {
             error.is_disk_full() && may_use_reserve && self.limits.reserve.give_up_half();
         tracing::error!(%error, "background work failed; it is tried again");
         let mut marks = self.jobs.lock();
-        marks.note_failure(work.kind(), error);
+        marks.note_failure(work.kind(), error, self.commit.published());
         if has_more_room {
             return;
         }

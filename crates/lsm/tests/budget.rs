@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ringwood_env::faulty::{Class, Failure, Fault, Operation};
 use ringwood_env::{Clock, FaultPlan, FaultyDisk, SystemClock};
-use ringwood_lsm::{Db, Durability, Error, Keyspace, KeyspaceOptions, Options, Result};
+use ringwood_lsm::{Db, Durability, Error, Job, Keyspace, KeyspaceOptions, Options, Result};
 use store_kit::{after_a_crash, key, options};
 
 fn open(disk: &FaultyDisk, memory_budget: usize, keyspaces: usize) -> (Db, Vec<Keyspace>) {
@@ -201,4 +201,59 @@ fn deletes_keep_to_the_budget_where_room_is_short_and_flushes_succeed() {
         }
     }
     assert!(taken(&db) < BUDGET * 3 / 2, "{}", taken(&db));
+}
+
+#[test]
+fn a_flush_that_failed_once_has_its_turn_while_others_keep_the_disk_busy() {
+    let disk = FaultyDisk::new(0);
+    let (db, keyspaces) = open(&disk, 4 << 20, 40);
+    let (quiet, busy) = keyspaces.split_first().unwrap();
+    put(quiet, 0).unwrap();
+    let denied = Failure::once(Class::Only(Operation::Create), 1, Fault::Denied);
+    disk.set_plan(FaultPlan::fail(denied.of(".sst")));
+    db.flush().unwrap_err();
+    for (i, keyspace) in (0..20_000).zip(busy.iter().cycle()) {
+        put_ahead_of_jobs(&db, keyspace, i);
+    }
+    // Until then no log can go.
+    assert_eq!(db.statistics().keyspaces[0].table_entries, 1);
+}
+
+/// Stops writers, and has one of the flushes that they wait for find no room.
+fn after_a_flush_without_room(disk: &FaultyDisk) -> (Db, Vec<Keyspace>) {
+    disk.set_capacity(Some(8 << 30));
+    let (db, keyspaces) = open(disk, 4 << 20, 40);
+    write_until_stopped(&keyspaces);
+    disk.set_capacity(Some(0));
+    let is_flush = |job: &Job| format!("{job:?}").starts_with("flush");
+    let jobs: Vec<_> = (0..5).map_while(|_| db.next_job()).collect();
+    let flush = jobs.into_iter().find(is_flush).unwrap();
+    assert!(db.run(flush).unwrap_err().is_disk_full());
+    (db, keyspaces)
+}
+
+#[test]
+fn puts_keep_to_the_budget_as_soon_as_there_is_room_again() {
+    let disk = FaultyDisk::new(0);
+    let (db, keyspaces) = after_a_flush_without_room(&disk);
+    disk.set_capacity(Some(8 << 30));
+    write_until_stopped(&keyspaces);
+    assert!(taken(&db) < 6 << 20, "{}", taken(&db));
+}
+
+#[test]
+fn deletes_keep_to_the_budget_again_once_a_flush_has_found_room() {
+    let disk = FaultyDisk::new(0);
+    let (db, keyspaces) = after_a_flush_without_room(&disk);
+    disk.set_capacity(Some(512 << 20));
+    db.flush().unwrap();
+    assert!(put(&keyspaces[0], 0).unwrap_err().is_disk_full());
+    let mut deletes = (0..40_000).zip(keyspaces.iter().cycle());
+    let refused = deletes.find_map(|(i, keyspace)| {
+        keyspace
+            .delete(&key(i).repeat(50), Durability::Buffered)
+            .err()
+    });
+    assert!(matches!(refused, Some(Error::Stalled)), "{refused:?}");
+    assert!(taken(&db) < 6 << 20, "{}", taken(&db));
 }
