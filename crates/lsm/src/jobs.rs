@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use crate::batch::KeyspaceNumber;
@@ -60,8 +60,8 @@ pub(crate) enum Role {
     Urgent,
 }
 
-/// A keyspace with memtables that wait to be written out.
-pub(crate) type Sealed = (Arc<OpenKeyspace>, Vec<Arc<LoggedMemtable>>);
+/// A keyspace with memtables that wait to be written out. It does not keep them: each goes without waiting for the last.
+pub(crate) type Sealed = (Arc<OpenKeyspace>, Vec<Weak<LoggedMemtable>>);
 
 /// What is being done.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Which job is next, and running it.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
 use ringwood_env::Clock;
@@ -286,7 +286,11 @@ impl Store {
         self.work_until(&kinds, |_| {
             sealed.iter().all(|(keyspace, sealed)| {
                 let view = keyspace.view();
-                let waits = |one| view.sealed.iter().any(|left| Arc::ptr_eq(left, one));
+                let waits = |one: &Weak<_>| {
+                    view.sealed
+                        .iter()
+                        .any(|left| Arc::as_ptr(left) == one.as_ptr())
+                };
                 // It may have been sealed just after it was dropped: no job writes that out.
                 keyspace.is_dropped() || !sealed.iter().any(waits)
             })

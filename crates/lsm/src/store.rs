@@ -228,7 +228,8 @@ impl Store {
             if !keyspace.view().active.table.is_empty() {
                 self.seal_memtable(keyspace, token);
             }
-            (Arc::clone(keyspace), keyspace.view().sealed.clone())
+            let memtables = keyspace.view().sealed.iter().map(Arc::downgrade).collect();
+            (Arc::clone(keyspace), memtables)
         });
         sealed.collect()
     }

@@ -35,6 +35,10 @@ fn load(keyspace: &Keyspace) {
 
 fn left_by_a_flush(db: &Db) -> usize {
     db.flush().unwrap();
+    taken(db)
+}
+
+fn taken(db: &Db) -> usize {
     let memory = db.statistics().memory;
     memory.iter().find(|(of, _)| *of == "memtables").unwrap().1
 }
@@ -101,4 +105,23 @@ fn during_a_checkpoint() {
 #[test]
 fn during_a_check() {
     goes_during(Operation::Read, |db, _| drop(db.verify().unwrap()));
+}
+
+#[test]
+fn while_other_keyspaces_are_flushed() {
+    let disk = FaultyDisk::new(0);
+    let (db, keyspace) = open(&disk, 0);
+    load(&keyspace);
+    let later = db
+        .create_keyspace("later", KeyspaceOptions::default())
+        .unwrap();
+    later.put(b"k", b"v", Durability::Buffered).unwrap();
+    let (sender, seen) = mpsc::channel();
+    let beside = db.clone();
+    disk.on_delay(move |_| sender.send(taken(&beside)).unwrap());
+    delay(&disk, Operation::Create, ".sst");
+    db.flush().unwrap();
+    disk.on_delay(|_| {});
+    let left = seen.try_iter().last().unwrap();
+    assert!(left < LEFT_MAX, "{left}");
 }
