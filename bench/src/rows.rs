@@ -18,6 +18,8 @@ use crate::workload::{Draw, Zipf, fill_value, missing_key, present_key, shuffled
 
 /// Bytes written before a store is opened again: nearly a memtable of 1 KB values.
 const REOPEN_LEN: u64 = 56_000_000;
+/// More short ones fill a memtable all the same; how much is replayed would then hang on whether its flush beats the kill.
+const REOPEN_ENTRIES_MAX: u64 = 300_000;
 const DELETES: u64 = 60_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -299,7 +301,7 @@ impl Trial<'_> {
     }
 
     fn reopen_entries(&self) -> u64 {
-        REOPEN_LEN / self.setup.value_len as u64
+        REOPEN_ENTRIES_MAX.min(REOPEN_LEN / self.setup.value_len as u64)
     }
 
     /// Operations a second. The clock is read once for sixteen: it would cost a tenth of a fast one.
