@@ -9,7 +9,9 @@ use std::time::Duration;
 use ringwood_env::faulty::{Class, Failure, Fault, Operation};
 use ringwood_env::{Clock, FaultPlan, FaultyDisk, SystemClock};
 use ringwood_lsm::{Db, Durability, Error, Job, Keyspace, KeyspaceOptions, Options, Result};
-use store_kit::{after_a_crash, key, options};
+use store_kit::{after_a_crash, in_memtables, key, options};
+
+const BUDGET: usize = 4 << 20;
 
 fn open(disk: &FaultyDisk, memory_budget: usize, keyspaces: usize) -> (Db, Vec<Keyspace>) {
     let db = Db::open(Options {
@@ -36,9 +38,10 @@ fn work(db: &Db) {
     }
 }
 
-fn taken(db: &Db) -> usize {
-    let memory = db.statistics().memory;
-    memory.iter().find(|(of, _)| *of == "memtables").unwrap().1
+#[track_caller]
+fn assert_near_the_budget(db: &Db) {
+    let len = in_memtables(db);
+    assert!(len < BUDGET * 3 / 2, "{len}");
 }
 
 /// Puts as a writer does who is faster than the disk: a job ends only when he waits for one.
@@ -58,10 +61,9 @@ fn write_until_stopped(keyspaces: &[Keyspace]) {
 
 #[test]
 fn writers_wait_for_flushes_where_many_small_memtables_take_the_budget() {
-    const BUDGET: usize = 4 << 20;
     let (db, keyspaces) = open(&FaultyDisk::new(0), BUDGET, 40);
     write_until_stopped(&keyspaces);
-    assert!(taken(&db) < BUDGET * 3 / 2, "{}", taken(&db));
+    assert_near_the_budget(&db);
     work(&db);
     put(&keyspaces[0], 0).unwrap();
 }
@@ -69,7 +71,7 @@ fn writers_wait_for_flushes_where_many_small_memtables_take_the_budget() {
 #[test]
 fn deletes_go_on_where_those_flushes_find_no_room() {
     let disk = FaultyDisk::new(0);
-    let (db, keyspaces) = open(&disk, 4 << 20, 40);
+    let (db, keyspaces) = open(&disk, BUDGET, 40);
     write_until_stopped(&keyspaces);
     disk.set_capacity(Some(0));
     let failed = (0..10).find_map(|_| db.run(db.next_job()?).err());
@@ -92,7 +94,7 @@ fn idle_keyspaces_that_take_the_budget_bring_no_flood_of_flushes() {
 
 #[test]
 fn a_keyspace_dropped_while_it_is_sealed_is_not_waited_for() {
-    let (db, _) = open(&FaultyDisk::new(0), 4 << 20, 0);
+    let (db, _) = open(&FaultyDisk::new(0), BUDGET, 0);
     let mut head_start = Duration::ZERO;
     for _ in 0..3000 {
         let keyspace = db.create_keyspace("k", KeyspaceOptions::default()).unwrap();
@@ -121,7 +123,6 @@ fn a_keyspace_dropped_while_it_is_sealed_is_not_waited_for() {
 
 #[test]
 fn the_last_keyspace_is_written_out_while_the_first_keep_the_disk_busy() {
-    const BUDGET: usize = 4 << 20;
     let (db, keyspaces) = open(&FaultyDisk::new(0), BUDGET, 40);
     for (i, keyspace) in (0..20_000).zip(keyspaces.iter().cycle()) {
         put_ahead_of_jobs(&db, keyspace, i);
@@ -134,12 +135,11 @@ fn the_last_keyspace_is_written_out_while_the_first_keep_the_disk_busy() {
         .collect();
     assert!(written.iter().all(|entries| *entries > 0), "{written:?}");
     assert!(statistics.flushes < 500, "{}", statistics.flushes);
-    assert!(taken(&db) < BUDGET * 3 / 2, "{}", taken(&db));
+    assert_near_the_budget(&db);
 }
 
 #[test]
 fn writers_wait_where_every_keyspace_has_a_small_flush_that_fails() {
-    const BUDGET: usize = 4 << 20;
     let disk = FaultyDisk::new(0);
     let (db, keyspaces) = open(&disk, BUDGET, 40);
     for keyspace in &keyspaces {
@@ -149,16 +149,15 @@ fn writers_wait_where_every_keyspace_has_a_small_flush_that_fails() {
     disk.set_plan(FaultPlan::fail(denied));
     db.flush().unwrap_err();
     disk.set_plan(FaultPlan::default());
-    let mut puts = (0..60_000).zip(keyspaces.iter().cycle());
-    let refused = puts.find_map(|(i, keyspace)| put(keyspace, i).err());
-    assert!(taken(&db) < BUDGET * 3 / 2, "{} {refused:?}", taken(&db));
+    write_until_stopped(&keyspaces);
+    assert_near_the_budget(&db);
     work(&db);
     put(&keyspaces[0], 0).unwrap();
 }
 
 #[test]
 fn a_busy_keyspace_does_not_have_quiet_ones_written_out() {
-    let (db, keyspaces) = open(&FaultyDisk::new(0), 4 << 20, 40);
+    let (db, keyspaces) = open(&FaultyDisk::new(0), BUDGET, 40);
     let (busy, quiet) = keyspaces.split_last().unwrap();
     for i in 0..20_000 {
         put_ahead_of_jobs(&db, busy, i);
@@ -172,7 +171,6 @@ fn a_busy_keyspace_does_not_have_quiet_ones_written_out() {
 
 #[test]
 fn what_was_replayed_beyond_the_budget_is_written_out_without_a_write() {
-    const BUDGET: usize = 4 << 20;
     let disk = FaultyDisk::new(0);
     let (db, keyspaces) = open(&disk, 16 * BUDGET, 40);
     for (i, keyspace) in (0..20_000).zip(keyspaces.iter().cycle()) {
@@ -181,12 +179,11 @@ fn what_was_replayed_beyond_the_budget_is_written_out_without_a_write() {
     db.sync().unwrap();
     let (db, _) = open(&after_a_crash(&disk), BUDGET, 0);
     work(&db);
-    assert!(taken(&db) < BUDGET, "{}", taken(&db));
+    assert!(in_memtables(&db) < BUDGET, "{}", in_memtables(&db));
 }
 
 #[test]
 fn deletes_keep_to_the_budget_where_room_is_short_and_flushes_succeed() {
-    const BUDGET: usize = 4 << 20;
     let disk = FaultyDisk::new(0);
     disk.set_capacity(Some(8 << 30));
     let (db, keyspaces) = open(&disk, BUDGET, 40);
@@ -200,13 +197,13 @@ fn deletes_keep_to_the_budget_where_room_is_short_and_flushes_succeed() {
             db.run(db.next_job().unwrap()).unwrap();
         }
     }
-    assert!(taken(&db) < BUDGET * 3 / 2, "{}", taken(&db));
+    assert_near_the_budget(&db);
 }
 
 #[test]
 fn a_flush_that_failed_once_has_its_turn_while_others_keep_the_disk_busy() {
     let disk = FaultyDisk::new(0);
-    let (db, keyspaces) = open(&disk, 4 << 20, 40);
+    let (db, keyspaces) = open(&disk, BUDGET, 40);
     let (quiet, busy) = keyspaces.split_first().unwrap();
     put(quiet, 0).unwrap();
     let denied = Failure::once(Class::Only(Operation::Create), 1, Fault::Denied);
@@ -222,7 +219,7 @@ fn a_flush_that_failed_once_has_its_turn_while_others_keep_the_disk_busy() {
 /// Stops writers, and has one of the flushes that they wait for find no room.
 fn after_a_flush_without_room(disk: &FaultyDisk) -> (Db, Vec<Keyspace>) {
     disk.set_capacity(Some(8 << 30));
-    let (db, keyspaces) = open(disk, 4 << 20, 40);
+    let (db, keyspaces) = open(disk, BUDGET, 40);
     write_until_stopped(&keyspaces);
     disk.set_capacity(Some(0));
     let is_flush = |job: &Job| format!("{job:?}").starts_with("flush");
@@ -238,7 +235,7 @@ fn puts_keep_to_the_budget_as_soon_as_there_is_room_again() {
     let (db, keyspaces) = after_a_flush_without_room(&disk);
     disk.set_capacity(Some(8 << 30));
     write_until_stopped(&keyspaces);
-    assert!(taken(&db) < 6 << 20, "{}", taken(&db));
+    assert_near_the_budget(&db);
 }
 
 #[test]
@@ -255,5 +252,5 @@ fn deletes_keep_to_the_budget_again_once_a_flush_has_found_room() {
             .err()
     });
     assert!(matches!(refused, Some(Error::Stalled)), "{refused:?}");
-    assert!(taken(&db) < 6 << 20, "{}", taken(&db));
+    assert_near_the_budget(&db);
 }

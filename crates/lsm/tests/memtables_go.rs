@@ -10,7 +10,7 @@ use std::time::Duration;
 use ringwood_env::faulty::{Class, Delay, Operation};
 use ringwood_env::{FaultPlan, FaultyDisk};
 use ringwood_lsm::{Db, Durability, Keyspace, KeyspaceOptions, Options};
-use store_kit::{key, options};
+use store_kit::{in_memtables, key, options};
 
 const LOAD_LEN: usize = 400_000;
 /// What an empty memtable may take.
@@ -35,12 +35,7 @@ fn load(keyspace: &Keyspace) {
 
 fn left_by_a_flush(db: &Db) -> usize {
     db.flush().unwrap();
-    taken(db)
-}
-
-fn taken(db: &Db) -> usize {
-    let memory = db.statistics().memory;
-    memory.iter().find(|(of, _)| *of == "memtables").unwrap().1
+    in_memtables(db)
 }
 
 fn delay(disk: &FaultyDisk, operation: Operation, suffix: &'static str) {
@@ -118,7 +113,7 @@ fn while_other_keyspaces_are_flushed() {
     later.put(b"k", b"v", Durability::Buffered).unwrap();
     let (sender, seen) = mpsc::channel();
     let beside = db.clone();
-    disk.on_delay(move |_| sender.send(taken(&beside)).unwrap());
+    disk.on_delay(move |_| sender.send(in_memtables(&beside)).unwrap());
     delay(&disk, Operation::Create, ".sst");
     db.flush().unwrap();
     disk.on_delay(|_| {});

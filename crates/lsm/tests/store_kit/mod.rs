@@ -58,6 +58,12 @@ pub fn after_a_crash(disk: &FaultyDisk) -> FaultyDisk {
     left
 }
 
+/// Bytes of the budget that memtables take.
+pub fn in_memtables(db: &Db) -> usize {
+    let memory = db.statistics().memory;
+    memory.iter().find(|(of, _)| *of == "memtables").unwrap().1
+}
+
 pub fn key(i: u32) -> Vec<u8> {
     format!("key-{i:04}").into_bytes()
 }
