@@ -1,23 +1,18 @@
 //! Very many range deletes: in memory, written out, and read back.
 #![allow(clippy::unwrap_used, missing_docs)]
 
+mod store_kit;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringwood_lsm::{Batch, Db, Durability, KeyspaceOptions, Options, ReadOptions};
+use store_kit::in_memtables;
 use tempfile::TempDir;
 
 const COUNT: u32 = 25_000;
 
 fn key(n: u32) -> Vec<u8> {
     format!("q/{n:08}").into_bytes()
-}
-
-fn memtable_bytes(db: &Db) -> usize {
-    let memory = db.statistics().memory;
-    memory
-        .iter()
-        .find(|(name, _)| *name == "memtables")
-        .map_or(0, |(_, bytes)| *bytes)
 }
 
 /// Range deletes, one write each; then what they delete is gone and nothing else, before and after they
@@ -36,7 +31,7 @@ fn delete_and_look(range: impl Fn(u32) -> (u32, u32)) -> usize {
     for n in 0..2 * COUNT {
         keyspace.put(&key(n), b"v", Durability::Buffered).unwrap();
     }
-    let before = memtable_bytes(&db);
+    let before = in_memtables(&db);
     let mut deleted = vec![false; 2 * COUNT as usize];
     for n in 0..COUNT {
         let (start, end) = range(n);
@@ -45,7 +40,7 @@ fn delete_and_look(range: impl Fn(u32) -> (u32, u32)) -> usize {
             .unwrap();
         deleted[start as usize..end as usize].fill(true);
     }
-    let taken = memtable_bytes(&db) - before;
+    let taken = in_memtables(&db) - before;
     let check = |db: &Db| {
         let keyspace = db.keyspace("data").unwrap();
         for n in (0..2 * COUNT).step_by(7) {
