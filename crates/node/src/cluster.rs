@@ -20,24 +20,24 @@
 //! *Not here*: sockets, threads, clocks; requests for data.
 
 mod admission;
-mod audits;
-mod checks;
-mod clocks;
-mod duties;
-mod founding;
+mod bootstrap;
+mod clock_skew;
 mod handoffs;
 mod health;
+mod incarnation_gc;
+mod interface;
 mod message;
-mod meter;
 mod moves;
 mod namespaces;
-mod older;
 mod proposals;
-mod purges;
+mod reconciler;
+mod repair_precheck;
 mod repairs;
 mod reports;
-mod seam;
-mod settling;
+mod rollback_check;
+mod scrubs;
+mod stream_progress;
+mod tombstone_gc;
 mod voters;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -55,15 +55,15 @@ use ringwood_protocol::topology::{
 use ringwood_protocol::transfer;
 use ringwood_types::{NamespaceId, NodeId};
 
+use crate::identity::boot_ids::Starts;
+use crate::identity::bootstrap_state::Welcome;
 use crate::metadata::{self, Decided, Metadata};
 use crate::node::Node;
-use crate::starts::Starts;
-use crate::welcome::Welcome;
 
-pub use founding::Site;
+pub use bootstrap::Site;
+pub use interface::{Effect, Input, Message, Stopped};
 pub use message::{Join, Joined, Propose, Proposed};
-pub use older::Awaited;
-pub use seam::{Effect, Input, Message, Stopped};
+pub use rollback_check::Awaited;
 
 use admission::Readmission;
 use proposals::Proposals;
@@ -94,7 +94,7 @@ pub struct Cluster {
     starts: Starts,
     /// What may be registered as this disk's last start, while the present one is not.
     unregistered: Option<Vec<u64>>,
-    recall: older::Recall,
+    recall: rollback_check::Recall,
     proposals: Proposals<Purpose>,
     /// Commands of others that are decided here, and the questions that brought them.
     asked: BTreeMap<CommandId, u64>,
@@ -114,15 +114,15 @@ pub struct Cluster {
     unwell: BTreeMap<NodeId, Health>,
     namespaces: BTreeMap<NamespaceId, u64>,
     settings: Settings,
-    clocks: clocks::Clocks,
+    clocks: clock_skew::Clocks,
     /// What was decided last, until this node may act by it.
     untold: Option<Arc<View>>,
-    duties: duties::Duties,
-    settling: settling::Settling,
+    duties: reconciler::Duties,
+    settling: incarnation_gc::Settling,
     moves: moves::Moves,
     repairs: repairs::Repairs,
-    audits: audits::Audits,
-    purges: purges::Purges,
+    audits: scrubs::Audits,
+    purges: tombstone_gc::Purges,
     throttle: transfer::Throttle,
     handoff: Handoff,
     /// When who leads the metadata group has spoken last.
@@ -462,7 +462,7 @@ impl Cluster {
         let settings = *topology.settings();
         if settings != self.settings {
             self.settings = settings;
-            let tuning = membership::Input::Tune(founding::tuning(&settings));
+            let tuning = membership::Input::Tune(bootstrap::tuning(&settings));
             self.detector.handle(now, tuning);
             self.node.shared.hints.set(&settings);
             // Anew: what is owed at a low rate would hold up a higher one.

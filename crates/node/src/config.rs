@@ -8,7 +8,7 @@ use ringwood_types::{PartitionCount, RecordHead, Ring};
 
 use crate::cursor::Secret;
 use crate::error::OpenError;
-use crate::welcome::Welcome;
+use crate::identity::bootstrap_state::Welcome;
 
 /// What a cluster fixed when it was made.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,99 +13,81 @@
 #[doc(hidden)]
 pub mod fuzz;
 
-mod step;
-mod user_key;
+mod dispatch;
 
-mod answered;
-mod audit;
-mod batch;
-mod check;
-mod coordinate;
-mod disk_mark;
-mod exchange;
-mod handoff;
-mod page;
-mod persisting;
-mod replica;
 mod report;
 
 mod node;
 
 mod cluster;
 
-mod catalog;
-mod hints;
 mod identity;
 mod metadata;
-mod recover;
-mod reset_clock;
 mod scan;
-mod starts;
 
 mod request;
-mod siblings;
-mod store;
+mod storage;
 
+mod anti_entropy;
 mod config;
+mod coverage;
 mod cursor;
 mod error;
-mod history;
-mod limits;
+mod eventual;
+mod local;
 mod namespace;
+mod offline;
 #[cfg(feature = "plant")]
 pub mod plant;
 #[cfg(not(feature = "plant"))]
 mod plant;
-mod rare;
-mod rest;
-mod slow;
-mod statistics;
-mod welcome;
 
-pub use answered::Answered;
-pub use audit::{AuditStep, Audited, Auditor, Inquiry, Testimony};
-pub use catalog::DEFAULT_NAMESPACE;
+pub use anti_entropy::scrub::{AuditStep, Audited, Auditor, Inquiry, Testimony};
+pub use anti_entropy::streaming::{
+    AskWords, Fingerprints, Item, Pull, Pulled, PulledPage, Word, Words,
+};
 pub use cluster::{
     Awaited, Cluster, Effect as ClusterEffect, Input as ClusterInput, Join, Joined,
     Message as ClusterMessage, Propose, Proposed, Site, Stopped,
 };
 pub use config::{Fixed, NodeConfig};
-pub use coordinate::{
+pub use coverage::Rare;
+pub use cursor::CursorError;
+pub use dispatch::{Blocking, Step};
+pub use error::{NodeError, OpenError, Outcome, ReplicasError, ReplicasWhy};
+pub use eventual::coordinator::{
     BatchOverReplicas, Coordinate, Effect, Gap, KeyState, OverReplicas, PageOverReplicas, Place,
     RangeOutcome, RangePage, ReadOf, Replicated, ReplicatedBatch, ReplicatedPage, ScanOf, Tag,
     WriteOf,
 };
-pub use cursor::CursorError;
-pub use disk_mark::DiskMark;
-pub use error::{NodeError, OpenError, Outcome, ReplicasError, ReplicasWhy};
-pub use exchange::{AskWords, Fingerprints, Item, Pull, Pulled, PulledPage, Word, Words};
-pub use handoff::{HandOver, HandedOver, HandingOver};
-pub use hints::HintsWaiting;
+pub use eventual::handoff::{HandOver, HandedOver, HandingOver};
+pub use eventual::replica::{
+    Deferred, Found, GroupRequest, Keep, KeyRequest, Marked, Payload, PeerReply, PeerRequest,
+    RangePart, RangeRequest, ReplicaRequest, Serving, WriteGroup,
+};
 pub use identity::Identity;
-pub use limits::KEY_LEN_MAX;
+pub use identity::bootstrap_state::Welcome;
+pub use identity::watermark::DiskMark;
+pub use local::pending_write::Persisting;
 pub use metadata::{
     Decided, Effect as MetadataEffect, Input as MetadataInput, Metadata, MetadataLog,
 };
 pub use namespace::{ConflictPolicy, Mode, Namespace, Policy, PolicyChange, TTL_SECONDS_MAX};
 pub use node::Node;
-pub use persisting::Persisting;
-pub use rare::Rare;
-pub use recover::Survivor;
-pub use replica::{
-    Deferred, Found, GroupRequest, Keep, KeyRequest, Marked, Payload, PeerReply, PeerRequest,
-    RangePart, RangeRequest, ReplicaRequest, Serving, WriteGroup,
-};
+pub use node::slow_peers::Work;
+pub use node::statistics::NodeStatistics;
+pub use offline::force_new_cluster::Survivor;
+pub use offline::reset_clock::{expiry_filters, reset_clock};
+pub use offline::user_key::{UserKey, UserKeys};
 pub use report::{AskReport, Backlog, Fill, Filled, Report, Usage};
+pub use request::limits::KEY_LEN_MAX;
+pub use request::replica_acks::Answered;
 pub use request::{
     BatchItem, Consistency, KeyReply, NamespacePage, Page, PageEntry, Put, Reply, Request, Scan,
     Ttl,
 };
-pub use reset_clock::{expiry_filters, reset_clock};
 pub use ringwood_lsm::Durability;
 pub use ringwood_types::Routing;
-pub use slow::Work;
-pub use statistics::NodeStatistics;
-pub use step::{Blocking, Step};
-pub use store::{Draft, Entry, KeyAt, Purged, Stable};
-pub use user_key::{UserKey, UserKeys};
-pub use welcome::Welcome;
+pub use storage::catalog::DEFAULT_NAMESPACE;
+pub use storage::hint_store::HintsWaiting;
+pub use storage::{Draft, Entry, KeyAt, Purged, Stable};

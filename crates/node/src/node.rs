@@ -1,5 +1,9 @@
 //! A node: what brings it up, and what it is asked outside of requests.
 
+pub(crate) mod idle;
+pub(crate) mod slow_peers;
+pub(crate) mod statistics;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -14,23 +18,23 @@ use ringwood_protocol::coordinator::{Health, Nodes, Replica, ReplicaSet, Stage, 
 use ringwood_protocol::topology::{self, NodeState, View, ViewNode};
 use ringwood_types::{Hlc, Incarnation, NamespaceId, NodeId, PartitionId};
 
-use crate::catalog::Catalog;
 use crate::config::{Fixed, NodeConfig};
 use crate::cursor::Position;
-use crate::disk_mark::DiskMarks;
 use crate::error::{NodeError, OpenError};
-use crate::hints::Hints;
 use crate::identity::Identity;
-use crate::limits::Limits;
+use crate::identity::boot_ids::Starts;
+use crate::identity::bootstrap_state::Welcome;
+use crate::identity::watermark::DiskMarks;
 use crate::namespace::{Namespace, Policy, PolicyChange};
+use crate::node::idle::Rest;
+use crate::node::slow_peers::{Slow, Work};
+use crate::node::statistics::{Counters, NodeStatistics};
 use crate::request::NamespacePage;
-use crate::rest::Rest;
+use crate::request::limits::Limits;
 use crate::scan::Parked;
-use crate::slow::{Slow, Work};
-use crate::starts::Starts;
-use crate::statistics::{Counters, NodeStatistics};
-use crate::store::{Elsewhere, Mint, PartitionStore, Remembered, Stint};
-use crate::welcome::Welcome;
+use crate::storage::catalog::Catalog;
+use crate::storage::hint_store::Hints;
+use crate::storage::{Elsewhere, Mint, PartitionStore, Remembered, Stint};
 
 pub(crate) const SYSTEM: &str = "system";
 pub(crate) const DATA: &str = "data";

@@ -1,5 +1,10 @@
 //! What a node is asked, and what it answers.
 
+pub(crate) mod context_token;
+pub(crate) mod limits;
+pub(crate) mod replica_acks;
+pub(crate) mod siblings;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,10 +13,10 @@ use ringwood_lsm::Durability;
 use ringwood_protocol::coordinator::Level;
 use ringwood_types::{ContextToken, Incarnation, NamespaceId, PartitionId, Version};
 
-use crate::answered::Answered;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
-use crate::store::{Entry, Written};
+use crate::request::replica_acks::Answered;
+use crate::storage::{Entry, Written};
 
 /// A request to [`Node::step`](crate::Node::step).
 #[derive(Clone, Debug)]

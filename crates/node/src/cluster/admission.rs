@@ -11,11 +11,11 @@ use ringwood_protocol::consensus::{Change, Tuning};
 use ringwood_protocol::topology::{Command, NewNode, NodeState, Refused};
 use ringwood_types::NodeId;
 
+use super::interface::Effect;
 use super::message::{Join, Joined};
-use super::seam::Effect;
 use super::{Asking, Cluster, Purpose};
+use crate::identity::bootstrap_state::Welcome;
 use crate::metadata::{self, Metadata};
-use crate::welcome::Welcome;
 
 /// How long a node that joins is looked after: then it asks again.
 const JOIN_WITHIN: Duration = Duration::from_secs(8);

@@ -7,7 +7,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::handoff::{self, Pile};
 
 use super::Cluster;
-use super::seam::Effect;
+use super::interface::Effect;
 
 impl Cluster {
     pub(super) fn look_after_hints(&mut self, now: Time) {

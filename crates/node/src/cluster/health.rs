@@ -8,7 +8,7 @@ use ringwood_protocol::topology::Command;
 use ringwood_types::NodeId;
 
 use super::Cluster;
-use super::seam::{Effect, Message, Stopped};
+use super::interface::{Effect, Message, Stopped};
 
 impl Cluster {
     pub(super) fn of_detector(&mut self, now: Time, effect: membership::Effect) {

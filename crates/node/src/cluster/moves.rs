@@ -15,12 +15,12 @@ use ringwood_protocol::topology::{
 use ringwood_protocol::transfer::{self, Failure, Page, Task, Transfer};
 use ringwood_types::{Clock, Epoch, Incarnation, NodeId, PartitionId};
 
-use super::meter::Meter;
-use super::seam::Effect;
+use super::interface::Effect;
+use super::stream_progress::Meter;
 use super::{About, Asking, Cluster};
-use crate::exchange::{Word, Words};
+use crate::anti_entropy::streaming::{Word, Words};
 use crate::node::Node;
-use crate::slow::Work;
+use crate::node::slow_peers::Work;
 
 /// How soon a node is asked for its word again that has not said enough.
 const ASK_AGAIN: Duration = Duration::from_millis(50);

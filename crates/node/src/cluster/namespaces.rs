@@ -4,9 +4,9 @@
 use ringwood_protocol::topology::{self, Command};
 
 use super::Cluster;
-use crate::catalog;
 use crate::error::NodeError;
 use crate::namespace::{Policy, PolicyChange};
+use crate::storage::catalog;
 
 impl Cluster {
     /// Makes a namespace.

@@ -13,11 +13,11 @@ use ringwood_protocol::topology::{GoneStage, Partition, Replica, Stage, Witness}
 use ringwood_protocol::transfer::{self, Task, Transfer};
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 
-use super::checks::Checks;
-use super::seam::Effect;
+use super::interface::Effect;
+use super::repair_precheck::Checks;
 use super::{About, Cluster};
-use crate::exchange::Word;
-use crate::store::Stable;
+use crate::anti_entropy::streaming::Word;
+use crate::storage::Stable;
 
 /// How long a partition is left alone that was repaired.
 const REPAIR_EVERY: Duration = Duration::from_secs(600);

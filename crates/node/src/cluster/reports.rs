@@ -5,7 +5,7 @@ use std::time::Duration;
 use ringwood_protocol::{Time, transfer};
 use ringwood_types::PartitionId;
 
-use super::{Cluster, meter};
+use super::{Cluster, stream_progress};
 use crate::report::{Backlog, Fill, Report};
 
 impl Cluster {
@@ -15,7 +15,7 @@ impl Cluster {
         let fill = |(partition, progress): (PartitionId, transfer::Progress)| Fill {
             partition,
             len: progress.len,
-            rate: meter::rate(progress.len, now.since(progress.since)),
+            rate: stream_progress::rate(progress.len, now.since(progress.since)),
             left: progress.left,
         };
         Report {

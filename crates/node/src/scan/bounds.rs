@@ -5,10 +5,10 @@ use ringwood_types::PartitionId;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::error::NodeError;
-use crate::limits::check_key;
 use crate::namespace::Namespace;
 use crate::request::Scan;
-use crate::store::PartitionStore;
+use crate::request::limits::check_key;
+use crate::storage::PartitionStore;
 
 /// Keys from `lower` up to `upper` (excluded).
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use ringwood_types::{NamespaceId, PartitionId, RecordHead};
 use super::bounds::{Bounds, successor};
 use crate::error::NodeError;
 use crate::request::PageEntry;
-use crate::store::{Entry, PartitionStore, StoredKey, split};
+use crate::storage::{Entry, PartitionStore, StoredKey, split};
 
 /// Entries taken from a partition on the first visit: a page rarely needs more of one among many.
 const FIRST_AHEAD: usize = 2;

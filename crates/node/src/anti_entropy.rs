@@ -1,0 +1,2 @@
+pub(crate) mod scrub;
+pub(crate) mod streaming;

@@ -1,0 +1,3 @@
+pub(crate) mod coordinator;
+pub(crate) mod handoff;
+pub(crate) mod replica;

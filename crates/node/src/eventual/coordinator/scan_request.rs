@@ -1,0 +1,274 @@
+//! A client's page of a range, over the replicas of its partitions: checked, begun, and answered as a node
+//! answers.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_lsm::Slice;
+use ringwood_protocol::Time;
+use ringwood_protocol::coordinator::{Level, Standing};
+use ringwood_types::{ContextToken, Object, PartitionId, Past};
+
+use super::scan::{Gap, RangeOutcome, RangePage, ScanOf};
+use super::{Coordinate, Effect, Tag};
+use crate::cursor::Position;
+use crate::error::{NodeError, Outcome, ReplicasError, ReplicasWhy};
+use crate::eventual::replica::{Found, PeerReply};
+use crate::local::scan::Checked;
+use crate::namespace::Namespace;
+use crate::node::Node;
+use crate::request::context_token;
+use crate::request::siblings::{context_of_set, entries};
+use crate::request::{Page, PageEntry, Reply, Scan};
+use crate::storage::Entry;
+
+/// A page of a range that is on other nodes too: it was checked, and nothing was done yet.
+#[derive(Debug)]
+#[must_use = "the request is not answered yet"]
+pub struct ReplicatedPage {
+    node: Node,
+    namespace: Arc<Namespace>,
+    scan: Scan,
+    checked: Checked,
+    level: Level,
+    now: UnixMillis,
+}
+
+impl ReplicatedPage {
+    pub(crate) fn new(
+        node: Node,
+        namespace: Arc<Namespace>,
+        (scan, checked): (Scan, Checked),
+        level: Level,
+        now: UnixMillis,
+    ) -> Self {
+        Self {
+            node,
+            namespace,
+            scan,
+            checked,
+            level,
+            now,
+        }
+    }
+
+    pub(crate) fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// Begins it; the client is answered by `deadline`.
+    #[must_use]
+    pub fn begin(self, now: Time, deadline: Time) -> PageOverReplicas {
+        let Self {
+            node,
+            namespace,
+            scan,
+            checked,
+            ..
+        } = self;
+        let Checked {
+            bounds,
+            range,
+            at,
+            len_max,
+        } = checked;
+        let store = &node.shared.store;
+        let mut partitions = bounds.partitions(store, &namespace);
+        partitions.sort_unstable();
+        let standing = |partition| {
+            let standing = node.standing(partition);
+            let standing = standing.expect("only a view says that there are replicas");
+            (partition, standing)
+        };
+        let (lower, upper) = bounds.behind(at.as_ref().map(|at| &at.last[..]));
+        let page = RangePage {
+            me: node.identity().node,
+            namespace: namespace.id(),
+            ring: *store.ring(),
+            routing: namespace.policy().routing,
+            level: self.level,
+            lower,
+            upper,
+            reverse: scan.reverse,
+            keys_only: scan.keys_only,
+            limit: scan.limit,
+            len_max,
+            now: self.now,
+            deadline,
+        };
+        let scan = ScanOf::new(page, partitions.into_iter().map(standing), now);
+        PageOverReplicas {
+            node,
+            namespace,
+            range,
+            scan,
+        }
+    }
+}
+
+/// The coordinator of a client's page.
+#[derive(Debug)]
+pub struct PageOverReplicas {
+    node: Node,
+    namespace: Arc<Namespace>,
+    /// Hash of the scan's bounds and direction.
+    range: u64,
+    scan: ScanOf,
+}
+
+impl PageOverReplicas {
+    fn answer(&self, outcome: RangeOutcome) -> Result<Reply, NodeError> {
+        let (keys, up_to) = match outcome {
+            RangeOutcome::Page { keys, up_to } => (keys, up_to),
+            RangeOutcome::Refused(gap) => return Err(self.error(gap)),
+        };
+        let shared = &self.node.shared;
+        shared.counters.entries_listed.add(keys.len() as u64);
+        let context = self.context(&keys)?;
+        let entries = keys.into_iter().map(|(key, found)| self.entry(key, &found));
+        let at = up_to.map(|last| Position {
+            namespace: self.scan.page().namespace,
+            range: self.range,
+            warm: 0,
+            last: last.to_vec(),
+        });
+        Ok(Reply::Page(Page {
+            entries: entries.collect::<Result<_, _>>()?,
+            cursor: at.map(|at| at.encode(&shared.identity.secret)),
+            context,
+        }))
+    }
+
+    /// What whoever reads the page knows of a set.
+    fn context(&self, keys: &[(Bytes, Found)]) -> Result<Option<ContextToken>, NodeError> {
+        let Some((first, _)) = keys
+            .first()
+            .filter(|_| self.namespace.policy().conflicts.has_sets())
+        else {
+            return Ok(None);
+        };
+        let partition = self.scan.page().partition(first);
+        let elements = keys
+            .iter()
+            .map(|(_, found)| Object::decode(&found.record, None));
+        let elements = elements.collect::<Result<Vec<_>, _>>();
+        let elements = elements.map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
+        let secret = &self.node.identity().secret;
+        let give_out =
+            |past| context_token::give_out(secret, &self.namespace, partition, first, past);
+        let context = context_of_set(elements.iter());
+        if context.is_none() {
+            self.note_withheld(first, keys);
+        }
+        Ok(context.map(give_out))
+    }
+
+    /// Warns of a set that is too long for a context, and ever more seldom.
+    fn note_withheld(&self, first: &[u8], keys: &[(Bytes, Found)]) {
+        let routing = self.namespace.policy().routing;
+        let set = routing.group(first);
+        // A range over several sets has no use for one.
+        if keys.iter().any(|(key, _)| routing.group(key) != set) {
+            return;
+        }
+        let withheld = &self.node.shared.counters.contexts_withheld;
+        withheld.add(1);
+        if withheld.get().is_power_of_two() {
+            tracing::warn!(
+                namespace = %self.namespace.name(), set = %set.escape_ascii(), elements = keys.len(), limit = Past::DOTS_MAX,
+                "a set has more versions than a context names: read it in parts, with `limit`, or removals take what was added since"
+            );
+        }
+    }
+
+    fn entry(&self, key: Bytes, found: &Found) -> Result<PageEntry, NodeError> {
+        let page = self.scan.page();
+        let siblings = Vec::new();
+        if page.keys_only {
+            let entry = None;
+            return Ok(PageEntry {
+                key,
+                entry,
+                siblings,
+            });
+        }
+        let partition = page.partition(&key);
+        if Object::is_stored(&found.record) {
+            let object = Object::decode(&found.record, None)
+                .map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
+            let secret = &self.node.identity().secret;
+            let place = (&*self.namespace, partition);
+            let (_, entries) = entries(secret, place, &key, &object, page.now);
+            let mut entries = entries.into_iter();
+            return Ok(PageEntry {
+                key,
+                entry: entries.next(),
+                siblings: entries.collect(),
+            });
+        }
+        let record = Slice::from_owner(found.record.clone());
+        let entry = Entry::decode((page.namespace, partition), record, found.deadline)
+            .map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
+        Ok(PageEntry {
+            key,
+            entry,
+            siblings,
+        })
+    }
+
+    fn error(&self, gap: Gap) -> NodeError {
+        let Gap {
+            partition,
+            why,
+            answered,
+            ..
+        } = gap;
+        let replicas = self.node.standing(partition);
+        let failures = self.scan.failures();
+        let why = ReplicasWhy::Read(why);
+        self.node.shared.counters.quorum_failures.add(why);
+        NodeError::Replicas(Box::new(ReplicasError {
+            why,
+            outcome: Outcome::NotApplied,
+            answered,
+            of: replicas.map_or(0, |standing| standing.replicas().nodes().len()),
+            failures: failures
+                .map(|(node, failure)| (self.node.name_of(node), failure))
+                .collect(),
+        }))
+    }
+}
+
+impl Coordinate for PageOverReplicas {
+    type Outcome = Result<Reply, NodeError>;
+
+    fn told(&mut self, now: Time, tag: Tag, reply: PeerReply) {
+        self.scan.told(now, tag, reply);
+    }
+
+    fn wake(&mut self, now: Time) {
+        self.scan.wake(now);
+    }
+
+    fn renewed(&mut self, now: Time, partition: PartitionId, standing: Standing) {
+        self.scan.renewed(now, partition, standing);
+    }
+
+    fn abandoned(&mut self, now: Time) {
+        self.scan.abandoned(now);
+    }
+
+    fn poll_effect(&mut self) -> Option<Effect<Self::Outcome>> {
+        let effect = self.scan.poll_effect()?;
+        Some(effect.map(|outcome| self.answer(outcome)))
+    }
+
+    fn next_deadline(&self) -> Option<Time> {
+        self.scan.next_deadline()
+    }
+
+    fn bytes_held(&self) -> usize {
+        self.scan.bytes_held()
+    }
+}

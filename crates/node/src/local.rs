@@ -1,0 +1,4 @@
+pub(crate) mod batch;
+pub(crate) mod pending_write;
+pub(crate) mod scan;
+pub(crate) mod validate;
