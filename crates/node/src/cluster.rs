@@ -55,8 +55,8 @@ use ringwood_protocol::topology::{
 use ringwood_protocol::transfer;
 use ringwood_types::{NamespaceId, NodeId};
 
+use crate::bootstrap_state::Welcome;
 use crate::identity::boot_ids::Starts;
-use crate::identity::bootstrap_state::Welcome;
 use crate::metadata::{self, Decided, Metadata};
 use crate::node::Node;
 

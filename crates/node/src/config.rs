@@ -6,9 +6,9 @@ use std::time::Duration;
 use ringwood_lsm::{KeyspaceOptions, MAX_VALUE_LEN, Options};
 use ringwood_types::{PartitionCount, RecordHead, Ring};
 
+use crate::bootstrap_state::Welcome;
 use crate::cursor::Secret;
 use crate::error::OpenError;
-use crate::identity::bootstrap_state::Welcome;
 
 /// What a cluster fixed when it was made.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,7 +4,6 @@
 //! Keyspace `system`, key `identity`: JSON, with a format version of its own.
 
 pub(crate) mod boot_ids;
-pub(crate) mod bootstrap_state;
 pub(crate) mod watermark;
 
 use std::path::Path;

@@ -13,39 +13,40 @@
 #[doc(hidden)]
 pub mod fuzz;
 
-mod dispatch;
-
-mod report;
-
-mod node;
-
-mod cluster;
-
-mod identity;
-mod metadata;
-mod scan;
-
-mod request;
-mod storage;
-
 mod anti_entropy;
+mod bootstrap_state;
+mod cluster;
 mod config;
 mod coverage;
 mod cursor;
+mod dispatch;
 mod error;
 mod eventual;
+mod identity;
+mod injected_bugs;
 mod local;
+mod metadata;
 mod namespace;
+mod node;
 mod offline;
+mod replica_acks;
+mod report;
+mod request;
+mod scan;
+mod storage;
+mod validate;
+
+/// Bugs that tests inject on purpose, to check that the simulator detects them.
 #[cfg(feature = "plant")]
-pub mod plant;
-#[cfg(not(feature = "plant"))]
-mod plant;
+pub mod plant {
+    pub use crate::injected_bugs::{Plant, plant};
+}
 
 pub use anti_entropy::scrub::{AuditStep, Audited, Auditor, Inquiry, Testimony};
 pub use anti_entropy::streaming::{
     AskWords, Fingerprints, Item, Pull, Pulled, PulledPage, Word, Words,
 };
+pub use bootstrap_state::Welcome;
 pub use cluster::{
     Awaited, Cluster, Effect as ClusterEffect, Input as ClusterInput, Join, Joined,
     Message as ClusterMessage, Propose, Proposed, Site, Stopped,
@@ -66,7 +67,6 @@ pub use eventual::replica::{
     RangePart, RangeRequest, ReplicaRequest, Serving, WriteGroup,
 };
 pub use identity::Identity;
-pub use identity::bootstrap_state::Welcome;
 pub use identity::watermark::DiskMark;
 pub use local::pending_write::Persisting;
 pub use metadata::{
@@ -79,9 +79,9 @@ pub use node::statistics::NodeStatistics;
 pub use offline::force_new_cluster::Survivor;
 pub use offline::reset_clock::{expiry_filters, reset_clock};
 pub use offline::user_key::{UserKey, UserKeys};
+pub use replica_acks::Answered;
 pub use report::{AskReport, Backlog, Fill, Filled, Report, Usage};
 pub use request::limits::KEY_LEN_MAX;
-pub use request::replica_acks::Answered;
 pub use request::{
     BatchItem, Consistency, KeyReply, NamespacePage, Page, PageEntry, Put, Reply, Request, Scan,
     Ttl,

@@ -1,4 +1,3 @@
 pub(crate) mod batch;
 pub(crate) mod pending_write;
 pub(crate) mod scan;
-pub(crate) mod validate;

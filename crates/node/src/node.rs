@@ -18,12 +18,12 @@ use ringwood_protocol::coordinator::{Health, Nodes, Replica, ReplicaSet, Stage, 
 use ringwood_protocol::topology::{self, NodeState, View, ViewNode};
 use ringwood_types::{Hlc, Incarnation, NamespaceId, NodeId, PartitionId};
 
+use crate::bootstrap_state::Welcome;
 use crate::config::{Fixed, NodeConfig};
 use crate::cursor::Position;
 use crate::error::{NodeError, OpenError};
 use crate::identity::Identity;
 use crate::identity::boot_ids::Starts;
-use crate::identity::bootstrap_state::Welcome;
 use crate::identity::watermark::DiskMarks;
 use crate::namespace::{Namespace, Policy, PolicyChange};
 use crate::node::idle::Rest;

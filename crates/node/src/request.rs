@@ -2,7 +2,6 @@
 
 pub(crate) mod context_token;
 pub(crate) mod limits;
-pub(crate) mod replica_acks;
 pub(crate) mod siblings;
 
 use std::sync::Arc;
@@ -15,7 +14,7 @@ use ringwood_types::{ContextToken, Incarnation, NamespaceId, PartitionId, Versio
 
 use crate::error::NodeError;
 use crate::namespace::Namespace;
-use crate::request::replica_acks::Answered;
+use crate::replica_acks::Answered;
 use crate::storage::{Entry, Written};
 
 /// A request to [`Node::step`](crate::Node::step).

@@ -14,7 +14,7 @@ use ringwood_types::NodeId;
 use super::interface::Effect;
 use super::message::{Join, Joined};
 use super::{Asking, Cluster, Purpose};
-use crate::identity::bootstrap_state::Welcome;
+use crate::bootstrap_state::Welcome;
 use crate::metadata::{self, Metadata};
 
 /// How long a node that joins is looked after: then it asks again.

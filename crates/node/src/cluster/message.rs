@@ -13,7 +13,7 @@ use ringwood_protocol::topology::{NewNode, Outcome, Refused, Request};
 use ringwood_types::NodeId;
 use ringwood_wire::{Encoded, Kind, Question, Reader, Writer};
 
-use crate::identity::bootstrap_state::Welcome;
+use crate::bootstrap_state::Welcome;
 
 /// A command for whoever leads the metadata group.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -20,8 +20,8 @@ use crate::error::NodeError;
 use crate::local::pending_write::{Answer, BatchReply, DurableReply, Persisting};
 use crate::namespace::Namespace;
 use crate::node::Shared;
+use crate::replica_acks::Answered;
 use crate::request::limits::check_key;
-use crate::request::replica_acks::Answered;
 use crate::request::{BatchItem, KeyReply, Reply};
 use crate::storage::{Change, Entry, Write, Written};
 

@@ -18,9 +18,9 @@ use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, Options};
 use ringwood_protocol::topology::{NodeState, Partition, Topology};
 use ringwood_types::{ClusterId, NodeId};
 
+use crate::bootstrap_state::Welcome;
 use crate::error::OpenError;
 use crate::identity::boot_ids::Starts;
-use crate::identity::bootstrap_state::Welcome;
 use crate::identity::watermark::DiskMarks;
 use crate::identity::{Identity, draw_cluster};
 use crate::metadata::Metadata;

@@ -8,7 +8,7 @@ use ringwood_types::{
     ContextToken, NamespaceId, PartitionId, Record, RecordError, RecordHead, Sibling, Version,
 };
 
-use crate::request::replica_acks::Answered;
+use crate::replica_acks::Answered;
 
 /// A key's value with what is known about it. Its bytes are pinned where the engine has them, not
 /// copied; see [`Slice`].

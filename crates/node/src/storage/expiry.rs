@@ -11,7 +11,7 @@ use ringwood_types::PartitionId;
 
 use super::increment_ids::REMEMBERED_MS;
 use super::stored_key::split;
-use crate::plant::{Plant, is_planted};
+use crate::injected_bugs::{Plant, is_planted};
 
 /// The partitions that other nodes hold too.
 #[derive(Debug)]

@@ -18,8 +18,8 @@ use super::stored_key::{PREFIX_LEN, StoredKey};
 use super::stream_session::KeyAt;
 use super::versioning::{Minting, Stint};
 use crate::error::NodeError;
+use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
-use crate::plant::{Plant, is_planted};
 
 /// A key of the system keyspace, for batches that are to change nothing.
 const NEVER_SET: &[u8] = b"never set";

@@ -18,8 +18,8 @@ use super::stored_key::StoredKey;
 use super::versioning::{Minting, in_group};
 use crate::coverage::sometimes;
 use crate::error::NodeError;
+use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
-use crate::plant::{Plant, is_planted};
 
 /// One version of a key, as it is stored and as it travels.
 #[derive(Clone, Copy, Debug)]

@@ -28,8 +28,8 @@ use super::seen_clock::Seen;
 use super::stored_key::StoredKey;
 use crate::coverage::sometimes;
 use crate::error::NodeError;
+use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
-use crate::plant::{Plant, is_planted};
 
 /// No write makes a key with several versions longer than this: as many replicas as there may be, that do so at the same
 /// time, end with what one record holds.

@@ -43,7 +43,7 @@ use super::future_versions::Ahead;
 use super::max_timestamp::{Ceiling, Slots};
 use super::seen_clock::Seen;
 use crate::error::OpenError;
-use crate::plant::{Plant, is_planted};
+use crate::injected_bugs::{Plant, is_planted};
 
 const DOTS: &[u8] = b"dots/";
 const TIME: &[u8] = b"time";

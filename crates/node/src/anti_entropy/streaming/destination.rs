@@ -18,11 +18,11 @@ use super::fingerprints::{self, Fingerprints};
 use super::message::{Item, Pull, Pulled, PulledPage};
 use crate::coverage::sometimes;
 use crate::error::NodeError;
-use crate::local::validate::is_stored;
 use crate::namespace::Namespace;
 use crate::node::{Node, Shared};
 use crate::request::limits::check_key;
 use crate::storage::{Arrival, Comparing, Comparison, KeyAt, NotTaken, PREFIX_LEN, Run, StoredKey};
+use crate::validate::is_stored;
 
 /// To look through a partition for what is missing takes a byte of the throttle for so many that are read.
 const READ_FOR_ONE: u64 = 4;

@@ -43,9 +43,9 @@ use super::message::{
     Found, GroupRequest, Keep, KeyRequest, Marked, Payload, PeerReply, PeerRequest, RangePart,
     RangeRequest, ReplicaRequest, WriteGroup,
 };
-use crate::local::validate::check_content_type;
 use crate::request::limits::check_key;
 use crate::storage::Draft;
+use crate::validate::check_content_type;
 
 /// Fewest bytes that a write of a group takes: the length of its key, its first byte, and that it is a delete.
 const WRITE_LEN_LEAST: usize = 6;

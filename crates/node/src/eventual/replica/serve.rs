@@ -23,12 +23,12 @@ use super::message::{
 use crate::coverage::sometimes;
 use crate::error::{NodeError, Outcome};
 use crate::identity::watermark::DiskMark;
-use crate::local::validate::{check_content_type, is_stored, is_version};
+use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
 use crate::node::{Node, Shared};
-use crate::plant::{Plant, is_planted};
 use crate::request::limits::check_key;
 use crate::storage::{Arrival, Arrived, Change, Drafted, NotTaken, Write, in_group};
+use crate::validate::{check_content_type, is_stored, is_version};
 
 /// How the answer to a coordinator comes.
 #[derive(Debug)]
