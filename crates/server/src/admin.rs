@@ -16,8 +16,8 @@ use utoipa::ToSchema;
 use crate::app::FullResponse;
 use crate::call::Call;
 use crate::error::{Code, Problem, Result};
-use crate::health::State;
 use crate::json;
+use ringwood_api::json::NodeState as State;
 
 /// Longer than reading any disk once takes; clients give up when they like, and the work ends by itself.
 const UPKEEP_TIME: Duration = Duration::from_secs(24 * 3600);

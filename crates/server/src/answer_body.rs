@@ -13,7 +13,7 @@ use ringwood_lsm::Slice;
 
 use crate::activity::Activity;
 use crate::answers::SHORT;
-use crate::budget::Share;
+use ringwood_service::admission::Share;
 
 /// The body of an answer: all of it is there.
 #[derive(Debug, Default)]

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use tokio::time::Instant;
 
-use crate::budget::{Budget, Share};
+use ringwood_service::admission::{Budget, Share};
 
 /// Answers up to this length need no share.
 pub(crate) const SHORT: usize = 16 << 10;

@@ -17,22 +17,23 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::answer_body::AnswerBody;
 use crate::answers::Answers;
-use crate::budget::Budget;
 use crate::config::Limits;
 use crate::connection::Stage;
-use crate::disk_threads::Unfinished;
 use crate::error::{Code, Outcome, Problem, Result};
 use crate::head::Head;
-use crate::health::{Health, State};
 use crate::host::Hosts;
-use crate::member::Member;
 use crate::metrics::Metrics;
 use crate::request;
 use crate::request_id::RequestIds;
-use crate::ring::Ring;
 use crate::route::Route;
-use crate::seldom::Seldom;
 use crate::tokens::Tokens;
+use ringwood_api::json::NodeState as State;
+use ringwood_service::admission::Budget;
+use ringwood_service::runtime::Member;
+use ringwood_service::runtime::Ring;
+use ringwood_service::runtime::Unfinished;
+use ringwood_service::telemetry::Health;
+use ringwood_service::telemetry::Seldom;
 
 /// An HTTP response whose body is there.
 pub(crate) type FullResponse = Response<AnswerBody>;
@@ -72,7 +73,7 @@ impl App {
         Self {
             bodies: Budget::new(limits.body_bytes),
             upkeep: Arc::new(Semaphore::new(1)),
-            ring: Arc::new(Ring::new(node.clone(), &limits)),
+            ring: Arc::new(Ring::new(node.clone(), &limits.service())),
             member: OnceLock::new(),
             request_ids: RequestIds::new(clock.wall()),
             plan_shown: AtomicU64::new(0),

@@ -8,7 +8,6 @@ use tokio::time::Instant;
 
 use crate::answers::SHORT;
 use crate::app::{App, FullResponse, no_room};
-use crate::budget::Share;
 use crate::call::{Call, misfit};
 use crate::encoding::{Encoding, base64_decode};
 use crate::error::{Code, Problem, Result};
@@ -16,6 +15,7 @@ use crate::json::{
     self, BatchBody, BatchReply, EntryReply, Item, ItemReply, KeyText, Operation, WriteReply,
 };
 use crate::request;
+use ringwood_service::admission::Share;
 
 pub(crate) async fn run(mut call: Call<'_>) -> Result<FullResponse> {
     let terms = call.terms()?;

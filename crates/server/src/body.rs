@@ -11,10 +11,10 @@ use hyper::Version;
 use hyper::body::{Body, Frame, Incoming};
 use tokio::time::{Instant, timeout_at};
 
-use crate::budget::{Budget, Share};
 use crate::config::Limits;
 use crate::error::{Code, Problem, Result};
 use crate::head::Head;
+use ringwood_service::admission::{Budget, Share};
 
 /// Bodies up to this length need no share of the budget: their connection accounts for them.
 const SMALL: usize = 16 << 10;

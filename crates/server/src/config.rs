@@ -83,6 +83,16 @@ pub struct Limits {
     pub answer_wait: Duration,
 }
 
+impl Limits {
+    pub(crate) fn service(&self) -> ringwood_service::admission::Limits {
+        ringwood_service::admission::Limits {
+            blocking_reads: self.blocking_reads,
+            blocking_queue: self.blocking_queue,
+            behind_bytes: self.behind_bytes,
+        }
+    }
+}
+
 impl Default for Limits {
     fn default() -> Self {
         Self {

@@ -8,13 +8,13 @@ use ringwood_node::{KeyReply, Put, Reply, Request, Scan};
 
 use crate::answers::SHORT;
 use crate::app::{App, FullResponse};
-use crate::budget::Share;
 use crate::call::{Call, key_reply, misfit, not_found};
 use crate::encoding::Encoding;
 use crate::error::{Code, Problem, Result};
 use crate::head::Head;
 use crate::json::{self, EntryReply, PageReply, PutBody, WriteReply};
 use crate::request;
+use ringwood_service::admission::Share;
 
 /// A page ends at its limit, or at so many bytes for each item it might have had; at no less than this.
 const ITEM_LEN: usize = 16 << 10;

@@ -17,9 +17,9 @@ use crate::call::Call;
 use crate::cluster;
 use crate::error::{Code, Problem, Result, code_of_refused};
 use crate::json;
-use crate::member::Member;
 use crate::object::object;
 use crate::request::{self, decode_name};
+use ringwood_service::runtime::Member;
 
 /// A namespace to be made.
 #[derive(Debug, Deserialize, ToSchema)]

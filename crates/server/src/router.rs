@@ -28,7 +28,6 @@ use crate::body::RequestBody;
 use crate::call::Call;
 use crate::config::Limits;
 use crate::connection::{Application, Stage};
-use crate::counted::Counted;
 use crate::error::{Code, Outcome, Problem, Result};
 use crate::head::Head;
 use crate::host::Hosts;
@@ -37,6 +36,7 @@ use crate::request_id::{REQUEST_ID, RequestId};
 use crate::route::{self, Action, NoRoute, Route};
 use crate::tokens::Tokens;
 use crate::{admin, batch, cluster, counters, kv, namespaces, raw, service, sets};
+use ringwood_service::admission::Counted;
 
 /// What an answer is, it says: a browser must not make a page of what was stored as text.
 const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");

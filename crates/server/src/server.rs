@@ -19,13 +19,13 @@ use crate::answers::Answers;
 use crate::app::App;
 use crate::config::{Limits, ServerConfig};
 use crate::connection::{self, Stage};
-use crate::counted::Counted;
 use crate::error::{Code, Problem};
 use crate::host::Hosts;
-use crate::member::Member;
-use crate::open_port::OpenPort;
-use crate::ring::Ring;
 use crate::router::Handler;
+use ringwood_service::admission::Counted;
+use ringwood_service::auth::OpenPort;
+use ringwood_service::runtime::Member;
+use ringwood_service::runtime::Ring;
 
 /// Connections that the system holds for us between two calls of accept.
 const BACKLOG: u32 = 4096;

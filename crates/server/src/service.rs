@@ -10,9 +10,10 @@ use crate::app::FullResponse;
 use crate::call::Call;
 use crate::cluster::Picture;
 use crate::error::{Code, Problem, Result};
-use crate::health::State;
-use crate::metrics::Page;
-use crate::{engine_metrics, openapi};
+use crate::openapi;
+use ringwood_api::json::NodeState as State;
+use ringwood_service::telemetry::Page;
+use ringwood_service::telemetry::engine_metrics;
 
 const WELCOME: &str = "\
 Ringwood: a key-value store.

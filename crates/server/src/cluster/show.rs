@@ -16,7 +16,7 @@ use crate::app::FullResponse;
 use crate::call::Call;
 use crate::error::Result;
 use crate::json;
-use crate::metrics::Page;
+use ringwood_service::telemetry::Page;
 
 pub(crate) async fn summary(call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;

@@ -25,9 +25,24 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "ringwood-types",
         ],
     ),
+    ("ringwood-api", &[]),
+    (
+        "ringwood-service",
+        &[
+            "ringwood-api",
+            "ringwood-node",
+            "ringwood-protocol",
+            "ringwood-wire",
+            "ringwood-lsm",
+            "ringwood-env",
+            "ringwood-types",
+        ],
+    ),
     (
         "ringwood-server",
         &[
+            "ringwood-service",
+            "ringwood-api",
             "ringwood-node",
             "ringwood-protocol",
             "ringwood-wire",
@@ -40,6 +55,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "ringwood",
         &[
             "ringwood-server",
+            "ringwood-service",
+            "ringwood-api",
             "ringwood-node",
             "ringwood-lsm",
             "ringwood-env",
@@ -68,13 +85,13 @@ const ONLY_IN: &[(&str, &[&str], &str)] = &[
     ),
     (
         "tokio",
-        &["ringwood-server", "ringwood"],
-        "only the server and the binary are asynchronous",
+        &["ringwood-service", "ringwood-server", "ringwood"],
+        "only the service layer, the server and the binary are asynchronous",
     ),
     (
         "hyper",
         &["ringwood-server", "ringwood"],
-        "only the server and the binary have sockets",
+        "only the server and the binary speak HTTP",
     ),
     ("rand", &[], "randomness comes in through env::Random"),
 ];

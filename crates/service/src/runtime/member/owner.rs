@@ -15,8 +15,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::host::{Mail, take_over};
-use crate::peers::Owner;
-use crate::ring::Ring;
+use crate::peer::Owner;
+use crate::runtime::replication::Ring;
 
 /// How long a question is worked on: by then whoever asked has given up.
 const WORK_WITHIN: Duration = Duration::from_secs(10);

@@ -17,7 +17,7 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 
 impl Member {
     /// The reports of those of `nodes` that answer soon. This one may be among them.
-    pub(crate) async fn reports(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, Report> {
+    pub async fn reports(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, Report> {
         let (until, now) = (Instant::now() + REPORT_WITHIN, self.time());
         let mut asking = JoinSet::new();
         for &node in nodes {
@@ -34,7 +34,7 @@ impl Member {
     }
 
     /// Tells the node what namespaces take of the others, for ever.
-    pub(crate) async fn share_quotas(&self) {
+    pub async fn share_quotas(&self) {
         let (mut heard, mut turn) = (BTreeMap::new(), Vec::new());
         loop {
             sleep(ASK_EVERY).await;

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 /// A line of the log that is wanted once a second at most.
 #[derive(Debug)]
-pub(crate) struct Seldom {
+pub struct Seldom {
     began: Instant,
     /// The second after `began` in which it was said last, from 1; 0: never.
     said_in: AtomicU64,
@@ -16,7 +16,7 @@ pub(crate) struct Seldom {
 }
 
 impl Seldom {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self {
             began: Instant::now(),
             said_in: AtomicU64::new(0),
@@ -25,7 +25,7 @@ impl Seldom {
     }
 
     /// Whether to say it now, and then how often it was not said since the last time.
-    pub(crate) fn say(&self, now: Instant) -> Option<u64> {
+    pub fn say(&self, now: Instant) -> Option<u64> {
         let second = 1 + now.saturating_duration_since(self.began).as_secs();
         // Of many in the same second one gets its place.
         let is_new = self.said_in.fetch_max(second, Relaxed) < second;

@@ -5,8 +5,8 @@ use tokio::time::{advance, pause, resume};
 
 use super::messages::{newcomer, shaken};
 use super::*;
-use crate::peers::stream::{self, Standing};
-use crate::peers::{IDLE_MAX, SILENCE_MAX};
+use crate::peer::stream::{self, Standing};
+use crate::peer::{IDLE_MAX, SILENCE_MAX};
 
 /// Short against all that a connection waits for.
 const STEP: Duration = Duration::from_millis(250);

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::PeerConfig;
 use super::link::Link;
-use crate::metrics::{Histogram, Page};
+use crate::telemetry::{Histogram, Page};
 
 /// The other nodes, as this one asks them.
 #[derive(Debug)]

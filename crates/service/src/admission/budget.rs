@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-use crate::counted::Counted;
+use crate::admission::Counted;
 
 /// Bytes to be shared.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub struct Budget {
     bytes: Arc<Semaphore>,
     most: u32,
     waiting: AtomicUsize,
@@ -20,11 +20,11 @@ pub(crate) struct Budget {
 
 /// Some bytes of a budget, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Share(OwnedSemaphorePermit);
+pub struct Share(OwnedSemaphorePermit);
 
 impl Budget {
     /// `most` bytes.
-    pub(crate) fn new(most: usize) -> Self {
+    pub fn new(most: usize) -> Self {
         let most = u32::try_from(most.min(Semaphore::MAX_PERMITS)).unwrap_or(u32::MAX);
         Self {
             bytes: Arc::new(Semaphore::new(most as usize)),
@@ -34,13 +34,13 @@ impl Budget {
     }
 
     /// So many bytes, or all there are where that is fewer; `None`: not now.
-    pub(crate) fn try_take(&self, len: usize) -> Option<Share> {
+    pub fn try_take(&self, len: usize) -> Option<Share> {
         let taken = Arc::clone(&self.bytes).try_acquire_many_owned(self.within(len));
         taken.ok().map(Share)
     }
 
     /// As [`Budget::try_take`], in turn; `None`: not in time.
-    pub(crate) async fn take(&self, len: usize, until: Instant) -> Option<Share> {
+    pub async fn take(&self, len: usize, until: Instant) -> Option<Share> {
         if let Some(share) = self.try_take(len) {
             return Some(share);
         }
@@ -50,7 +50,7 @@ impl Budget {
     }
 
     /// Makes a share longer, waiting for it in turn. Whether it did.
-    pub(crate) async fn grow(&self, share: &mut Option<Share>, by: usize, until: Instant) -> bool {
+    pub async fn grow(&self, share: &mut Option<Share>, by: usize, until: Instant) -> bool {
         // Who has all that there is has enough.
         let held = share.as_ref().map_or(0, Share::len);
         let by = by.min((self.most as usize).saturating_sub(held));
@@ -68,12 +68,12 @@ impl Budget {
     }
 
     /// How many wait for bytes that others hold.
-    pub(crate) fn waiting(&self) -> usize {
+    pub fn waiting(&self) -> usize {
         self.waiting.load(Relaxed)
     }
 
     /// Bytes that are held.
-    pub(crate) fn held(&self) -> usize {
+    pub fn held(&self) -> usize {
         (self.most as usize).saturating_sub(self.bytes.available_permits())
     }
 
@@ -83,12 +83,12 @@ impl Budget {
 }
 
 impl Share {
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.0.num_permits()
     }
 
     /// Gives back what is held beyond `len`.
-    pub(crate) fn shrink_to(&mut self, len: usize) {
+    pub fn shrink_to(&mut self, len: usize) {
         drop(self.0.split(self.len().saturating_sub(len)));
     }
 }

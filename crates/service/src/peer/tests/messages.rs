@@ -9,8 +9,8 @@ use ringwood_wire::{Question, Reader, Writer};
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::peers::stream::{self, Standing};
-use crate::peers::{Broken, join_call};
+use crate::peer::stream::{self, Standing};
+use crate::peer::{Broken, join_call};
 
 type Told = (NodeId, Kind, Vec<u8>);
 

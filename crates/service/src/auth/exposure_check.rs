@@ -26,7 +26,7 @@ impl OpenPort {
     ///
     /// # Errors
     /// The port.
-    pub(crate) fn check(self, asks: bool, insecure: bool) -> Result<(), Self> {
+    pub fn check(self, asks: bool, insecure: bool) -> Result<(), Self> {
         let (Self::Clients(address) | Self::Peers(address)) = self;
         match asks || insecure || address.ip().is_loopback() {
             true => Ok(()),
@@ -35,7 +35,7 @@ impl OpenPort {
     }
 
     /// Warns of a port that is open only because somebody said that it may be.
-    pub(crate) fn warn(self, asks: bool) {
+    pub fn warn(self, asks: bool) {
         match self.check(asks, false) {
             Ok(()) => {}
             Err(Self::Clients(address)) => tracing::warn!(

@@ -10,7 +10,7 @@
 //!
 //! # Invariants
 //! - `ring-3`: what a coordinator has asked for is done also when its client is gone, or has its answer, as far as
-//!   there is room for that: [`Limits::behind_bytes`](crate::Limits::behind_bytes).
+//!   there is room for that: [`Limits::behind_bytes`](crate::admission::Limits::behind_bytes).
 
 mod drive;
 
@@ -23,11 +23,11 @@ use ringwood_protocol::coordinator::Failure;
 use ringwood_types::NodeId;
 use tokio::time::{Instant, sleep};
 
-use crate::budget::Budget;
-use crate::config::Limits;
-use crate::disk_threads::{DiskThreads, Unfinished};
-use crate::metrics::Page;
-use crate::peers::Peers;
+use crate::admission::Budget;
+use crate::admission::Limits;
+use crate::peer::Peers;
+use crate::runtime::disk_threads::{DiskThreads, Unfinished};
+use crate::telemetry::Page;
 
 /// How long a node is asked last that let a request wait.
 const SLOW_FOR: Duration = Duration::from_secs(5);
@@ -37,7 +37,7 @@ pub struct Ring {
     node: Node,
     /// None: nobody can be asked yet.
     peers: OnceLock<Arc<Peers>>,
-    pub(crate) disk: DiskThreads,
+    pub disk: DiskThreads,
     /// What goes on behind answers.
     behind: Budget,
     /// Where coordinators' time begins.
@@ -45,7 +45,7 @@ pub struct Ring {
 }
 
 impl Ring {
-    pub(crate) fn new(node: Node, limits: &Limits) -> Self {
+    pub fn new(node: Node, limits: &Limits) -> Self {
         Self {
             node,
             peers: OnceLock::new(),
@@ -119,7 +119,7 @@ impl Ring {
         })
     }
 
-    pub(crate) fn render(&self, page: &mut Page) {
+    pub fn render(&self, page: &mut Page) {
         if let (Some(peers), Some(view)) = (self.peers.get(), self.node.view()) {
             peers.render(&view, page);
         }

@@ -7,10 +7,10 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
-use crate::counted::Counted;
+use crate::admission::Counted;
 
 /// The threads that wait for the disk.
-pub(crate) struct DiskThreads {
+pub struct DiskThreads {
     places: Arc<Semaphore>,
     queued: AtomicUsize,
     queue: usize,
@@ -18,7 +18,7 @@ pub(crate) struct DiskThreads {
 
 /// Why what was to be done was not, or is not yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unfinished {
+pub enum Unfinished {
     /// It was not begun: too many wait.
     Queue,
     /// It was not begun in time.
@@ -31,7 +31,7 @@ pub(crate) enum Unfinished {
 
 impl DiskThreads {
     /// So many at once, and so many that may wait for them.
-    pub(crate) fn new(places: usize, queue: usize) -> Self {
+    pub fn new(places: usize, queue: usize) -> Self {
         Self {
             places: Arc::new(Semaphore::new(places)),
             queued: AtomicUsize::new(0),
@@ -43,7 +43,7 @@ impl DiskThreads {
     ///
     /// # Errors
     /// [`Unfinished`].
-    pub(crate) async fn run<T: Send + 'static>(
+    pub async fn run<T: Send + 'static>(
         &self,
         until: Instant,
         work: impl FnOnce() -> T + Send + 'static,
@@ -66,7 +66,7 @@ impl DiskThreads {
     }
 
     /// How many are at it, or wait for that.
-    pub(crate) fn queued(&self) -> usize {
+    pub fn queued(&self) -> usize {
         self.queued.load(Relaxed)
     }
 }

@@ -25,7 +25,7 @@ use ringwood_types::NodeId;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::peers::Peers;
+use crate::peer::Peers;
 
 pub use join::{JoinError, Joining, MemberConfig};
 
@@ -75,7 +75,7 @@ impl Member {
     }
 
     /// Hands a node, which may be this one, what was kept for it. Whether it took that.
-    pub(crate) async fn hand_over(&self, to: NodeId, hints: HandOver, until: Instant) -> bool {
+    pub async fn hand_over(&self, to: NodeId, hints: HandOver, until: Instant) -> bool {
         let taken = match to == self.node.identity().node {
             true => host::take_over(&self.node, &self.mail, hints).await,
             false => self.peers.ask(to, &hints, until).await.ok(),
@@ -84,7 +84,7 @@ impl Member {
     }
 
     /// This moment, as its cluster counts time.
-    pub(crate) fn time(&self) -> Time {
+    pub fn time(&self) -> Time {
         Time::ZERO.after(self.began.elapsed())
     }
 

@@ -20,7 +20,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::peers::Peers;
+use crate::peer::Peers;
 
 /// How long another node's answer is waited for.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);

@@ -3,10 +3,10 @@
 use ringwood_lsm::{KeyspaceStatistics, LATENCY_BOUNDS_US, Latency, Statistics};
 use ringwood_node::{Node, NodeStatistics};
 
-use crate::metrics::{Page, seconds};
+use super::page::{Page, seconds};
 
 /// Writes what the node and its engine count.
-pub(crate) fn render(node: &Node, page: &mut Page) {
+pub fn render(node: &Node, page: &mut Page) {
     render_node(&node.statistics(), page);
     page.family(
         "ringwood_quorum_failures_total",

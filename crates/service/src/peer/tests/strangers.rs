@@ -5,8 +5,8 @@ use ringwood_wire::handshake::{Handshake, Message, PAYLOAD_LEN_MAX, TIMEOUT};
 
 use super::messages::{question, shaken};
 use super::*;
-use crate::peers::listen::STRANGERS_MAX;
-use crate::peers::{Broken, stream};
+use crate::peer::listen::STRANGERS_MAX;
+use crate::peer::{Broken, stream};
 
 fn framed(message: &Message) -> Vec<u8> {
     let mut bytes = Vec::new();

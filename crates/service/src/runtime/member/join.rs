@@ -21,9 +21,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Member;
 use super::host::{Host, Learner, Mail, Waiting};
 use super::owner::Asked;
-use crate::open_port::OpenPort;
-use crate::peers::{Broken, PeerConfig, PeerListener, Peers, join_call, node_at};
-use crate::ring::Ring;
+use crate::auth::OpenPort;
+use crate::peer::{Broken, PeerConfig, PeerListener, Peers, join_call, node_at};
+use crate::runtime::replication::Ring;
 
 /// How long members are asked, while none of them can say yes or no.
 const ASK_FOR: Duration = Duration::from_secs(60);

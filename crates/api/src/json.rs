@@ -1,0 +1,5 @@
+//! JSON request and response bodies.
+
+mod node;
+
+pub use node::NodeState;

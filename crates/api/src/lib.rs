@@ -1,0 +1,3 @@
+//! The public contract of a Ringwood server: error codes and JSON bodies.
+
+pub mod json;

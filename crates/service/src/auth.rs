@@ -1,0 +1,5 @@
+//! Authentication of clients.
+
+mod exposure_check;
+
+pub use exposure_check::OpenPort;

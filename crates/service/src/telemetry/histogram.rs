@@ -1,0 +1,85 @@
+//! A latency histogram with power-of-two buckets, updated with atomic additions.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use super::page::{Page, seconds};
+
+/// Bucket `i` holds what took at most 2^(i + FIRST) microseconds; the last one the rest.
+const BUCKETS: usize = 22;
+const FIRST_BUCKET_LOG2_US: u32 = 3;
+
+/// How long things took.
+#[derive(Debug, Default)]
+pub struct Histogram {
+    buckets: [AtomicU64; BUCKETS],
+    us: AtomicU64,
+}
+
+impl Histogram {
+    /// Records one duration.
+    pub fn add(&self, took: Duration) {
+        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        self.buckets[bucket(us)].fetch_add(1, Relaxed);
+        self.us.fetch_add(us, Relaxed);
+    }
+
+    /// Writes the sum of `parts` as samples of the metric begun last, unless nothing was counted.
+    pub fn render(parts: &[&Self], labels: &str, page: &mut Page) {
+        let mut total = 0;
+        let counts: Vec<u64> = (0..BUCKETS)
+            .map(|at| parts.iter().map(|one| one.buckets[at].load(Relaxed)).sum())
+            .collect();
+        if counts.iter().all(|&count| count == 0) {
+            return;
+        }
+        for (at, count) in counts.into_iter().enumerate() {
+            total += count;
+            let bound = if at + 1 == BUCKETS {
+                "+Inf".to_owned()
+            } else {
+                seconds(bound_us(at))
+            };
+            page.sample("_bucket", &format!("{labels},le=\"{bound}\""), total);
+        }
+        let us = parts.iter().map(|one| one.us.load(Relaxed)).sum();
+        page.sample("_sum", labels, seconds(us));
+        page.sample("_count", labels, total);
+    }
+}
+
+fn bound_us(bucket: usize) -> u64 {
+    1 << (bucket + FIRST_BUCKET_LOG2_US as usize)
+}
+
+/// The first bucket whose bound is not below `us`.
+fn bucket(us: u64) -> usize {
+    let log2_up = u64::BITS - us.saturating_sub(1).leading_zeros();
+    (log2_up.saturating_sub(FIRST_BUCKET_LOG2_US) as usize).min(BUCKETS - 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buckets_hold_what_their_bounds_say() {
+        for us in [
+            0,
+            1,
+            7,
+            8,
+            9,
+            16,
+            17,
+            1000,
+            1 << 23,
+            (1 << 23) + 1,
+            u64::MAX,
+        ] {
+            let at = bucket(us);
+            assert!(at == BUCKETS - 1 || us <= bound_us(at), "{us}");
+            assert!(at == 0 || us > bound_us(at - 1), "{us}");
+        }
+    }
+}
