@@ -11,7 +11,6 @@ mod batch;
 mod problem;
 mod servers;
 mod shapes;
-mod target;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -28,7 +27,6 @@ use ureq::{Agent, Body, SendBody};
 pub(crate) use batch::len_in_batch;
 pub(crate) use problem::ClientError;
 pub(crate) use shapes::{Item, Limits, Page, PutOptions, Range, Siblings, Value};
-pub(crate) use target::{TOKEN_FILE, Target};
 
 use servers::Servers;
 
@@ -98,18 +96,6 @@ fn agent(timeout: Option<Duration>, authorization: Option<&HeaderValue>) -> Agen
     config.into()
 }
 
-impl Target {
-    /// A client for it. Connects when it has to.
-    ///
-    /// # Errors
-    /// [`ClientError::BadUrl`], [`ClientError::BadToken`].
-    pub(crate) fn client(&self) -> Result<Client> {
-        let authorization = self.tokens()?.map(|tokens| tokens.authorization());
-        let namespace = self.namespace().to_owned();
-        Ok(Client::new(self.bases()?, authorization, namespace))
-    }
-}
-
 impl Client {
     /// Of the default namespace of the server at `base`, `http://host:port`, which wants no token.
     pub(crate) fn of(base: String) -> Self {
@@ -117,7 +103,11 @@ impl Client {
     }
 
     /// Of servers, `http://host:port` each. Connects when it has to.
-    fn new(servers: Vec<String>, authorization: Option<HeaderValue>, namespace: String) -> Self {
+    pub(crate) fn new(
+        servers: Vec<String>,
+        authorization: Option<HeaderValue>,
+        namespace: String,
+    ) -> Self {
         let timeout = match servers.len() {
             1 => REQUEST_TIMEOUT,
             _ => TURN_TIMEOUT,

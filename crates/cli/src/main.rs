@@ -13,39 +13,25 @@
 // These panic where nobody listens; `output` does not.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
-mod bench;
 mod client;
-mod cluster;
+mod commands;
 mod config;
-mod consent;
-mod counters;
-mod demo;
-mod directory;
-mod help;
-mod human;
 mod interrupt;
-mod kv;
 mod memory;
-mod namespaces;
 mod outcome;
-mod output;
-mod repl;
-mod serve;
-mod status;
-mod terminal;
-mod token_file;
-mod transfer;
-mod units;
+mod ui;
 
 use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::client::{ClientError, Target};
+use crate::client::ClientError;
 use crate::config::ConfigError;
+use crate::config::target::Target;
 use crate::outcome::{Outcome, UsageError, is_closed_pipe};
-use crate::output::Format;
+use crate::ui::help;
+use crate::ui::output::{self, Format};
 
 #[derive(Parser)]
 #[command(
@@ -87,60 +73,60 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Run one node on this machine, to try things out.
-    Dev(serve::Dev),
+    Dev(commands::serve::Dev),
     /// Run a node as its configuration says.
-    Serve(serve::Serve),
+    Serve(commands::serve::Serve),
     /// Run a whole cluster on this machine, and do to it what happens to clusters.
-    Demo(demo::Demo),
+    Demo(commands::demo::Demo),
     /// Set a key.
-    Put(kv::Put),
+    Put(commands::kv::Put),
     /// Print the value of a key.
-    Get(kv::Get),
+    Get(commands::kv::Get),
     /// Remove keys.
-    Delete(kv::Delete),
+    Delete(commands::kv::Delete),
     /// List a range of keys, in order.
-    Scan(kv::Scan),
+    Scan(commands::kv::Scan),
     /// Do many puts, gets and deletes, read as JSON.
-    Batch(kv::Batch),
+    Batch(commands::kv::Batch),
     /// Read counters, and count.
     #[command(subcommand)]
-    Counter(counters::Counter),
+    Counter(commands::counters::Counter),
     /// Read sets, and change what is in them.
     #[command(subcommand)]
-    Set(counters::Set),
+    Set(commands::counters::Set),
     /// List, make, change and drop namespaces.
     #[command(subcommand)]
-    Namespace(namespaces::Namespace),
+    Namespace(commands::namespaces::Namespace),
     /// Bring data in: a directory tree, or lines of JSON.
     #[command(subcommand)]
-    Import(transfer::Import),
+    Import(commands::import_export::Import),
     /// Take data out: as a directory tree, or as lines of JSON.
     #[command(subcommand)]
-    Export(transfer::Export),
+    Export(commands::import_export::Export),
     /// Show how a server is doing.
-    Status(status::Status),
+    Status(commands::status::Status),
     /// Look at a cluster, and change it.
     #[command(subcommand)]
-    Cluster(cluster::Cluster),
+    Cluster(commands::cluster::Cluster),
     /// Type commands at a prompt, with completion and history.
-    Repl(repl::Repl),
+    Repl(commands::repl::Repl),
     /// Check every checksum of a data directory.
-    Verify(directory::Verify),
+    Verify(commands::offline::Verify),
     /// Save what is intact in a damaged data directory, and list what is not.
-    Repair(directory::Repair),
+    Repair(commands::offline::Repair),
     /// Take the time of a data directory back, after a wrong clock was believed.
-    ResetClock(directory::ResetClock),
+    ResetClock(commands::offline::ResetClock),
     /// Make a node the first of a new cluster, where too many disks of the old one are lost.
-    Recover(directory::Recover),
+    Recover(commands::offline::Recover),
     /// Say that a copied data directory of a cluster's node has all that the node had.
-    Vouch(directory::Vouch),
+    Vouch(commands::offline::Vouch),
     /// Copy a data directory, by links, in no time.
-    Checkpoint(directory::Checkpoint),
+    Checkpoint(commands::offline::Checkpoint),
     /// Measure a server with one of the YCSB mixes.
-    Bench(bench::Bench),
+    Bench(commands::bench::Bench),
     /// Look at the configuration.
     #[command(subcommand)]
-    Config(config::Command),
+    Config(commands::config::Command),
     /// Print a completion script for a shell.
     Completions {
         /// The shell.

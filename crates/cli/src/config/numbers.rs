@@ -4,7 +4,7 @@
 use std::fmt;
 
 use super::raw::Raw;
-use crate::units::{ByteRate, Bytes, Span};
+use crate::config::units::{ByteRate, Bytes, Span};
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;

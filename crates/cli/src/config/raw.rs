@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use ringwood_server::object;
 use serde::{Deserialize, Serialize};
 
-use crate::units::{ByteRate, Bytes, Maybe, Names, Span};
+use crate::config::units::{ByteRate, Bytes, Maybe, Names, Span};
 
 /// What stands in a configuration file. The defaults are here.
 #[derive(Debug, Serialize, Deserialize)]

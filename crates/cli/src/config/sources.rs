@@ -8,10 +8,10 @@ use figment::providers::{Env, Format as _, Serialized, Toml};
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
 
+use super::error::{ConfigError, explain};
 use super::keys::{PREFIX, keys};
-use super::mistake::{ConfigError, explain};
 use super::raw::Raw;
-use crate::units::Bytes;
+use crate::config::units::Bytes;
 
 /// Variables of this prefix that are about clients, or name the file itself.
 const NOT_OURS: &[&str] = &[

@@ -1,0 +1,168 @@
+//! The nodes of a cluster, as the page shows them: one line for all, and one for each.
+
+use std::time::Duration;
+
+use crate::ui::human;
+use crate::ui::terminal::{Line, Style};
+
+use super::items::{LABEL, plural};
+use super::reading::{Cluster, Member, Progress, Reading};
+
+/// Nodes that have a line; those that need attention come first.
+const NODES_SHOWN: usize = 16;
+/// The state in words that has nothing bad to tell.
+const HEALTHY: &str = "healthy";
+
+/// Nothing where there is no cluster.
+pub(super) fn lines(now: &Reading, width: usize) -> Vec<Line> {
+    let mut members: Vec<&Member> = now.members.iter().collect();
+    members.retain(|member| member.state != "removed");
+    if members.is_empty() {
+        return Vec::new();
+    }
+    members.sort_by_key(|member| (is_well(member), &member.name));
+    let about = Line::new()
+        .with(Style::Bold, format!("{:<LABEL$}", "cluster"))
+        .then(summary(&now.cluster, &members));
+    let mut lines = vec![Line::new(), about.fitted(width)];
+    lines.extend(work(&now.cluster, members.len()).map(|line| line.fitted(width)));
+    lines.extend(
+        now.cluster
+            .progress
+            .iter()
+            .map(|one| copying(one).fitted(width)),
+    );
+    let shown = &members[..members.len().min(NODES_SHOWN)];
+    let columns = columns(shown);
+    let rows = shown.iter().map(|member| row(now, member, &columns));
+    lines.extend(rows.map(|line| line.fitted(width)));
+    if shown.len() < members.len() {
+        let more = members.len() - shown.len();
+        lines.push(Line::new().with(Style::Dim, format!("  and {more} more")));
+    }
+    lines
+}
+
+fn is_well(member: &Member) -> bool {
+    member.state == HEALTHY && !member.leaving && member.trouble.is_none()
+}
+
+/// How many there are and how many are well.
+fn summary(cluster: &Cluster, members: &[&Member]) -> Line {
+    let (all, well) = (
+        members.len(),
+        members.iter().filter(|one| is_well(one)).count(),
+    );
+    let nodes = plural(all as u64, "node");
+    let line = match well == all {
+        true => Line::new().with(Style::Good, format!("{all} {nodes}, all healthy")),
+        false => Line::new().with(Style::Bad, format!("{well} of {all} {nodes} are healthy")),
+    };
+    let short = match cluster.partitions_under_replicated {
+        0 => Line::new().with(Style::Plain, format!(", {} replicas", cluster.replicas)),
+        short => Line::new().with(
+            Style::Warning,
+            format!(
+                ", {} of {} partitions have fewer than {} replicas",
+                human::count(short),
+                human::count(cluster.partitions),
+                cluster.replicas
+            ),
+        ),
+    };
+    line.then(short)
+}
+
+/// What is being done, if anything is to be said of that.
+fn work(cluster: &Cluster, nodes: usize) -> Option<Line> {
+    let span = |seconds| human::span(Duration::from_secs(seconds));
+    let waits = cluster
+        .hint_age_seconds
+        .filter(|&age| age > 0)
+        .map(|age| format!(" for {}", span(age)));
+    let hints = format!("hints waiting{}", waits.unwrap_or_default());
+    let counts = [
+        (cluster.moves, "to move"),
+        (cluster.rebuilding, "rebuilding"),
+        (cluster.hints_waiting, &hints),
+    ];
+    let counts = counts
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, what)| format!("{} {what}", human::count(*count)));
+    let repaired = cluster
+        .repair_age_seconds
+        .filter(|_| nodes > 1)
+        .map(|age| format!("oldest repair {} ago", span(age)));
+    let all: Vec<_> = counts.chain(repaired).collect();
+    (!all.is_empty())
+        .then(|| Line::new().with(Style::Plain, format!("{:LABEL$}{}", "", all.join(", "))))
+}
+
+fn copying(progress: &Progress) -> Line {
+    let rate = human::bytes(progress.bytes_per_second);
+    let left = progress
+        .bytes_left
+        .zip(progress.seconds_left)
+        .map(|(bytes, seconds)| {
+            let time = human::span(Duration::from_secs(seconds));
+            format!(", about {} and {time} left", human::bytes(bytes))
+        });
+    let left = left.unwrap_or_default();
+    Line::new().with(Style::Plain, format!("{:LABEL$}copying {rate}/s{left}", ""))
+}
+
+/// Columns of name, state and zone.
+fn columns(members: &[&Member]) -> [usize; 3] {
+    let widest = |text: fn(&Member) -> String| {
+        let widths = members.iter().map(|member| text(member).chars().count());
+        widths.max().unwrap_or(0) + 2
+    };
+    let name = widest(|member| member.name.clone());
+    let zone = widest(|member| member.zone.clone());
+    [
+        name.max(LABEL - 2),
+        widest(state),
+        if zone > 2 { zone } else { 0 },
+    ]
+}
+
+fn state(member: &Member) -> String {
+    let state = member.state.replace('_', " ");
+    match member.leaving && member.state == HEALTHY {
+        _ if member.trouble.is_some() => "in trouble".to_owned(),
+        true => "leaving".to_owned(),
+        false => state,
+    }
+}
+
+fn row(now: &Reading, member: &Member, columns: &[usize; 3]) -> Line {
+    let [name, of_state, zone] = *columns;
+    let style = match &*state(member) {
+        HEALTHY => Style::Good,
+        "leaving" | "suspicious" => Style::Warning,
+        _ => Style::Bad,
+    };
+    let held = format!(
+        "{:>6} {:<12}",
+        human::count(member.partitions),
+        plural(member.partitions, "partition")
+    );
+    let votes = if member.votes { "votes" } else { "" };
+    let since = member.since.map(|since| {
+        let lasted = Duration::from_millis(now.unix_ms.saturating_sub(since));
+        format!("for {}", human::span(lasted))
+    });
+    let why = match is_well(member) {
+        true => String::new(),
+        false => format!(": {}", member.trouble.as_ref().unwrap_or(&member.why)),
+    };
+    Line::new()
+        .with(Style::Plain, format!("  {:<name$}", member.name))
+        .with(style, format!("{:<of_state$}", state(member)))
+        .with(
+            Style::Plain,
+            format!("{:<zone$}{held}{votes:<7}", member.zone),
+        )
+        .with(Style::Dim, since.unwrap_or_default() + &why)
+}

@@ -1,0 +1,10 @@
+//! Terminal input and output that all commands share.
+//!
+//! `output` prints results and diagnostics, `human` formats numbers, `terminal` lays out styled
+//! lines, `confirm` prompts before irreversible actions, and `help` arranges `--help`.
+
+pub(crate) mod confirm;
+pub(crate) mod help;
+pub(crate) mod human;
+pub(crate) mod output;
+pub(crate) mod terminal;

@@ -1,0 +1,569 @@
+//! Three processes that are one store, one of which is killed, as a person would have it.
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use crate::support::{Server, place_in_log, ringwood, run, spoil};
+use serde_json::{Value, json};
+
+/// Long enough for anything here, on a machine that has much else to do.
+const PATIENCE: Duration = Duration::from_secs(90);
+
+/// An address that nobody has at the moment.
+fn free_address() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.local_addr().unwrap().to_string()
+}
+
+fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !is_so() {
+        assert!(begun.elapsed() < PATIENCE, "it takes too long until {what}");
+        sleep(Duration::from_millis(50));
+    }
+}
+
+/// A node, which joins who is asked at an address; and where others can ask it.
+fn start(directory: &Path, name: &str, join: Option<&str>) -> (Server, String) {
+    let peers = free_address();
+    let mut arguments = vec!["--name", name, "--peer-listen", &peers];
+    if let Some(join) = join {
+        arguments.extend(["--join", join]);
+    }
+    let node = Server::start_with(&directory.join(name), &arguments);
+    (node, peers)
+}
+
+fn summary(node: &Server) -> Value {
+    let status = node.run(&["-o", "json", "status"]);
+    match status.code {
+        0 => status.json()["cluster"].clone(),
+        _ => Value::Null,
+    }
+}
+
+/// One of a node's `ringwood_cluster_…`.
+fn metric(node: &Server, name: &str) -> f64 {
+    let status = node.run(&["-o", "json", "status"]).json();
+    let value = status["metrics"][format!("ringwood_cluster_{name}")].as_f64();
+    value.unwrap_or_else(|| panic!("there is no {name}: {status}"))
+}
+
+/// The names of the nodes of which a node says that.
+fn those(node: &Server, field: &str) -> Vec<String> {
+    let status = node.run(&["-o", "json", "status"]).json();
+    let members = status["members"].as_array().into_iter().flatten();
+    let those = members.filter(|one| one[field] == true);
+    those
+        .map(|one| one["name"].as_str().unwrap().to_owned())
+        .collect()
+}
+
+#[test]
+fn three_processes_are_one_store_that_outlives_one_of_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let start = |name, join| start(directory.path(), name, join);
+    let (first, peers) = start("n1", None);
+    let join = Some(&*peers);
+    assert_eq!(metric(&first, "partitions_under_replicated"), 256.0);
+    let epoch = metric(&first, "epoch");
+    let mut nodes = [first, start("n2", join).0, start("n3", join).0];
+    wait_until("all have three replicas", || {
+        let now = summary(&nodes[0]);
+        now["partitions_under_replicated"] == 0 && now["moves"] == 0
+    });
+    assert_eq!(metric(&nodes[0], "partitions_under_replicated"), 0.0);
+    assert!(metric(&nodes[0], "epoch") > epoch);
+    wait_until("all vote", || those(&nodes[0], "votes").len() == 3);
+    for (replicas, status) in [(1, 422), (3, 201)] {
+        let body = json!({ "name": "pets", "policy": { "replicas": replicas } });
+        let made = ureq::post(format!("{}/v1/namespaces", nodes[0].url));
+        let made = made
+            .config()
+            .proxy(None)
+            .http_status_as_error(false)
+            .build();
+        assert_eq!(made.send(body.to_string()).unwrap().status(), status);
+    }
+    let put = |node: &Server, key: &str| {
+        let put = node.run(&["put", key, key]);
+        assert_eq!(put.code, 0, "{put:?}");
+    };
+    let has = |node: &Server, key: &str| {
+        let got = node.run(&["get", key]);
+        assert_eq!((got.code, &*got.out), (0, key), "{got:?}");
+    };
+    let names: Vec<String> = (0..12).map(|number| format!("key/{number}")).collect();
+    for (at, name) in names.iter().enumerate().take(6) {
+        put(&nodes[at % 3], name);
+        has(&nodes[(at + 1) % 3], name);
+    }
+
+    nodes[2].kill();
+    for (at, name) in names.iter().enumerate().skip(6) {
+        put(&nodes[at % 2], name);
+    }
+    names.iter().for_each(|name| has(&nodes[0], name));
+    let hints = |node: &Server| summary(node)["hints_waiting"].as_u64().unwrap();
+    wait_until("what it misses is kept for it", || hints(&nodes[0]) == 6);
+    assert!(metric(&nodes[0], "hints_waiting") > 0.0);
+    assert!(metric(&nodes[0], "hint_bytes") > 0.0);
+    // Whoever names several servers notices nothing.
+    let urls = format!("{},{}", nodes[2].url, nodes[1].url);
+    let got = run(&mut crate::support::ringwood(&[
+        "get", "key/0", "--url", &urls,
+    ]));
+    assert_eq!((got.code, &*got.out), (0, "key/0"), "{got:?}");
+
+    nodes[2].restart();
+    wait_until("it has all of that", || hints(&nodes[2]) == 0);
+    wait_until("the metric says so too", || {
+        metric(&nodes[0], "hints_waiting") == 0.0
+    });
+    names.iter().for_each(|name| has(&nodes[2], name));
+    assert_eq!(holders(&nodes[2], "key/0"), ["n1", "n2", "n3"]);
+
+    // Whoever goes has handed over all it had when the command says so, and may lose its disk.
+    let (joining, _) = start("n4", join);
+    let itself = nodes[0].run(&["cluster", "leave", "n1", "--wait"]);
+    assert_eq!(itself.code, 2, "{itself:?}");
+    assert!(itself.err.contains("ask another"), "{itself:?}");
+    let left = joining.run(&["cluster", "leave", "n1", "--wait"]);
+    assert_eq!(left.code, 0, "{left:?}");
+    let members = joining.run(&["-o", "json", "status"]).json()["members"].take();
+    let members = members.as_array().unwrap();
+    let first = members.iter().find(|one| one["name"] == "n1").unwrap();
+    assert_eq!(first["state"], "removed", "{first}");
+    assert!(those(&joining, "leaving").is_empty(), "it has left");
+    wait_until("the others vote", || {
+        those(&joining, "votes") == ["n2", "n3", "n4"]
+    });
+    nodes[0].kill();
+    for name in &names {
+        assert_eq!(holders(&joining, name), ["n2", "n3", "n4"]);
+        has(&joining, name);
+    }
+}
+
+#[test]
+fn moves_are_planned_watched_and_called_off() {
+    let directory = tempfile::tempdir().unwrap();
+    let (first, peers) = start(directory.path(), "n1", None);
+    let must = |node: &Server, words: &str| {
+        let ran = node.run(&words.split(' ').collect::<Vec<_>>());
+        assert_eq!(ran.code, 0, "{ran:?}");
+        ran
+    };
+    let refuses = |node: &Server, words: &str, code: &str| {
+        let ran = node.run(&words.split(' ').collect::<Vec<_>>());
+        assert!(
+            ran.code != 0 && format!("{ran:?}").contains(code),
+            "{ran:?}"
+        );
+    };
+    must(
+        &first,
+        "bench c --records 2000 --value-len 20000 --operations 1 --keep",
+    );
+    must(
+        &first,
+        "namespace create registers --conflicts lww-register",
+    );
+    must(
+        &first,
+        "cluster settings --replicas=1 --streaming-throughput=1MB/s",
+    );
+    let flags = format!(
+        "--name n2 --zone b --weight 300 --peer-listen {} --join {peers}",
+        free_address()
+    );
+    let second = Server::start_with(
+        &directory.path().join("n2"),
+        &flags.split(' ').collect::<Vec<_>>(),
+    );
+    let member = || must(&first, "-o json status").json()["members"][1].take();
+    wait_until("it knows its cluster", || summary(&second)["replicas"] == 1);
+    refuses(&second, "-o json cluster apply", "PLAN_MISSING");
+    refuses(&second, "-o json cluster remove n1", "NODE_LIVES");
+    let plan = must(&second, "-o json cluster plan").json();
+    assert!(
+        plan["seconds"].as_u64() > Some(10),
+        "it holds nothing, and knows: {plan}"
+    );
+    must(&second, "cluster apply");
+    wait_until("it is copying", || {
+        summary(&second)["progress"]["seconds_left"].as_u64() > Some(5)
+    });
+    must(&second, "cluster cancel --wait");
+    refuses(&second, "-o json cluster apply", "RING_CHANGED");
+    let mut leaves = second
+        .command(&["cluster", "leave", "n1", "--wait"])
+        .spawn()
+        .unwrap();
+    wait_until("it hands over", || summary(&second)["progress"].is_object());
+    must(&second, "cluster stay n1");
+    assert!(!leaves.wait().unwrap().success(), "it has not left");
+    assert!(member()["partitions"].as_u64() < Some(192), "{}", member());
+    must(&first, "cluster settings --streaming-throughput=50MB/s");
+    must(&first, "cluster rebalance --wait");
+    assert_eq!(
+        (&member()["zone"], &member()["partitions"]),
+        (&"b".into(), &192.into())
+    );
+}
+
+#[test]
+fn what_two_disks_held_is_given_up_with_a_person_s_word_and_the_rest_goes_on() {
+    let directory = tempfile::tempdir().unwrap();
+    let start = |name, join| start(directory.path(), name, join);
+    let (first, peers) = start("n1", None);
+    let join = Some(&*peers);
+    let mut nodes = vec![first];
+    nodes.extend(["n2", "n3", "n4", "n5"].map(|name| start(name, join).0));
+    let times = [
+        "--gossip-interval=0.2",
+        "--suspicion-threshold=1",
+        "--down-threshold=3",
+    ];
+    let set = nodes[0].run(&[&["cluster", "settings"][..], &times].concat());
+    assert_eq!(set.code, 0, "{set:?}");
+    let is_whole = |node: &Server| {
+        let now = summary(node);
+        now["partitions_under_replicated"] == 0 && now["moves"] == 0 && now["rebuilding"] == 0
+    };
+    let even = nodes[0].run(&["cluster", "rebalance", "--wait"]);
+    assert_eq!(even.code, 0, "{even:?}");
+    wait_until("all partitions have three replicas", || is_whole(&nodes[0]));
+    let names: Vec<String> = (0..40).map(|number| format!("key/{number}")).collect();
+    for name in &names {
+        let put = nodes[0].run(&["put", name, name]);
+        assert_eq!(put.code, 0, "{put:?}");
+        // Of three disks, one at least is of those that stay.
+        assert_eq!(holders(&nodes[0], name).len(), 3);
+    }
+
+    // One comes back with an empty disk, the other never.
+    for node in &mut nodes[3..] {
+        node.kill();
+    }
+    for name in ["n4", "n5"] {
+        std::fs::remove_dir_all(directory.path().join(name)).unwrap();
+    }
+    nodes[3].restart();
+    wait_until("the other can be removed", || {
+        nodes[0].run(&["cluster", "remove", "n5"]).code == 0
+    });
+    wait_until("some partitions are stuck", || {
+        summary(&nodes[0])["partitions_stuck"].as_u64() > Some(0)
+    });
+    let told = nodes[0].run(&["status"]);
+    assert!(told.out.contains("accept-loss"), "{told:?}");
+    let asked = nodes[0].run(&["cluster", "accept-loss"]);
+    assert_eq!(asked.code, 2, "{asked:?}");
+    assert!(asked.err.contains("acknowledged writes"), "{asked:?}");
+    let accepted = nodes[0].run(&["cluster", "accept-loss", "--yes"]);
+    assert_eq!(accepted.code, 0, "{accepted:?}");
+    wait_until("all is whole again", || is_whole(&nodes[0]));
+    for name in &names {
+        let got = nodes[3].run(&["get", name]);
+        assert_eq!((got.code, &*got.out), (0, &**name), "{got:?}");
+    }
+}
+
+#[test]
+fn the_last_disk_of_a_lost_cluster_is_the_first_of_another() {
+    let directory = tempfile::tempdir().unwrap();
+    let start = |name, join| start(directory.path(), name, join);
+    let (first, peers) = start("n1", None);
+    let (second, to_second) = start("n2", Some(&peers));
+    let (third, _) = start("n3", Some(&peers));
+    wait_until("all have three replicas", || {
+        let now = summary(&first);
+        now["partitions_under_replicated"] == 0 && now["moves"] == 0
+    });
+    let names: Vec<String> = (0..20).map(|number| format!("key/{number}")).collect();
+    for name in &names {
+        let put = first.run(&["put", name, name]);
+        assert_eq!(put.code, 0, "{put:?}");
+        assert_eq!(holders(&first, name), ["n1", "n2", "n3"]);
+    }
+    let lost = summary(&second)["cluster"].clone();
+    let data_dir = directory.path().join("n2");
+    let recover = |data_dir: &Path, more: &[&str]| {
+        let data_dir = data_dir.to_str().unwrap();
+        run(&mut crate::support::ringwood(
+            &[&["-o", "json", "recover", "--data-dir", data_dir], more].concat(),
+        ))
+    };
+    let in_use = recover(&data_dir, &["--yes"]);
+    assert_eq!(in_use.code, 1, "{in_use:?}");
+
+    let mut second = second;
+    second.kill();
+    drop((first, third));
+    for name in ["n1", "n3"] {
+        std::fs::remove_dir_all(directory.path().join(name)).unwrap();
+    }
+    let asked = recover(&data_dir, &[]);
+    assert_eq!(asked.code, 2, "{asked:?}");
+    assert!(asked.err.contains("256 of 256 partitions"), "{asked:?}");
+    assert!(asked.err.contains("n1, n3"), "{asked:?}");
+    let recovered = recover(&data_dir, &["--yes"]);
+    assert_eq!(recovered.code, 0, "{recovered:?}");
+
+    // With the command that it always had.
+    second.restart();
+    assert_eq!(summary(&second)["cluster"], recovered.json()["cluster"]);
+    assert_ne!(summary(&second)["cluster"], lost);
+    let join = Some(&*to_second);
+    let others = ["n1", "n3"].map(|name| start(name, join).0);
+    wait_until("all have three replicas again", || {
+        let now = summary(&second);
+        now["partitions_under_replicated"] == 0 && now["moves"] == 0
+    });
+    second.kill();
+    for name in &names {
+        let got = others[0].run(&["get", name]);
+        assert_eq!((got.code, &*got.out), (0, &**name), "{got:?}");
+    }
+    // Who never was in a cluster has none to be recovered.
+    let alone = directory.path().join("alone");
+    drop(Server::start(&alone));
+    let refused = recover(&alone, &["--yes"]);
+    assert_eq!(refused.code, 1, "{refused:?}");
+    assert!(refused.err.contains("no cluster"), "{refused:?}");
+}
+
+#[test]
+fn a_member_that_comes_up_alone_says_so_and_serves_once_another_is_there() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut first, peers) = start(directory.path(), "n1", None);
+    let (mut second, _) = start(directory.path(), "n2", Some(&peers));
+    wait_until("both have it", || {
+        first.run(&["put", "key", "value"]);
+        holders(&first, "key").len() == 2
+    });
+    first.kill();
+    second.kill();
+    first.begin_restart();
+    wait_until("it answers", || {
+        let status = first.run(&["status"]);
+        status.out.starts_with("NO OTHER MEMBER ANSWERS")
+    });
+    let got = first.run(&["get", "key"]);
+    assert_eq!(got.code, 5, "{got:?}");
+    assert!(
+        got.err.contains("has not heard from its cluster"),
+        "{got:?}"
+    );
+    second.restart();
+    wait_until("the first serves", || {
+        first.run(&["get", "key"]).out == "value"
+    });
+}
+
+/// older-1: what only one of the others knows is waited for. And whoever cannot serve clients joins nobody.
+#[test]
+fn a_copy_of_a_directory_answers_once_it_is_known_what_it_lacks() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut first, peers) = start(directory.path(), "n1", None);
+    let (mut second, _) = start(directory.path(), "n2", Some(&peers));
+    let (mut third, _) = start(directory.path(), "n3", Some(&peers));
+    let member = ["serve", "--name=n4", "--peer-listen=127.0.0.1:0", "--join"];
+    let taken = first.url.strip_prefix("http://").unwrap();
+    let fourth = directory.path().join("n4");
+    let refused = run(ringwood(&member)
+        .args([&*peers, "--listen", taken, "--data-dir"])
+        .arg(&fourth));
+    assert_eq!(refused.code, 1, "{refused:?}");
+    assert!(refused.err.contains("--listen"), "{refused:?}");
+    let members = first.run(&["-o", "json", "status"]).json()["members"].take();
+    assert_eq!(members.as_array().unwrap().len(), 3, "{members}");
+
+    wait_until("all have three replicas", || {
+        let now = summary(&first);
+        now["partitions_under_replicated"] == 0 && now["moves"] == 0
+    });
+    let (data, copy) = (directory.path().join("n3"), directory.path().join("copy"));
+    let copy_to = |from: &Path, to: &Path| {
+        let copied = Command::new("cp").arg("-a").args([from, to]).status();
+        assert!(copied.unwrap().success());
+    };
+    copy_to(&data, &copy);
+    // The node that runs is not to be driven out.
+    let second_copy = directory.path().join("another");
+    copy_to(&data, &second_copy);
+    let refused = run(ringwood(&["serve", "--name=n3", "--listen=127.0.0.1:0"])
+        .args(["--peer-listen=127.0.0.1:0", "--data-dir"])
+        .arg(&second_copy));
+    assert_eq!(refused.code, 1, "{refused:?}");
+    assert!(refused.err.contains("which runs"), "{refused:?}");
+    assert_eq!(third.run(&["put", "alive", "yes"]).code, 0);
+
+    second.kill();
+    assert_eq!(first.run(&["put", "key", "value"]).code, 0);
+    // It says every second how far it has come.
+    sleep(Duration::from_millis(1500));
+    first.kill();
+    third.kill();
+    // Over what is there, as a person restores a backup: its lock file stays.
+    for file in std::fs::read_dir(&data).unwrap() {
+        let file = file.unwrap();
+        if file.file_name() != "LOCK" {
+            std::fs::remove_file(file.path()).unwrap();
+        }
+    }
+    std::fs::remove_file(copy.join("LOCK")).unwrap();
+    copy_to(&copy.join("."), &data);
+    second.begin_restart();
+    third.begin_restart();
+    wait_until("it says that it waits", || {
+        let status = third.run(&["status"]);
+        status.out.starts_with("NOT IN ITS CLUSTER YET")
+    });
+    assert_eq!(third.run(&["get", "key"]).code, 5);
+    first.restart();
+    wait_until("all have it", || {
+        let all = [&first, &second, &third];
+        all.iter()
+            .all(|node| node.run(&["get", "key"]).out == "value")
+    });
+}
+
+#[test]
+fn nodes_that_all_move_at_once_find_each_other_where_they_are_to_join() {
+    let directory = tempfile::tempdir().unwrap();
+    let (old, new) = (directory.path().join("old"), directory.path().join("new"));
+    std::fs::create_dir(&old).unwrap();
+    let (first, peers) = start(&old, "n1", None);
+    let join = |name| start(&old, name, Some(&peers)).0;
+    let nodes = [first, join("n2"), join("n3")];
+    wait_until("all have three replicas", || {
+        let now = summary(&nodes[0]);
+        now["partitions_under_replicated"] == 0 && now["moves"] == 0
+    });
+    assert_eq!(nodes[0].run(&["put", "key", "value"]).code, 0);
+    for node in nodes {
+        node.stop();
+    }
+    let copied = Command::new("cp").arg("-a").args([&old, &new]).status();
+    assert!(copied.unwrap().success());
+    let addresses = [(); 3].map(|()| free_address());
+    let all = addresses.join(",");
+    let moved = |at: usize| {
+        let name = format!("n{}", at + 1);
+        let arguments = [
+            "--name",
+            &name,
+            "--peer-listen",
+            &addresses[at],
+            "--join",
+            &all,
+        ];
+        Server::begin_at(&new.join(&name), &free_address(), &arguments)
+    };
+    let nodes = [0, 1, 2].map(moved);
+    wait_until("all have it", || {
+        nodes
+            .iter()
+            .all(|node| node.run(&["get", "key"]).out == "value")
+    });
+}
+
+/// recover-1
+#[test]
+fn a_member_does_not_go_on_with_a_disk_that_has_lost_entries() {
+    let directory = tempfile::tempdir().unwrap();
+    let (first, peers) = start(directory.path(), "n1", None);
+    let (mut second, _) = start(directory.path(), "n2", Some(&peers));
+    let names: Vec<String> = (0..20).map(|number| format!("key/{number}")).collect();
+    wait_until("both have all", || {
+        let put = |name: &String| first.run(&["put", name, name]).code == 0;
+        names.iter().all(put) && names.iter().all(|name| holders(&first, name).len() == 2)
+    });
+    second.kill();
+    let data = directory.path().join("n2");
+    let (log, place) = place_in_log(&data, "key/7");
+    spoil(&log, place);
+    let repaired = run(ringwood(&["repair"]).arg(&data));
+    assert_eq!(repaired.code, 6, "{repaired:?}");
+    assert!(
+        repaired.err.contains("n2 is in a cluster with n1"),
+        "{repaired:?}"
+    );
+    let member = [
+        "serve",
+        "--name=n2",
+        "--listen=127.0.0.1:0",
+        "--peer-listen=127.0.0.1:0",
+    ];
+    let refused = run(ringwood(&member).arg("--data-dir").arg(&data));
+    assert_eq!(refused.code, 1, "{refused:?}");
+    assert!(refused.err.contains("empty data directory"), "{refused:?}");
+
+    std::fs::remove_dir_all(&data).unwrap();
+    second.restart();
+    for name in &names {
+        wait_until("it has all again", || holders(&first, name) == ["n1", "n2"]);
+    }
+}
+
+/// Who has a key, by name, once all of them have the same.
+fn holders(node: &Server, key: &str) -> Vec<String> {
+    let mut names = Vec::new();
+    wait_until("replicas are equal", || {
+        let found = node.run(&["-o", "json", "cluster", "where", key]).json();
+        let holders = found["replicas"].as_array().unwrap();
+        let named = holders
+            .iter()
+            .map(|one| one["node"].as_str().unwrap().to_owned());
+        names = named.collect();
+        names.sort();
+        let version = &holders[0]["version"];
+        version.is_string() && holders.iter().all(|one| one["version"] == *version)
+    });
+    names
+}
+
+#[test]
+fn nodes_audit_each_other_and_know_of_each_other_s_tenants_and_troubles() {
+    let directory = tempfile::tempdir().unwrap();
+    let start = |name, join| start(directory.path(), name, join);
+    let (first, peers) = start("n1", None);
+    let _others = ["n2", "n3"].map(|name| start(name, Some(&peers)));
+    wait_until("all have three replicas", || {
+        let now = summary(&first);
+        now["partitions_under_replicated"] == 0 && now["moves"] == 0
+    });
+    assert_eq!(first.run(&["cluster", "repair"]).code, 0);
+
+    // It holds nothing, so only others can tell it.
+    let (empty, _) = start("n4", Some(&peers));
+    let set = first.run(&["namespace", "set", "default", "--bytes-max", "1"]);
+    assert_eq!(set.code, 0, "{set:?}");
+    wait_until("the quota holds there", || {
+        empty.run(&["put", "key", "value"]).code != 0 && {
+            let metrics = empty.run(&["-o", "json", "status"]).json()["metrics"].take();
+            metrics["ringwood_puts_over_quota_total"].as_f64() > Some(0.0)
+        }
+    });
+    wait_until("all is audited", || {
+        summary(&first)["audit_age_seconds"].is_u64()
+    });
+    let all = first.run(&["-o", "json", "status"]).out;
+    assert!(
+        all.contains("ringwood_partition_repair_age_seconds{"),
+        "{all}"
+    );
+
+    std::fs::rename(directory.path().join("n2"), directory.path().join("gone")).unwrap();
+    wait_until("a failed store shows at another node", || {
+        first
+            .run(&["status"])
+            .out
+            .contains("n2 answers, but its store has failed")
+    });
+}

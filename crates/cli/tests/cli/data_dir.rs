@@ -1,0 +1,67 @@
+//! What happens to a server's data directory while it runs, and when it ends.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use crate::support::{Server, wait_for};
+
+/// Does something to the directory of a server, which must then take no more writes.
+fn take_away(how: impl FnOnce(&Path)) {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    let server = Server::start(&data);
+    assert_eq!(server.run(&["put", "before", "v"]).code, 0);
+    how(&data);
+    wait_for(|| {
+        let put = server.run(&["put", "k", "v"]);
+        put.err.contains("STORE_FAILED").then_some(())
+    });
+    let status = server.run(&["status"]);
+    let told = status.out.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(told.contains("removed or replaced"), "{status:?}");
+    assert!(told.contains("Save what is left"), "{status:?}");
+    assert_eq!(server.run(&["get", "before"]).out, "v", "reads go on");
+}
+
+#[test]
+fn a_server_whose_directory_is_gone_takes_no_writes() {
+    take_away(|data| fs::remove_dir_all(data).unwrap());
+    take_away(|data| fs::rename(data, data.with_extension("old")).unwrap());
+    take_away(|data| {
+        fs::rename(data, data.with_extension("old")).unwrap();
+        fs::create_dir(data).unwrap();
+        fs::write(data.join("LOCK"), "").unwrap();
+    });
+}
+
+#[test]
+fn a_server_that_is_told_to_end_does_not_wait_for_slow_background_work() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    let slow = ["--set", "storage.background_rate=64KiB/s"];
+    let server = Server::start_with(&data, &slow);
+    let value = directory.path().join("value");
+    let mut noise = 1_u64;
+    for n in 0..12 {
+        let bytes: Vec<u8> = (0..1 << 20)
+            .map(|_| {
+                noise = noise
+                    .wrapping_mul(6_364_136_223_846_793_005)
+                    .wrapping_add(1);
+                noise.to_le_bytes()[7]
+            })
+            .collect();
+        fs::write(&value, bytes).unwrap();
+        let put = ["put", &n.to_string(), "--file", value.to_str().unwrap()];
+        assert_eq!(server.run(&put).code, 0);
+    }
+    // More than a memtable holds: at this rate writing it out takes minutes.
+    let begun = Instant::now();
+    assert_eq!(server.stop(), Some(0));
+    let took = begun.elapsed();
+    assert!(took < Duration::from_secs(10), "{took:?}");
+    let server = Server::start(&data);
+    let last = server.run(&["scan", "--keys-only"]);
+    assert_eq!(last.out.lines().count(), 12, "{last:?}");
+}

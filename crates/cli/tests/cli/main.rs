@@ -1,0 +1,21 @@
+//! End-to-end tests that run the `ringwood` binary against servers on loopback.
+//!
+//! All tests share one process and run in parallel. A test must not change process-wide state,
+//! such as the environment or resource limits, and must not leak descriptors to child processes.
+// The tests use real files and real time, and a failed `unwrap` is a test failure.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
+
+mod closed;
+mod cluster;
+mod commands;
+mod config;
+mod damage;
+mod data_dir;
+mod exit_codes;
+mod hangup;
+mod import_export;
+mod limits;
+mod siblings;
+mod support;
+mod terminal;
+mod tokens;

@@ -1,0 +1,310 @@
+//! Servers that want a token, and the ports that are open beyond this machine.
+
+use std::fs::{self, Permissions};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
+use std::thread;
+
+use crate::support::{Ran, Server, ringwood, run, wait_for};
+use serde_json::Value;
+
+const TOKEN: &str = "0123456789abcdef0123456789abcdef";
+const NEXT: &str = "fedcba9876543210fedcba9876543210";
+
+/// A file that its owner alone can read.
+fn secret(directory: &Path, name: &str, text: &str) -> PathBuf {
+    let path = directory.join(name);
+    fs::write(&path, text).unwrap();
+    fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
+    path
+}
+
+fn guarded(directory: &Path) -> (Server, PathBuf) {
+    let tokens = secret(directory, "tokens", &format!("{TOKEN}\n"));
+    let arguments = ["--token-file", tokens.to_str().unwrap()];
+    let server = Server::start_with(&directory.join("data"), &arguments);
+    (server, tokens)
+}
+
+#[test]
+fn every_command_sends_the_token_that_it_is_given() {
+    let directory = tempfile::tempdir().unwrap();
+    let (server, tokens) = guarded(directory.path());
+    let file = tokens.to_str().unwrap();
+
+    let refused = server.run(&["put", "k", "v"]);
+    assert_eq!(refused.code, 2, "{refused:?}");
+    assert!(
+        refused.err.contains("UNAUTHORIZED") && refused.err.contains("--token-file"),
+        "{refused:?}"
+    );
+    let put = server.run(&["--token-file", file, "put", "k", "v"]);
+    assert_eq!(put.code, 0, "{put:?}");
+    let told = |arguments: &[&str]| {
+        let mut command = server.command(arguments);
+        run(command.env("RINGWOOD_TOKEN_FILE", &tokens))
+    };
+    assert_eq!(told(&["get", "k"]).out, "v");
+    let data = directory.path().join("data");
+    for command in [
+        &["status"][..],
+        &["namespace", "list"],
+        &["cluster", "where", "k"],
+        &["scan"],
+        &["export", "ndjson"],
+        &["verify", data.to_str().unwrap()],
+        &["bench", "a", "--records=20", "--duration=200ms"],
+    ] {
+        let ran = told(command);
+        assert_eq!(ran.code, 0, "{command:?}: {ran:?}");
+    }
+    // Its commands are processes of their own.
+    let repl = server.run_with(&["--token-file", file, "repl"], b"get k\nuse default\n");
+    assert_eq!((repl.code, &*repl.out), (0, "v"), "{repl:?}");
+
+    let wrong = secret(directory.path(), "wrong", NEXT);
+    let refused = server.run(&["--token-file", wrong.to_str().unwrap(), "get", "k"]);
+    assert_eq!(refused.code, 2, "{refused:?}");
+    let short = secret(directory.path(), "short", "hunter2");
+    for (file, why) in [
+        ("/nowhere", "No such file"),
+        (short.to_str().unwrap(), "16"),
+    ] {
+        let refused = server.run(&["--token-file", file, "get", "k"]);
+        assert_eq!(refused.code, 2, "{refused:?}");
+        assert!(
+            refused.err.contains(file) && refused.err.contains(why),
+            "{refused:?}"
+        );
+        assert!(!refused.err.contains("hunter2"), "{refused:?}");
+    }
+    let log = server.log();
+    assert!(!log.contains(TOKEN) && !log.contains(NEXT), "{log}");
+    assert!(!log.contains("can read"), "{log}");
+}
+
+#[test]
+fn tokens_come_and_go_while_the_server_runs() {
+    let directory = tempfile::tempdir().unwrap();
+    let (server, tokens) = guarded(directory.path());
+    let next = secret(directory.path(), "next", NEXT);
+    let with = |file: &Path| {
+        server
+            .run(&["--token-file", file.to_str().unwrap(), "scan"])
+            .code
+    };
+    let old = secret(directory.path(), "old", TOKEN);
+    assert_eq!((with(&old), with(&next)), (0, 2));
+    fs::write(&tokens, format!("{TOKEN}\n{NEXT}\n")).unwrap();
+    wait_for(|| (with(&next) == 0).then_some(()));
+    assert_eq!(with(&old), 0, "both are good");
+    fs::write(&tokens, NEXT).unwrap();
+    wait_for(|| (with(&old) == 2).then_some(()));
+    fs::write(&tokens, "").unwrap();
+    wait_for(|| server.log().contains("stay as they were").then_some(()));
+    assert_eq!(
+        (with(&old), with(&next)),
+        (2, 0),
+        "nothing is opened by a mistake"
+    );
+}
+
+#[test]
+fn a_token_does_not_follow_a_redirect_to_another_host() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = secret(directory.path(), "token", TOKEN);
+    let (first, other) = (listen(), listen());
+    let away = format!("http://{}/kv/k", other.local_addr().unwrap());
+    let url = first.local_addr().unwrap().to_string();
+    let asked = thread::spawn(move || {
+        let redirect =
+            format!("HTTP/1.1 307 Away\r\nLocation: {away}\r\nContent-Length: 0\r\n\r\n");
+        let here = answer(&first, &redirect);
+        let there = answer(&other, "HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\nv");
+        (here, there)
+    });
+    let ran = run(ringwood(&["--url", &url, "get", "k", "--token-file"]).arg(file));
+    assert_eq!(ran.out, "v", "{ran:?}");
+    let (here, there) = asked.join().unwrap();
+    assert!(here.contains(TOKEN), "{here}");
+    assert!(
+        !there.contains(TOKEN) && !there.contains("authorization"),
+        "{there}"
+    );
+}
+
+fn listen() -> TcpListener {
+    TcpListener::bind("127.0.0.1:0").unwrap()
+}
+
+/// Answers one request, and gives back its head, in small letters.
+fn answer(listener: &TcpListener, answer: &str) -> String {
+    let (mut stream, _) = listener.accept().unwrap();
+    let mut head = String::new();
+    let mut lines = BufReader::new(&mut stream);
+    while !head.ends_with("\r\n\r\n") {
+        lines.read_line(&mut head).unwrap();
+    }
+    stream.write_all(answer.as_bytes()).unwrap();
+    head.to_lowercase()
+}
+
+/// A `serve` that is up.
+struct Serve {
+    child: Child,
+    address: String,
+}
+
+impl Serve {
+    fn start(arguments: &[&str]) -> Self {
+        let mut child = ringwood(&["-o", "json", "serve", "--memory-budget", "64MiB"])
+            .args(arguments)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut line = String::new();
+        let out = child.stdout.take().unwrap();
+        BufReader::new(out).read_line(&mut line).unwrap();
+        let ready: Value = serde_json::from_str(&line).expect("the server did not become ready");
+        let url = ready["url"].as_str().unwrap();
+        let port = url.rsplit(':').next().unwrap();
+        let address = format!("127.0.0.1:{port}");
+        Self { child, address }
+    }
+
+    /// What it said on stderr.
+    fn stop(mut self) -> String {
+        self.child.kill().unwrap();
+        let mut told = String::new();
+        let mut stderr = self.child.stderr.take().unwrap();
+        stderr.read_to_string(&mut told).unwrap();
+        self.child.wait().unwrap();
+        told
+    }
+}
+
+#[test]
+fn ports_beyond_this_machine_ask_for_a_secret_or_are_said_to_be_insecure() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    let tokens = secret(directory.path(), "tokens", TOKEN);
+    let peers = secret(directory.path(), "peers", "what all nodes know");
+    let (data, tokens) = (data.to_str().unwrap(), tokens.to_str().unwrap());
+    let peers = peers.to_str().unwrap();
+    let one = ["--data-dir", data, "--listen=0.0.0.0:0"];
+    let unreachable = [&one[..], &["--peer-listen=0.0.0.0:0"]].concat();
+    let both = [&unreachable[..], &["--peer-advertise=localhost:7410"]].concat();
+    let refused = |command: &[&str], arguments: &[&[&str]], told: &[&str]| {
+        let ran: Ran = run(ringwood(command).args(arguments.concat()));
+        assert_eq!(ran.code, 2, "{arguments:?}: {ran:?}");
+        for told in told {
+            assert!(ran.err.contains(told), "{told} is missing in {ran:?}");
+        }
+    };
+    for command in [&["serve"][..], &["config", "show"]] {
+        refused(
+            command,
+            &[&one],
+            &["listen in flag", "--token-file", "--insecure"],
+        );
+        let with_token = [&both[..], &["--token-file", tokens]];
+        let told = ["cluster.peer_listen in flag", "--peer-secret-file"];
+        refused(command, &with_token, &told);
+        let with_secret = [&both[..], &["--peer-secret-file", peers]];
+        refused(command, &with_secret, &["--token-file"]);
+        let secrets = ["--token-file", tokens, "--peer-secret-file", peers];
+        let told = ["cluster.peer_listen in flag", "--peer-advertise"];
+        refused(command, &[&unreachable[..], &secrets], &told);
+    }
+    let all = [
+        &both[..],
+        &[
+            "--token-file",
+            tokens,
+            "--peer-secret-file",
+            peers,
+            "--insecure",
+        ],
+    ];
+    refused(&["dev"], &all, &["loopback", "ringwood serve"]);
+    assert!(!Path::new(data).exists(), "nothing was started");
+
+    let server = Serve::start(&[&one[..], &["--token-file", tokens]].concat());
+    for (token, status) in [("", "401"), (TOKEN, "404")] {
+        let mut stream = TcpStream::connect(&server.address).unwrap();
+        let request = format!(
+            "GET /kv/k HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\nConnection: close\r\n\r\n"
+        );
+        stream.write_all(request.as_bytes()).unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).unwrap();
+        assert!(
+            answer.starts_with(&format!("HTTP/1.1 {status}")),
+            "{answer}"
+        );
+    }
+    let told = server.stop();
+    assert!(
+        !told.contains("insecure") && !told.contains(TOKEN),
+        "{told}"
+    );
+    assert!(told.contains("http.allowed_hosts"), "{told}");
+
+    fs::set_permissions(tokens, Permissions::from_mode(0o644)).unwrap();
+    let told = Serve::start(&[&both[..], &["--insecure"]].concat()).stop();
+    for port in ["the port of clients", "the port of nodes"] {
+        assert!(told.contains(port), "{port} is missing in {told}");
+    }
+    let told = Serve::start(&[&both[..], &["--insecure", "--token-file", tokens]].concat()).stop();
+    assert!(!told.contains("the port of clients"), "{told}");
+    assert!(told.contains("the port of nodes"), "{told}");
+    assert!(told.contains(&format!("can read {tokens}")), "{told}");
+}
+
+#[test]
+fn token_files_that_hold_none_are_refused_and_no_token_is_shown() {
+    let directory = tempfile::tempdir().unwrap();
+    let show = |file: &str| run(&mut ringwood(&["config", "show", "--token-file", file]));
+    let place = directory.path().to_str().unwrap();
+    for (text, why) in [
+        ("", "no token"),
+        ("\n\n", "no token"),
+        ("hunter2\n", "line 1 has 7 characters"),
+        ("0123456789abcdef0123456789abcdef\nsecret", "line 2 has 6"),
+        ("pässword-of-enough-length", "ASCII"),
+        ("secret words of enough length", "ASCII"),
+    ] {
+        let file = secret(directory.path(), "bad", text);
+        let refused = show(file.to_str().unwrap());
+        assert_eq!(refused.code, 2, "{refused:?}");
+        assert!(
+            refused.err.contains("http.token_file in flag --token-file")
+                && refused.err.contains(why),
+            "{refused:?}"
+        );
+        assert!(
+            !refused.err.contains("hunter2") && !refused.err.contains("secret"),
+            "{refused:?}"
+        );
+    }
+    for (file, why) in [("/nowhere", "No such file"), (place, "directory")] {
+        assert!(show(file).err.contains(why), "{file}");
+    }
+    let file = secret(directory.path(), "good", TOKEN);
+    let mut command = ringwood(&["config", "show", "--origin"]);
+    let shown = run(command.env("RINGWOOD_HTTP_TOKEN_FILE", &file));
+    assert_eq!(shown.code, 0, "{shown:?}");
+    assert!(
+        shown.out.contains("environment RINGWOOD_HTTP_TOKEN_FILE"),
+        "{shown:?}"
+    );
+    assert!(!shown.out.contains(TOKEN), "{shown:?}");
+    // That is for clients: no server takes it for its own.
+    let mut command = ringwood(&["config", "show"]);
+    let shown = run(command.env("RINGWOOD_TOKEN_FILE", "/nowhere"));
+    assert_eq!(shown.code, 0, "{shown:?}");
+}
