@@ -14,14 +14,14 @@
 //!
 //! *Not here*: where objects lie, who is a replica, when what is sent to whom.
 
-pub mod audit;
 pub mod exchange;
-pub mod mint;
 #[cfg(feature = "plant")]
-pub mod plant;
+pub mod injected_bugs;
 #[cfg(not(feature = "plant"))]
-mod plant;
+mod injected_bugs;
+pub mod mint;
 pub mod purge;
+pub mod scrub;
 pub mod settle;
 pub mod start;
 pub mod store;
@@ -29,12 +29,13 @@ pub mod store;
 use ringwood_types::{Clock, Dot, Incarnation};
 
 #[cfg(feature = "plant")]
-use self::plant::Plant;
-use self::plant::Planted;
+use self::injected_bugs::Plant;
+use self::injected_bugs::Planted;
 
-pub use crate::coordinator::write::{Answer, Conflict};
+pub use crate::quorum::write::{Answer, Conflict};
 pub use exchange::{Path, Received, Session};
 pub use purge::Views;
+pub use scrub as audit;
 pub use settle::Closed;
 pub use start::Start;
 pub use store::{Lww, Stored, Way};

@@ -16,8 +16,8 @@ use core::time::Duration;
 
 use ringwood_types::{NodeId, PartitionId};
 
+use crate::streaming::Rate;
 use crate::time::Time;
-use crate::transfer::Rate;
 
 const WAIT_MIN: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_secs(5);

@@ -15,14 +15,38 @@
 extern crate alloc;
 
 pub mod causality;
-pub mod consensus;
-pub mod coordinator;
 pub mod handoff;
-pub mod membership;
+pub mod quorum;
+pub mod raft;
 mod random;
 pub mod replicas;
+pub mod streaming;
+pub mod swim;
 pub mod time;
 pub mod topology;
-pub mod transfer;
 
 pub use time::Time;
+
+/// Former name of [`raft`].
+#[deprecated(note = "use `raft`")]
+pub mod consensus {
+    pub use crate::raft::*;
+}
+
+/// Former name of [`quorum`].
+#[deprecated(note = "use `quorum`")]
+pub mod coordinator {
+    pub use crate::quorum::*;
+}
+
+/// Former name of [`swim`].
+#[deprecated(note = "use `swim`")]
+pub mod membership {
+    pub use crate::swim::*;
+}
+
+/// Former name of [`streaming`].
+#[deprecated(note = "use `streaming`")]
+pub mod transfer {
+    pub use crate::streaming::*;
+}

@@ -11,7 +11,7 @@
 //! A replica whose disk was lost or restored is *rebuilding*: it takes writes, which count, and is in
 //! no read set (rule 11).
 //!
-//! *Not here*: who decides all that (the topology), how many answers are enough ([`quorum`](crate::coordinator::quorum)).
+//! *Not here*: who decides all that (the topology), how many answers are enough ([`quorum`](crate::quorum::tally)).
 
 use core::fmt;
 

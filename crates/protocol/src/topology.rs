@@ -21,35 +21,35 @@
 //! - `topology-26`: an incarnation is one stint of one disk as a replica of one partition; none is issued
 //!   twice, and a disk that has lost anything gets another one.
 //!
-//! *Not here*: agreement on the order of commands ([`consensus`](crate::consensus)), who is healthy, and
+//! *Not here*: agreement on the order of commands ([`consensus`](crate::raft)), who is healthy, and
 //! who proposes what when.
 
 pub mod command;
+mod dedup;
 mod encode;
-mod memory;
+#[cfg(feature = "testing")]
+mod fixtures;
+#[cfg(feature = "plant")]
+pub mod injected_bugs;
+#[cfg(not(feature = "plant"))]
+mod injected_bugs;
 mod model;
 pub mod placement;
 mod plan;
-#[cfg(feature = "plant")]
-pub mod plant;
-#[cfg(not(feature = "plant"))]
-mod plant;
-#[cfg(feature = "testing")]
-mod settled;
 mod state;
 mod view;
 
 pub use command::{
     Applied, Command, CommandId, NewNode, NodeChange, Outcome, Refused, Request, Wanted, Witness,
 };
+pub use dedup::REMEMBERED_MAX;
 pub use encode::Unreadable;
-pub use memory::REMEMBERED_MAX;
+#[cfg(feature = "testing")]
+pub use fixtures::settled;
 pub use model::{
     Gone, GoneStage, Namespace, Node, NodeState, Partition, REPLICAS_MAX, Replica, Settings, Stage,
     Transition, majority,
 };
 pub use plan::{Load, Move, Plan, Why};
-#[cfg(feature = "testing")]
-pub use settled::settled;
 pub use state::{DEFAULT_NAMESPACE, Origin, Topology, Violation};
 pub use view::{View, ViewNode};

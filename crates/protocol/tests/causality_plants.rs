@@ -6,8 +6,8 @@ mod replicas;
 use replicas::run;
 use replicas::scripts::{self, Minter, PLAIN};
 use ringwood_protocol::causality::Conflict::{self, LastWriteWins, Siblings};
+use ringwood_protocol::causality::injected_bugs::Plant;
 use ringwood_protocol::causality::mint::Role;
-use ringwood_protocol::causality::plant::Plant;
 
 fn must_find(conflict: Conflict, name: &str, budget: u64, dress: replicas::Dress) {
     let found = (0..budget).find_map(|seed| Some((seed, run(seed, conflict, dress).err()?)));

@@ -4,7 +4,7 @@
 mod order;
 mod world;
 
-use ringwood_protocol::consensus::plant::Plant;
+use ringwood_protocol::raft::injected_bugs::Plant;
 use world::{NodeDefect, Plan, World};
 
 fn first_found(budget: u64, defect: impl Fn(&mut Plan)) -> Option<(u64, String)> {

@@ -5,7 +5,7 @@ mod order;
 mod small;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::consensus::{
+use ringwood_protocol::raft::{
     Body, Change, Group, Index, Message, Outcome, Role, Round, Stored, Term, Tuning,
 };
 use ringwood_types::NodeId;
@@ -558,7 +558,7 @@ fn a_stale_rejection_makes_no_storm() {
 
 #[cfg(feature = "plant")]
 mod plants {
-    use ringwood_protocol::consensus::plant::Plant;
+    use ringwood_protocol::raft::injected_bugs::Plant;
 
     use super::*;
 

@@ -9,7 +9,7 @@ mod small;
 
 use std::collections::HashSet;
 
-use ringwood_protocol::consensus::Role;
+use ringwood_protocol::raft::Role;
 use small::Small;
 
 /// How much may happen in one future.
@@ -176,7 +176,7 @@ fn three_nodes_behind_an_election() {
 #[cfg(feature = "plant")]
 #[test]
 fn defects_are_found_among_all_choices() {
-    use ringwood_protocol::consensus::plant::Plant;
+    use ringwood_protocol::raft::injected_bugs::Plant;
 
     let budget = Budget {
         elections: 1,

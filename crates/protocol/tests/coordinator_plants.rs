@@ -5,9 +5,9 @@ mod requests;
 mod scripts;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::plant::Plant;
-use ringwood_protocol::coordinator::write::{Effect, Input, Outcome, Why};
-use ringwood_protocol::coordinator::{Attempt, Health, Write};
+use ringwood_protocol::quorum::injected_bugs::Plant;
+use ringwood_protocol::quorum::write::{Effect, Input, Outcome, Why};
+use ringwood_protocol::quorum::{Attempt, Health, Write};
 
 use requests::{Aim, Kept, Plan, Replica, ReplicaDefect, World};
 

@@ -3,7 +3,7 @@
 
 mod scripts;
 
-use ringwood_protocol::coordinator::{Failure, Health, Level, Stage};
+use ringwood_protocol::quorum::{Failure, Health, Level, Stage};
 use ringwood_types::Epoch;
 
 use scripts::reads::{Latest, ReadPlan, ReadScript, Values};

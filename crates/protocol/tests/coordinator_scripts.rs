@@ -3,8 +3,8 @@
 
 mod scripts;
 
-use ringwood_protocol::coordinator::write::Conflict;
-use ringwood_protocol::coordinator::{Failure, Health, Level, Stage};
+use ringwood_protocol::quorum::write::Conflict;
+use ringwood_protocol::quorum::{Failure, Health, Level, Stage};
 use ringwood_types::{Epoch, Hlc};
 
 use scripts::{Plan, moving, settled};

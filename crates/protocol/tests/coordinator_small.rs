@@ -11,9 +11,9 @@ use std::rc::Rc;
 
 use ringwood_protocol::Time;
 #[cfg(feature = "plant")]
-use ringwood_protocol::coordinator::plant::Plant;
-use ringwood_protocol::coordinator::write::{Answer, Effect, Input, Outcome};
-use ringwood_protocol::coordinator::{Attempt, Failure, Write};
+use ringwood_protocol::quorum::injected_bugs::Plant;
+use ringwood_protocol::quorum::write::{Answer, Effect, Input, Outcome};
+use ringwood_protocol::quorum::{Attempt, Failure, Write};
 use ringwood_types::{Hlc, NodeId, Version};
 
 use requests::{Kept, Replica};
@@ -143,7 +143,7 @@ impl Scope {
         state.pump(state.writes.len() - 1, self.write(request, state.now));
     }
 
-    fn write(&self, request: ringwood_protocol::coordinator::write::Request, now: Time) -> Write {
+    fn write(&self, request: ringwood_protocol::quorum::write::Request, now: Time) -> Write {
         #[cfg(feature = "plant")]
         if let Some(plant) = self.plant {
             return Write::with_plant(request, scripts::tuning(), now, plant);

@@ -9,9 +9,9 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use ringwood_protocol::Time;
 #[cfg(feature = "plant")]
-use ringwood_protocol::coordinator::plant::Plant;
-use ringwood_protocol::coordinator::read::{Ask, Effect, Input, Joinable, Outcome, Read, Tuning};
-use ringwood_protocol::coordinator::{Attempt, Nodes};
+use ringwood_protocol::quorum::injected_bugs::Plant;
+use ringwood_protocol::quorum::read::{Ask, Effect, Input, Joinable, Outcome, Read, Tuning};
+use ringwood_protocol::quorum::{Attempt, Nodes};
 use ringwood_types::NodeId;
 
 /// The versions of the story, by dot: what each replaces. The third is a tombstone.
@@ -280,7 +280,7 @@ impl World {
 }
 
 impl Scope {
-    fn read(&self, request: ringwood_protocol::coordinator::read::Request) -> Read<State> {
+    fn read(&self, request: ringwood_protocol::quorum::read::Request) -> Read<State> {
         #[cfg(feature = "plant")]
         if let Some(plant) = self.plant {
             return Read::with_plant(request, Tuning::default(), Time::ZERO, plant);

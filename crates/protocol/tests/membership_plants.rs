@@ -6,8 +6,8 @@ mod membership_world;
 use std::collections::BTreeSet;
 
 use membership_world::{Plan, World};
-use ringwood_protocol::membership::plant::Plant;
-use ringwood_protocol::membership::{State, Tuning};
+use ringwood_protocol::swim::injected_bugs::Plant;
+use ringwood_protocol::swim::{State, Tuning};
 use ringwood_types::NodeId;
 
 /// How many seeds it takes, and what is seen then.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use membership_world::{Plan, World};
 use ringwood_protocol::Time;
-use ringwood_protocol::membership::{State, Tuning};
+use ringwood_protocol::swim::{State, Tuning};
 use ringwood_types::NodeId;
 
 /// What a run has shown.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use membership_world::{Plan, World, seconds};
 use proptest::prelude::*;
 use ringwood_protocol::Time;
-use ringwood_protocol::membership::{
+use ringwood_protocol::swim::{
     Body, Brake, Claim, Detector, Effect, Input, Life, MESSAGE_LEN_MAX, Message, Rumor, Standing,
     State, Tuning,
 };

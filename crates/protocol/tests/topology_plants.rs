@@ -4,7 +4,7 @@
 mod cluster;
 
 use cluster::history::History;
-use ringwood_protocol::topology::plant::Plant;
+use ringwood_protocol::topology::injected_bugs::Plant;
 
 const STEPS: usize = 400;
 

@@ -8,8 +8,10 @@ use std::time::Duration;
 use cluster::{Cluster, P0, new_node, node, start_of};
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
+use ringwood_protocol::streaming::{
+    Effect, Failure, Input, Page, Source, Task, Throttle, Transfer,
+};
 use ringwood_protocol::topology::{Command, Witness};
-use ringwood_protocol::transfer::{Effect, Failure, Input, Page, Source, Task, Throttle, Transfer};
 use ringwood_types::Epoch;
 
 struct Run {

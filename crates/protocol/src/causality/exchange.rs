@@ -9,7 +9,7 @@
 use ringwood_types::{Clock, Epoch, Hlc, Incarnation, Object, Version};
 use ringwood_wire::{encoded_fields, encoded_variants};
 
-use super::plant::Plant;
+use super::injected_bugs::Plant;
 use super::store::{Stored, Way, dots};
 use super::{Clocks, Conflict};
 

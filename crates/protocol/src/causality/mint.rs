@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use ringwood_types::{Dot, Hlc, Object, Past, Sibling};
 
-use super::plant::Plant;
+use super::injected_bugs::Plant;
 use super::{Clocks, Conflict};
 
 /// Most versions of a key that concurrent writes may pile up.

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use ringwood_types::{Clock, Dot, Hlc, Incarnation, Object, Sibling, Version, counter};
 
 use super::Clocks;
-use super::plant::Plant;
+use super::injected_bugs::Plant;
 
 /// Pairs that are kept of a minter: of a busy one the newest is never stable.
 const PAIRS_MAX: usize = 8;

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use ringwood_types::{Clock, Dot, Incarnation};
 
 use super::Clocks;
-use super::plant::Plant;
+use super::injected_bugs::Plant;
 
 /// Incarnations whose dots are refused, but by rules 8 and 9: closed by rule 14, or by a start (rule 22).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use ringwood_types::{Dot, Incarnation};
 
-use super::plant::Plant;
+use super::injected_bugs::Plant;
 use super::{Clocks, Way};
 
 /// What is open after an unclean start.

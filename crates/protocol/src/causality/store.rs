@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use ringwood_types::{Clock, Dot, Hlc, Object, Sibling, Version};
 
-use super::plant::Plant;
+use super::injected_bugs::Plant;
 use super::{Answer, Clocks, Conflict};
 
 /// How a version comes to a replica.

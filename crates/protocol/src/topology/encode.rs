@@ -24,11 +24,11 @@ use ringwood_wire::{Encoded, encoded_fields, encoded_variants};
 use super::command::{
     Applied, Command, CommandId, NewNode, NodeChange, Outcome, Refused, Request, Wanted, Witness,
 };
-use super::memory::Memory;
+use super::dedup::Memory;
+use super::injected_bugs::Planted;
 use super::model::{
     Gone, GoneStage, Namespace, Node, NodeState, Partition, Replica, Settings, Stage, Transition,
 };
-use super::plant::Planted;
 use super::state::Topology;
 
 const FORMAT: u8 = 1;

@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 use ringwood_types::{NodeId, PartitionId};
 
 use self::flow::Flow;
-use super::plant::{Plant, Planted};
+use super::injected_bugs::{Plant, Planted};
 
 mod flow;
 mod share;

@@ -9,17 +9,17 @@ use alloc::vec::Vec;
 use ringwood_types::{ClusterId, Epoch, Incarnation, NamespaceId, NodeId, PartitionId, Ring};
 
 use super::command::{Applied, Command, NewNode, Outcome, Refused, Request, Witness};
-use super::memory::Memory;
+use super::dedup::Memory;
+use super::injected_bugs::{Plant, Planted};
 use super::model::{Namespace, Node, NodeState, Partition, Replica, Settings, majority};
-use super::plant::{Plant, Planted};
 
 mod check;
+mod force_new_cluster;
+mod incarnation_gc;
 mod moves;
 mod namespaces;
 mod nodes;
-mod settling;
-mod starts;
-mod survivor;
+mod restarts;
 
 pub use check::Violation;
 pub use namespaces::DEFAULT_NAMESPACE;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::membership::{
+use ringwood_protocol::swim::{
     Brake, Detector, Effect, Input, MESSAGE_LEN_MAX, Message, Standing, State, Tuning,
 };
 use ringwood_types::NodeId;
@@ -42,7 +42,7 @@ pub struct Plan {
     /// Keeps what everybody thought of everybody, to compare.
     pub compares: bool,
     #[cfg(feature = "plant")]
-    pub plant: Option<ringwood_protocol::membership::plant::Plant>,
+    pub plant: Option<ringwood_protocol::swim::injected_bugs::Plant>,
 }
 
 impl Plan {

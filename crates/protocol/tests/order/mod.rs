@@ -1,6 +1,6 @@
 //! The order of `consensus`, held against what a disk really has.
 
-use ringwood_protocol::consensus::{Body, Entry, Message, Role, Status, Stored};
+use ringwood_protocol::raft::{Body, Entry, Message, Role, Status, Stored};
 use ringwood_types::NodeId;
 
 /// A message that leaves at once is of a term that is durable.

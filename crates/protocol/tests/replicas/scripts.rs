@@ -2,8 +2,8 @@
 //! planted in the rules, or, where it is their caller who takes it, as an argument.
 
 use ringwood_protocol::causality::Conflict::{self, LastWriteWins, Siblings};
-use ringwood_protocol::causality::audit;
 use ringwood_protocol::causality::mint::Role;
+use ringwood_protocol::causality::scrub;
 
 use super::{Check, Dress, NODES, World};
 

@@ -1,6 +1,6 @@
 //! What must hold in the small world.
 
-use ringwood_protocol::coordinator::write::Outcome;
+use ringwood_protocol::quorum::write::Outcome;
 use ringwood_types::NodeId;
 
 use super::replica::Kept;

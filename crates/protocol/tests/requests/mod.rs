@@ -15,11 +15,9 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 #[cfg(feature = "plant")]
-use ringwood_protocol::coordinator::plant::Plant;
-use ringwood_protocol::coordinator::write::{
-    Conflict, Copies, Effect, Input, Outcome, Request, Tuning,
-};
-use ringwood_protocol::coordinator::{Attempt, Failure, Health, Level, Nodes, Standing, Write};
+use ringwood_protocol::quorum::injected_bugs::Plant;
+use ringwood_protocol::quorum::write::{Conflict, Copies, Effect, Input, Outcome, Request, Tuning};
+use ringwood_protocol::quorum::{Attempt, Failure, Health, Level, Nodes, Standing, Write};
 use ringwood_types::{Epoch, Hlc, NodeId, Version};
 
 use chance::Chance;
@@ -613,7 +611,7 @@ impl World {
 
 enum Done {
     Minted(Version),
-    Stored(ringwood_protocol::coordinator::write::Answer),
+    Stored(ringwood_protocol::quorum::write::Answer),
 }
 
 fn index(node: u64) -> usize {

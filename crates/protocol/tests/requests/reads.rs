@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ringwood_protocol::coordinator::read::{
+use ringwood_protocol::quorum::read::{
     Ask, Effect, Input, Joinable, Outcome, Read, Request, Tuning,
 };
-use ringwood_protocol::coordinator::{Attempt, Failure, Level, Nodes};
+use ringwood_protocol::quorum::{Attempt, Failure, Level, Nodes};
 use ringwood_types::{Dot, Epoch, NodeId, Version};
 
 use super::replica::Kept;

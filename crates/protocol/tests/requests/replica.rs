@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringwood_protocol::coordinator::Failure;
-use ringwood_protocol::coordinator::write::Answer;
+use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::quorum::write::Answer;
 use ringwood_types::{Dot, Hlc, Incarnation, Version};
 
 /// A shortcut of what a replica answers, by its row in CAUSALITY.

@@ -1,6 +1,6 @@
 //! The epochs of one partition: at rest, one replica's place taken by another, or a disk lost.
 
-use ringwood_protocol::coordinator::{Part, Replica, ReplicaSet, Stage};
+use ringwood_protocol::quorum::{Part, Replica, ReplicaSet, Stage};
 use ringwood_types::{Epoch, NodeId};
 
 use super::replica;

@@ -5,10 +5,10 @@ pub mod reads;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::write::{
+use ringwood_protocol::quorum::write::{
     Answer, Conflict, Copies, Effect, Input, Outcome, Request, Tuning,
 };
-use ringwood_protocol::coordinator::{
+use ringwood_protocol::quorum::{
     Attempt, Failure, Health, Level, Nodes, Part, Replica, ReplicaSet, Stage, Standing, Write,
 };
 use ringwood_types::{Dot, Epoch, Hlc, Incarnation, NodeId, Version};

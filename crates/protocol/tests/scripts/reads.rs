@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::read::{
+use ringwood_protocol::quorum::read::{
     Ask, Effect, Input, Joinable, Outcome, Read, Request, Tuning,
 };
-use ringwood_protocol::coordinator::{Attempt, Failure, Health, Level, Nodes, Standing};
+use ringwood_protocol::quorum::{Attempt, Failure, Health, Level, Nodes, Standing};
 use ringwood_types::NodeId;
 
 use super::Table;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::consensus::{
+use ringwood_protocol::raft::{
     Body, Change, Effect, Entry, Group, HardState, Index, Input, Members, Message, Outcome,
     Persist, ProposalId, ReadId, Role, Snapshot, Stored, Term, Tuning,
 };
@@ -19,7 +19,7 @@ use ringwood_types::NodeId;
 use crate::order;
 
 #[cfg(feature = "plant")]
-pub type Planted = Option<ringwood_protocol::consensus::plant::Plant>;
+pub type Planted = Option<ringwood_protocol::raft::injected_bugs::Plant>;
 #[cfg(not(feature = "plant"))]
 pub type Planted = Option<std::convert::Infallible>;
 

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use ringwood_protocol::consensus::{
-    Change, Index, Input, ProposalId, ReadId, Role, Status, Stored,
-};
+use ringwood_protocol::raft::{Change, Index, Input, ProposalId, ReadId, Role, Status, Stored};
 use ringwood_types::NodeId;
 
 use super::chance::mix;

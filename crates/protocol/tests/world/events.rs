@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use ringwood_protocol::Time;
-use ringwood_protocol::consensus::Message;
+use ringwood_protocol::raft::Message;
 use ringwood_types::NodeId;
 
 pub enum Event {

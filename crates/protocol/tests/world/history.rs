@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringwood_protocol::consensus::{Entry, Index, Outcome, Payload, Term};
+use ringwood_protocol::raft::{Entry, Index, Outcome, Payload, Term};
 use ringwood_types::NodeId;
 
 use super::chance::mix;

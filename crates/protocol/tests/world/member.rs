@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::consensus::{Effect, Entry, Group, Index, Persist, ReadId, Stored, Tuning};
+use ringwood_protocol::raft::{Effect, Entry, Group, Index, Persist, ReadId, Stored, Tuning};
 use ringwood_types::NodeId;
 
 use super::NodeDefect;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::consensus::{
+use ringwood_protocol::raft::{
     Effect, Entry, HardState, Index, Input, Members, Message, Outcome, Payload, Persist,
     ProposalId, ReadId, Role, Snapshot, Stored, Term, Tuning,
 };
@@ -57,7 +57,7 @@ pub struct Plan {
     /// Nearly every vote is followed by a crash.
     pub aim_at_votes: bool,
     #[cfg(feature = "plant")]
-    pub plant: Option<ringwood_protocol::consensus::plant::Plant>,
+    pub plant: Option<ringwood_protocol::raft::injected_bugs::Plant>,
 }
 
 impl Plan {
@@ -362,10 +362,7 @@ impl World {
         self.count("messages");
         let unlucky = !self.healed && self.chance.permille(self.faults.drop);
         let cut = !self.healed && self.cut.contains(&(from, to));
-        let is_snapshot = matches!(
-            message.body,
-            ringwood_protocol::consensus::Body::Snapshot { .. }
-        );
+        let is_snapshot = matches!(message.body, ringwood_protocol::raft::Body::Snapshot { .. });
         if unlucky || cut || !self.members.contains_key(&to) {
             if is_snapshot {
                 let life = self.members[&from].life;

@@ -364,7 +364,7 @@ proptest! {
 #[cfg(feature = "plant")]
 #[test]
 fn planted_defects_are_noticed() {
-    use crate::topology::plant::Plant;
+    use crate::topology::injected_bugs::Plant;
     let caught = |plant: Plant| {
         let machines = equal(12, 4);
         let candidates: Vec<_> = machines

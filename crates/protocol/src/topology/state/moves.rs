@@ -12,8 +12,8 @@ use alloc::vec::Vec;
 use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId};
 
 use super::super::command::{Refused, Wanted, Witness};
+use super::super::injected_bugs::Plant;
 use super::super::model::{Partition, REPLICAS_MAX, Replica, Stage, Transition};
-use super::super::plant::Plant;
 use super::{Change, Changed, Topology, count, distinct, enough, meets_quorum, stays};
 
 /// The next step of a partition to where it is wanted.

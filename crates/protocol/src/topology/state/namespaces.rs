@@ -3,8 +3,8 @@
 use ringwood_types::NamespaceId;
 
 use super::super::command::Refused;
+use super::super::injected_bugs::Plant;
 use super::super::model::Namespace;
-use super::super::plant::Plant;
 use super::nodes::is_name;
 use super::{Change, Changed, Topology};
 
