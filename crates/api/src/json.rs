@@ -1,5 +1,37 @@
-//! JSON request and response bodies.
+//! The JSON request and response bodies of the HTTP API.
+//!
+//! Every type can be serialized and deserialized, so the server and its clients use the same
+//! definitions. A request body (`…Body`) rejects unknown fields, which catches misspelled names.
+//! A response body (`…Reply`) ignores unknown fields, so a client works with a newer server.
+//!
+//! Timestamps are milliseconds since the Unix epoch. The doc comments of the types and fields are
+//! also their descriptions in `/openapi.json`.
 
+mod batch;
+mod cluster;
+mod cluster_change;
+mod crdt;
+mod encoding;
+mod kv;
+mod namespace;
 mod node;
+mod strict_json;
 
-pub use node::NodeState;
+pub use batch::{BatchBody, BatchReply, Item, ItemFailure, ItemReply, Operation};
+pub use cluster::{
+    ClusterReply, KeyReplica, MoveRow, MovesReply, NodeRow, NodesReply, PartitionRow,
+    PartitionsReply, Progress, StoredVersion, WhereReply,
+};
+pub use cluster_change::{
+    ApplyBody, ChangeReply, LoadRow, NodeBody, PlanReply, PlannedMove, RepairReply, ReplaceBody,
+    Seconds, SettingsBody, SettingsReply,
+};
+pub use crdt::{CountBody, CounterReply, SetBody, SetReply};
+pub use encoding::{Encoding, KeyText, base64_decode};
+pub use kv::{EntryReply, PageReply, PutBody, WriteReply, WriteStatus};
+pub use namespace::{CreateBody, DropReply, NamespaceList, NamespaceReply, Policy, PolicyChange};
+pub use node::{
+    CheckpointBody, CheckpointReply, CheckpointState, Damage, LimitsReply, NodeReply, NodeState,
+    TornTail, VerifyReply,
+};
+pub use strict_json::{Object, object, objects};

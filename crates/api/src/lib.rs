@@ -1,3 +1,10 @@
 //! The public contract of a Ringwood server: error codes and JSON bodies.
+//!
+//! Servers and clients share these definitions. The crate depends on neither an HTTP library nor
+//! the storage engine, so a client can use it without linking the server.
+//!
+//! - [`error`]: the table of error codes, write outcomes and the body of an error response.
+//! - [`json`]: the request and response bodies of the HTTP API.
 
+pub mod error;
 pub mod json;

@@ -55,7 +55,7 @@ pub(crate) async fn ready(call: Call<'_>) -> Result<FullResponse> {
                 |why| Problem::new(Code::Unavailable, why),
             ));
         }
-        State::Stopping => {
+        State::Stopping | State::Unknown => {
             return Err(Problem::new(Code::Unavailable, "the server is stopping"));
         }
     };

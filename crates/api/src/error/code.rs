@@ -1,0 +1,215 @@
+//! The table of error codes, with the HTTP status, retryability and description of each.
+//!
+//! This table is the only list of codes. `docs/reference/errors.md` is generated from it.
+
+/// Defines [`Code`] from rows of variant, status, name, retryability, title and meaning.
+macro_rules! codes {
+    ($($variant:ident $status:literal $name:literal $retryable:literal $title:literal $meaning:literal;)*) => {
+        /// A stable error code. A code is never removed and never changes its meaning.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum Code { $(#[doc = $meaning] $variant,)* }
+
+        impl Code {
+            /// Every code, in order of declaration: `code as usize` is an index into this slice.
+            pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
+
+            /// Returns the name that clients see, such as `KEY_NOT_FOUND`.
+            #[must_use]
+            pub const fn as_str(self) -> &'static str {
+                match self { $(Self::$variant => $name,)* }
+            }
+
+            /// Returns the HTTP status.
+            #[must_use]
+            pub const fn status(self) -> u16 {
+                match self { $(Self::$variant => $status,)* }
+            }
+
+            /// Returns whether the same request may succeed later.
+            #[must_use]
+            pub const fn retryable(self) -> bool {
+                match self { $(Self::$variant => $retryable,)* }
+            }
+
+            /// Returns a summary of a few words.
+            #[must_use]
+            pub const fn title(self) -> &'static str {
+                match self { $(Self::$variant => $title,)* }
+            }
+
+            /// Returns a one-sentence explanation, in Markdown.
+            #[must_use]
+            pub const fn meaning(self) -> &'static str {
+                match self { $(Self::$variant => $meaning,)* }
+            }
+        }
+    };
+}
+
+codes! {
+    KeyInvalid 400 "KEY_INVALID" false "Invalid key"
+        "The key cannot be decoded, is given in two places, or is not allowed for a set.";
+    KeyEmpty 400 "KEY_EMPTY" false "The key is empty"
+        "A key must have at least one byte.";
+    ParameterInvalid 400 "PARAMETER_INVALID" false "Invalid parameter"
+        "A query parameter or a field of a batch item is unknown, repeated or has an invalid value.";
+    HeaderInvalid 400 "HEADER_INVALID" false "Invalid header"
+        "A header such as `Ringwood-Consistency` or `Content-Type` has an invalid value.";
+    JsonInvalid 400 "JSON_INVALID" false "Invalid JSON body"
+        "The body is not the JSON object that this route expects.";
+    Base64Invalid 400 "BASE64_INVALID" false "Invalid base64"
+        "A value is not valid base64; send text with the encoding `utf8`.";
+    PathInvalid 400 "PATH_INVALID" false "Invalid checkpoint path"
+        "The target of a checkpoint is not an absolute path that the server can use.";
+    HostInvalid 400 "HOST_INVALID" false "Invalid host"
+        "The request does not name exactly one valid host.";
+    RangeInverted 400 "RANGE_INVERTED" false "Inverted key range"
+        "The start of the range sorts after its end.";
+    ContextInvalid 400 "CONTEXT_INVALID" false "Invalid causal context"
+        "The causal context is malformed or was not issued for this key.";
+    CursorInvalid 400 "CURSOR_INVALID" false "Invalid cursor"
+        "The cursor is malformed or was not issued for this range.";
+    BodyIncomplete 400 "BODY_INCOMPLETE" false "Incomplete body"
+        "The request body ended before its announced length or its last chunk.";
+    Unauthorized 401 "UNAUTHORIZED" false "Authentication required"
+        "The request does not carry one of the server's bearer tokens.";
+    HostForbidden 403 "HOST_FORBIDDEN" false "Host not allowed"
+        "The request names a host that is not in `http.allowed_hosts`.";
+    OriginForbidden 403 "ORIGIN_FORBIDDEN" false "Origin not allowed"
+        "The request comes from a web page of another origin.";
+    RouteNotFound 404 "ROUTE_NOT_FOUND" false "Route not found"
+        "No route matches the path; `/openapi.json` lists all routes.";
+    KeyNotFound 404 "KEY_NOT_FOUND" false "Key not found"
+        "The key was never written, was deleted or has expired.";
+    NodeNotFound 404 "NODE_NOT_FOUND" false "Node not found"
+        "No cluster member has this name or id.";
+    NamespaceNotFound 404 "NAMESPACE_NOT_FOUND" false "Namespace not found"
+        "No namespace has this name.";
+    MethodNotAllowed 405 "METHOD_NOT_ALLOWED" false "Method not allowed"
+        "The route does not accept this method; the `Allow` header lists the accepted methods.";
+    BodyTimeout 408 "BODY_TIMEOUT" true "Request body timed out"
+        "The request body arrived more slowly than the server's minimum rate.";
+    NamespaceExists 409 "NAMESPACE_EXISTS" false "Namespace already exists"
+        "A namespace with this name already exists.";
+    NamespacesExhausted 409 "NAMESPACES_EXHAUSTED" false "Namespace limit reached"
+        "No more namespaces can be created.";
+    NamespaceProtected 409 "NAMESPACE_PROTECTED" false "Namespace is protected"
+        "The default namespace cannot be dropped.";
+    TargetExists 409 "TARGET_EXISTS" false "Checkpoint target is not empty"
+        "The target of a checkpoint exists and is not an empty directory.";
+    Siblings 409 "SIBLINGS" false "The key has several values"
+        "Concurrent writes left several values; put one value with the returned context to replace them.";
+    TooManySiblings 409 "TOO_MANY_SIBLINGS" false "Too many siblings"
+        "The key has reached the limit on concurrent values; read it and write with its context.";
+    CounterOverflow 409 "COUNTER_OVERFLOW" false "Counter overflow"
+        "The value or the change does not fit in a signed 64-bit integer.";
+    ActorGone 409 "ACTOR_GONE" false "Counter actor is no longer a replica"
+        "The replica that the increment names as its `actor` no longer stores the counter.";
+    OtherKind 409 "OTHER_KIND" false "Wrong namespace type"
+        "The operation does not match the conflict policy of the namespace, for example an increment in a namespace of plain values.";
+    NodeAlone 409 "NODE_ALONE" false "The node is standalone"
+        "The operation needs a cluster, and the node was started without `--peer-listen`.";
+    NodeLives 409 "NODE_LIVES" false "The node is not down"
+        "The operation applies only to a node that is down or permanently failed.";
+    NodeFailed 409 "NODE_FAILED" false "The node is down"
+        "The operation needs a running node, and the node is down or permanently failed.";
+    NodeLeaving 409 "NODE_LEAVING" false "The node is leaving"
+        "The node is already leaving the cluster or being removed.";
+    NodeRemoved 409 "NODE_REMOVED" false "The node was removed"
+        "The node was removed from the cluster and cannot return with the same identity.";
+    NodeExists 409 "NODE_EXISTS" false "Node name or address in use"
+        "Another member has this name or address.";
+    TooFewNodes 409 "TOO_FEW_NODES" false "Too few nodes would remain"
+        "The change would leave fewer nodes than the replication factor, or no node at all.";
+    LastCopy 409 "LAST_COPY" false "Data would be lost"
+        "The change would discard the last copy of a partition.";
+    PlanMissing 409 "PLAN_MISSING" false "No plan to apply"
+        "This node has not produced a plan since it started, and the request names none.";
+    RingChanged 409 "RING_CHANGED" false "The plan is out of date"
+        "The ring changed after the plan was made; make a new plan.";
+    ChangedMeanwhile 409 "CHANGED_MEANWHILE" true "Concurrent change"
+        "Another request changed the same namespace or settings first.";
+    ClusterRefused 409 "CLUSTER_REFUSED" false "The cluster rejected the change"
+        "The change is not allowed in the current state of the cluster; the detail gives the reason.";
+    KeyTooLarge 413 "KEY_TOO_LARGE" false "The key is too large"
+        "The key, or a set's key together with one element, exceeds the key size limit.";
+    ValueTooLarge 413 "VALUE_TOO_LARGE" false "The value is too large"
+        "The value exceeds the size limit of the node or the namespace.";
+    BodyTooLarge 413 "BODY_TOO_LARGE" false "The body is too large"
+        "The JSON body exceeds the size limit for batches.";
+    BatchTooLarge 413 "BATCH_TOO_LARGE" false "The batch is too large"
+        "The batch has too many items or too many bytes.";
+    EncodingUnsupported 415 "CONTENT_ENCODING_UNSUPPORTED" false "Content encoding not supported"
+        "The server does not accept compressed request bodies.";
+    RangeNotSatisfiable 416 "RANGE_NOT_SATISFIABLE" false "Byte range not satisfiable"
+        "The requested byte range lies outside the value.";
+    TtlInvalid 422 "TTL_INVALID" false "Invalid TTL"
+        "The time to live is neither `never` nor a whole number of seconds in the allowed range.";
+    NamespaceInvalid 422 "NAMESPACE_INVALID" false "Invalid namespace"
+        "The name of the namespace is invalid, or its policy is not supported.";
+    SettingsInvalid 422 "SETTINGS_INVALID" false "Invalid cluster settings"
+        "A cluster setting is out of range or contradicts another setting.";
+    ValueNotUtf8 422 "VALUE_NOT_UTF8" false "The value is not UTF-8"
+        "The request asked for the encoding `utf8`, and the value is not UTF-8 text.";
+    ConditionUnsupported 422 "CONDITION_UNSUPPORTED" false "Conditional writes not supported"
+        "Conditional writes need a strong namespace, and all namespaces are eventually consistent.";
+    RateLimited 429 "RATE_LIMITED" true "Rate limit exceeded"
+        "The namespace exceeded its `requests_per_second`.";
+    CorruptData 500 "CORRUPT_DATA" false "Stored data is corrupt"
+        "Stored data failed its checksum or cannot be decoded.";
+    OutcomeUnknown 500 "OUTCOME_UNKNOWN" false "Write outcome unknown"
+        "A disk error occurred during the write, which may or may not have been applied.";
+    IoError 500 "IO_ERROR" false "Disk I/O error"
+        "A disk operation failed.";
+    Internal 500 "INTERNAL" false "Internal server error"
+        "The server hit a bug; its log has the details.";
+    TransferUnsupported 501 "TRANSFER_ENCODING_UNSUPPORTED" false "Transfer encoding not supported"
+        "The body must be sent with `Content-Length` or with `Transfer-Encoding: chunked` alone.";
+    InsufficientReplicas 503 "INSUFFICIENT_REPLICAS" true "Quorum not reached"
+        "Fewer replicas responded than the consistency level requires.";
+    Contended 503 "CONTENDED" true "Write contention"
+        "Every attempt of the write was overtaken by a later write of the same key.";
+    ClusterUndecided 503 "CLUSTER_UNDECIDED" true "Metadata quorum unavailable"
+        "The metadata Raft group did not commit the change in time, and may still commit it.";
+    Overloaded 503 "OVERLOADED" true "The server is overloaded"
+        "The server reached a limit on connections, requests in flight, disk reads or memory.";
+    WritesStalled 503 "WRITES_STALLED" true "Writes are stalled"
+        "Writes are paused until flushes and compactions catch up.";
+    StoreFailed 503 "STORE_FAILED" false "The store has failed"
+        "The store has been read-only since a disk failure.";
+    Unprocessed 503 "UNPROCESSED" true "Batch item not processed"
+        "The batch ran out of time or response space before this item; send the item again.";
+    Unavailable 503 "UNAVAILABLE" true "The server is unavailable"
+        "The server is stopping, or is not ready to serve.";
+    DeadlineExceeded 504 "DEADLINE_EXCEEDED" true "Deadline exceeded"
+        "The request did not complete within the request timeout.";
+    QuotaExceeded 507 "QUOTA_EXCEEDED" false "Storage quota exceeded"
+        "The namespace has reached its `bytes_max`.";
+    DiskFull 507 "DISK_FULL" true "The disk is full"
+        "The disk has no space for the write; reads and deletes still work.";
+}
+
+impl Code {
+    /// Looks up a code by its name. Returns `None` for a code that only a newer server has.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|code| code.as_str() == name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_code_is_named_once_and_has_an_error_status() {
+        let mut names: Vec<_> = Code::ALL.iter().map(|code| code.as_str()).collect();
+        names.sort_unstable();
+        names.dedup();
+        assert_eq!(names.len(), Code::ALL.len());
+        for code in Code::ALL {
+            assert!((400..600).contains(&code.status()), "{code:?}");
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Bodies of `/v1/batch`: several gets, puts and deletes, each with its own result.
+
+use serde::{Deserialize, Serialize};
+use utoipa::openapi::schema::{AllOfBuilder, OneOfBuilder, Schema, Type};
+use utoipa::openapi::{ObjectBuilder, Ref, RefOr};
+use utoipa::{PartialSchema, ToSchema};
+
+use super::encoding::{Encoding, KeyText};
+use super::kv::{EntryReply, WriteReply};
+use super::strict_json::objects;
+use crate::error::Outcome;
+
+/// A list of reads and writes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BatchBody {
+    /// The operations, in the order in which they are applied.
+    #[serde(deserialize_with = "objects")]
+    pub items: Vec<Item>,
+}
+
+/// The operation of a batch item.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Operation {
+    /// Reads a key.
+    #[default]
+    Get,
+    /// Stores a value.
+    Put,
+    /// Deletes a key.
+    Delete,
+}
+
+/// One operation of a batch.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Item {
+    /// The operation.
+    pub op: Operation,
+    /// The key as text. Set either this field or `key64`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The key in base64url.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key64: Option<String>,
+    /// For `put`: the value, in the given encoding.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// The encoding of the value. Defaults to the `encoding` query parameter, or base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<Encoding>,
+    /// For `put`: the time to live in seconds, or `"never"`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub ttl: Option<serde_json::Value>,
+    /// For `put`: the media type of the value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    /// The causal context from the read of the value that is replaced or deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub context: Option<String>,
+}
+
+/// The results of a batch.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(bound = "")]
+pub struct BatchReply<T = String> {
+    /// One result for each item, in request order.
+    #[schema(value_type = Vec<ItemReply>)]
+    pub results: Vec<ItemReply<T>>,
+    /// The number of items that succeeded. A `get` of a missing key counts as a success.
+    pub succeeded: usize,
+    /// The number of items that failed, including those in `unprocessed`.
+    pub failed: usize,
+    /// The items that failed with a retryable error, as a batch that can be sent unchanged.
+    pub unprocessed: BatchBody,
+}
+
+/// The result of one batch item. The `status` field identifies the variant.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(tag = "status", rename_all = "lowercase")]
+pub enum ItemReply<T = String> {
+    /// A `get` of a key that has a value.
+    Found(EntryReply<T>),
+    /// A `get` of a key that has no value.
+    Missing(KeyText),
+    /// An item that failed.
+    Failed(ItemFailure),
+    /// A `put` or `delete` that succeeded.
+    #[serde(untagged)]
+    Written(WriteReply<T>),
+}
+
+// The derive macro cannot describe an enum that has both tagged and untagged variants.
+impl PartialSchema for ItemReply {
+    fn schema() -> RefOr<Schema> {
+        let tagged = |status: &str, fields: RefOr<Schema>| {
+            let status = ObjectBuilder::new()
+                .schema_type(Type::String)
+                .enum_values(Some([status]));
+            let tag = ObjectBuilder::new()
+                .property("status", status)
+                .required("status");
+            Schema::AllOf(AllOfBuilder::new().item(tag).item(fields).build())
+        };
+        OneOfBuilder::new()
+            .description(Some("The result of one batch item."))
+            .item(tagged("found", Ref::from_schema_name("EntryReply").into()))
+            .item(tagged("missing", KeyText::schema()))
+            .item(tagged("failed", ItemFailure::schema()))
+            .item(Ref::from_schema_name("WriteReply"))
+            .into()
+    }
+}
+
+impl ToSchema for ItemReply {}
+
+/// The error of one batch item.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ItemFailure {
+    /// The key, if the item gave it as text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The key, if the item gave it in base64url.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key64: Option<String>,
+    /// The stable error code.
+    pub code: String,
+    /// The cause of the error.
+    pub detail: String,
+    /// Whether the same item may succeed later.
+    pub retryable: bool,
+    /// For `put` and `delete`: `not_applied`, `applied` or `unknown`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub outcome: Option<Outcome>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn item_results_round_trip_as_the_variant_of_their_status() {
+        let text = concat!(
+            r#"[{"status":"found","key":"a","value":"aGk="},{"status":"missing","key":"b"},"#,
+            r#"{"status":"failed","code":"DISK_FULL","detail":"no","retryable":true,"outcome":"unknown"},"#,
+            r#"{"key":"c","status":"deleted","version":"v","context":"c","replicas":"1/1"}]"#,
+        );
+        let results: Vec<ItemReply> = serde_json::from_str(text).unwrap();
+        assert!(matches!(
+            results[..],
+            [
+                ItemReply::Found(_),
+                ItemReply::Missing(_),
+                ItemReply::Failed(_),
+                ItemReply::Written(_)
+            ]
+        ));
+        assert_eq!(serde_json::to_string(&results).unwrap(), text);
+    }
+}

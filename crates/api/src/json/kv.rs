@@ -1,0 +1,187 @@
+//! Bodies of `/v1/kv`: reads, writes and scans of keys.
+//!
+//! The response types are generic over the type `T` of their values, versions and contexts.
+//! Clients use the default, `String`. The server substitutes a type that formats these fields
+//! during serialization, which saves three allocations and a copy of the value for each key.
+
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::encoding::{Encoding, KeyText, base64_decode};
+
+/// A value to store under a key.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PutBody {
+    /// The value, in the given encoding.
+    pub value: String,
+    /// The encoding of `value`. Defaults to the `encoding` query parameter, or base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<Encoding>,
+    /// The time to live in seconds, or `"never"`. Defaults to the namespace's `default_ttl`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub ttl: Option<serde_json::Value>,
+    /// The media type of the value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    /// The causal context from the read of the value that this write replaces.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub context: Option<String>,
+}
+
+/// The kind of a completed write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum WriteStatus {
+    /// A value was stored.
+    Stored,
+    /// The key was deleted.
+    Deleted,
+}
+
+/// An acknowledged put or delete.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(bound = "")]
+pub struct WriteReply<T = String> {
+    /// The key, if it is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The key in base64url, if it is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key64: Option<String>,
+    /// `stored` or `deleted`.
+    #[schema(value_type = String)]
+    pub status: WriteStatus,
+    /// The version that identifies this write.
+    #[schema(value_type = String)]
+    pub version: T,
+    /// The causal context to send with a write that replaces this one.
+    #[schema(value_type = String)]
+    pub context: T,
+    /// The expiry time, in milliseconds since the Unix epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<u64>,
+    /// The number of replicas that acknowledged the write and the total, such as `2/3`.
+    #[schema(value_type = String)]
+    pub replicas: Cow<'static, str>,
+    /// The names of the replicas that acknowledged the write, if the key has several replicas.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replica_nodes: Option<Vec<String>>,
+    /// The number of hints that counted towards a sloppy quorum.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hints: Option<usize>,
+}
+
+/// A key with its value, or with its siblings.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(bound = "")]
+pub struct EntryReply<T = String> {
+    /// The key, if it is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The key in base64url, if it is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key64: Option<String>,
+    /// The value, in the given encoding.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub value: Option<T>,
+    /// The encoding of `value`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<Encoding>,
+    /// The media type that was stored with the value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    /// The version of the write that stored the value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub version: Option<T>,
+    /// All values, newest first, if concurrent writes left more than one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(no_recursion, value_type = Option<Vec<EntryReply>>)]
+    pub values: Option<Vec<EntryReply<T>>>,
+    /// The causal context to send with a write that replaces the value or all siblings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub context: Option<T>,
+    /// The remaining time to live in seconds, rounded up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<u64>,
+    /// The expiry time, in milliseconds since the Unix epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<u64>,
+    /// The number of replicas that responded and the total, if the key has several replicas.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<String>,
+    /// The names of the replicas that responded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replica_nodes: Option<Vec<String>>,
+}
+
+impl<T> Default for EntryReply<T> {
+    fn default() -> Self {
+        Self {
+            key: None,
+            key64: None,
+            value: None,
+            encoding: None,
+            content_type: None,
+            version: None,
+            values: None,
+            context: None,
+            ttl: None,
+            expires_at: None,
+            replicas: None,
+            replica_nodes: None,
+        }
+    }
+}
+
+impl<T> EntryReply<T> {
+    /// Returns an entry that has only a key.
+    #[must_use]
+    pub fn of_key(key: &[u8]) -> Self {
+        let KeyText { key, key64 } = KeyText::from(key);
+        Self {
+            key,
+            key64,
+            ..Self::default()
+        }
+    }
+}
+
+impl EntryReply {
+    /// Decodes the key. Returns `None` unless exactly one valid key field is set.
+    #[must_use]
+    pub fn key_bytes(&self) -> Option<Vec<u8>> {
+        match (&self.key, &self.key64) {
+            (Some(key), None) => Some(key.clone().into_bytes()),
+            (None, Some(key)) => base64_decode(key),
+            _ => None,
+        }
+    }
+
+    /// Decodes the value. Returns `None` if there is no value or it is not valid base64.
+    #[must_use]
+    pub fn value_bytes(&self) -> Option<Vec<u8>> {
+        let value = self.value.as_deref()?;
+        match self.encoding.unwrap_or_default() {
+            Encoding::Utf8 => Some(value.as_bytes().to_vec()),
+            Encoding::Base64 => base64_decode(value),
+        }
+    }
+}
+
+/// One page of a scan.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(bound = "")]
+pub struct PageReply<T = String> {
+    /// The entries, in scan order.
+    #[schema(value_type = Vec<EntryReply>)]
+    pub items: Vec<EntryReply<T>>,
+    /// The cursor for the next page, or `null` on the last page.
+    pub cursor: Option<String>,
+}

@@ -1,0 +1,121 @@
+//! Bodies of `/v1/namespaces`.
+//!
+//! The types that contain a policy are generic over its type `P`. The server substitutes the
+//! policy type of the node, which has the same JSON form and validates the values.
+
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value};
+use utoipa::ToSchema;
+
+use super::strict_json::object;
+
+/// A namespace to create.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(bound = "")]
+#[serde(
+    deny_unknown_fields,
+    bound(deserialize = "P: Deserialize<'de> + Default")
+)]
+pub struct CreateBody<P = Map<String, Value>> {
+    /// 1 to 63 characters from `a-z`, `0-9`, `.`, `_` and `-`, starting with a letter or digit.
+    pub name: String,
+    /// The policy. Omitted fields get their defaults.
+    #[serde(default, deserialize_with = "object")]
+    #[schema(value_type = Policy)]
+    pub policy: P,
+}
+
+/// A namespace.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(bound = "")]
+pub struct NamespaceReply<P = Policy> {
+    /// The name.
+    pub name: String,
+    /// The policy.
+    #[schema(value_type = Policy)]
+    pub policy: P,
+}
+
+/// One page of the list of namespaces.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(bound = "")]
+pub struct NamespaceList<P = Policy> {
+    /// The namespaces, ordered by name.
+    #[schema(value_type = Vec<NamespaceReply>)]
+    pub namespaces: Vec<NamespaceReply<P>>,
+    /// The cursor for the next page, or `null` on the last page.
+    pub cursor: Option<String>,
+}
+
+/// A namespace that was dropped.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct DropReply {
+    /// The name.
+    pub name: String,
+    /// Always `dropped`.
+    pub status: String,
+}
+
+/// The policy of a namespace.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Policy {
+    /// The consistency mode. Only `eventual` is supported; `strong` is reserved. Fixed at creation.
+    pub mode: String,
+    /// The replication factor. It always equals the replication factor of the cluster.
+    pub replicas: u8,
+    /// How concurrent writes are resolved: `lww`, `siblings`, `pn-counter`, `g-counter`, `or-set`,
+    /// `g-set` or `lww-register`. Fixed at creation.
+    pub conflicts: String,
+    /// The part of a key that is hashed to choose its partition. Fixed at creation.
+    pub routing: String,
+    /// The time to live, in seconds, of a value that is written without one.
+    pub default_ttl: Option<u64>,
+    /// When a write is acknowledged: `synced` or `buffered`.
+    pub durability: String,
+    /// Whether hints count towards the write quorum (sloppy quorum).
+    pub sloppy: bool,
+    /// The maximum size of a value, in bytes.
+    pub value_len_max: Option<u64>,
+    /// The rate limit. Each item of a batch counts as one request.
+    pub requests_per_second: Option<u64>,
+    /// The approximate storage quota, in bytes. Puts are rejected once it is reached.
+    pub bytes_max: Option<u64>,
+}
+
+/// A change to the policy of a namespace. Omitted fields keep their values.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PolicyChange {
+    /// The default time to live in seconds, or `null` for no expiry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present")]
+    #[schema(value_type = Option<u64>)]
+    pub default_ttl: Option<Option<u64>>,
+    /// `synced` or `buffered`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub durability: Option<String>,
+    /// Whether hints count towards the write quorum (sloppy quorum).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sloppy: Option<bool>,
+    /// The maximum size of a value in bytes, or `null` for the limit of the node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present")]
+    #[schema(value_type = Option<u64>)]
+    pub value_len_max: Option<Option<u64>>,
+    /// The rate limit, or `null` for no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present")]
+    #[schema(value_type = Option<u64>)]
+    pub requests_per_second: Option<Option<u64>>,
+    /// The storage quota in bytes, or `null` for no quota.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present")]
+    #[schema(value_type = Option<u64>)]
+    pub bytes_max: Option<Option<u64>>,
+}
+
+/// Distinguishes a field that is `null` from a field that is omitted.
+fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<u64>>, D::Error> {
+    Option::deserialize(field).map(Some)
+}
