@@ -18,6 +18,11 @@ pub(crate) fn build(root: &Path, profile: &str) -> Result<PathBuf> {
     }
 }
 
+/// Returns the binary that the user named, or else builds one.
+pub(crate) fn given_or_built(root: &Path, given: Option<&Path>, profile: &str) -> Result<PathBuf> {
+    given.map_or_else(|| build(root, profile), |binary| Ok(binary.to_owned()))
+}
+
 /// Builds an example of a package, as fast as what oracles run and of the same dependencies, and says where it is.
 pub(crate) fn build_example(root: &Path, package: &str, example: &str) -> Result<PathBuf> {
     let target = [

@@ -50,10 +50,7 @@ struct Trial {
 
 /// Runs the test, and prints a line of JSON for each part.
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let binary = match &arguments.binary {
-        Some(binary) => binary.clone(),
-        None => binary::build(root, "release")?,
-    };
+    let binary = binary::given_or_built(root, arguments.binary.as_deref(), "release")?;
     let directory = tempfile::Builder::new().disable_cleanup(true).tempdir()?;
     eprintln!("heal test: in {}", directory.path().display());
     let nodes = Nodes::start(&binary, directory.path(), 5)?;
@@ -63,7 +60,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     trial.cluster(&["settings", &throughput, "--permanent-failure-threshold=1h"])?;
     let bytes = arguments.megabytes * 1_000_000;
     load::fill(&trial.binary, &trial.url, bytes, arguments.value_len)?;
-    until(|| Ok(trial.nodes.is_whole()))?;
+    until(|| Ok(trial.nodes.urls().is_whole()))?;
     trial.part("healthy", |_| {
         thread::sleep(WATCH);
         Ok(json!({}))
@@ -102,7 +99,7 @@ impl Trial {
         thread::sleep(Duration::from_secs(seconds));
         let hints = ask(&self.url, "/v1/cluster")?["hints_waiting"].take();
         self.nodes.order(&["restart", "n2"])?;
-        let seconds = until(|| Ok(self.nodes.is_whole()))?;
+        let seconds = until(|| Ok(self.nodes.urls().is_whole()))?;
         let repaired = self.keys_repaired()?;
         Ok(json!({ "hints": hints, "seconds": seconds, "keys_repaired": repaired }))
     }
@@ -138,7 +135,7 @@ impl Trial {
         let table = self.table()?;
         let megabytes = megabytes as f64 * held(&table, "n3") as f64 / table.len() as f64;
         self.nodes.order(&["wipe", "n3"])?;
-        let seconds = until(|| Ok(self.nodes.is_whole()))?;
+        let seconds = until(|| Ok(self.nodes.urls().is_whole()))?;
         Ok(json!({ "megabytes": megabytes, "seconds": seconds, "rate": megabytes / seconds }))
     }
 

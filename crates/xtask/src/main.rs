@@ -1,13 +1,14 @@
-//! What a developer or the build machine runs: `cargo xtask tidy`, `cargo xtask test`,
-//! `cargo xtask kill-test` and other trials of the binary that ships.
+//! Development tasks: `cargo xtask test`, `cargo xtask tidy`, the compatibility checks, and long
+//! tests that drive the real binary.
 //!
-//! This crate stands outside of the house: it reads the tree and drives the binary, and nothing
-//! depends on it. It uses `std::fs` and the clock directly; the seams are for what ships.
+//! No crate depends on this one, and it is not shipped. It therefore uses `std::fs` and the system
+//! clock directly instead of `ringwood-env`.
 #![allow(clippy::disallowed_methods)]
 
 mod attack_test;
 mod binary;
 mod browser_test;
+mod cargo;
 mod consensus;
 mod count;
 mod draw;
@@ -17,9 +18,12 @@ mod heal_test;
 mod http;
 mod idle_test;
 mod kill_test;
+mod lint_new;
 mod load;
 mod mutants;
+mod package;
 mod process;
+mod release;
 mod ring_test;
 mod scale;
 mod screens;
@@ -27,6 +31,7 @@ mod server;
 mod sim;
 mod start_test;
 mod suite;
+mod surface;
 mod terminal;
 mod tidy;
 mod tree_test;
@@ -38,7 +43,7 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 
 #[derive(Parser)]
-#[command(name = "cargo xtask", about = "Chores of the Ringwood tree")]
+#[command(name = "cargo xtask", about = "Development tasks for Ringwood")]
 struct Arguments {
     #[command(subcommand)]
     chore: Chore,
@@ -46,47 +51,57 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Chore {
-    /// Check what the compiler does not: direction of dependencies, documents, invariants.
+    /// Check the rules that the compiler cannot: dependency direction, documents, invariants.
     Tidy,
-    /// Run every test of the workspace, by nextest where it is installed, and the doctests.
+    /// Run all tests of the workspace, with nextest if it is installed, and the doctests.
     Test,
-    /// Run the engine's crash oracle, its model test and its planted defects at length.
+    /// Run rustfmt and clippy on the new files of bench/, fuzz/ and models/.
+    LintNew,
+    /// Check that no command, flag, configuration key, route, error code or metric was removed.
+    Surface(surface::Arguments),
+    /// Check the API of the public libraries against the latest release.
+    Semver,
+    /// Package the shipped crates, and check or install the binary from the packages.
+    Package(package::Arguments),
+    /// Run the engine's crash oracle, its model test and its injected bugs at length.
     Crash(engine::Crash),
-    /// Change every byte of every kind of file, one at a time, and read the store.
+    /// Corrupt every byte of every kind of file, one at a time, and read the store.
     Flip(engine::Flip),
-    /// Cut the power under many threads, and look what is left.
+    /// Simulate power failures under many threads, and check the recovered data.
     Power(engine::Power),
-    /// Work on one store from many threads, and compare it with models.
+    /// Use one store from many threads, and compare it with models.
     Threads(engine::Threads),
-    /// Change the code that must be right, one change at a time, and see which ones no test notices.
+    /// Mutate critical code, one change at a time, and list the mutants that no test detects.
     Mutants(mutants::Arguments),
-    /// Run consensus in simulated worlds, and every choice of small ones, with its planted defects.
+    /// Test Raft by random simulation and exhaustive search, and with injected bugs.
     Consensus(consensus::Arguments),
-    /// Simulate parts of a cluster among as many nodes as somebody likes.
+    /// Simulate single protocols on large clusters.
     Scale(scale::Arguments),
-    /// Live through simulated worlds: whole clusters from seeds.
+    /// Simulate whole clusters from seeds.
     Sim(sim::Arguments),
-    /// Import a real directory tree while the server is killed again and again.
+    /// Import a real directory tree while the server is killed repeatedly.
     KillTest(kill_test::Arguments),
-    /// Kill, stop and wipe nodes of a real cluster, while clients check all that they were told.
+    /// Kill, pause, partition and wipe the nodes of a real cluster while clients check every response.
     RingTest(ring_test::Arguments),
-    /// Import a real directory tree into a cluster while nodes are lost, replaced and join, and read all from each.
+    /// Upgrade a cluster of the latest release to this build, one node at a time, under load.
+    UpgradeTest(ring_test::upgrade::Arguments),
+    /// Import a real directory tree into a cluster while nodes fail, join and are replaced.
     TreeTest(tree_test::Arguments),
-    /// Time how a cluster heals: a node that was away, one that lost its disk, one more, one that is dead.
+    /// Time a cluster's recovery from an outage, a lost disk, a new node and a dead node.
     HealTest(heal_test::Arguments),
-    /// Ask for much and take nothing, announce much and send nothing: memory, and what others notice.
+    /// Measure memory and latency while clients send or read very slowly.
     AttackTest(attack_test::Arguments),
-    /// Let a real browser show a page whose name suddenly means this machine.
+    /// Check the defence against DNS rebinding with a real browser.
     BrowserTest(browser_test::Arguments),
-    /// Fill small file systems until nothing more is taken, empty them by deletes, again and again.
+    /// Fill small file systems and empty them with deletes, repeatedly.
     FullDiskTest(full_disk_test::Arguments),
-    /// Kill a server with gigabytes in its store in the middle of writing, and time its starts.
+    /// Kill a server with gigabytes of data during writes, and time its restarts.
     StartTest(start_test::Arguments),
-    /// Count the instructions, allocations and clock reads of a request, and compare with what was kept.
+    /// Count the instructions, allocations and clock reads per request, and compare with the record.
     Count(count::Arguments),
-    /// Measure what a server takes that nobody asks anything, with thousands of open connections too.
+    /// Measure the CPU and memory of an idle server, also with thousands of open connections.
     IdleTest(idle_test::Arguments),
-    /// Show commands on terminals of 80 and 120 columns, and write what was seen to docs/screens.
+    /// Run commands on terminals of 80 and 120 columns, and save the screens in docs/screens.
     Screens(screens::Arguments),
 }
 
@@ -104,6 +119,11 @@ fn run(chore: Chore) -> Result<()> {
     match chore {
         Chore::Tidy => tidy::run(&root()),
         Chore::Test => suite::run(&root()),
+        Chore::LintNew => lint_new::run(&root()),
+        Chore::Surface(arguments) => surface::run(&root(), &arguments),
+        Chore::Semver => release::check_semver(&root()),
+        Chore::Package(arguments) => package::run(&root(), &arguments),
+        Chore::UpgradeTest(arguments) => ring_test::upgrade::run(&root(), &arguments),
         Chore::Crash(arguments) => engine::crash(&root(), &arguments),
         Chore::Flip(arguments) => engine::flip(&root(), &arguments),
         Chore::Power(arguments) => engine::power(&root(), &arguments),

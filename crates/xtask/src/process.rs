@@ -1,20 +1,34 @@
-//! What the system says about a process.
+//! Child processes: running them, finding free ports for them, and measuring their memory and CPU time.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::Range;
 use std::path::Path;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 /// Ticks of a second in `/proc/PID/stat`: fixed for every program on Linux.
 const TICKS: f64 = 100.0;
 
 /// Ports that systems give to connections begin above them.
 const PORTS: Range<u16> = 20_000..32_000;
+
+/// Runs a command to its end, and fails unless it succeeds.
+pub(crate) fn run(command: &mut Command) -> Result<()> {
+    stdout(command.stdout(Stdio::inherit())).map(drop)
+}
+
+/// Like [`run`], and returns the standard output.
+pub(crate) fn stdout(command: &mut Command) -> Result<String> {
+    let output = command.stderr(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("cannot start {command:?}"))?;
+    ensure!(output.status.success(), "{command:?} failed");
+    Ok(String::from_utf8(output.stdout)?)
+}
 
 /// An address of loopback for a process that is killed and started again there: one that no connection gets
 /// meanwhile, as it may one that the system has chosen.

@@ -8,6 +8,7 @@
 
 mod client;
 mod clock;
+mod cluster;
 mod elements;
 mod faults;
 mod history;
@@ -16,6 +17,7 @@ mod own;
 mod requests;
 mod shared;
 mod sum;
+pub(crate) mod upgrade;
 mod walk;
 
 use std::path::{Path, PathBuf};
@@ -27,6 +29,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use client::Client;
+use cluster::Urls;
 use faults::Faults;
 pub(crate) use nodes::Nodes;
 use requests::Counts;
@@ -60,10 +63,7 @@ pub(crate) struct Arguments {
 
 /// Runs the test, and prints its figures as JSON.
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let binary = match &arguments.binary {
-        Some(binary) => binary.clone(),
-        None => binary::build(root, &arguments.profile)?,
-    };
+    let binary = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
     let directory = tempfile::Builder::new().disable_cleanup(true).tempdir()?;
     let seed = arguments
         .seed
@@ -78,56 +78,30 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
 }
 
 fn trial(mut nodes: Nodes, arguments: &Arguments, seed: u64) -> Result<Value> {
-    let formed = nodes.until_whole()?;
+    let formed = nodes.urls().until_whole()?;
     let shared = Shared::default();
     let mut clients: Vec<_> = (0..arguments.clients)
         .map(|number| Client::new(number, nodes.urls(), &shared, seed))
         .collect();
-    let ended = AtomicBool::new(false);
-    let broken = thread::scope(|scope| -> Result<_> {
-        let working: Vec<_> = clients
-            .iter_mut()
-            .map(|client| scope.spawn(|| client.work(&ended)))
-            .collect();
+    let broken = under_load(&mut clients, |has_failed| {
         let mut faults = Faults::new(&mut nodes, Draw(seed));
         let until = Instant::now() + Duration::from_secs(arguments.seconds);
-        // Until a client has found something.
-        let mut broken = Ok(());
-        while broken.is_ok()
-            && Instant::now() < until
-            && !working.iter().any(|one| one.is_finished())
-        {
-            broken = faults.next();
+        while Instant::now() < until && !has_failed() {
+            faults.next()?;
         }
-        ended.store(true, Ordering::Relaxed);
-        for client in working {
-            let worked = client.join();
-            worked.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-        }
-        broken.map(|()| faults.to_json())
+        Ok(faults.to_json())
     })?;
-    let healed = nodes.until_whole()?;
+    let healed = nodes.urls().until_whole()?;
     clients.iter_mut().try_for_each(Client::check_levels)?;
     let checked = check_without_each(&nodes, &mut clients)?;
-    for client in &clients {
-        for name in client.names() {
-            nodes.until_equal("default", &name)?;
-        }
-    }
-    for (namespace, name) in Shared::names() {
-        nodes.until_equal(namespace, &name)?;
-    }
+    check_replicas(nodes.urls(), &clients)?;
     nodes.stop()?;
-    let mut counts = Counts::default();
-    for client in &clients {
-        counts.add(client.counts());
-    }
     Ok(json!({
         "seed": seed,
         "formed_ms": u64::try_from(formed.as_millis())?,
         "faults": broken,
         "healed_ms": u64::try_from(healed.as_millis())?,
-        "answers": counts.to_json(),
+        "answers": total_counts(&clients).to_json(),
         "keys_checked": checked,
     }))
 }
@@ -142,4 +116,44 @@ fn check_without_each(nodes: &Nodes, clients: &mut [Client<'_>]) -> Result<usize
     }
     ensure!(checked > 0, "nothing was checked");
     Ok(checked)
+}
+
+/// Runs `disturb` while the clients work. Its argument tells whether a client has found a violation.
+fn under_load<T>(
+    clients: &mut [Client<'_>],
+    disturb: impl FnOnce(&dyn Fn() -> bool) -> Result<T>,
+) -> Result<T> {
+    let ended = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let working: Vec<_> = clients
+            .iter_mut()
+            .map(|client| scope.spawn(|| client.work(&ended)))
+            .collect();
+        let disturbed = disturb(&|| working.iter().any(|one| one.is_finished()));
+        ended.store(true, Ordering::Relaxed);
+        for client in working {
+            let worked = client.join();
+            worked.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        }
+        disturbed
+    })
+}
+
+/// Waits until the replicas of every key that the clients used are equal.
+fn check_replicas(urls: &Urls, clients: &[Client<'_>]) -> Result<()> {
+    for name in clients.iter().flat_map(Client::names) {
+        urls.until_equal("default", &name)?;
+    }
+    for (namespace, name) in Shared::names() {
+        urls.until_equal(namespace, &name)?;
+    }
+    Ok(())
+}
+
+fn total_counts(clients: &[Client<'_>]) -> Counts {
+    let mut counts = Counts::default();
+    for client in clients {
+        counts.add(client.counts());
+    }
+    counts
 }

@@ -122,6 +122,11 @@ impl Server {
         Ok(())
     }
 
+    /// Makes the next restart run another binary.
+    pub(crate) fn replace_binary(&mut self, binary: &Path) {
+        binary.clone_into(&mut self.program.binary);
+    }
+
     /// Starts it again, on the same address and data.
     pub(crate) fn restart(&mut self) -> Result<()> {
         let address = self.url.trim_start_matches("http://");

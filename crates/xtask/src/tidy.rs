@@ -9,6 +9,7 @@ mod finding;
 mod generated;
 mod invariants;
 mod modules;
+mod readability;
 mod source;
 mod text;
 
@@ -28,6 +29,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     findings.extend(documents::check(&tree));
     findings.extend(generated::check(&tree));
     findings.extend(invariants::check(&tree));
+    findings.extend(readability::check(&tree));
     findings.extend(text::check(&tree));
     findings.sort();
     for finding in &findings {

@@ -39,10 +39,7 @@ pub(crate) struct Arguments {
 
 /// Runs the test, and prints its figures as JSON.
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let binary = match &arguments.binary {
-        Some(binary) => binary.clone(),
-        None => binary::build(root, &arguments.profile)?,
-    };
+    let binary = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
     let directory = tempfile::Builder::new().disable_cleanup(true).tempdir()?;
     let path = directory.path();
     let files = Files::gather(
@@ -57,9 +54,9 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         path.display()
     );
     let mut nodes = Nodes::start(&binary, path, 5)?;
-    nodes.until_whole()?;
+    nodes.urls().until_whole()?;
     let import_seconds = import(&binary, path, &files, &mut nodes)?;
-    let whole_after = nodes.until_whole()?;
+    let whole_after = nodes.urls().until_whole()?;
     let everything = files.by_key();
     let mut read = 0;
     for url in nodes.urls().get() {

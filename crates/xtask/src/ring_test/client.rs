@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use super::nodes::Urls;
+use super::cluster::Urls;
 use super::own::Own;
 use super::requests::{Counts, Level, Requests};
 use super::shared::{Party, Shared};

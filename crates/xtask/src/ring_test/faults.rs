@@ -113,19 +113,19 @@ impl<'a> Faults<'a> {
             }
             // A disk may go only while all else is whole: what two of three have lost is lost.
             Fault::DiskLost => {
-                self.nodes.until_whole()?;
+                self.nodes.urls().until_whole()?;
                 self.nodes.order(&["wipe", node])
             }
             Fault::Added => self.nodes.change(&["add"]),
             Fault::Removed => {
-                self.nodes.until_whole()?;
+                self.nodes.urls().until_whole()?;
                 if self.draw.below(2) == 0 {
                     self.nodes.order(&["kill", node])?;
                 }
                 self.nodes.change(&["remove", node])
             }
             Fault::Replaced => {
-                self.nodes.until_whole()?;
+                self.nodes.urls().until_whole()?;
                 self.nodes.change(&["replace", node])
             }
         }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use ureq::http::Request;
 use ureq::{Agent, AsSendBody};
 
-use super::nodes::Urls;
+use super::cluster::Urls;
 use crate::draw::Draw;
 
 /// A client gives up after it: less than a node is held.

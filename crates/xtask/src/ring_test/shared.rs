@@ -7,8 +7,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
+use super::cluster::SIBLINGS;
 use super::elements::{Change, Elements};
-use super::nodes::SIBLINGS;
 use super::requests::{Reply, Requests, Told};
 use super::sum::Sum;
 use crate::draw::Draw;

@@ -1,0 +1,24 @@
+//! Runs cargo, and asks it about the workspace.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Result;
+use cargo_metadata::{Metadata, MetadataCommand};
+
+/// Returns a cargo command that runs in `directory`.
+pub(crate) fn command(directory: &Path) -> Command {
+    let mut command = Command::new("cargo");
+    command.current_dir(directory);
+    command
+}
+
+/// Describes the workspace in `directory`, without its dependencies.
+pub(crate) fn metadata(directory: &Path) -> Result<Metadata> {
+    let mut command = MetadataCommand::new();
+    Ok(command.current_dir(directory).no_deps().exec()?)
+}
+
+pub(crate) fn target_directory(root: &Path) -> Result<PathBuf> {
+    Ok(metadata(root)?.target_directory.into())
+}

@@ -1,0 +1,57 @@
+//! Earlier releases, taken from the git history, for the compatibility checks.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::{binary, cargo, process};
+
+/// The latest release, 0.2.0.
+pub(crate) const LATEST: &str = "5729277";
+
+/// The crates whose API is a promise to users.
+const PUBLIC_LIBRARIES: [&str; 2] = ["ringwood-env", "ringwood-lsm"];
+
+/// Unpacks the sources of a commit below the target directory, unless they are there already.
+fn sources(root: &Path, commit: &str) -> Result<PathBuf> {
+    let releases = cargo::target_directory(root)?.join("releases");
+    let directory = releases.join(commit);
+    if !directory.exists() {
+        fs::create_dir_all(&releases)?;
+        // Rename at the end, so that an interrupted run leaves no partial tree.
+        let partial = tempfile::tempdir_in(&releases)?;
+        let archive = partial.path().join("sources.tar");
+        let mut git = Command::new("git");
+        git.args(["archive", "--prefix=sources/", commit, "--output"]);
+        process::run(git.arg(&archive).current_dir(root))
+            .with_context(|| format!("commit {commit} is needed; is this a shallow clone?"))?;
+        let mut tar = Command::new("tar");
+        process::run(tar.arg("-xf").arg(&archive).current_dir(partial.path()))?;
+        fs::rename(partial.path().join("sources"), &directory)?;
+    }
+    Ok(directory)
+}
+
+/// Builds the binary of a commit, and returns the path of a copy that no later build overwrites.
+pub(crate) fn build(root: &Path, commit: &str) -> Result<PathBuf> {
+    let sources = sources(root, commit)?;
+    let copy = sources.join("ringwood");
+    if !copy.exists() {
+        // Every release has this profile, which is optimised and quick to build.
+        fs::copy(binary::build(&sources, "oracle")?, &copy)?;
+    }
+    Ok(copy)
+}
+
+/// Fails if the public libraries would break a program written for the latest release.
+pub(crate) fn check_semver(root: &Path) -> Result<()> {
+    let mut command = cargo::command(root);
+    command.args(["semver-checks", "--release-type", "minor"]);
+    command.arg("--baseline-root").arg(sources(root, LATEST)?);
+    for library in PUBLIC_LIBRARIES {
+        command.args(["--package", library]);
+    }
+    process::run(&mut command).context("this check needs `cargo install cargo-semver-checks`")
+}
