@@ -1,16 +1,16 @@
-//! Cursors: where a page ended, signed, in the hands of the client.
+//! Signed pagination cursors, which let a client continue a scan on any node.
 //!
 //! # Format
 //! base64url without padding of
 //! ```text
 //! version u8 = 1 | namespace u32 | range u64 | warm u64 | last key | tag (16 bytes)      (little-endian)
 //! ```
-//! `range` is a hash of the scan's bounds and direction, `warm` names the scan if it is still kept.
-//! The tag is HMAC-SHA-256 under the cluster's secret, cut in half: a cursor is only ever one that
-//! was given out, by any node, in any run.
+//! `range` is a hash of the scan's bounds and direction. `warm` is the id of the scan in the scan
+//! cache. The tag is a truncated HMAC-SHA-256 under the cluster's secret. A cursor therefore cannot
+//! be forged, and stays valid on every node and across restarts.
 //!
 //! # Invariants
-//! - `cursor-1` (25): a cursor is only accepted in its namespace, for its range.
+//! - `cursor-1` (25): a cursor is accepted only for the namespace and range that it was issued for.
 
 use std::fmt;
 
@@ -24,7 +24,7 @@ const HEADER_LEN: usize = 21;
 pub(crate) const TAG_LEN: usize = 16;
 const HASH_BLOCK_LEN: usize = 64;
 
-/// What cursors are signed with. Cannot be printed.
+/// The signing key. Its `Debug` output omits the bytes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Secret(pub(crate) [u8; 32]);
 
@@ -34,25 +34,27 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Why a cursor is not accepted.
+/// The reason why a cursor was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CursorError {
-    /// It is not what was given out: cut, changed or made up.
-    #[error("the cursor is not one that was given out here; begin the scan anew")]
+    /// The cursor is truncated, modified or was not issued by this cluster.
+    #[error("the cursor is malformed or was not issued by this cluster; restart the scan")]
     Malformed,
-    /// It was given out for another range, direction or namespace.
-    #[error("the cursor belongs to another range or namespace; repeat the parameters of its scan")]
+    /// The cursor was issued for another range, direction or namespace.
+    #[error(
+        "the cursor belongs to another range or namespace; use the same parameters as in the first request of the scan"
+    )]
     Foreign,
 }
 
-/// Where a page ended.
+/// The content of a cursor: the position at which a page ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) namespace: NamespaceId,
     /// Hash of the scan's bounds and direction.
     pub(crate) range: u64,
-    /// The name of the scan, should it still be warm.
+    /// The id under which the scan may still be cached.
     pub(crate) warm: u64,
     /// The last key of the page.
     pub(crate) last: Vec<u8>,
@@ -69,7 +71,7 @@ impl Position {
         URL_SAFE_NO_PAD.encode(sign(secret, bytes))
     }
 
-    /// Reads a cursor that came with a scan of this namespace and range.
+    /// Decodes and verifies a cursor for a scan of this namespace and range.
     pub(crate) fn decode(
         cursor: &str,
         secret: &Secret,
@@ -106,14 +108,14 @@ impl Position {
     }
 }
 
-/// Puts its tag behind a cursor's content.
+/// Appends the tag of `content` to it.
 pub(crate) fn sign(secret: &Secret, mut content: Vec<u8>) -> Vec<u8> {
     let tag = tag(secret, &content);
     content.extend_from_slice(&tag);
     content
 }
 
-/// HMAC-SHA-256 (RFC 2104), its first half.
+/// Returns the first half of the HMAC-SHA-256 (RFC 2104) of `content`.
 pub(crate) fn tag(secret: &Secret, content: &[u8]) -> [u8; TAG_LEN] {
     let pad = |with: u8| {
         let mut block = [with; HASH_BLOCK_LEN];
@@ -133,7 +135,7 @@ pub(crate) fn tag(secret: &Secret, content: &[u8]) -> [u8; TAG_LEN] {
     *outer.first_chunk().expect("a hash of 32 bytes")
 }
 
-/// Compares in a time that does not tell how much is equal.
+/// Compares two tags in constant time.
 pub(crate) fn equal(a: &[u8; TAG_LEN], b: &[u8; TAG_LEN]) -> bool {
     a.iter()
         .zip(b)
@@ -159,7 +161,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn cursor_1_read_back_here_and_nowhere_else(
+        fn cursor_1_decodes_only_with_its_secret_namespace_and_range(
             namespace in 0u32..9, range: u64, warm: u64, last: Vec<u8>,
         ) {
             let given = position(namespace, range, warm, last);

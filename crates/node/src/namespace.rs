@@ -1,4 +1,8 @@
-//! A namespace, as requests carry it.
+//! [`Namespace`]: the in-memory handle through which requests use a namespace.
+//!
+//! A handle is an immutable snapshot of the name and the [`Policy`]. It also points to state that
+//! outlives policy changes: the drop status and the quota counters. The durable list of namespaces
+//! is in `storage::catalog`.
 
 mod policy;
 mod quota;
@@ -11,39 +15,40 @@ use ringwood_types::NamespaceId;
 use crate::error::NodeError;
 
 pub use policy::{ConflictPolicy, Mode, Policy, PolicyChange, TTL_SECONDS_MAX};
-use quota::{Share, Tally, TokenBucket};
+use quota::{RateShare, SizeEstimate, TokenBucket};
 
-/// A namespace as it was when it was looked up.
+/// A namespace with the policy that it had when it was looked up.
 #[derive(Clone, Debug)]
 pub struct Namespace {
     pub(crate) id: NamespaceId,
     pub(crate) name: String,
     pub(crate) policy: Policy,
-    /// One for all policies that the namespace ever has.
-    pub(crate) life: Arc<Life>,
-    /// One for all policies with the same rate.
+    /// Shared by all handles of the namespace.
+    // rename: status
+    pub(crate) life: Arc<AtomicState>,
+    /// Shared by all handles whose policy has the same rate limit.
     pub(crate) requests: Arc<TokenBucket>,
-    pub(crate) share: Arc<Share>,
-    /// One for all policies too.
-    pub(crate) bytes: Arc<Tally>,
+    pub(crate) share: Arc<RateShare>,
+    /// Shared by all handles of the namespace.
+    pub(crate) bytes: Arc<SizeEstimate>,
 }
 
-/// Whether a namespace is there.
+/// An atomic [`State`].
 #[derive(Debug, Default)]
-pub(crate) struct Life(AtomicU8);
+pub(crate) struct AtomicState(AtomicU8);
 
-/// A state of [`Life`].
+/// Whether a namespace has been dropped.
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
 pub(crate) enum State {
     Alive = 0,
-    /// It is dropped, or that is on its way to the disk.
+    /// The drop is durable or queued for the log.
     Dropped = 1,
-    /// The disk failed before it said whether the drop is on it.
+    /// A disk error left the outcome of the drop unknown.
     InDoubt = 2,
 }
 
-impl Life {
+impl AtomicState {
     pub(crate) fn set(&self, state: State) {
         self.0.store(state as u8, Ordering::Release);
     }
@@ -70,12 +75,12 @@ impl Namespace {
         }
     }
 
-    /// The same with another policy.
+    /// Returns a handle to the same namespace with another policy.
     pub(crate) fn with_policy(&self, policy: Policy) -> Self {
         let (requests, share) = if policy.requests_per_second == self.policy.requests_per_second {
             (Arc::clone(&self.requests), Arc::clone(&self.share))
         } else {
-            Default::default() // debts and shares are of the old rate
+            Default::default() // the bucket and share apply to the old rate
         };
         Self {
             policy,
@@ -85,32 +90,32 @@ impl Namespace {
         }
     }
 
-    /// Its id, never used again.
+    /// Returns the id, which is never reused.
     #[must_use]
     pub fn id(&self) -> NamespaceId {
         self.id
     }
 
-    /// Its name.
+    /// Returns the name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its policy.
+    /// Returns the policy.
     #[must_use]
     pub fn policy(&self) -> &Policy {
         &self.policy
     }
 
-    /// Counts what a write adds to it, where it has a quota.
+    /// Adds a write of `len` bytes to the size estimate, if the namespace has a storage quota.
     pub(crate) fn count_bytes(&self, len: usize) {
         if self.policy.bytes_max.is_some() {
             self.bytes.add(len);
         }
     }
 
-    /// Fails once the namespace is dropped, or may be.
+    /// Fails if the namespace has been dropped or its drop is in doubt.
     pub(crate) fn check_alive(&self) -> Result<(), NodeError> {
         let name = || self.name.clone();
         match self.life.get() {

@@ -1,12 +1,13 @@
-//! One order over all partitions.
+//! Ordered range scans over the hash partitions that this node stores.
 //!
-//! How to read it: `bounds` says which keys a scan wants, a [`Merge`] finds them in their order, and
-//! is `parked` between two pages.
+//! Keys are hashed to partitions, so a key range is spread over all of them. `bounds` computes the
+//! range and the partitions to visit, `merge` merges those partitions into one key order, and
+//! `cache` keeps an open scan between two pages.
 
 mod bounds;
+mod cache;
 mod merge;
-mod parked;
 
 pub(crate) use bounds::Bounds;
+pub(crate) use cache::Parked;
 pub(crate) use merge::{Merge, Range, Shown};
-pub(crate) use parked::Parked;

@@ -1,10 +1,19 @@
-//! This node's keys in its engine, and the versions that its writes have.
+//! Node-local storage: the layout of keys, versions and replication metadata in the LSM engine.
 //!
-//! How to read it: `stored_key` is the one module that knows how keys lie in the engine, `partition_store` reads and
-//! writes them, an [`Entry`] is a value as it was found there, and `mint` gives writes their versions; `lead` knows how
-//! right its time is. Among replicas, `arrival` is one write, and `page`, `compare` and `run` are whole partitions;
-//! `seen` knows what of all that is here, `stock` finds out where it does not, and `siblings` keeps keys where concurrent
-//! writes all stay. `mend` puts back what an audit has missed here.
+//! [`PartitionStore`] is the entry point. Each write takes the lock of its partition, receives or
+//! checks a version, and is queued for the write-ahead log together with the metadata that
+//! describes it. Rule numbers in these modules refer to `models/CAUSALITY.md`.
+//!
+//! - Data: `stored_key` (key encoding), `partition_store` (reads and sole-replica writes), `entry`
+//!   (a value that was read), `maintenance` (flushes and compactions for quotas).
+//! - Versions: `versioning` (dots and timestamps), `seen_clock` (the dots that a replica has seen),
+//!   `max_timestamp`, `future_versions` and `clock_skew`.
+//! - Replicated writes: `replica_write` (common types and checks), `lww` (last write wins),
+//!   `siblings` (multi-value keys, counters and sets), `increment_ids`.
+//! - Anti-entropy: `export` (source side), `import` and `stream_session` (destination side),
+//!   `reconcile_clock`, and `restore` (versions that a scrub found missing).
+//! - Tombstone GC: `purge` and `expiry`.
+//! - Other records: `catalog` (namespaces) and `hint_store` (hinted handoff).
 
 pub(crate) mod catalog;
 mod clock_skew;

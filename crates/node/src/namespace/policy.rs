@@ -1,4 +1,6 @@
-//! What a namespace promises: the policy it is created with, and what of it one node can keep.
+//! Namespace policies: consistency mode, conflict resolution, routing, TTL, durability and quotas.
+//!
+//! The JSON form of these types is both the HTTP representation and the stored format.
 
 use ringwood_lsm::Durability;
 use ringwood_types::Routing;
@@ -8,60 +10,62 @@ use crate::error::NodeError;
 
 use super::quota::REQUESTS_PER_SECOND_MAX;
 
-/// Longest time to live: 100 years of 365.25 days.
+/// The maximum time to live in seconds: 100 years of 365.25 days.
 pub const TTL_SECONDS_MAX: i64 = 3_155_760_000;
 
-/// An element of a set has the key of the set, a zero byte, and what it is.
+/// The key of a set element is the set's key, a zero byte and the element. Hashing only the first
+/// part keeps a set in one partition.
 const SET_ROUTING: Routing = Routing::Before(0);
 
-/// How the replicas of a namespace agree.
+/// The consistency mode of a namespace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Mode {
-    /// Any replica takes writes; they meet later.
+    /// Any replica accepts writes, and the replicas converge afterwards.
     #[default]
     Eventual,
-    /// A leader orders writes.
+    /// A leader orders the writes. This version rejects the mode.
     Strong,
 }
 
-/// What becomes of concurrent writes to one key.
+/// How concurrent writes to one key are resolved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum ConflictPolicy {
-    /// The later one stays.
+    /// Last write wins: the version with the later timestamp is kept.
     #[default]
     Lww,
-    /// All stay until a client resolves them.
+    /// Concurrent versions are kept as siblings until a client resolves them.
     Siblings,
-    /// A counter that grows.
+    /// A grow-only counter (CRDT).
     GCounter,
-    /// A counter that grows and shrinks.
+    /// A counter that can be incremented and decremented (CRDT).
     PnCounter,
-    /// A set that grows.
+    /// A grow-only set (CRDT).
     GSet,
-    /// A set whose elements can be removed.
+    /// An observed-remove set (CRDT).
     OrSet,
-    /// A register, last write wins.
+    /// A last-write-wins register.
     LwwRegister,
 }
 
 impl ConflictPolicy {
-    /// Whether a key may have several versions, which a client, or we, have yet to make one of.
+    /// Returns whether a key may have several concurrent versions, which the client or the node
+    /// merges.
     #[must_use]
     pub const fn keeps_siblings(self) -> bool {
         !matches!(self, Self::Lww | Self::LwwRegister)
     }
 
-    /// Whether its keys are counters.
+    /// Returns whether the keys are counters.
     #[must_use]
     pub const fn counts(self) -> bool {
         matches!(self, Self::GCounter | Self::PnCounter)
     }
 
-    /// Whether its keys are elements of sets.
+    /// Returns whether the keys are set elements.
     #[must_use]
     pub const fn has_sets(self) -> bool {
         matches!(self, Self::GSet | Self::OrSet)
@@ -72,29 +76,29 @@ impl ConflictPolicy {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Policy {
-    /// How replicas agree. Fixed when the namespace is created.
+    /// The consistency mode. Fixed when the namespace is created.
     pub mode: Mode,
-    /// How many replicas there are. That is the cluster's number, which whoever shows a policy puts here: as it is made
-    /// and stored, a policy says 1 (decision 63).
+    /// The replication factor. It is a cluster-wide setting, so a stored policy always has 1, and
+    /// the API substitutes the cluster's value in responses (decision 63).
     pub replicas: u8,
-    /// What becomes of concurrent writes. Fixed when the namespace is created.
+    /// How concurrent writes are resolved. Fixed when the namespace is created.
     pub conflicts: ConflictPolicy,
     /// Which part of a key is hashed. Fixed when the namespace is created.
     #[serde(with = "routing_name")]
     pub routing: Routing,
-    /// Time to live, in seconds, of what is put without one. `None`: for ever.
+    /// Time to live in seconds for puts that specify none. `None`: values do not expire.
     pub default_ttl: Option<u64>,
-    /// When a write is acknowledged, where the request does not say.
+    /// The durability of writes that specify none.
     #[serde(with = "DurabilityName")]
     pub durability: Durability,
-    /// Whether copies that other nodes keep for a replica count for writes, where the request does not say.
+    /// Whether writes use a sloppy quorum by default, in which hints count as acknowledgements.
     pub sloppy: bool,
-    /// Longest value in bytes. `None`: the node's limit.
+    /// Maximum value size in bytes. `None`: the node's limit applies.
     pub value_len_max: Option<u64>,
-    /// Requests a second that are answered, items of batches each for itself; one second's worth may
-    /// come at once. `None`: any number.
+    /// Maximum requests per second. Each item of a batch counts as one request, and bursts of one
+    /// second's worth are allowed. `None`: unlimited.
     pub requests_per_second: Option<u64>,
-    /// Bytes in the engine, roughly, from which on puts are refused. `None`: any number.
+    /// Approximate stored size in bytes at which puts are rejected. `None`: unlimited.
     pub bytes_max: Option<u64>,
 }
 
@@ -115,11 +119,11 @@ impl Default for Policy {
     }
 }
 
-/// What to change of a policy; `None` leaves a field as it is.
+/// A partial update of a policy. A field that is `None` stays unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PolicyChange {
-    /// See [`Policy::default_ttl`]; `Some(None)` (JSON `null`): for ever.
+    /// See [`Policy::default_ttl`]. `Some(None)` (JSON `null`) removes the default.
     #[serde(deserialize_with = "some")]
     pub default_ttl: Option<Option<u64>>,
     /// See [`Policy::durability`].
@@ -127,44 +131,47 @@ pub struct PolicyChange {
     pub durability: Option<Durability>,
     /// See [`Policy::sloppy`].
     pub sloppy: Option<bool>,
-    /// See [`Policy::value_len_max`]; `Some(None)` (JSON `null`): the node's limit.
+    /// See [`Policy::value_len_max`]. `Some(None)` (JSON `null`) restores the node's limit.
     #[serde(deserialize_with = "some")]
     pub value_len_max: Option<Option<u64>>,
-    /// See [`Policy::requests_per_second`]; `Some(None)` (JSON `null`): any number.
+    /// See [`Policy::requests_per_second`]. `Some(None)` (JSON `null`) removes the limit.
     #[serde(deserialize_with = "some")]
     pub requests_per_second: Option<Option<u64>>,
-    /// See [`Policy::bytes_max`]; `Some(None)` (JSON `null`): any number.
+    /// See [`Policy::bytes_max`]. `Some(None)` (JSON `null`) removes the limit.
     #[serde(deserialize_with = "some")]
     pub bytes_max: Option<Option<u64>>,
 }
 
 impl Policy {
-    /// Checks that this node can keep the policy: an honest refusal now beats a broken promise later.
+    /// Rejects a policy that is invalid or that this version cannot honour.
     pub(crate) fn check(&self) -> Result<(), NodeError> {
         let refuse = |field, why| Err(NodeError::UnsupportedPolicy { field, why });
         if self.mode == Mode::Strong {
             return refuse(
                 "mode",
-                "strong namespaces need a replication group, which this version does not have; eventual works",
+                "this version does not support strong namespaces; use eventual",
             );
         }
         if self.replicas != 1 {
             return refuse(
                 "replicas",
-                "is the same for all namespaces: as many as the cluster keeps of everything; leave it out",
+                "the replication factor is set for the whole cluster; omit this field",
             );
         }
         if self.conflicts.has_sets() && self.routing != SET_ROUTING {
             return refuse(
                 "routing",
-                "of sets is by the set, so that its elements are together; leave it out",
+                "sets are always routed by the key of the set; omit this field",
             );
         }
         if self.conflicts.counts() && self.default_ttl.is_some() {
-            return refuse("default_ttl", "counters do not expire; leave it out");
+            return refuse("default_ttl", "counters do not expire; omit this field");
         }
         if self.conflicts == ConflictPolicy::GSet && self.default_ttl.is_some() {
-            return refuse("default_ttl", "nothing leaves a g-set; leave it out");
+            return refuse(
+                "default_ttl",
+                "the elements of a g-set do not expire; omit this field",
+            );
         }
         if self
             .default_ttl
@@ -172,13 +179,13 @@ impl Policy {
         {
             return refuse(
                 "default_ttl",
-                "must be from 1 second to 100 years (3155760000), or absent for ever",
+                "must be from 1 to 3155760000 seconds (100 years); omit it for no expiry",
             );
         }
         if self.value_len_max == Some(0) {
             return refuse(
                 "value_len_max",
-                "must be at least 1, or absent for the node's limit",
+                "must be at least 1; omit it to use the node's limit",
             );
         }
         if self
@@ -187,17 +194,19 @@ impl Policy {
         {
             return refuse(
                 "requests_per_second",
-                "must be from 1 to 1000000000, or absent for any number",
+                "must be from 1 to 1000000000; omit it for no limit",
             );
         }
         if self.bytes_max == Some(0) {
-            return refuse("bytes_max", "must be at least 1, or absent for any number");
+            return refuse("bytes_max", "must be at least 1; omit it for no limit");
         }
         Ok(())
     }
 
-    /// What a policy is that leaves to us what follows from the rest.
+    /// Fills in the fields that follow from others: a namespace of sets gets the routing that sets
+    /// need.
     #[must_use]
+    // rename: normalized
     pub fn settled(mut self) -> Self {
         if self.conflicts.has_sets() && self.routing == Routing::default() {
             self.routing = SET_ROUTING;
@@ -236,7 +245,7 @@ enum DurabilityName {
     Buffered,
 }
 
-/// A field that is there is `Some`, also when it says `null`.
+/// Deserializes a present field as `Some`, even if its value is `null`.
 fn some<'de, T, D>(deserializer: D) -> Result<Option<T>, D::Error>
 where
     T: Deserialize<'de>,
@@ -293,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_node_cannot_keep_is_refused_by_name() {
+    fn unsupported_policy_error_names_the_field() {
         let refused = |policy: Policy| match policy.check() {
             Err(NodeError::UnsupportedPolicy { field, .. }) => field,
             other => panic!("{other:?}"),
@@ -352,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_tells_null_from_absent() {
+    fn policy_change_distinguishes_null_from_absent() {
         let policy = Policy {
             default_ttl: Some(5),
             value_len_max: Some(9),

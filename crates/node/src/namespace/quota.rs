@@ -1,14 +1,15 @@
-//! What a namespace has taken of its quotas: requests a second, and bytes.
+//! Namespace quotas: a request rate limiter and an estimate of the stored bytes.
 //!
-//! A namespace without quotas pays one look at its policy. Quotas are the cluster's: what others take is told here
-//! now and then (`report`), and no request waits for that.
+//! Quotas apply to the whole cluster and are approximate. Each node polls its peers' usage in the
+//! background (see `report`), and requests read only local atomics. For a namespace without quotas,
+//! the only cost is a check of its policy.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// Most requests a second that a quota can name; without one there is no limit.
+/// The highest rate limit that a policy may specify, in requests per second.
 pub(crate) const REQUESTS_PER_SECOND_MAX: u64 = 1_000_000_000;
 
 const _: () = assert!(
@@ -16,29 +17,33 @@ const _: () = assert!(
     "every request has a price"
 );
 
-/// A full namespace is merged when such a part of what it may have was written since that was done last: by so much it may
-/// get smaller.
-const WORTH_MERGING: u64 = 8;
-/// A delete is short, however much it removes. So anything that was written is reason enough, as long as merging takes no more
-/// bytes a second than these, and is not done more often.
-const MERGED_PER_SECOND: u64 = 4 << 20;
-const MERGED_EVERY_SECONDS: u64 = 10;
-/// A merge that failed has most likely filled the disk, for everybody.
-const REST_AFTER_FAILURE: Duration = Duration::from_secs(300);
+/// A full namespace is compacted at once when `1 / COMPACTION_DIVISOR` of its quota has been
+/// written since the last compaction. That much space may be reclaimable.
+const COMPACTION_DIVISOR: u64 = 8;
+/// A delete is a small write that may free much space. Any write therefore justifies a compaction,
+/// as long as compactions stay below this average rate in bytes per second and are at least
+/// `COMPACTION_INTERVAL_SECONDS` apart.
+const COMPACTION_BYTES_PER_SECOND: u64 = 4 << 20;
+const COMPACTION_INTERVAL_SECONDS: u64 = 10;
+/// The pause after a failed compaction, which has probably filled the disk for all namespaces.
+const BACKOFF_AFTER_FAILURE: Duration = Duration::from_secs(300);
 
-/// A token bucket that holds one second's worth, full when it is made.
+/// A token bucket that holds one second's worth of tokens and starts full.
 #[derive(Debug, Default)]
 pub(crate) struct TokenBucket {
-    /// Nanoseconds up to which its time is spent: what lies between it and now is there to be spent.
+    /// The time in nanoseconds up to which tokens have been spent. The time since then is the
+    /// available credit.
     spent: AtomicU64,
 }
 
 impl TokenBucket {
-    /// Takes `cost` tokens where there is one at least; `now` is monotonic. What costs more than there
-    /// is leaves a debt, so that a large batch passes, and is paid for by what comes behind it.
+    /// Takes `cost` tokens if at least one is available. `now` is monotonic time.
+    ///
+    /// The bucket may go into debt, so that a large batch is admitted and later requests pay for
+    /// it.
     ///
     /// # Errors
-    /// How long to wait for the next token. Nothing was taken.
+    /// Returns the time until the next token is available. No tokens were taken.
     pub(crate) fn take(&self, per_second: u64, cost: u64, now: Duration) -> Result<(), Duration> {
         let now = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX / 2) + SECOND;
         let price = SECOND / per_second;
@@ -54,39 +59,41 @@ impl TokenBucket {
     }
 }
 
-/// This node's part of a rate.
+/// This node's share of a cluster-wide rate limit.
 #[derive(Debug, Default)]
-pub(crate) struct Share {
-    /// Requests since `since`, also those that were refused.
-    asked: AtomicU64,
-    /// Monotonic milliseconds.
+pub(crate) struct RateShare {
+    /// Requests in the current measurement interval, including rejected ones.
+    requests: AtomicU64,
+    /// Start of the current interval, in monotonic milliseconds.
     since: AtomicU64,
-    /// Requests a second before that.
+    /// Requests per second in the previous interval.
     demand: AtomicU64,
-    /// Requests a second that are left to other nodes.
-    elsewhere: AtomicU64,
+    /// Requests per second that are allotted to other nodes.
+    remote: AtomicU64,
 }
 
-impl Share {
-    /// Counts a request, and gives how much of `limit` is this node's.
+impl RateShare {
+    /// Counts a request and returns this node's share of `limit`.
+    // rename: record_request
     pub(crate) fn ask(&self, limit: u64, cost: u64) -> u64 {
-        self.asked.fetch_add(cost, Relaxed);
-        limit.saturating_sub(self.elsewhere.load(Relaxed)).max(1)
+        self.requests.fetch_add(cost, Relaxed);
+        limit.saturating_sub(self.remote.load(Relaxed)).max(1)
     }
 
-    /// Ends a time of counting; `now` is monotonic.
+    /// Ends the current measurement interval. `now` is monotonic time.
     pub(crate) fn measure(&self, now: Duration) {
         let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         let passed = now.saturating_sub(self.since.swap(now, Relaxed)).max(1);
-        let asked = self.asked.swap(0, Relaxed).saturating_mul(1000);
-        self.demand.store(asked.div_ceil(passed), Relaxed);
+        let requests = self.requests.swap(0, Relaxed).saturating_mul(1000);
+        self.demand.store(requests.div_ceil(passed), Relaxed);
     }
 
     pub(crate) fn demand(&self) -> u64 {
         self.demand.load(Relaxed)
     }
 
-    /// Leaves each other node what it is asked for, but no more than this one keeps.
+    /// Divides `limit` by max-min fairness: each other node is allotted its demand, but no more
+    /// than this node keeps.
     pub(crate) fn divide(&self, limit: u64, mut demands: Vec<u64>) {
         demands.sort_unstable();
         let mut left = limit;
@@ -94,102 +101,110 @@ impl Share {
             let nodes = (demands.len() - at + 1) as u64;
             left -= demand.min(left / nodes);
         }
-        self.elsewhere.store(limit - left, Relaxed);
+        self.remote.store(limit - left, Relaxed);
     }
 }
 
-/// How many bytes a namespace has, as far as is known: what was measured last, and what was put since.
+/// An estimate of a namespace's size: the last measurement of its SSTables plus the bytes written
+/// since.
 #[derive(Debug)]
-pub(crate) struct Tally {
+pub(crate) struct SizeEstimate {
     measured: AtomicU64,
     put: AtomicU64,
-    /// By how much one copy of all of it in the cluster is more than what is here.
-    elsewhere: AtomicI64,
-    /// So much was written since its tables were merged: as much of them may be superfluous.
+    /// The size of one copy of the namespace across the cluster, minus the local size.
+    remote: AtomicI64,
+    /// Bytes written since the last compaction. Up to this many stored bytes may be obsolete.
     written: AtomicU64,
-    /// When that was, in monotonic seconds; after a failure, when it may be tried again.
-    merged_at: AtomicU64,
-    /// What marked the state of the store when `put` began to count.
+    /// Monotonic time of the last compaction in seconds, or the earliest retry after a failure.
+    compacted_at: AtomicU64,
+    /// The engine's flush count when `put` was last reset.
     since: AtomicU64,
 }
 
-impl Default for Tally {
+impl Default for SizeEstimate {
     fn default() -> Self {
         Self {
             measured: AtomicU64::new(0),
             put: AtomicU64::new(0),
-            elsewhere: AtomicI64::new(0),
-            // Nobody knows what was written before the start.
+            remote: AtomicI64::new(0),
+            // The amount written before start-up is unknown, so assume that a compaction is
+            // worthwhile.
             written: AtomicU64::new(u64::MAX / 2),
-            merged_at: AtomicU64::new(0),
+            compacted_at: AtomicU64::new(0),
             since: AtomicU64::new(0),
         }
     }
 }
 
-impl Tally {
-    /// In the whole cluster, each key once.
+impl SizeEstimate {
+    /// Returns the estimated size across the cluster, counting each key once.
     pub(crate) fn bytes(&self) -> u64 {
-        self.here()
-            .saturating_add_signed(self.elsewhere.load(Relaxed))
+        self.here().saturating_add_signed(self.remote.load(Relaxed))
     }
 
     pub(crate) fn set_in_cluster(&self, bytes: u64) {
         let more = bytes.checked_signed_diff(self.here());
-        self.elsewhere.store(more.unwrap_or(i64::MAX), Relaxed);
+        self.remote.store(more.unwrap_or(i64::MAX), Relaxed);
     }
 
-    /// On this node.
+    /// Returns the estimated size on this node.
+    // rename: local_bytes
     pub(crate) fn here(&self) -> u64 {
         self.measured
             .load(Relaxed)
             .saturating_add(self.put.load(Relaxed))
     }
 
-    /// Whether some of it was put since, and may be gone again.
+    /// Returns whether the estimate includes unflushed writes, which may already be obsolete.
+    // rename: has_unflushed_writes
     pub(crate) fn is_guessed(&self) -> bool {
         self.put.load(Relaxed) > 0
     }
 
-    /// Counts by how much a value gets shorter.
+    /// Records that a write shrinks a value by `by` bytes.
+    // rename: record_shrink
     pub(crate) fn shorten(&self, by: usize) {
         self.written.fetch_add(by as u64, Relaxed);
     }
 
-    /// What was written since its tables were merged.
+    /// Returns the bytes written since the last compaction.
     pub(crate) fn written(&self) -> u64 {
         self.written.load(Relaxed)
     }
 
-    /// Whether its tables should be merged, where it has reached `limit`; `now` is monotonic.
+    /// Returns whether a namespace that has reached `limit` should be compacted. `now` is monotonic
+    /// time.
+    // rename: is_compaction_due
     pub(crate) fn is_merging_due(&self, limit: u64, now: Duration) -> bool {
         let (written, here) = (self.written(), self.here());
-        let Some(waited) = now.as_secs().checked_sub(self.merged_at.load(Relaxed)) else {
+        let Some(waited) = now.as_secs().checked_sub(self.compacted_at.load(Relaxed)) else {
             return false;
         };
         written > 0
-            && (written >= limit.min(here) / WORTH_MERGING
-                || waited >= (here / MERGED_PER_SECOND).max(MERGED_EVERY_SECONDS))
+            && (written >= limit.min(here) / COMPACTION_DIVISOR
+                || waited >= (here / COMPACTION_BYTES_PER_SECOND).max(COMPACTION_INTERVAL_SECONDS))
     }
 
-    /// Its tables were merged, with so much of what was written.
+    /// Records a compaction that covered `written` bytes of writes.
+    // rename: record_compaction
     pub(crate) fn merged(&self, written: u64, now: Duration) {
-        self.merged_at.store(now.as_secs(), Relaxed);
+        self.compacted_at.store(now.as_secs(), Relaxed);
         self.written.fetch_sub(written, Relaxed);
     }
 
+    // rename: record_failed_compaction
     pub(crate) fn merging_failed(&self, now: Duration) {
-        self.merged(0, now + REST_AFTER_FAILURE);
+        self.merged(0, now + BACKOFF_AFTER_FAILURE);
     }
 
-    /// Counts what is put.
+    /// Records a write of `bytes` bytes.
     pub(crate) fn add(&self, bytes: usize) {
         self.put.fetch_add(bytes as u64, Relaxed);
         self.written.fetch_add(bytes as u64, Relaxed);
     }
 
-    /// Notes what lies in tables. `flushes` counts those of the store: after another one, what was put
-    /// before lies in tables too.
+    /// Records the measured size of the SSTables. `flushes` is the engine's flush count: if it has
+    /// changed, the measurement includes the earlier writes.
     pub(crate) fn measure(&self, bytes: u64, flushes: u64) {
         self.measured.store(bytes, Relaxed);
         if self.since.swap(flushes, Relaxed) != flushes {
@@ -230,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_as_long_as_told_gets_the_next_token() {
+    fn token_is_available_after_the_reported_wait() {
         let bucket = TokenBucket::default();
         assert_eq!(taken(&bucket, 4, START), 4);
         let wait = bucket.take(4, 1, START).unwrap_err();
@@ -252,30 +267,30 @@ mod tests {
     }
 
     #[test]
-    fn a_tally_counts_what_is_put_until_it_lies_in_tables() {
-        let tally = Tally::default();
-        tally.measure(100, 7);
-        tally.add(20);
-        assert_eq!(tally.bytes(), 120);
-        tally.measure(100, 7);
-        assert_eq!(tally.bytes(), 120, "it lies in memory still");
-        assert!(tally.is_guessed());
-        tally.measure(115, 8);
-        assert_eq!(tally.bytes(), 115);
+    fn size_estimate_counts_writes_until_they_are_flushed() {
+        let estimate = SizeEstimate::default();
+        estimate.measure(100, 7);
+        estimate.add(20);
+        assert_eq!(estimate.bytes(), 120);
+        estimate.measure(100, 7);
+        assert_eq!(estimate.bytes(), 120, "it lies in memory still");
+        assert!(estimate.is_guessed());
+        estimate.measure(115, 8);
+        assert_eq!(estimate.bytes(), 115);
     }
 
     #[test]
-    fn merging_is_due_at_once_for_much_later_for_little_and_never_for_nothing() {
-        let (tally, limit) = (Tally::default(), 400 << 20);
-        tally.measure(limit, 1);
-        tally.merged(tally.written(), START);
-        let is_due = |seconds| tally.is_merging_due(limit, START + Duration::from_secs(seconds));
+    fn compaction_delay_depends_on_the_bytes_written() {
+        let (estimate, limit) = (SizeEstimate::default(), 400 << 20);
+        estimate.measure(limit, 1);
+        estimate.merged(estimate.written(), START);
+        let is_due = |seconds| estimate.is_merging_due(limit, START + Duration::from_secs(seconds));
         assert!(!is_due(1000));
-        tally.shorten(1);
+        estimate.shorten(1);
         assert!(!is_due(99) && is_due(100));
-        tally.shorten((50 << 20) - 1);
+        estimate.shorten((50 << 20) - 1);
         assert!(is_due(0));
-        tally.merging_failed(START);
+        estimate.merging_failed(START);
         assert!(!is_due(299) && is_due(300));
     }
 }

@@ -1,4 +1,5 @@
-//! What part of a namespace a scan covers, and which partitions may have keys in it.
+//! The key range of a scan, computed from its start, end and prefix, and the partitions that can
+//! hold keys in that range.
 
 use bytes::Bytes;
 use ringwood_types::PartitionId;
@@ -10,12 +11,12 @@ use crate::request::Scan;
 use crate::request::limits::check_key;
 use crate::storage::PartitionStore;
 
-/// Keys from `lower` up to `upper` (excluded).
+/// The keys from `lower` (inclusive) to `upper` (exclusive), and the scan direction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Bounds {
     pub(crate) lower: Vec<u8>,
     pub(crate) upper: Option<Vec<u8>>,
-    /// Every key in the range begins like this.
+    /// A prefix that all keys in the range share.
     common: Vec<u8>,
     pub(crate) reverse: bool,
 }
@@ -53,7 +54,7 @@ impl Bounds {
         })
     }
 
-    /// Keys from `lower` up to `upper`, wherever they live.
+    /// Creates bounds without a common prefix, so that they select all partitions.
     pub(crate) fn new(lower: &[u8], upper: Option<&[u8]>, reverse: bool) -> Self {
         Self {
             lower: lower.to_vec(),
@@ -63,8 +64,9 @@ impl Bounds {
         }
     }
 
-    /// The range that is left behind `last`, in the direction of the scan: its least key, and the key before
-    /// which it ends.
+    /// Returns the inclusive start and exclusive end of the range that remains after `last`, in the
+    /// direction of the scan.
+    // rename: remaining_after
     pub(crate) fn behind(&self, last: Option<&[u8]>) -> (Bytes, Option<Bytes>) {
         let lower = Bytes::copy_from_slice(&self.lower);
         let upper = self.upper.as_deref().map(Bytes::copy_from_slice);
@@ -85,7 +87,7 @@ impl Bounds {
         *key >= self.lower[..] && self.upper.as_ref().is_none_or(|upper| *key < upper[..])
     }
 
-    /// Tells scans of different ranges apart.
+    /// Returns a hash of the bounds and direction, which ties a cursor to its scan.
     pub(crate) fn fingerprint(&self) -> u64 {
         let mut bytes = vec![u8::from(self.reverse), u8::from(self.upper.is_some())];
         bytes.extend_from_slice(&(self.lower.len() as u64).to_le_bytes());
@@ -94,7 +96,7 @@ impl Bounds {
         xxh3_64(&bytes)
     }
 
-    /// Partitions that may have keys in the range, in the direction of the scan.
+    /// Returns the partitions that can hold keys in the range, in the direction of the scan.
     pub(crate) fn partitions(
         &self,
         store: &PartitionStore,
@@ -113,7 +115,7 @@ impl Bounds {
     }
 }
 
-/// The first key behind all that begin with `prefix`; `None`: there is none.
+/// Returns the first key after all keys that start with `prefix`, or `None` if there is none.
 pub(crate) fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|&byte| byte != u8::MAX)?;
     let mut successor = prefix[..=last].to_vec();
@@ -139,7 +141,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bounds_hold_what_start_end_and_prefix_say(
+        fn bounds_match_start_end_and_prefix(
             start in maybe(keys()), end in maybe(keys()), prefix in maybe(keys()), key in keys(),
         ) {
             let inverted = start.clone().unwrap_or_default() > end.clone().unwrap_or_else(|| start.clone().unwrap_or_default());

@@ -1,8 +1,8 @@
-//! Merges partitions, each in order, into one order.
+//! A k-way merge of sorted partitions into one key order.
 //!
-//! One engine iterator serves all partitions. It visits each in turn and takes a few entries ahead
-//! from it; the heads of all partitions stand in a heap. (An iterator for each partition would pin
-//! its blocks 256 times over.)
+//! One iterator per partition would pin hundreds of blocks, so a single engine iterator serves all
+//! partitions. It visits each partition in turn and prefetches a few entries. A heap holds the next
+//! entry of every partition.
 
 use std::cmp::Ordering;
 use std::collections::{BinaryHeap, VecDeque};
@@ -17,20 +17,21 @@ use crate::error::NodeError;
 use crate::request::PageEntry;
 use crate::storage::{Entry, PartitionStore, StoredKey, split};
 
-/// Entries taken from a partition on the first visit: a page rarely needs more of one among many.
-const FIRST_AHEAD: usize = 2;
-/// Entries taken on later visits.
-const LATER_AHEAD: usize = 4;
-/// Entries taken where there is one partition only.
-const ALONE_AHEAD: usize = 128;
-/// A visit ends when it has taken so many bytes.
-const AHEAD_LEN: usize = 32 << 10;
-/// Longer values are not taken ahead, but read when their turn comes.
+/// Entries prefetched on the first visit to a partition. With many partitions, a page rarely needs
+/// more from one of them.
+const FIRST_PREFETCH: usize = 2;
+/// Entries prefetched on later visits.
+const LATER_PREFETCH: usize = 4;
+/// Entries prefetched per visit if the scan covers only one partition.
+const SINGLE_PARTITION_PREFETCH: usize = 128;
+/// A visit ends after it has prefetched this many bytes.
+const PREFETCH_BYTES: usize = 32 << 10;
+/// Values larger than this many bytes are not prefetched. They are read when they are returned.
 const COPIED_LEN_MAX: usize = 8 << 10;
-/// What an iterator with its snapshot is taken to hold.
+/// Estimated memory of an iterator and its snapshot, in bytes.
 const ITERATOR_LEN: usize = 64 << 10;
 
-/// What a scan goes over.
+/// The parameters of a scan.
 pub(crate) struct Range {
     pub(crate) namespace: NamespaceId,
     /// In the direction of the scan.
@@ -39,59 +40,60 @@ pub(crate) struct Range {
     pub(crate) shown: Shown,
 }
 
-/// What a scan shows of it.
+/// The data that a scan returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: Projection
 pub(crate) enum Shown {
-    /// Keys that have a value, and their values.
+    /// Live keys and their values.
     Entries,
-    /// Keys that have a value.
+    /// Live keys only.
     Keys,
-    /// All that is stored, tombstones and what has expired too: for whoever joins it with what other replicas
-    /// have.
+    /// All stored records, including tombstones and expired versions, for a coordinator that merges
+    /// the results of several replicas.
     Records,
-    /// The same, without the values.
+    /// Like `Records`, without the values.
     Heads,
 }
 
 impl Shown {
-    /// Whether it is about what keys are, not about what is stored.
-    fn is_settled(self) -> bool {
+    /// Returns whether tombstones and expired versions are skipped.
+    fn is_live_only(self) -> bool {
         matches!(self, Self::Entries | Self::Keys)
     }
 }
 
-/// A key as it is stored.
+/// A key and its stored record.
 pub(crate) struct Stored {
     pub(crate) key: Bytes,
     partition: PartitionId,
-    /// `None` where only keys were asked for.
+    /// `None` in a scan of keys only.
     pub(crate) record: Option<Slice>,
     pub(crate) deadline: Option<UnixMillis>,
 }
 
-/// A scan under way.
+/// An open scan on one snapshot.
 pub(crate) struct Merge {
     pub(crate) namespace: NamespaceId,
     bounds: Bounds,
     shown: Shown,
-    born: UnixMillis,
+    started_at: UnixMillis,
     snapshot: Snapshot,
-    walk: Walk,
+    walk: PartitionIter,
     sources: Vec<Source>,
     heap: BinaryHeap<Head>,
-    /// Bytes of keys and values taken ahead.
-    ahead_len: usize,
+    /// Bytes of prefetched keys and values.
+    prefetched_bytes: usize,
 }
 
-/// A partition with what was taken ahead from it.
+/// A partition and its prefetched entries.
 struct Source {
     partition: PartitionId,
-    ahead: VecDeque<Item>,
-    /// Nothing is left in it.
+    prefetched: VecDeque<Item>,
+    /// Whether all of the partition's entries in the range have been prefetched.
     exhausted: bool,
 }
 
-/// A copy, in one piece of memory: key, then the stored value, if it is there.
+/// A prefetched entry in one allocation: the key, followed by the record if it was copied.
 struct Item {
     bytes: Vec<u8>,
     key_len: usize,
@@ -101,12 +103,12 @@ struct Item {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Value {
-    /// Not asked for.
-    Left,
-    /// Behind the key.
+    /// The scan does not need the value.
+    Omitted,
+    /// The value follows the key in the item's bytes.
     Copied,
-    /// To be read.
-    Long,
+    /// The value is large and must be read separately.
+    Deferred,
 }
 
 /// The next entry of a source.
@@ -117,7 +119,7 @@ struct Head {
 }
 
 impl Merge {
-    /// Begins a scan, or goes on with it behind `last`.
+    /// Starts a scan, or resumes it after the key `last`.
     pub(crate) fn start(
         store: &PartitionStore,
         range: Range,
@@ -131,22 +133,22 @@ impl Merge {
             shown,
         } = range;
         let snapshot = store.db().snapshot();
-        let iter = store.iter(namespace, &snapshot, !shown.is_settled())?;
-        let first_ahead = match partitions.len() {
-            1 => ALONE_AHEAD,
-            _ => FIRST_AHEAD,
+        let iter = store.iter(namespace, &snapshot, !shown.is_live_only())?;
+        let first_prefetch = match partitions.len() {
+            1 => SINGLE_PARTITION_PREFETCH,
+            _ => FIRST_PREFETCH,
         };
         let source = |&partition: &PartitionId| Source {
             partition,
-            ahead: VecDeque::new(),
+            prefetched: VecDeque::new(),
             exhausted: false,
         };
         let mut merge = Self {
             namespace,
             shown,
-            born: now,
+            started_at: now,
             snapshot,
-            walk: Walk {
+            walk: PartitionIter {
                 iter,
                 reverse: bounds.reverse,
                 sought: None,
@@ -154,16 +156,16 @@ impl Merge {
             sources: partitions.iter().map(source).collect(),
             heap: BinaryHeap::with_capacity(partitions.len()),
             bounds,
-            ahead_len: 0,
+            prefetched_bytes: 0,
         };
         for index in 0..merge.sources.len() {
-            merge.visit(index, last, first_ahead)?;
-            merge.raise(index);
+            merge.prefetch(index, last, first_prefetch)?;
+            merge.push_head(index);
         }
         Ok(merge)
     }
 
-    /// The next key that has a value.
+    /// Returns the next live key.
     pub(crate) fn next(
         &mut self,
         store: &PartitionStore,
@@ -182,7 +184,7 @@ impl Merge {
             .map(|record| Entry::decode((self.namespace, partition), record, deadline))
             .transpose()
             .map_err(|cause| NodeError::DamagedRecord { partition, cause })?
-            .map(|entry| entry.expect("tombstones were passed over"));
+            .map(|entry| entry.expect("tombstones were skipped"));
         Ok(Some(PageEntry {
             key,
             entry,
@@ -190,27 +192,27 @@ impl Merge {
         }))
     }
 
-    /// The next key of which anything is to be shown.
+    /// Returns the next key that the projection includes.
     pub(crate) fn next_stored(
         &mut self,
         store: &PartitionStore,
         now: UnixMillis,
     ) -> Result<Option<Stored>, NodeError> {
         while let Some(Head { item, source, .. }) = self.heap.pop() {
-            self.ahead_len -= item.len();
-            if self.sources[source].ahead.is_empty() {
-                let ahead = match self.sources.len() {
-                    1 => ALONE_AHEAD,
-                    _ => LATER_AHEAD,
+            self.prefetched_bytes -= item.len();
+            if self.sources[source].prefetched.is_empty() {
+                let prefetched = match self.sources.len() {
+                    1 => SINGLE_PARTITION_PREFETCH,
+                    _ => LATER_PREFETCH,
                 };
-                self.visit(source, Some(item.key()), ahead)?;
+                self.prefetch(source, Some(item.key()), prefetched)?;
             }
-            self.raise(source);
+            self.push_head(source);
             if let Some(deadline) = item.deadline
-                && self.shown.is_settled()
+                && self.shown.is_live_only()
                 && store.db().has_expired(deadline, now)?
             {
-                continue; // since it was taken ahead
+                continue; // expired after it was prefetched
             }
             let partition = self.sources[source].partition;
             if let Some(stored) = self.read(store, partition, item)? {
@@ -228,11 +230,11 @@ impl Merge {
     ) -> Result<Option<Stored>, NodeError> {
         let key = Bytes::copy_from_slice(item.key());
         let record = match item.value {
-            Value::Left => None,
+            Value::Omitted => None,
             Value::Copied => Some(Slice::from(item.bytes).skip(item.key_len)),
-            Value::Long => {
+            Value::Deferred => {
                 let key = StoredKey::new(self.namespace, partition, &key);
-                let show_expired = !self.shown.is_settled();
+                let show_expired = !self.shown.is_live_only();
                 let Some(found) = store.get_at(&key, &self.snapshot, show_expired)? else {
                     return Ok(None); // expired just now
                 };
@@ -247,43 +249,48 @@ impl Merge {
         }))
     }
 
-    /// Takes up to `count` entries of a partition ahead: the first ones in the range, or the ones
-    /// behind `last`.
-    fn visit(&mut self, source: usize, last: Option<&[u8]>, count: usize) -> Result<(), NodeError> {
+    /// Prefetches up to `count` entries of a partition, from the start of the range or after
+    /// `last`.
+    fn prefetch(
+        &mut self,
+        source: usize,
+        last: Option<&[u8]>,
+        count: usize,
+    ) -> Result<(), NodeError> {
         let Self {
             namespace,
             bounds,
             shown,
             walk,
             sources,
-            ahead_len,
+            prefetched_bytes,
             ..
         } = self;
         let source = &mut sources[source];
         if source.exhausted {
             return Ok(());
         }
-        walk.enter(*namespace, source.partition, bounds, last)?;
+        walk.seek(*namespace, source.partition, bounds, last)?;
         let mut len = 0;
-        while source.ahead.len() < count && len < AHEAD_LEN {
+        while source.prefetched.len() < count && len < PREFETCH_BYTES {
             let Some(key) = walk.key_in(source.partition, bounds) else {
                 source.exhausted = true;
                 break;
             };
-            if !shown.is_settled() || !RecordHead::is_tombstone_stored(walk.iter.value()) {
+            if !shown.is_live_only() || !RecordHead::is_tombstone_stored(walk.iter.value()) {
                 let item = Item::copy(key, &walk.iter, *shown);
                 len += item.len();
-                source.ahead.push_back(item);
+                source.prefetched.push_back(item);
             }
             walk.advance()?;
         }
-        *ahead_len += len;
+        *prefetched_bytes += len;
         Ok(())
     }
 
-    /// Puts the next entry of a source among the heads.
-    fn raise(&mut self, source: usize) {
-        if let Some(item) = self.sources[source].ahead.pop_front() {
+    /// Moves the next prefetched entry of a source into the heap.
+    fn push_head(&mut self, source: usize) {
+        if let Some(item) = self.sources[source].prefetched.pop_front() {
             self.heap.push(Head {
                 item,
                 source,
@@ -292,7 +299,7 @@ impl Merge {
         }
     }
 
-    /// Whether it shows what the store holds now.
+    /// Returns whether nothing has been written since the scan's snapshot.
     pub(crate) fn is_current(&self, store: &PartitionStore) -> bool {
         store.db().snapshot().seq() == self.snapshot.seq()
     }
@@ -305,15 +312,15 @@ impl Merge {
         self.shown
     }
 
-    /// When it began.
-    pub(crate) fn born(&self) -> UnixMillis {
-        self.born
+    /// Returns the time at which the scan started.
+    pub(crate) fn started_at(&self) -> UnixMillis {
+        self.started_at
     }
 
-    /// Bytes it holds.
+    /// Returns the estimated memory of the scan in bytes.
     pub(crate) fn memory_used(&self) -> usize {
         let sources = self.sources.len() * (size_of::<Source>() + size_of::<Head>());
-        ITERATOR_LEN + sources + self.ahead_len
+        ITERATOR_LEN + sources + self.prefetched_bytes
     }
 }
 
@@ -321,14 +328,14 @@ impl Item {
     fn copy(key: &[u8], iter: &Iter, shown: Shown) -> Self {
         let stored = iter.value();
         let (value, stored) = match stored.len() {
-            _ if shown == Shown::Keys => (Value::Left, &[][..]),
-            // What is damaged is found by whoever reads it.
+            _ if shown == Shown::Keys => (Value::Omitted, &[][..]),
+            // Copy a corrupt record in full, so that its reader reports the corruption.
             len if shown == Shown::Heads => {
                 let end = RecordHead::decode(stored).map_or(len, |head| head.value_start());
                 (Value::Copied, &stored[..end])
             }
             0..=COPIED_LEN_MAX => (Value::Copied, stored),
-            _ => (Value::Long, &[][..]),
+            _ => (Value::Deferred, &[][..]),
         };
         Self {
             bytes: [key, stored].concat(),
@@ -347,7 +354,7 @@ impl Item {
     }
 }
 
-/// The next key of the scan is the greatest.
+/// Orders heads so that the scan's next key is the maximum of the heap.
 impl Ord for Head {
     fn cmp(&self, other: &Self) -> Ordering {
         let ascending = self.item.key().cmp(other.item.key());
@@ -373,17 +380,19 @@ impl PartialEq for Head {
 
 impl Eq for Head {}
 
-/// The iterator that goes from partition to partition, in the direction of the scan.
-struct Walk {
+/// The shared engine iterator, which moves between partitions in the direction of the scan.
+struct PartitionIter {
     iter: Iter,
     reverse: bool,
-    /// Nothing lies between this stored key and where the iterator stands, but what was taken.
+    /// The last seek target. All entries between it and the iterator's position have been
+    /// prefetched.
     sought: Option<Vec<u8>>,
 }
 
-impl Walk {
-    /// Goes to the first entry of the range in a partition, or to the one behind `last`.
-    fn enter(
+impl PartitionIter {
+    /// Positions the iterator at a partition's first entry in the range, or at the entry after
+    /// `last`.
+    fn seek(
         &mut self,
         namespace: NamespaceId,
         partition: PartitionId,
@@ -391,15 +400,15 @@ impl Walk {
         last: Option<&[u8]>,
     ) -> Result<(), NodeError> {
         let stored = |key: &[u8]| StoredKey::new(namespace, partition, key).as_ref().to_vec();
-        // Forwards the target is the first key wanted; backwards the first that is not.
+        // Going forwards, the target is inclusive. Going backwards, it is exclusive.
         let target = match (self.reverse, last, bounds.upper.as_deref()) {
             (false, None, _) => StoredKey::new(namespace, partition, &bounds.lower)
                 .as_ref()
                 .to_vec(),
             (false, Some(last), _) => {
-                let mut behind = StoredKey::new(namespace, partition, last).as_ref().to_vec();
-                behind.push(0);
-                behind
+                let mut after = StoredKey::new(namespace, partition, last).as_ref().to_vec();
+                after.push(0);
+                after
             }
             (true, Some(last), _) | (true, None, Some(last)) => {
                 StoredKey::new(namespace, partition, last).as_ref().to_vec()
@@ -408,7 +417,7 @@ impl Walk {
                 successor(&stored(&[])).expect("namespaces end before the last prefix")
             }
         };
-        if !self.stands_before(&target) {
+        if !self.is_positioned_for(&target) {
             if self.reverse {
                 self.iter.seek_back(&target)?;
             } else {
@@ -422,9 +431,9 @@ impl Walk {
         Ok(())
     }
 
-    /// Whether the iterator stands where a seek to `target` would lead: partitions without entries
-    /// in the range then cost no seek.
-    fn stands_before(&self, target: &[u8]) -> bool {
+    /// Returns whether the iterator is already where a seek to `target` would put it. This saves
+    /// the seek for partitions that have no entries in the range.
+    fn is_positioned_for(&self, target: &[u8]) -> bool {
         let Some(sought) = &self.sought else {
             return false;
         };
@@ -432,7 +441,7 @@ impl Walk {
         order(sought, target) && (!self.iter.valid() || order(target, self.iter.key()))
     }
 
-    /// The user key here, if it belongs to the partition and the range.
+    /// Returns the current user key if it belongs to the partition and the range.
     fn key_in(&self, partition: PartitionId, bounds: &Bounds) -> Option<&[u8]> {
         if !self.iter.valid() {
             return None;

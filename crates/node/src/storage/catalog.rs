@@ -1,14 +1,16 @@
-//! The namespaces of a node.
+//! The namespace catalog: the durable map from names to namespace ids and policies.
 //!
-//! Requests look them up in a map that is never changed but replaced, so they take no lock.
+//! Requests look namespaces up without a lock, in an immutable map that each change replaces. A
+//! standalone node changes the catalog directly. A cluster member copies it from the committed
+//! topology.
 //!
 //! # Invariants
-//! - `catalog-1`: an id is never used again: the next one is stored in the batch that uses one.
-//! - `catalog-2`: a namespace leaves the catalog and its keys leave the store in one batch, and no
-//!   write to it is queued behind that batch: writers look whether it is dropped under their
-//!   partition's lock, and a drop holds the locks of all.
-//! - `catalog-3`: a namespace whose drop failed is alive again if nothing was written. If that is
-//!   unknown, nobody reads or writes it before the node comes up again and the log tells.
+//! - `catalog-1`: an id is never reused. The batch that uses an id also stores the next one.
+//! - `catalog-2`: one batch removes a namespace from the catalog and deletes its keys, and no write
+//!   to the namespace follows that batch. Writers check for a drop under their partition lock, and
+//!   a drop holds all partition locks.
+//! - `catalog-3`: if a drop fails and nothing was written, the namespace is usable again. If the
+//!   outcome is unknown, the namespace rejects reads and writes until a restart recovers the log.
 //!
 //! # Format
 //! Keyspace `system`:
@@ -31,7 +33,7 @@ use crate::error::{NodeError, OpenError};
 use crate::namespace::{Namespace, Policy, PolicyChange};
 use crate::storage::PartitionStore;
 
-/// The namespace that is there from the start.
+/// The name of the namespace that every new store has.
 pub const DEFAULT_NAMESPACE: &str = "default";
 const DEFAULT_ID: NamespaceId = NamespaceId::new(1);
 
@@ -47,16 +49,17 @@ struct Stored {
 
 type Names = BTreeMap<String, Arc<Namespace>>;
 
-/// All namespaces.
+/// The namespaces of this node.
 #[derive(Debug)]
 pub(crate) struct Catalog {
     names: ArcSwap<Names>,
-    /// The next id to issue; locked by whoever changes the catalog.
+    /// The next id to issue. Its lock serializes changes to the catalog.
     next: Mutex<NamespaceId>,
 }
 
 impl Catalog {
-    /// Adds what a new store's catalog begins with.
+    /// Adds the initial catalog of a new store to `batch`.
+    // rename: initialize
     pub(crate) fn store_first(system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
         let next = DEFAULT_ID.next().expect("the first has a next");
         put_next(system, batch, next)?;
@@ -113,29 +116,30 @@ impl Catalog {
         self.names.load().values().cloned().collect()
     }
 
-    /// All of them, by id.
+    /// Returns all namespaces, sorted by id.
     pub(crate) fn by_id(&self) -> Vec<Arc<Namespace>> {
         let mut namespaces = self.list();
         namespaces.sort_unstable_by_key(|one| one.id());
         namespaces
     }
 
-    /// Whether a namespace of that id is there, or was.
+    /// Returns whether a namespace with this id exists or has existed.
     pub(crate) fn was_issued(&self, id: NamespaceId) -> bool {
         id < *self.lock()
     }
 
-    /// Up to `limit` namespaces by name, behind `last`; and whether there are more.
+    /// Returns up to `limit` namespaces in name order, starting after `last`, and whether more
+    /// follow.
     pub(crate) fn page(&self, last: Option<&str>, limit: usize) -> (Vec<Arc<Namespace>>, bool) {
         let names = self.names.load();
         let start = last.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut behind = names.range::<str, _>((start, Bound::Unbounded));
-        let page = behind.by_ref().take(limit);
+        let mut rest = names.range::<str, _>((start, Bound::Unbounded));
+        let page = rest.by_ref().take(limit);
         let page = page.map(|(_, namespace)| Arc::clone(namespace)).collect();
-        (page, behind.next().is_some())
+        (page, rest.next().is_some())
     }
 
-    /// Whether a namespace can be made, as far as its name, its policy and `count_max` go.
+    /// Checks the name and policy of a new namespace, and the limit `count_max` on their number.
     pub(crate) fn check_new(
         &self,
         name: &str,
@@ -225,7 +229,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// All namespaces as a new cluster begins with them, and the next id.
+    /// Returns all namespaces and the next id, as the initial topology of a new cluster needs them.
     pub(crate) fn committed(&self) -> (Vec<topology::Namespace>, NamespaceId) {
         let next = self.lock();
         let names = self.names.load();
@@ -238,25 +242,25 @@ impl Catalog {
         (names.values().map(committed).collect(), *next)
     }
 
-    /// Makes, changes and drops namespaces until there are those that the cluster has decided.
+    /// Creates, updates and drops namespaces until the catalog matches the committed topology.
     pub(crate) fn adopt(
         &self,
         store: &PartitionStore,
-        decided: &[topology::Namespace],
+        committed: &[topology::Namespace],
     ) -> Result<(), NodeError> {
         let mut next = self.lock();
         let present = self.list();
-        for gone in present
+        for dropped in present
             .iter()
-            .filter(|one| decided.iter().all(|other| other.id != one.id))
+            .filter(|one| committed.iter().all(|other| other.id != one.id))
         {
-            self.remove(store, gone)?;
+            self.remove(store, dropped)?;
         }
-        for one in decided {
+        for one in committed {
             let Some(policy) = decode(&one.policy) else {
                 tracing::error!(
                     namespace = one.name,
-                    "its policy is of a newer version: this node does not serve it"
+                    "the namespace policy was written by a newer version of Ringwood; upgrade this node to serve it"
                 );
                 continue;
             };
@@ -292,13 +296,13 @@ impl Catalog {
     }
 }
 
-/// A policy as the cluster keeps it.
+/// Encodes a policy as it is stored in the topology.
 pub(crate) fn encode(policy: &Policy) -> Box<[u8]> {
     let json = serde_json::to_vec(policy).expect("a policy is JSON");
     json.into()
 }
 
-/// As it was encoded. `None`: by a newer version.
+/// Decodes a policy from the topology. Returns `None` if a newer version of Ringwood wrote it.
 pub(crate) fn decode(policy: &[u8]) -> Option<Policy> {
     serde_json::from_slice(policy).ok()
 }

@@ -1,4 +1,9 @@
-//! How this node's time stands to the others', who take no version that is far ahead of theirs.
+//! An estimate of the peers' wall-clock time, used to detect and correct local clock skew.
+//!
+//! Replicas reject versions whose timestamp is too far ahead of their own clock. A node with a
+//! wrong clock must notice this before it assigns timestamps or reports its time. [`PeerTime`]
+//! keeps the median of the peers' clocks as an offset from the local monotonic clock, so a jump of
+//! the local wall clock is detected at once, without a new sample.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -10,39 +15,44 @@ use ringwood_types::Hlc;
 
 const UNKNOWN: i64 = i64::MAX;
 
-/// Another node's time less this machine's monotonic one, in milliseconds: it was read between question and answer.
+/// Bounds on a peer's wall-clock time minus the local monotonic time, in milliseconds.
+///
+/// The peer read its clock between request and response, so the offset is known only as an
+/// interval.
 #[derive(Clone, Copy, Debug)]
+// rename: PeerClockOffset
 pub(crate) struct Heard {
     pub(crate) earliest: i64,
     pub(crate) latest: i64,
 }
 
-/// What the others' time is, counted on by this machine's monotonic clock: so a leap of its time shows at once.
+/// The median wall-clock time of the peers, advanced by the local monotonic clock.
 #[derive(Debug)]
-pub(crate) struct Lead {
+pub(crate) struct PeerTime {
     clock: Arc<dyn Clock>,
-    /// What most others' time is not past, as in [`Heard`].
+    /// Median of the upper bounds in [`PeerClockOffset`].
     latest: AtomicI64,
-    /// What it is not before. Not known of one other alone: either of two may be wrong.
+    /// Median of the lower bounds. Unknown with only one peer, because either of two clocks may be
+    /// the wrong one.
     earliest: AtomicI64,
-    /// They take what is ahead of theirs by so much, in milliseconds.
-    most: u64,
+    /// The skew limit in milliseconds: peers accept timestamps that are at most this far ahead.
+    max_skew_ms: u64,
 }
 
-impl Lead {
-    pub(super) const fn new(clock: Arc<dyn Clock>, most: u64) -> Self {
+impl PeerTime {
+    pub(super) const fn new(clock: Arc<dyn Clock>, max_skew_ms: u64) -> Self {
         Self {
             clock,
             latest: AtomicI64::new(UNKNOWN),
             earliest: AtomicI64::new(UNKNOWN),
-            most,
+            max_skew_ms,
         }
     }
 
-    /// Takes what each of the others has said.
-    pub(crate) fn set<'a>(&self, heard: impl Iterator<Item = &'a Heard>) {
+    /// Recomputes the estimate from one sample per peer.
+    pub(crate) fn set<'a>(&self, offset: impl Iterator<Item = &'a Heard>) {
         let (mut earliest, mut latest): (Vec<_>, Vec<_>) =
-            heard.map(|one| (one.earliest, one.latest)).unzip();
+            offset.map(|one| (one.earliest, one.latest)).unzip();
         earliest.sort_unstable();
         latest.sort_unstable();
         let latest = latest.get(latest.len() / 2).copied();
@@ -51,66 +61,72 @@ impl Lead {
         self.earliest.store(earliest.unwrap_or(UNKNOWN), Relaxed);
     }
 
-    fn read(&self, theirs: &AtomicI64) -> Option<UnixMillis> {
-        let theirs = Some(theirs.load(Relaxed)).filter(|&theirs| theirs != UNKNOWN)?;
-        let passed = u64::try_from(self.clock.monotonic().as_millis()).ok()?;
-        Some(passed.saturating_add_signed(theirs))
+    fn read(&self, peer_time: &AtomicI64) -> Option<UnixMillis> {
+        let peer_time = Some(peer_time.load(Relaxed)).filter(|&peer_time| peer_time != UNKNOWN)?;
+        let elapsed = u64::try_from(self.clock.monotonic().as_millis()).ok()?;
+        Some(elapsed.saturating_add_signed(peer_time))
     }
 
-    /// By how much `time` is ahead of theirs, at least.
+    /// Returns a lower bound on how far `time` is ahead of the peers.
+    // rename: lead
     pub(crate) fn of(&self, time: Hlc) -> Duration {
-        let theirs = self.read(&self.latest).unwrap_or(UnixMillis::MAX);
-        Duration::from_millis(time.millis().saturating_sub(theirs))
+        let peer_time = self.read(&self.latest).unwrap_or(UnixMillis::MAX);
+        Duration::from_millis(time.millis().saturating_sub(peer_time))
     }
 
-    /// By how much `time` is behind theirs, as far as that is known.
+    /// Returns how far `time` is behind the peers, or zero if their time is unknown.
     pub(crate) fn lag(&self, time: Hlc) -> Duration {
-        let theirs = self
+        let peer_time = self
             .read(&self.earliest)
             .or_else(|| self.read(&self.latest));
-        Duration::from_millis(theirs.unwrap_or(0).saturating_sub(time.millis()))
+        Duration::from_millis(peer_time.unwrap_or(0).saturating_sub(time.millis()))
     }
 
-    /// `now`, or their time where most nodes say that it is too far ahead.
+    /// Returns `now`, or the peers' time if a majority shows that `now` is too far ahead.
     #[inline]
+    // rename: correct_if_ahead
     pub(crate) fn not_ahead(&self, now: UnixMillis) -> UnixMillis {
         match self.earliest.load(Relaxed) {
             UNKNOWN => now,
-            _ => self.told(Hlc::at(now)).millis(),
+            _ => self.corrected(Hlc::at(now)).millis(),
         }
     }
 
-    /// `now`, or their time where most nodes say that it is too far behind.
+    /// Returns `now`, or the peers' time if a majority shows that `now` is too far behind.
+    // rename: correct_if_behind
     pub(crate) fn not_behind(&self, now: UnixMillis) -> UnixMillis {
-        let theirs = self.read(&self.earliest);
-        theirs
-            .filter(|theirs| theirs.saturating_sub(now) > self.most)
+        let peer_time = self.read(&self.earliest);
+        peer_time
+            .filter(|peer_time| peer_time.saturating_sub(now) > self.max_skew_ms)
             .unwrap_or(now)
     }
 
-    /// Whether `time` is further from theirs than clocks may differ, either way.
+    /// Returns whether `time` differs from the peers' time by more than the skew limit.
+    // rename: is_skewed
     pub(crate) fn is_off(&self, time: Hlc) -> bool {
-        self.of(time).max(self.lag(time)).as_millis() > u128::from(self.most)
+        self.of(time).max(self.lag(time)).as_millis() > u128::from(self.max_skew_ms)
     }
 
-    /// Whether another node shows about that time.
-    pub(crate) fn agrees(&self, heard: Heard, time: UnixMillis) -> bool {
-        let passed = u64::try_from(self.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
+    /// Returns whether one peer's clock is within the skew limit of `time`.
+    pub(crate) fn agrees(&self, offset: Heard, time: UnixMillis) -> bool {
+        let elapsed = u64::try_from(self.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
         let [earliest, latest] =
-            [heard.earliest, heard.latest].map(|one| passed.saturating_add_signed(one));
-        (earliest.saturating_sub(self.most)..=latest.saturating_add(self.most)).contains(&time)
+            [offset.earliest, offset.latest].map(|one| elapsed.saturating_add_signed(one));
+        (earliest.saturating_sub(self.max_skew_ms)..=latest.saturating_add(self.max_skew_ms))
+            .contains(&time)
     }
 
-    /// Whether others would not take a version of that time.
+    /// Returns whether the peers would reject a version with this timestamp.
+    // rename: is_too_far_ahead
     pub(crate) fn is_too_long(&self, time: Hlc) -> bool {
-        self.of(time).as_millis() > u128::from(self.most)
+        self.of(time).as_millis() > u128::from(self.max_skew_ms)
     }
 
-    /// A time of this node, as others are told of it: theirs, where this one's is wrong.
-    pub(super) fn told(&self, time: Hlc) -> Hlc {
+    /// Returns the time to report to peers: `time`, or their time if `time` is too far ahead.
+    pub(super) fn corrected(&self, time: Hlc) -> Hlc {
         let lead = self.of(time).as_millis();
         match u64::try_from(lead) {
-            Ok(lead) if lead > self.most => Hlc::at(time.millis() - lead),
+            Ok(lead) if lead > self.max_skew_ms => Hlc::at(time.millis() - lead),
             _ => time,
         }
     }

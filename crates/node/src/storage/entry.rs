@@ -1,4 +1,4 @@
-//! A value as a node found it.
+//! [`Entry`]: a value returned by a read, with its version, expiry time and causal context.
 
 use std::fmt;
 
@@ -10,8 +10,8 @@ use ringwood_types::{
 
 use crate::replica_acks::Answered;
 
-/// A key's value with what is known about it. Its bytes are pinned where the engine has them, not
-/// copied; see [`Slice`].
+/// A value and its metadata. The bytes are pinned in the engine's memory rather than copied; see
+/// [`Slice`].
 #[derive(Clone)]
 pub struct Entry {
     stored: Slice,
@@ -20,12 +20,12 @@ pub struct Entry {
     partition: PartitionId,
     deadline: Option<UnixMillis>,
     answered: Answered,
-    /// Where concurrent writes stay: of all that was read of the key.
+    /// In a multi-value namespace, the context that covers all siblings that were read.
     context: Option<ContextToken>,
 }
 
 impl Entry {
-    /// `None`: what is stored is a tombstone.
+    /// Decodes a stored record. Returns `None` for a tombstone.
     pub(crate) fn decode(
         (namespace, partition): (NamespaceId, PartitionId),
         stored: Slice,
@@ -43,7 +43,7 @@ impl Entry {
         }))
     }
 
-    /// One of the values of a key where concurrent writes stay; `context` is that of all of them.
+    /// Builds an entry from one sibling of a multi-value key. `context` covers all siblings.
     pub(crate) fn of_sibling(
         (namespace, partition): (NamespaceId, PartitionId),
         sibling: &Sibling,
@@ -61,25 +61,25 @@ impl Entry {
         }
     }
 
-    /// The same, as these have answered it.
+    /// Records which replicas responded to the read.
     pub(crate) fn answered_by(mut self, answered: Answered) -> Self {
         self.answered = answered;
         self
     }
 
-    /// The value.
+    /// Returns the value.
     #[must_use]
     pub fn value(&self) -> &[u8] {
         &self.stored[self.head.value_start()..]
     }
 
-    /// The value, to be kept without a copy.
+    /// Returns the value without copying it.
     #[must_use]
     pub fn into_value(self) -> Slice {
         self.stored.skip(self.head.value_start())
     }
 
-    /// What the writer said the bytes are.
+    /// Returns the content type that the writer supplied, if any.
     #[must_use]
     pub fn content_type(&self) -> Option<&str> {
         let bytes = &self.stored[self.head.content_type()];
@@ -87,25 +87,25 @@ impl Entry {
         (!text.is_empty()).then_some(text)
     }
 
-    /// Which write made it; its time is when that was.
+    /// Returns the version: the dot and timestamp of the write that stored the value.
     #[must_use]
     pub fn version(&self) -> Version {
         self.head.version
     }
 
-    /// When it expires, if ever.
+    /// Returns the expiry time, if the value has one.
     #[must_use]
     pub fn deadline(&self) -> Option<UnixMillis> {
         self.deadline
     }
 
-    /// Who has answered.
+    /// Returns the replicas that responded to the read.
     #[must_use]
     pub fn answered(&self) -> &Answered {
         &self.answered
     }
 
-    /// The causal context to send with what replaces it.
+    /// Returns the causal context to send with a write that replaces this value.
     #[must_use]
     pub fn context(&self) -> ContextToken {
         let of_time = || ContextToken::new(self.namespace, self.partition, self.version().time);
@@ -113,7 +113,7 @@ impl Entry {
     }
 }
 
-/// Without the value, which may be long and is nobody's business in a log.
+/// Omits the value, which may be large or confidential.
 impl fmt::Debug for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Entry")

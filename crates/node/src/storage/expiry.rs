@@ -1,5 +1,9 @@
-//! What has expired stays in the engine while other replicas may lack it: they have to hear of it like of a delete
-//! (CAUSALITY rule 16). `purge` takes it out.
+//! Expiry filters that stop the engine from dropping expired records too early.
+//!
+//! An expired version acts as a tombstone: other replicas must receive it, or an older value could
+//! come back (`models/CAUSALITY.md`, rule 16). [`ReplicatedPartitions`] keeps such versions during
+//! compaction, and `purge` removes them later. [`IncrementIdRetention`] protects increment ids
+//! against a wrong clock at start-up.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,31 +13,33 @@ use ringwood_env::{Clock, UnixMillis};
 use ringwood_lsm::ExpiryFilter;
 use ringwood_types::PartitionId;
 
-use super::increment_ids::REMEMBERED_MS;
+use super::increment_ids::RETENTION_MS;
 use super::stored_key::split;
 use crate::injected_bugs::{Plant, is_planted};
 
-/// The partitions that other nodes hold too.
+/// One flag per partition that is set if other nodes hold replicas of it.
 #[derive(Debug)]
+// rename: ReplicatedPartitions
 pub(crate) struct Elsewhere(Box<[AtomicBool]>);
 
 impl Default for Elsewhere {
-    /// All of them: it is asked from when the engine opens, and told what is so soon after.
+    /// Treats all partitions as replicated. The engine consults the filter as soon as it opens,
+    /// before the true state is loaded.
     fn default() -> Self {
         Self((0..=u16::MAX).map(|_| AtomicBool::new(true)).collect())
     }
 }
 
 impl Elsewhere {
-    pub(super) fn set(&self, partition: PartitionId, is_elsewhere: bool) {
-        self.0[partition.index()].store(is_elsewhere, Ordering::Relaxed);
+    pub(super) fn set(&self, partition: PartitionId, is_replicated: bool) {
+        self.0[partition.index()].store(is_replicated, Ordering::Relaxed);
     }
 }
 
 impl ExpiryFilter for Elsewhere {
     fn may_forget(&self, key: &[u8], _deadline: UnixMillis) -> bool {
-        let is_elsewhere = |at: PartitionId| self.0[at.index()].load(Ordering::Relaxed);
-        split(key).is_none_or(|(_, partition, _)| !is_elsewhere(partition))
+        let is_replicated = |at: PartitionId| self.0[at.index()].load(Ordering::Relaxed);
+        split(key).is_none_or(|(_, partition, _)| !is_replicated(partition))
             || is_planted(Plant::ExpiredDropped)
     }
 
@@ -42,14 +48,15 @@ impl ExpiryFilter for Elsewhere {
     }
 }
 
-/// Keeps the ids of counts until the store has been open for as long as they are remembered: the clock that it began by may
-/// be ahead (rule 21). By default for ever.
+/// Keeps expired increment ids until the store has been open for one full retention period, because
+/// the wall clock may be ahead at start-up (rule 21). The default keeps them for ever.
 #[derive(Debug, Default)]
+// rename: IncrementIdRetention
 pub(crate) struct Remembered(Option<(Arc<dyn Clock>, Duration)>);
 
 impl Remembered {
     pub(crate) fn from_now(clock: &Arc<dyn Clock>) -> Self {
-        let until = clock.monotonic() + Duration::from_millis(REMEMBERED_MS);
+        let until = clock.monotonic() + Duration::from_millis(RETENTION_MS);
         Self(Some((Arc::clone(clock), until)))
     }
 }

@@ -1,10 +1,12 @@
-//! Whole partitions, as their replicas read them to others, a page at a time (CAUSALITY rules 8 and 9).
+//! The source side of anti-entropy: a partition's status, and ordered scans of its stored versions.
+//!
+//! A source sends its clocks with each page of a partition (`models/CAUSALITY.md`, rules 8 and 9).
+//! The destination relies on those clocks, so the source syncs them before it reads the page. The
+//! messages are in `anti_entropy::streaming`, and the destination side is in `import`.
 //!
 //! # Invariants
-//! - `page-1` (9): whatever the clock covers that comes with a page was visible here before the page was read,
-//!   and is durable.
-//!
-//! *Not here*: who may ask, what travels; what is made of it there (`compare`).
+//! - `page-1` (9): every version covered by the clock that accompanies a page is durable, and was
+//!   visible here before the page was read.
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -13,75 +15,87 @@ use ringwood_lsm::{Batch, Durability, Iter, ReadOptions, Snapshot, Ticket};
 use ringwood_types::{Hlc, NamespaceId, PartitionId};
 
 use super::partition_store::PartitionStore;
-use super::seen_clock::Known;
+use super::seen_clock::KnownClocks;
 use super::stored_key::{PREFIX_LEN, StoredKey};
 use super::stream_session::KeyAt;
-use super::versioning::{Minting, Stint};
+use super::versioning::{PartitionGuard, Stint};
 use crate::error::NodeError;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
 
-/// A key of the system keyspace, for batches that are to change nothing.
+/// A system key that is never written. Deleting it changes nothing.
 const NEVER_SET: &[u8] = b"never set";
 
-/// What a replica says of itself, before a page of it is read.
+/// A snapshot of a replica's state and clocks for one partition.
 #[derive(Debug)]
+// rename: PartitionStatus
 pub(crate) struct Told {
+    // rename: replica
     pub(crate) stint: Stint,
-    pub(crate) known: Known,
-    /// Whatever it mints later is later than this time.
+    pub(crate) known: KnownClocks,
+    /// Every version that the replica assigns later has a higher timestamp.
     pub(crate) hybrid: Hlc,
 }
 
 impl Told {
-    fn now(minting: &mut Minting<'_>, partition: PartitionId) -> Self {
+    fn now(guard: &mut PartitionGuard<'_>, partition: PartitionId) -> Self {
         Self {
-            stint: minting.stint(partition),
-            known: minting.seen(partition).known().clone(),
-            hybrid: minting.time(),
+            stint: guard.replica_state(partition),
+            known: guard.seen(partition).known().clone(),
+            hybrid: guard.time(),
         }
     }
 }
 
 impl PartitionStore {
-    /// The latest time of versions that this node knows of.
+    /// Returns the latest version timestamp that this node has assigned or observed.
     pub(crate) fn latest_time(&self) -> Hlc {
-        self.mint.time(0)
+        self.allocator.time(0)
     }
 
-    /// What this node is to a partition.
+    /// Returns this node's replica state for a partition.
+    // rename: replica_state
     pub(crate) fn stint(&self, partition: PartitionId) -> Stint {
-        self.mint.lock(&[partition]).stint(partition)
+        self.allocator.lock(&[partition]).replica_state(partition)
     }
 
-    /// Other nodes become replicas of these partitions too. Nothing of theirs is compared with what is there before
-    /// everything that was written alone is visible: such writes are not noted as under way (`seen-2`).
+    /// Records that these partitions gain other replicas.
+    ///
+    /// On return, all earlier sole-replica writes are visible. That is required before replicated
+    /// writes are compared with stored data, because sole-replica writes are not tracked as in
+    /// flight (`seen-2`).
+    // rename: mark_shared
     pub(crate) fn share(&self, partitions: &[PartitionId]) -> Result<(), NodeError> {
-        Ok(self.mint.lock(partitions).share(&self.db)?)
+        Ok(self.allocator.lock(partitions).mark_shared(&self.db)?)
     }
 
-    /// What this node is to a partition, and knows of it by now.
+    /// Returns the current status of a partition, which may not be durable yet.
+    // rename: status
     pub(crate) fn told(&self, partition: PartitionId) -> Told {
-        Told::now(&mut self.mint.lock(&[partition]), partition)
+        Told::now(&mut self.allocator.lock(&[partition]), partition)
     }
 
-    /// As [`PartitionStore::told`]. When the ticket completes all of it is visible, and durable.
+    /// Returns the status of a partition and queues a sync. When the ticket completes, the status
+    /// and all versions that it covers are visible and durable.
+    // rename: sync_status
     pub(crate) fn say(&self, partition: PartitionId) -> Result<(Told, Ticket), NodeError> {
-        let mut minting = self.mint.lock(&[partition]);
-        let told = Told::now(&mut minting, partition);
-        minting.promise();
+        let mut guard = self.allocator.lock(&[partition]);
+        let told = Told::now(&mut guard, partition);
+        guard.persist_time();
         let mut batch = Batch::new();
-        // With a delete it is taken on a full disk too: what is there can be read to others.
+        // The engine accepts a batch with a delete even on a full disk, so a full node can still be
+        // a source.
         batch.delete(self.system.id(), NEVER_SET)?;
         if !is_planted(Plant::SaidUnwritten) {
             told.known.write(&self.system, partition, &mut batch)?;
         }
-        // INVARIANT page-1: it goes behind everything that was queued by now.
-        let ticket = minting.submit(&self.db, &mut batch, Durability::Synced)?;
+        // INVARIANT page-1: this record follows every write queued so far.
+        let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
         Ok((told, ticket))
     }
 
-    /// Bytes that tables have of a partition behind `after`, roughly. Waits for the disk.
+    /// Estimates the bytes of a partition in SSTables after the key `after`. Blocks on disk I/O.
+    // rename: size_after
     pub(crate) fn len_behind(
         &self,
         namespaces: &[Arc<Namespace>],
@@ -104,8 +118,8 @@ impl PartitionStore {
         Ok(len)
     }
 
-    /// Goes through what `snapshot` has of a partition behind `after`, tombstones and what has expired too,
-    /// until `visit` has enough. `namespaces` are sorted.
+    /// Visits the records of a partition in `snapshot`, starting after `after`, until `visit`
+    /// breaks. Includes tombstones and expired versions. `namespaces` must be sorted by id.
     pub(crate) fn walk<E: From<NodeError>>(
         &self,
         namespaces: &[Arc<Namespace>],
@@ -144,7 +158,7 @@ impl PartitionStore {
     }
 }
 
-/// Where the keys of a partition lie in a namespace; the end is excluded.
+/// Returns the start and the exclusive end of a partition's engine keys in one namespace.
 pub(super) fn partition_range(
     namespace: NamespaceId,
     partition: PartitionId,

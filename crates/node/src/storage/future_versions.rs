@@ -1,16 +1,22 @@
-//! Versions that are further ahead than this node's time may follow. A wrong clock has left them, and no move or rebuilding can
-//! wait until their time has come: so they are held, and a mark says how late they may be (CAUSALITY rule 17).
+//! A durable upper bound on stored versions whose timestamps lie in the future.
+//!
+//! A wrong clock can leave versions that are further ahead than the skew limit. A partition move or
+//! rebuild cannot wait until that time comes, so the replica stores these versions without
+//! advancing its hybrid clock. It records the latest such timestamp as a mark
+//! (`models/CAUSALITY.md`, rule 17).
 //!
 //! # Invariants
-//! - `ahead-1` (28): where the last write wins, nothing is held that is later than both this node's time and the mark, also
-//!   after a crash. While the mark is the later one, a minter looks at what it replaces, and mints above that.
-//! - `ahead-2`: such a time stays with its key. No clock follows it, and a write is minted or stored with it only where its
-//!   key has about that time already, or where it was seen before.
+//! - `ahead-1` (28): in a last-write-wins namespace, no stored version is later than both this
+//!   node's time and the mark, even after a crash. While the mark is later than the node's time, a
+//!   write reads the stored version and takes a later timestamp.
+//! - `ahead-2`: a future timestamp affects only its own key. No clock advances to it. A write may
+//!   have such a timestamp only if its key already has a similar one, or if its dot was seen
+//!   before.
 //!
 //! # Format
 //! Keyspace `system`:
 //! ```text
-//! "ahead" → hybrid time u64 little-endian; there once such a version was held
+//! "ahead" → hybrid time u64 little-endian; present once a future version has been stored
 //! ```
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,14 +29,14 @@ use crate::error::OpenError;
 
 const AHEAD: &str = "ahead";
 
-/// The mark.
+/// The latest future timestamp that this node has stored.
 #[derive(Debug)]
-pub(super) struct Ahead {
+pub(super) struct FutureMark {
     mark: AtomicU64,
     raising: Mutex<()>,
 }
 
-impl Ahead {
+impl FutureMark {
     pub(super) fn open(system: &Keyspace) -> Result<Self, OpenError> {
         let damaged = |_| OpenError::DamagedSystemRecord {
             record: AHEAD.into(),
@@ -49,8 +55,10 @@ impl Ahead {
         Hlc::from_bits(self.mark.load(Ordering::Acquire))
     }
 
-    /// Adds the mark to a batch that brings a version of `time`. The lock is to be held until the batch is queued, so that
-    /// the mark only grows in the log.
+    /// Adds the raised mark to a batch that stores a version with timestamp `time`.
+    ///
+    /// The caller must hold the returned lock until the batch is queued, so that the mark never
+    /// decreases in the log.
     pub(super) fn raise(
         &self,
         time: Hlc,

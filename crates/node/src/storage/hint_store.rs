@@ -1,24 +1,26 @@
-//! Writes that this node keeps for replicas which did not take them.
+//! Durable storage for hinted handoff: writes kept for replicas that did not acknowledge them.
 //!
-//! All that is kept for one replica is a [`Pile`]: in order, with how much that is, and how many were dropped, for
-//! which the replica has to ask the others. A hint is a coordinator's question to store something, as it travels.
+//! A hint is a coordinator's store request in its wire encoding. The hints for one replica of one
+//! partition form a [`HintQueue`]. A summary record per queue holds its size and the number of
+//! hints that were dropped because of the size or age limit. A replica that is notified of dropped
+//! hints recovers them through anti-entropy. Delivery is in `eventual::handoff`.
 //!
 //! # Invariants
-//! - `hints-1` (14): a hint goes in the record that counts it as dropped, or because its replica has it; and what was
-//!   dropped is counted until the replica knows.
-//! - `hints-2`: hints are found in the order in which they were kept.
-//! - `hints-3` (14): nothing new is kept of an incarnation that is gone as far as this node knows. So where it holds no
-//!   hints at all, it will never hold one of what was gone by then (CAUSALITY rule 14).
+//! - `hints-1` (14): a hint is deleted only because its replica has it, or in the record that
+//!   counts it as dropped. Dropped hints stay counted until the replica has been notified.
+//! - `hints-2`: hints are read in the order in which they were stored.
+//! - `hints-3` (14): no new hint is stored for an incarnation that this node knows to be retired. A
+//!   node with no hints therefore never again holds one of an incarnation that was retired by then
+//!   (`models/CAUSALITY.md`, rule 14).
 //!
 //! # Format
-//! Keyspace `hints`, numbers in keys big-endian:
+//! Keyspace `hints`; numbers in keys are big-endian:
 //! ```text
 //! node u64 | partition u16             → hints, their bytes, dropped ones: varints | since u64 | last u64
 //! node u64 | partition u16 | order u64 → PeerRequest
 //! ```
-//! An order is a hybrid time: that of when it was kept, or the next one. All orders of a pile lie behind `since`.
-//!
-//! *Not here*: who is handed what, and when (`handoff`).
+//! `order` is the hybrid time at which the hint was stored, raised if necessary to be unique. All
+//! orders in a queue are greater than `since`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -32,46 +34,47 @@ use ringwood_protocol::topology::Settings;
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_types::{Hlc, NodeId, PartitionId};
 
-const PILE_LEN: usize = 10;
-/// Bytes of a page; one that is longer is a page of its own.
+const QUEUE_PREFIX_LEN: usize = 10;
+/// Maximum bytes of hints returned by one read. A larger hint is returned on its own.
 const PAGE_LEN: usize = 1 << 20;
-/// What is longer could not be stored.
+/// Size of the largest hint that the engine can store.
 const HINT_LEN_MAX: usize = ringwood_lsm::MAX_VALUE_LEN - 1024;
 
-/// Where hints lie, and how many there are.
+/// The hints on this node, with an in-memory summary of each queue.
 #[derive(Debug)]
+// rename: HintStore
 pub(crate) struct Hints {
     db: Db,
     keyspace: Keyspace,
-    /// Held while a batch is queued, so that the log has them in their order.
+    /// Locked while a batch is queued, so that hints reach the log in order.
     state: Mutex<State>,
 }
 
 #[derive(Debug)]
 struct State {
-    piles: BTreeMap<Pile, Kept>,
-    /// Bytes of all.
+    queues: BTreeMap<Pile, QueueSummary>,
+    /// Total bytes of all hints.
     len: u64,
-    /// The last order that was given.
+    /// The last order that was assigned.
     last: Hlc,
-    /// Hints on their way to the log, and their bytes.
-    under_way: VecDeque<(Ticket, Pile, u64)>,
+    /// Hints that are queued for the log but not yet durable, with their sizes.
+    in_flight: VecDeque<(Ticket, Pile, u64)>,
     len_max: u64,
     ttl_ms: u64,
 }
 
-/// What there is of a pile.
+/// The summary record of one hint queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Kept {
+struct QueueSummary {
     count: u64,
     len: u64,
-    /// Hints that nobody keeps any more, of which the replica does not know yet.
+    /// Number of dropped hints of which the replica has not been notified yet.
     dropped: u64,
     since: Hlc,
     last: Hlc,
 }
 
-/// A write that a replica lacks.
+/// A stored write that a replica has missed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hint {
     order: Hlc,
@@ -84,21 +87,22 @@ impl Hint {
     }
 }
 
-/// What waits at a node.
+/// Totals of the hints that a node holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+// rename: HintBacklog
 pub struct HintsWaiting {
-    /// Hints.
+    /// Number of hints.
     pub count: u64,
-    /// Their bytes.
+    /// Total size of the hints in bytes.
     pub len: u64,
-    /// Hints that were dropped, and whose replicas do not know yet that they have to ask others.
+    /// Number of dropped hints whose replicas have not been told yet to run anti-entropy.
     pub dropped: u64,
-    /// When the oldest was kept, at the earliest. `None`: there is none.
+    /// A lower bound on the time at which the oldest hint was stored. `None` if there are no hints.
     pub since: Option<UnixMillis>,
 }
 
 impl HintsWaiting {
-    /// For how long the oldest has been kept, at most.
+    /// Returns an upper bound on the age of the oldest hint.
     #[must_use]
     pub fn age(&self, now: UnixMillis) -> Option<Duration> {
         let since = self.since?;
@@ -107,33 +111,37 @@ impl HintsWaiting {
 }
 
 impl Hints {
-    /// What is there.
+    /// Loads the queue summaries. A missing or corrupt summary counts as one dropped hint.
     pub(crate) fn open(db: Db, keyspace: Keyspace) -> ringwood_lsm::Result<Self> {
-        let mut piles = BTreeMap::new();
+        let mut queues = BTreeMap::new();
         let mut iter = keyspace.range(
             (Bound::Unbounded, Bound::Unbounded),
             &ReadOptions::default(),
         )?;
         iter.seek_to_first()?;
         while iter.valid() {
-            let Some(pile) = pile_at(iter.key()) else {
+            let Some(queue) = queue_of_key(iter.key()) else {
                 iter.next()?;
                 continue;
             };
-            let found = Kept::read(iter.value()).filter(|_| iter.key().len() == PILE_LEN);
-            let damaged = Kept {
+            let found =
+                QueueSummary::read(iter.value()).filter(|_| iter.key().len() == QUEUE_PREFIX_LEN);
+            let damaged = QueueSummary {
                 dropped: 1,
-                ..Kept::default()
+                ..QueueSummary::default()
             };
-            piles.insert(pile, found.unwrap_or(damaged));
-            iter.seek(&key(pile, Hlc::from_bits(u64::MAX)))?;
+            queues.insert(queue, found.unwrap_or(damaged));
+            iter.seek(&key(queue, Hlc::from_bits(u64::MAX)))?;
         }
-        let kept = || piles.values();
+        let summary = || queues.values();
         let state = Mutex::new(State {
-            len: kept().map(|kept: &Kept| kept.len).sum(),
-            last: kept().map(|kept| kept.last).max().unwrap_or_default(),
-            piles,
-            under_way: VecDeque::new(),
+            len: summary().map(|summary: &QueueSummary| summary.len).sum(),
+            last: summary()
+                .map(|summary| summary.last)
+                .max()
+                .unwrap_or_default(),
+            queues,
+            in_flight: VecDeque::new(),
             len_max: 0,
             ttl_ms: 0,
         });
@@ -146,53 +154,58 @@ impl Hints {
         Ok(hints)
     }
 
-    /// How much is kept from now on, and for how long.
+    /// Applies the size limit and time to live from the cluster settings.
+    // rename: configure
     pub(crate) fn set(&self, settings: &Settings) {
         let mut state = self.lock();
         (state.len_max, state.ttl_ms) = (settings.hint_bytes_max, settings.hint_ttl_ms);
     }
 
-    /// Keeps a question to store something. `None`: there is no room for it, or its minter is gone, which is noted.
+    /// Stores a hint. Returns `None`, and counts the hint as dropped, if it exceeds the size limit
+    /// or its origin incarnation is retired.
+    // rename: append
     pub(crate) fn keep(
         &self,
-        pile: Pile,
+        queue: Pile,
         request: &[u8],
         now: UnixMillis,
-        is_gone: impl FnOnce() -> bool,
+        is_retired: impl FnOnce() -> bool,
     ) -> Result<Option<Ticket>, Error> {
         let mut state = self.lock();
         let len = len_of(request);
-        let mut kept = state.kept(pile);
+        let mut summary = state.summary(queue);
         let has_room = state.len + len <= state.len_max && request.len() <= HINT_LEN_MAX;
-        // INVARIANT hints-3: under the lock, under which it is said that there are none.
-        if !has_room || is_gone() {
-            self.note_dropped(&mut state, pile, 1);
+        // INVARIANT hints-3: checked under the lock that `backlog` takes to report that no hints
+        // exist.
+        if !has_room || is_retired() {
+            self.note_dropped(&mut state, queue, 1);
             return Ok(None);
         }
         // INVARIANT hints-2.
         let order = Hlc::at(now).to_bits().max(state.last.to_bits() + 1);
         state.last = Hlc::from_bits(order);
-        kept.add(len, state.last);
+        summary.add(len, state.last);
         let mut batch = Batch::new();
         let queued = batch
-            .put(self.keyspace.id(), &key(pile, kept.last), request)
-            .and_then(|()| self.put(pile, &kept, &mut batch))
+            .put(self.keyspace.id(), &key(queue, summary.last), request)
+            .and_then(|()| self.put(queue, &summary, &mut batch))
             .and_then(|()| self.db.submit(&batch, Durability::Synced));
-        let ticket = queued.inspect_err(|_| self.note_dropped(&mut state, pile, 1))?;
-        state.piles.insert(pile, kept);
+        let ticket = queued.inspect_err(|_| self.note_dropped(&mut state, queue, 1))?;
+        state.queues.insert(queue, summary);
         state.len += len;
-        state.under_way.push_back((ticket.clone(), pile, len));
+        state.in_flight.push_back((ticket.clone(), queue, len));
         Ok(Some(ticket))
     }
 
-    /// The oldest hints of a pile, and how many were dropped. Waits for the disk.
-    pub(crate) fn next(&self, pile: Pile) -> Result<(Vec<Hint>, u64), Error> {
+    /// Returns the oldest hints of a queue and its number of dropped hints. Blocks on disk I/O.
+    // rename: read_oldest
+    pub(crate) fn next(&self, queue: Pile) -> Result<(Vec<Hint>, u64), Error> {
         let state = self.lock();
-        let kept = state.kept(pile);
-        let is_quiet = state.under_way.iter().all(|(_, one, _)| *one != pile);
+        let summary = state.summary(queue);
+        let is_quiet = state.in_flight.iter().all(|(_, one, _)| *one != queue);
         drop(state);
-        let Kept { since, dropped, .. } = kept;
-        let (after, end) = (key(pile, since), key(pile, Hlc::from_bits(u64::MAX)));
+        let QueueSummary { since, dropped, .. } = summary;
+        let (after, end) = (key(queue, since), key(queue, Hlc::from_bits(u64::MAX)));
         let range = (Bound::Excluded(&after[..]), Bound::Excluded(&end[..]));
         let mut iter = self.keyspace.range(range, &ReadOptions::default())?;
         iter.seek_to_first()?;
@@ -208,88 +221,96 @@ impl Hints {
             iter.next()?;
         }
         if hints.is_empty() && is_quiet {
-            self.count_none(pile, kept);
+            self.reset_count(queue, summary);
         }
         Ok((hints, dropped))
     }
 
-    /// Nothing lies there. A write that failed may be counted still, and would keep this node from ever having no hints.
-    fn count_none(&self, pile: Pile, mut kept: Kept) {
+    /// Resets the count of a queue that was found empty. The count may include a failed write,
+    /// which would otherwise prevent this node from ever reporting that it has no hints.
+    fn reset_count(&self, queue: Pile, mut summary: QueueSummary) {
         let mut state = self.lock();
-        if kept.count > 0 && state.kept(pile) == kept {
-            state.len = state.len.saturating_sub(kept.len);
-            (kept.count, kept.len) = (0, 0);
-            state.set(pile, kept);
+        if summary.count > 0 && state.summary(queue) == summary {
+            state.len = state.len.saturating_sub(summary.len);
+            (summary.count, summary.len) = (0, 0);
+            state.set(queue, summary);
         }
     }
 
-    /// Lets go of the oldest hints of a pile, of which so many are `dropped`, and the others taken. Gives their bytes. Waits
-    /// for the log.
-    pub(crate) fn let_go(&self, pile: Pile, hints: &[Hint], dropped: u64) -> Result<u64, Error> {
+    /// Deletes the oldest `hints` of a queue and returns their size in bytes. `dropped` of them
+    /// count as dropped, and the rest as delivered. Blocks until the delete is visible.
+    // rename: remove
+    pub(crate) fn let_go(&self, queue: Pile, hints: &[Hint], dropped: u64) -> Result<u64, Error> {
         let mut state = self.lock();
-        let mut kept = state.kept(pile);
-        // Somebody else may have been here meanwhile.
-        let left = hints.iter().filter(|hint| hint.order > kept.since);
+        let mut summary = state.summary(queue);
+        // A concurrent call may have removed some of them already.
+        let left = hints.iter().filter(|hint| hint.order > summary.since);
         let lens: Vec<u64> = left.map(Hint::len).collect();
         let (Some(first), Some(last), false) = (hints.first(), hints.last(), lens.is_empty())
         else {
             return Ok(0);
         };
-        state.tell_of_dropped(dropped);
+        state.warn_on_first_drop(dropped);
         let len = lens.iter().sum();
-        kept.count = kept.count.saturating_sub(lens.len() as u64);
-        kept.len = kept.len.saturating_sub(len);
-        kept.dropped += dropped;
-        kept.since = last.order;
+        summary.count = summary.count.saturating_sub(lens.len() as u64);
+        summary.len = summary.len.saturating_sub(len);
+        summary.dropped += dropped;
+        summary.since = last.order;
         let mut batch = Batch::new().essential();
-        let end = key(pile, Hlc::from_bits(last.order.to_bits() + 1));
-        batch.delete_range(self.keyspace.id(), &key(pile, first.order), &end)?;
+        let end = key(queue, Hlc::from_bits(last.order.to_bits() + 1));
+        batch.delete_range(self.keyspace.id(), &key(queue, first.order), &end)?;
         // INVARIANT hints-1.
-        self.put(pile, &kept, &mut batch)?;
+        self.put(queue, &summary, &mut batch)?;
         let ticket = self.db.submit(&batch, Durability::Buffered)?;
         state.len = state.len.saturating_sub(len);
-        state.set(pile, kept);
+        state.set(queue, summary);
         drop(state);
-        // Whoever looks for the next ones does not find these again.
+        // Wait, so that the next read does not return these hints again.
         self.db.finish(ticket)?;
         Ok(len)
     }
 
-    /// Something was dropped that a replica lacks.
-    pub(crate) fn drop_for(&self, pile: Pile) {
-        self.note_dropped(&mut self.lock(), pile, 1);
+    /// Counts one write that the replica missed and for which no hint is stored.
+    // rename: record_dropped
+    pub(crate) fn drop_for(&self, queue: Pile) {
+        self.note_dropped(&mut self.lock(), queue, 1);
     }
 
-    /// The replica knows that so many were dropped.
-    pub(crate) fn told(&self, pile: Pile, dropped: u64) -> Result<u64, Error> {
+    /// Records that the replica has been notified of `dropped` dropped hints.
+    // rename: acknowledge_dropped
+    pub(crate) fn told(&self, queue: Pile, dropped: u64) -> Result<u64, Error> {
         let mut state = self.lock();
-        let mut kept = state.kept(pile);
-        kept.dropped = kept.dropped.saturating_sub(dropped);
+        let mut summary = state.summary(queue);
+        summary.dropped = summary.dropped.saturating_sub(dropped);
         let mut batch = Batch::new().essential();
-        self.put(pile, &kept, &mut batch)?;
+        self.put(queue, &summary, &mut batch)?;
         let ticket = self.db.submit(&batch, Durability::Buffered)?;
-        state.set(pile, kept);
+        state.set(queue, summary);
         drop(state);
         self.db.finish(ticket)?;
         Ok(0)
     }
 
-    /// Drops what is too old, of each pile now and then: many at once. Waits for the disk.
+    /// Drops hints that are older than the time to live. Blocks on disk I/O.
+    ///
+    /// A queue is processed only when it is overdue by 1/32 of the time to live, so that hints are
+    /// dropped in batches.
     pub(crate) fn expire(&self, now: UnixMillis) -> Result<(), Error> {
         let state = self.lock();
         let oldest = now.saturating_sub(state.ttl_ms);
         let due = oldest.saturating_sub(state.ttl_ms / 32);
-        let piles = state.piles.iter();
-        let piles = piles.filter(|(_, kept)| kept.count > 0 && kept.since.millis() < due);
-        let piles: Vec<Pile> = piles.map(|(&pile, _)| pile).collect();
+        let queues = state.queues.iter();
+        let queues =
+            queues.filter(|(_, summary)| summary.count > 0 && summary.since.millis() < due);
+        let queues: Vec<Pile> = queues.map(|(&queue, _)| queue).collect();
         drop(state);
-        for pile in piles {
+        for queue in queues {
             loop {
-                let (hints, _) = self.next(pile)?;
+                let (hints, _) = self.next(queue)?;
                 let old = hints.partition_point(|hint| hint.order.millis() < oldest);
-                self.let_go(pile, &hints[..old], old as u64)?;
+                self.let_go(queue, &hints[..old], old as u64)?;
                 if let Some(first) = hints.get(old) {
-                    self.begins_with(pile, first);
+                    self.set_oldest(queue, first);
                 }
                 if old < hints.len() || hints.is_empty() {
                     break;
@@ -299,102 +320,110 @@ impl Hints {
         Ok(())
     }
 
-    /// Nothing of a pile is older than this one.
-    fn begins_with(&self, pile: Pile, first: &Hint) {
-        if let Some(kept) = self.lock().piles.get_mut(&pile) {
+    /// Records that `first` is the oldest hint of a queue.
+    fn set_oldest(&self, queue: Pile, first: &Hint) {
+        if let Some(summary) = self.lock().queues.get_mut(&queue) {
             let before = Hlc::from_bits(first.order.to_bits() - 1);
-            kept.since = kept.since.max(before);
+            summary.since = summary.since.max(before);
         }
     }
 
-    /// For whom there is something.
+    /// Returns the queues that have stored or dropped hints.
+    // rename: queues
     pub(crate) fn piles(&self) -> Vec<Pile> {
-        self.lock().piles.keys().copied().collect()
+        self.lock().queues.keys().copied().collect()
     }
 
+    // rename: backlog
     pub(crate) fn waiting(&self) -> HintsWaiting {
         let state = self.lock();
-        let piles = || state.piles.values().filter(|kept| kept.count > 0);
+        let queues = || state.queues.values().filter(|summary| summary.count > 0);
         HintsWaiting {
-            count: piles().map(|kept| kept.count).sum(),
+            count: queues().map(|summary| summary.count).sum(),
             len: state.len,
-            dropped: state.piles.values().map(|kept| kept.dropped).sum(),
-            since: piles().map(|kept| kept.since.millis()).min(),
+            dropped: state.queues.values().map(|summary| summary.dropped).sum(),
+            since: queues().map(|summary| summary.since.millis()).min(),
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        while let Some((ticket, pile, len)) = state.under_way.pop_front() {
+        while let Some((ticket, queue, len)) = state.in_flight.pop_front() {
             if !ticket.is_done() {
-                state.under_way.push_front((ticket, pile, len));
+                state.in_flight.push_front((ticket, queue, len));
                 break;
             }
             if ticket.wait().is_err() {
-                let mut kept = state.kept(pile);
-                kept.count = kept.count.saturating_sub(1);
-                kept.len = kept.len.saturating_sub(len);
+                let mut summary = state.summary(queue);
+                summary.count = summary.count.saturating_sub(1);
+                summary.len = summary.len.saturating_sub(len);
                 state.len = state.len.saturating_sub(len);
-                state.piles.insert(pile, kept);
-                self.note_dropped(&mut state, pile, 1);
+                state.queues.insert(queue, summary);
+                self.note_dropped(&mut state, queue, 1);
             }
         }
         state
     }
 
-    /// INVARIANT hints-1. That there are any is on the disk, how many after the first is not worth a write.
-    fn note_dropped(&self, state: &mut State, pile: Pile, dropped: u64) {
-        state.tell_of_dropped(dropped);
-        let mut kept = state.kept(pile);
-        let is_noted = kept.dropped > 0;
-        kept.dropped += dropped;
-        state.piles.insert(pile, kept);
+    /// INVARIANT hints-1. Only the first drop is written to disk: the replica needs to know that
+    /// hints are missing, but not how many.
+    fn note_dropped(&self, state: &mut State, queue: Pile, dropped: u64) {
+        state.warn_on_first_drop(dropped);
+        let mut summary = state.summary(queue);
+        let is_noted = summary.dropped > 0;
+        summary.dropped += dropped;
+        state.queues.insert(queue, summary);
         if is_noted {
             return;
         }
         let mut batch = Batch::new().essential();
         let noted = self
-            .put(pile, &kept, &mut batch)
+            .put(queue, &summary, &mut batch)
             .and_then(|()| self.db.submit(&batch, Durability::Synced));
         if let Err(error) = noted {
-            tracing::warn!(%error, "that a hint is missing is not noted on the disk");
+            tracing::warn!(%error, "cannot record on disk that a hint was dropped");
         }
     }
 
-    fn put(&self, pile: Pile, kept: &Kept, batch: &mut Batch) -> ringwood_lsm::Result<()> {
-        let (keyspace, key) = (self.keyspace.id(), key(pile, Hlc::ZERO));
-        match kept.is_over() {
-            true => batch.delete(keyspace, &key[..PILE_LEN]),
-            false => batch.put(keyspace, &key[..PILE_LEN], &kept.to_vec()),
+    fn put(
+        &self,
+        queue: Pile,
+        summary: &QueueSummary,
+        batch: &mut Batch,
+    ) -> ringwood_lsm::Result<()> {
+        let (keyspace, key) = (self.keyspace.id(), key(queue, Hlc::ZERO));
+        match summary.is_empty() {
+            true => batch.delete(keyspace, &key[..QUEUE_PREFIX_LEN]),
+            false => batch.put(keyspace, &key[..QUEUE_PREFIX_LEN], &summary.to_vec()),
         }
     }
 }
 
 impl State {
-    /// Once for all that is dropped while any replica has not been told.
-    fn tell_of_dropped(&self, dropped: u64) {
-        if dropped > 0 && self.piles.values().all(|kept| kept.dropped == 0) {
+    /// Logs a warning for the first drop, and not again until all replicas have been notified.
+    fn warn_on_first_drop(&self, dropped: u64) {
+        if dropped > 0 && self.queues.values().all(|summary| summary.dropped == 0) {
             tracing::warn!(
-                "writes that replicas missed are not kept for them, or not any longer: they are too many or too old. The \
-                 replicas get them from each other"
+                "dropping hints because they exceed the size or age limit, or cannot be stored; the \
+                 affected replicas will recover the writes through anti-entropy"
             );
         }
     }
 
-    fn kept(&self, pile: Pile) -> Kept {
-        self.piles.get(&pile).copied().unwrap_or_default()
+    fn summary(&self, queue: Pile) -> QueueSummary {
+        self.queues.get(&queue).copied().unwrap_or_default()
     }
 
-    fn set(&mut self, pile: Pile, kept: Kept) {
-        match kept.is_over() {
-            true => self.piles.remove(&pile),
-            false => self.piles.insert(pile, kept),
+    fn set(&mut self, queue: Pile, summary: QueueSummary) {
+        match summary.is_empty() {
+            true => self.queues.remove(&queue),
+            false => self.queues.insert(queue, summary),
         };
     }
 }
 
-impl Kept {
-    fn is_over(&self) -> bool {
+impl QueueSummary {
+    fn is_empty(&self) -> bool {
         self.count == 0 && self.dropped == 0
     }
 
@@ -419,30 +448,30 @@ impl Kept {
 
     fn read(stored: &[u8]) -> Option<Self> {
         let mut reader = Reader(stored);
-        let kept = Self {
+        let summary = Self {
             count: reader.varint()?,
             len: reader.varint()?,
             dropped: reader.varint()?,
             since: Hlc::from_bits(reader.u64()?),
             last: Hlc::from_bits(reader.u64()?),
         };
-        reader.is_empty().then_some(kept)
+        reader.is_empty().then_some(summary)
     }
 }
 
 fn len_of(request: &[u8]) -> u64 {
-    (PILE_LEN + size_of::<u64>() + request.len()) as u64
+    (QUEUE_PREFIX_LEN + size_of::<u64>() + request.len()) as u64
 }
 
-fn key(pile: Pile, order: Hlc) -> [u8; PILE_LEN + 8] {
-    let mut key = [0; PILE_LEN + 8];
-    key[..8].copy_from_slice(&pile.target.get().to_be_bytes());
-    key[8..PILE_LEN].copy_from_slice(&pile.partition.get().to_be_bytes());
-    key[PILE_LEN..].copy_from_slice(&order.to_bits().to_be_bytes());
+fn key(queue: Pile, order: Hlc) -> [u8; QUEUE_PREFIX_LEN + 8] {
+    let mut key = [0; QUEUE_PREFIX_LEN + 8];
+    key[..8].copy_from_slice(&queue.target.get().to_be_bytes());
+    key[8..QUEUE_PREFIX_LEN].copy_from_slice(&queue.partition.get().to_be_bytes());
+    key[QUEUE_PREFIX_LEN..].copy_from_slice(&order.to_bits().to_be_bytes());
     key
 }
 
-fn pile_at(key: &[u8]) -> Option<Pile> {
+fn queue_of_key(key: &[u8]) -> Option<Pile> {
     let mut reader = Reader(key);
     Some(Pile {
         target: NodeId::new(u64::from_be_bytes(reader.array()?)),
@@ -474,29 +503,31 @@ mod tests {
         Hints::open(db, keyspace).unwrap()
     }
 
-    fn pile(target: u64, partition: u16) -> Pile {
+    fn queue(target: u64, partition: u16) -> Pile {
         Pile {
             target: NodeId::new(target),
             partition: PartitionId::new(partition),
         }
     }
 
-    fn keep(hints: &Hints, pile: Pile, request: &str, now: UnixMillis) {
-        let ticket = hints.keep(pile, request.as_bytes(), now, || false).unwrap();
+    fn keep(hints: &Hints, queue: Pile, request: &str, now: UnixMillis) {
+        let ticket = hints
+            .keep(queue, request.as_bytes(), now, || false)
+            .unwrap();
         hints.db.finish(ticket.expect("there is room")).unwrap();
     }
 
-    fn found(hints: &Hints, pile: Pile) -> (Vec<String>, u64) {
-        let (found, dropped) = hints.next(pile).unwrap();
+    fn found(hints: &Hints, queue: Pile) -> (Vec<String>, u64) {
+        let (found, dropped) = hints.next(queue).unwrap();
         let text = |hint: Hint| String::from_utf8(hint.request.into()).unwrap();
         (found.into_iter().map(text).collect(), dropped)
     }
 
     #[test]
-    fn hints_2_they_are_found_in_their_order_also_after_a_crash() {
+    fn hints_2_order_survives_a_crash() {
         let disk = FaultyDisk::new(1);
         let hints = open(&disk);
-        let (one, other, last) = (pile(1, 7), pile(1, 8), pile(u64::MAX, u16::MAX));
+        let (one, other, last) = (queue(1, 7), queue(1, 8), queue(u64::MAX, u16::MAX));
         for request in ["a", "b", "c"] {
             keep(&hints, one, request, 5);
         }
@@ -517,9 +548,9 @@ mod tests {
             (vec!["c".to_owned(), "d".to_owned()], 0)
         );
         assert_eq!(hints.piles(), [one, other, last]);
-        for pile in hints.piles() {
-            let (page, _) = hints.next(pile).unwrap();
-            hints.let_go(pile, &page, 0).unwrap();
+        for queue in hints.piles() {
+            let (page, _) = hints.next(queue).unwrap();
+            hints.let_go(queue, &page, 0).unwrap();
         }
         assert_eq!(
             (hints.waiting(), hints.piles()),
@@ -527,55 +558,55 @@ mod tests {
         );
     }
 
-    /// Of two writes the first has failed; the second, which counts both, has not.
+    /// Simulates a failed write followed by a successful one whose summary counts both hints.
     #[test]
-    fn hints_3_what_is_counted_and_not_there_does_not_count_for_ever() {
+    fn hints_3_count_of_an_empty_queue_is_reset() {
         let disk = FaultyDisk::new(1);
         let hints = open(&disk);
-        let pile = pile(1, 7);
-        keep(&hints, pile, "a", 5);
-        let mut kept = hints.lock().kept(pile);
-        (kept.count, kept.len) = (2, 2 * kept.len);
+        let queue = queue(1, 7);
+        keep(&hints, queue, "a", 5);
+        let mut summary = hints.lock().summary(queue);
+        (summary.count, summary.len) = (2, 2 * summary.len);
         let mut batch = Batch::new();
-        hints.put(pile, &kept, &mut batch).unwrap();
+        hints.put(queue, &summary, &mut batch).unwrap();
         hints.db.write(&batch, Durability::Synced).unwrap();
         let hints = open(&disk.image(1));
         assert_eq!(hints.waiting().count, 2);
-        let (page, _) = hints.next(pile).unwrap();
-        hints.let_go(pile, &page, 0).unwrap();
-        assert_eq!(found(&hints, pile), (vec![], 0));
+        let (page, _) = hints.next(queue).unwrap();
+        hints.let_go(queue, &page, 0).unwrap();
+        assert_eq!(found(&hints, queue), (vec![], 0));
         assert_eq!(hints.waiting(), HintsWaiting::default());
     }
 
     #[test]
-    fn hints_1_what_has_no_room_or_is_too_old_is_counted_until_its_replica_knows() {
+    fn hints_1_dropped_hints_are_counted_until_the_replica_is_notified() {
         let disk = FaultyDisk::new(1);
         let hints = open(&disk);
-        let (pile, len) = (pile(1, 0), len_of(b"a"));
+        let (queue, len) = (queue(1, 0), len_of(b"a"));
         hints.set(&Settings {
             hint_bytes_max: 2 * len,
             hint_ttl_ms: 1000,
             ..Settings::default()
         });
-        keep(&hints, pile, "a", 5000);
-        keep(&hints, pile, "b", 5900);
+        keep(&hints, queue, "a", 5000);
+        keep(&hints, queue, "b", 5900);
         for _ in 0..2 {
-            assert!(hints.keep(pile, b"c", 5901, || false).unwrap().is_none());
+            assert!(hints.keep(queue, b"c", 5901, || false).unwrap().is_none());
         }
         hints.expire(6000).unwrap();
         assert_eq!(hints.waiting().count, 2, "a second is not over");
         hints.expire(6500).unwrap();
-        assert_eq!(found(&hints, pile), (vec!["b".to_owned()], 3));
+        assert_eq!(found(&hints, queue), (vec!["b".to_owned()], 3));
         assert_eq!(hints.waiting().since, Some(5899));
         hints.expire(9000).unwrap();
         hints.db.sync().unwrap();
         disk.crash(CrashMode::LoseAll);
         let hints = open(&disk.image(1));
-        assert_eq!(found(&hints, pile), (vec![], 4));
-        hints.drop_for(pile);
-        hints.told(pile, 4).unwrap();
+        assert_eq!(found(&hints, queue), (vec![], 4));
+        hints.drop_for(queue);
+        hints.told(queue, 4).unwrap();
         assert_eq!(hints.waiting().dropped, 1, "what was dropped meanwhile");
-        hints.told(pile, 1).unwrap();
+        hints.told(queue, 1).unwrap();
         assert_eq!(hints.piles(), []);
     }
 }

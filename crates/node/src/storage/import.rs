@@ -1,11 +1,15 @@
-//! What another replica has of many keys, applied here while others write to them (CAUSALITY rules 8 and 9).
+//! The destination side of anti-entropy: applies a page of a source's keys while clients keep
+//! writing.
+//!
+//! Each key is compared with the local version under the partition lock, and is then written,
+//! removed or left alone (`models/CAUSALITY.md`, rules 8 and 9). Changes are batched into log
+//! records. `stream_session` merges the clocks after the last page.
 //!
 //! # Invariants
-//! - `compare-1` (9): a key is written or removed only if nothing is under way to it that wins (`seen-2`).
-//! - `compare-2` (14): nothing is applied that was asked for in an earlier epoch. Its source may be gone by now, and what
-//!   it minted be settled.
-//!
-//! *Not here*: which keys these are, and when the clocks are merged (`run`).
+//! - `compare-1` (9): a key is written or removed only if no winning write to it is in flight
+//!   (`seen-2`).
+//! - `compare-2` (14): a page that was requested in an earlier epoch is not applied. Its source may
+//!   have been retired since, and its incarnation settled.
 
 use std::mem;
 use std::sync::Arc;
@@ -17,151 +21,155 @@ use ringwood_types::{Dot, Epoch, Version};
 
 use super::lww::{Arrival, NotTaken};
 use super::partition_store::PartitionStore;
-use super::seen_clock::Seen;
+use super::seen_clock::SeenClock;
 use super::stored_key::StoredKey;
 use super::stream_session::Run;
 use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
 
-/// Keys that are applied in one record: whoever writes to the partition waits so long.
-const KEYS_AT_ONCE: usize = 256;
-/// Bytes after which a record ends too.
-const LEN_AT_ONCE: usize = 256 << 10;
+/// Maximum keys applied in one log record. Writers to the partition wait for that record.
+const KEYS_PER_RECORD: usize = 256;
+/// A log record also ends when it reaches this many bytes.
+const BYTES_PER_RECORD: usize = 256 << 10;
 
-/// What another replica has of a key, or that it has nothing.
+/// The source's version of one key, or the fact that the source does not have the key.
+// rename: ImportedKey
 pub(crate) struct Comparison<'a> {
     pub(crate) namespace: Arc<Namespace>,
     pub(crate) key: StoredKey,
     pub(crate) arrival: Option<Arrival<'a>>,
 }
 
-/// Applies comparisons, many in a record.
+/// Applies the keys of one page in batches.
+// rename: PageImporter
 pub(crate) struct Comparing<'a> {
     store: &'a PartitionStore,
-    run: &'a Run,
-    /// Of the page that they are of.
+    stream: &'a Run,
+    /// The clocks that came with the page.
     session: &'a Session,
-    /// In which it was asked for.
+    /// The epoch in which the page was requested.
     epoch: Epoch,
     now: UnixMillis,
-    open: Vec<Comparison<'a>>,
-    open_len: usize,
+    pending: Vec<Comparison<'a>>,
+    pending_bytes: usize,
 }
 
-/// What becomes of some keys.
+/// The changes that one log record makes.
 #[derive(Default)]
 struct Changes {
     batch: Batch,
     written: Vec<(StoredKey, Version)>,
-    /// A write that others have to wait for.
-    in_the_way: Option<Ticket>,
+    /// An in-flight write that some keys must wait for.
+    blocker: Option<Ticket>,
 }
 
 impl<'a> Comparing<'a> {
     pub(crate) fn new(
         store: &'a PartitionStore,
-        run: &'a Run,
+        stream: &'a Run,
         session: &'a Session,
         epoch: Epoch,
         now: UnixMillis,
     ) -> Self {
         Self {
             store,
-            run,
+            stream,
             session,
             epoch,
             now,
-            open: Vec::new(),
-            open_len: 0,
+            pending: Vec::new(),
+            pending_bytes: 0,
         }
     }
 
-    /// Adds one, and applies them where they are enough for a record. Waits for the disk.
+    /// Adds a key, and applies the pending keys if they fill a log record. Blocks on disk I/O.
     pub(crate) fn add(&mut self, one: Comparison<'a>) -> Result<(), NotTaken> {
-        self.open_len += one.arrival.map_or(0, |arrival| arrival.record.len());
-        self.open.push(one);
-        match self.open.len() >= KEYS_AT_ONCE || self.open_len >= LEN_AT_ONCE {
+        self.pending_bytes += one.arrival.map_or(0, |arrival| arrival.record.len());
+        self.pending.push(one);
+        match self.pending.len() >= KEYS_PER_RECORD || self.pending_bytes >= BYTES_PER_RECORD {
             true => self.apply(),
             false => Ok(()),
         }
     }
 
-    /// Applies what was added. All of it is visible on return. Waits for the disk.
+    /// Applies all pending keys. They are visible on return. Blocks on disk I/O.
     pub(crate) fn apply(&mut self) -> Result<(), NotTaken> {
-        while !self.open.is_empty() {
+        while !self.pending.is_empty() {
             self.apply_some()?;
         }
-        self.open_len = 0;
+        self.pending_bytes = 0;
         Ok(())
     }
 
-    /// Applies those that need not wait for a write that is under way, and waits for it.
+    /// Applies the keys that have no conflicting write in flight, and waits for one such write.
     fn apply_some(&mut self) -> Result<(), NotTaken> {
         let Self {
             store,
-            run,
+            stream,
             session,
             ..
         } = *self;
-        let keys: Vec<&[u8]> = self.open.iter().map(|one| one.key.as_ref()).collect();
-        // Blocks are in memory before the lock is taken: nobody waits for the disk with us.
+        let keys: Vec<&[u8]> = self.pending.iter().map(|one| one.key.as_ref()).collect();
+        // Load the blocks into the cache first, to avoid disk reads under the partition lock.
         store.data.multi_get(&keys, &ReadOptions::default());
-        let mut minting = store.mint.lock(&[run.partition]);
-        let stint = minting.stint(run.partition);
-        // INVARIANT compare-2: under the lock, which whoever enters another epoch takes.
-        if stint.incarnation != Some(session.destination) || stint.epoch != self.epoch {
+        let mut guard = store.allocator.lock(&[stream.partition]);
+        let replica = guard.replica_state(stream.partition);
+        // INVARIANT compare-2: checked under the partition lock, which an epoch change also takes.
+        if replica.incarnation != Some(session.destination) || replica.epoch != self.epoch {
             return Err(NotTaken::Void);
         }
-        minting
+        guard
             .observe(session.hybrid, self.now)
             .map_err(NotTaken::Skew)?;
-        let seen = minting.seen(run.partition);
+        let seen = guard.seen(stream.partition);
         let mut changes = Changes::default();
-        for one in mem::take(&mut self.open) {
-            self.open.extend(self.decide(seen, one, &mut changes)?);
+        for one in mem::take(&mut self.pending) {
+            self.pending.extend(self.decide(seen, one, &mut changes)?);
         }
         let Changes {
             mut batch,
             written,
-            in_the_way,
+            blocker,
         } = changes;
         if batch.is_empty() {
-            drop(minting);
-            // Whatever becomes of it: then it is looked at again.
-            in_the_way.map(|ticket| store.db.finish(ticket));
+            drop(guard);
+            // The outcome does not matter: the waiting keys are compared again either way.
+            blocker.map(|ticket| store.db.finish(ticket));
             return Ok(());
         }
-        // What the run's clock covers is in ours at its end. INVARIANT seen-3: until then it is in that of what was
-        // taken, unless someone has taken stock since.
+        // INVARIANT seen-3. Dots that the session's clock covers enter the seen-clock at the end of
+        // the session. Until then `maybe_stored` covers them, unless a reconciliation has cleared
+        // it. Add all other dots at once.
         let taken = seen.known().taken().clone();
-        let is_noted = |dot: Dot| !(run.seen.covers(dot) && taken.covers(dot));
+        let is_recorded = |dot: Dot| !(stream.seen.covers(dot) && taken.covers(dot));
         let dots = written.iter().map(|(_, version)| version.dot);
-        let known = seen.known().with(dots.filter(|&dot| is_noted(dot)));
-        known.write(&store.system, run.partition, &mut batch)?;
-        // INVARIANT ahead-1: the source's time may be before what it holds.
+        let known = seen.known().with(dots.filter(|&dot| is_recorded(dot)));
+        known.write(&store.system, stream.partition, &mut batch)?;
+        // INVARIANT ahead-1: the source may hold versions that are later than the time it reported.
         for (_, version) in &written {
-            minting.hold(version.time, self.now);
+            guard.observe_stored(version.time, self.now);
         }
-        let ticket = minting.submit(&store.db, &mut batch, Durability::Buffered)?;
-        let seen = minting.seen(run.partition);
+        let ticket = guard.submit(&store.db, &mut batch, Durability::Buffered)?;
+        let seen = guard.seen(stream.partition);
         for (key, version) in written {
-            seen.queue(key.as_ref(), version, is_noted(version.dot), &ticket);
+            seen.track(key.as_ref(), version, is_recorded(version.dot), &ticket);
         }
-        drop(minting);
-        store.db.finish(ticket)?; // whatever was in the way went before
+        drop(guard);
+        store.db.finish(ticket)?; // any blocking write is earlier in the log
         Ok(())
     }
 
-    /// Adds what becomes of a key to `changes`, or gives it back where it has to wait.
+    /// Adds the change for one key to `changes`. Returns the key if it must wait for an in-flight
+    /// write.
     fn decide(
         &self,
-        seen: &Seen,
+        seen: &SeenClock,
         one: Comparison<'a>,
         changes: &mut Changes,
     ) -> Result<Option<Comparison<'a>>, NodeError> {
         let store = self.store;
-        // INVARIANT catalog-2. What was dropped is missing on purpose.
+        // INVARIANT catalog-2: skip keys of a dropped namespace.
         match one.namespace.check_alive() {
             Err(NodeError::NoSuchNamespace { .. }) => return Ok(None),
             alive => alive?,
@@ -169,7 +177,7 @@ impl<'a> Comparing<'a> {
         if one.namespace.policy().conflicts.keeps_siblings() {
             return self.decide_object(seen, one, changes);
         }
-        let held = store.newest(&one.key, self.run.partition, ReadTier::Disk)?;
+        let held = store.newest(&one.key, self.stream.partition, ReadTier::Disk)?;
         let version = one.arrival.map(|arrival| arrival.version);
         let clocks = seen.known().clocks();
         let arrival = match clocks.receive_lww(self.session, held, version) {
@@ -182,9 +190,9 @@ impl<'a> Comparing<'a> {
         };
         let (key, version) = (one.key.as_ref(), arrival.map(|arrival| arrival.version));
         // INVARIANT compare-1.
-        if let Some(ticket) = seen.above(key, version) {
+        if let Some(ticket) = seen.later_write(key, version) {
             sometimes!(PageBehindWrite);
-            changes.in_the_way = Some(ticket);
+            changes.blocker = Some(ticket);
             return Ok(Some(one));
         }
         match arrival {
@@ -199,16 +207,16 @@ impl<'a> Comparing<'a> {
         Ok(None)
     }
 
-    /// The same where concurrent writes all stay.
+    /// Like `decide`, for a multi-value namespace.
     fn decide_object(
         &self,
-        seen: &Seen,
+        seen: &SeenClock,
         one: Comparison<'a>,
         changes: &mut Changes,
     ) -> Result<Option<Comparison<'a>>, NodeError> {
         // INVARIANT siblings-1.
-        if let Some(ticket) = seen.above(one.key.as_ref(), None) {
-            changes.in_the_way = Some(ticket);
+        if let Some(ticket) = seen.later_write(one.key.as_ref(), None) {
+            changes.blocker = Some(ticket);
             return Ok(Some(one));
         }
         let written = self.store.receive_object(
@@ -216,7 +224,7 @@ impl<'a> Comparing<'a> {
             seen,
             self.session,
             one.arrival,
-            self.run.partition,
+            self.stream.partition,
             &mut changes.batch,
         )?;
         let written = written.into_iter().flatten();

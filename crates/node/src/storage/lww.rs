@@ -1,7 +1,9 @@
-//! Writes as replicas hand them to each other, last write wins: minted here for others, or stored here as
-//! others minted them (CAUSALITY rules 1, 4, 15 and 17).
+//! The replica's write path for last-write-wins (LWW) namespaces.
 //!
-//! *Not here*: who may ask for that, in which epoch, and how many replicas are enough.
+//! The origin replica assigns a version to a write and stores it (`mint`). The other replicas store
+//! that version unless they hold a later one (`store`), and report which case applied. The
+//! coordinator needs this to preserve real-time order (`models/CAUSALITY.md`, rules 1, 4, 15 and
+//! 17). Quorums and the choice of replicas are in `eventual`.
 
 use std::cmp::Ordering;
 
@@ -13,16 +15,17 @@ use ringwood_types::{
     Epoch, Hlc, NamespaceId, Object, PartitionId, RecordError, RecordHead, SkewTooLarge, Version,
 };
 
-use super::partition_store::{Change, Deletes, PartitionStore, Write};
+use super::partition_store::{Change, DeleteMode, PartitionStore, Write};
 use super::stored_key::StoredKey;
-use super::versioning::{Minting, in_group};
+use super::versioning::{PartitionGuard, in_group};
 use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
 
-/// One version of a key, as it is stored and as it travels.
+/// A version of a key received from another replica, in its stored encoding.
 #[derive(Clone, Copy, Debug)]
+// rename: ReplicatedVersion
 pub(crate) struct Arrival<'a> {
     pub(super) partition: PartitionId,
     pub(super) key: &'a [u8],
@@ -32,8 +35,10 @@ pub(crate) struct Arrival<'a> {
 }
 
 impl<'a> Arrival<'a> {
+    /// Parses the version from an encoded record.
+    ///
     /// # Errors
-    /// [`RecordError`]: what travelled is no record.
+    /// [`RecordError`] if `record` is malformed.
     pub(crate) fn new(
         partition: PartitionId,
         key: &'a [u8],
@@ -52,7 +57,7 @@ impl<'a> Arrival<'a> {
         })
     }
 
-    /// All versions, where concurrent writes stay.
+    /// Decodes all siblings of a multi-value record.
     pub(super) fn object(&self, partition: PartitionId) -> Result<Object, NodeError> {
         decode(self.record).map_err(|cause| NodeError::DamagedRecord { partition, cause })
     }
@@ -62,59 +67,70 @@ fn decode(record: &[u8]) -> Result<Object, RecordError> {
     Object::decode(&Bytes::copy_from_slice(record), None)
 }
 
-/// Whether a time that is too far ahead of the clock is not so of what its key holds.
+/// Returns whether `time`, which is too far ahead of the clock, is within the skew limit of the
+/// key's stored timestamp `held`.
 fn is_near(time: Hlc, held: Hlc, skew: SkewTooLarge) -> bool {
     time.millis().saturating_sub(held.millis()) <= skew.limit_ms
 }
 
-/// Whether something may be minted that was asked for in `epoch`, `here` being that of the partition (`serve-1`).
-pub(super) fn check_epoch(epoch: Epoch, here: Epoch) -> Result<(), NotTaken> {
-    match epoch.cmp(&here) {
+/// Checks that a request to assign a version has the partition's current epoch (`serve-1`).
+pub(super) fn check_epoch(epoch: Epoch, current: Epoch) -> Result<(), NotTaken> {
+    match epoch.cmp(&current) {
         Ordering::Less if is_planted(Plant::FenceIgnored) => Ok(()),
-        Ordering::Less => Err(NotTaken::Fenced(here)),
+        Ordering::Less => Err(NotTaken::Fenced(current)),
         Ordering::Equal => Ok(()),
         Ordering::Greater => Err(NotTaken::Ahead),
     }
 }
 
-/// What becomes of an arrival.
+/// The result of storing a replicated version.
 #[derive(Debug)]
+// rename: StoreOutcome
 pub(crate) enum Arrived {
-    /// The answer holds once the ticket completes.
+    /// The write is queued. The answer is valid once the ticket completes.
     Stored(Ticket, Answer),
-    /// What decides is under way itself: try again once this ticket is complete, whatever becomes of it.
+    /// The result depends on an in-flight write. Retry when its ticket completes, with any outcome.
+    // rename: RetryAfter
     Behind(Ticket),
 }
 
-/// Why a version is not minted, or not taken. Nothing was done.
+/// The reason why a replica did not assign or store a version. Nothing was changed.
 #[derive(Debug)]
+// rename: Rejection
 pub(crate) enum NotTaken {
-    /// It would be later than the limit: this is the time here.
+    /// The version would be later than the request's time limit. Holds the replica's time.
     AboveLimit(Hlc),
-    /// Its key has a version of this time, which is beyond the limit and this node's clock.
+    /// The key has a version with this timestamp, which is beyond both the limit and the local
+    /// clock.
     KeyAhead(Hlc),
-    /// Its time is too far ahead of this node's clock.
+    /// The timestamp is too far ahead of the local clock.
     Skew(SkewTooLarge),
-    /// It was asked in an earlier epoch than the partition's here, which is this.
+    /// The request's epoch is older than the partition's. Holds the partition's epoch.
     Fenced(Epoch),
-    /// It was asked in an epoch that is not known here yet.
+    /// The request's epoch has not been applied on this node yet.
+    // rename: UnknownEpoch
     Ahead,
-    /// This node does not do that for the partition.
+    /// This node's role in the partition does not allow the request.
+    // rename: WrongRole
     NoPart,
-    /// It was for another stint of this node, or comes too late.
+    /// The request was meant for another incarnation of this node, or its session has been
+    /// superseded.
+    // rename: Stale
     Void,
-    /// Its sender has purged what was not seen here: all that it holds is needed.
+    /// The source has purged versions that this replica has not seen, so a full comparison is
+    /// needed.
     Purged,
-    /// It is nothing that a node sends.
+    /// The request is malformed.
     Malformed,
-    /// It comes with whole partitions only, or never: its incarnation is closed, or all had seen it before this
-    /// node joined them (CAUSALITY rule 14, and `Clocks::begin`).
+    /// The version is accepted only through anti-entropy, if at all. Either its incarnation is
+    /// closed (rule 14), or it was purged before this replica joined (`Clocks::begin`).
     Closed,
-    /// The key has too many versions that do not know of each other, or too long ones; or its context names too many.
+    /// The key has too many siblings, its siblings are too large, or the context has too many
+    /// entries.
     TooManyVersions,
-    /// What was counted here of the key would be beyond 64 bits.
+    /// This replica's share of the counter would overflow 64 bits.
     Overflow,
-    /// As any write or read.
+    /// A read or write failed.
     Node(NodeError),
 }
 
@@ -125,12 +141,14 @@ impl<E: Into<NodeError>> From<E> for NotTaken {
 }
 
 impl PartitionStore {
-    /// Gives writes to one partition, at least one, their versions, above the first of `times` and not above the second,
-    /// and queues them together for the log. Answers the last version: [`in_group`] gives the others. A delete
-    /// leaves a tombstone.
+    /// Assigns versions to one or more writes to one partition, and queues them in one log record.
     ///
-    /// It is synced, whatever its namespace wants: what lies below the mark counts as seen at a start, so
-    /// what has left its minter must not get lost there, or it would never be taken back (rule 1, strict).
+    /// The timestamps are above `times.0` and at most `times.1`. Returns the last version, from
+    /// which [`group_versions`] derives the others. A delete stores a tombstone.
+    ///
+    /// The record is always synced, whatever the namespace's durability. After a restart all local
+    /// dots below the mark count as seen, so a version that was replicated and then lost here would
+    /// never be repaired (rule 1, strict form).
     pub(crate) fn mint(
         &self,
         namespace: &Namespace,
@@ -141,12 +159,12 @@ impl PartitionStore {
         tier: ReadTier,
     ) -> Result<(Ticket, Version), NotTaken> {
         let partition = writes.first().ok_or(NotTaken::Malformed)?.partition;
-        let mut minting = self.mint.lock(&[partition]);
-        // INVARIANT serve-1: under the lock, which whoever enters another epoch takes.
-        check_epoch(epoch, minting.stint(partition).epoch)?;
+        let mut guard = self.allocator.lock(&[partition]);
+        // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
+        check_epoch(epoch, guard.replica_state(partition).epoch)?;
         namespace.check_alive()?;
-        let last = self.name(&mut minting, namespace, writes, times, now, tier)?;
-        minting.confine_to(writes.iter().map(|write| write.key));
+        let last = self.assign_versions(&mut guard, namespace, writes, times, now, tier)?;
+        guard.restrict_to_keys(writes.iter().map(|write| write.key));
         let versioned = || writes.iter().zip(in_group(last, writes.len()));
         let mut batch = Batch::new();
         if writes
@@ -160,27 +178,29 @@ impl PartitionStore {
                 namespace,
                 write,
                 version,
-                Deletes::LeaveTombstone,
+                DeleteMode::LeaveTombstone,
                 &mut batch,
             )?;
         }
-        // With their own dots: so a disk that is put back shows by what others have of it.
+        // Store the new dots in the clock, so that a rolled-back disk can be detected by comparison
+        // with the peers' clocks.
         let dots = versioned().map(|(_, version)| version.dot);
-        let known = minting.seen(partition).known().with(dots);
+        let known = guard.seen(partition).known().with(dots);
         known.write(&self.system, partition, &mut batch)?;
-        let ticket = minting.submit(&self.db, &mut batch, Durability::Synced)?;
-        let seen = minting.seen(partition);
+        let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
+        let seen = guard.seen(partition);
         for (write, version) in versioned() {
             let key = StoredKey::new(namespace.id(), partition, write.key);
-            seen.queue(key.as_ref(), version, false, &ticket);
+            seen.track(key.as_ref(), version, false, &ticket);
         }
         Ok((ticket, last))
     }
 
-    /// The last of the versions for `writes`, later than all that they replace.
-    fn name(
+    /// Assigns versions that are later than all versions that `writes` replace, and returns the
+    /// last.
+    fn assign_versions(
         &self,
-        minting: &mut Minting<'_>,
+        guard: &mut PartitionGuard<'_>,
         namespace: &Namespace,
         writes: &[Write<'_>],
         (above, limit): (Hlc, Hlc),
@@ -190,15 +210,20 @@ impl PartitionStore {
         let partition = writes[0].partition;
         let mut held = Hlc::ZERO;
         // INVARIANT ahead-1.
-        if minting.may_hold_later(now) && !is_planted(Plant::AheadIgnored) {
+        if guard.may_have_future_versions(now) && !is_planted(Plant::AheadIgnored) {
             for write in writes {
-                held =
-                    held.max(self.time_held(minting, namespace, (partition, write.key), tier)?);
+                held = held.max(self.latest_timestamp(
+                    guard,
+                    namespace,
+                    (partition, write.key),
+                    tier,
+                )?);
             }
         }
         let floor = above.max(held);
-        if let Err(skew) = minting.observe(floor, now) {
-            // INVARIANT ahead-2: the times of a group are in a row.
+        if let Err(skew) = guard.observe(floor, now) {
+            // INVARIANT ahead-2: the timestamps of a group are consecutive, so one key's future
+            // timestamp would spread to the other keys.
             if writes.len() > 1 || !is_near(floor, held, skew) {
                 return Err(NotTaken::Skew(skew));
             }
@@ -206,36 +231,40 @@ impl PartitionStore {
                 return Err(NotTaken::KeyAhead(floor));
             }
             sometimes!(MintedAhead);
-            minting.hold(floor.later(1), now);
+            guard.observe_stored(floor.later(1), now);
         }
-        let last = minting.versions(partition, writes.len(), now);
+        let last = guard.versions(partition, writes.len(), now);
         match last.time.max(floor.later(1)) {
             time if time > limit => Err(NotTaken::AboveLimit(time)),
             time => Ok(Version { time, ..last }),
         }
     }
 
-    /// The latest time of a key whose partition is locked, with what is under way to it.
-    fn time_held(
+    /// Returns the latest timestamp of a key, including in-flight writes. The partition must be
+    /// locked.
+    fn latest_timestamp(
         &self,
-        minting: &mut Minting<'_>,
+        guard: &mut PartitionGuard<'_>,
         namespace: &Namespace,
         (partition, key): (PartitionId, &[u8]),
         tier: ReadTier,
     ) -> Result<Hlc, NodeError> {
         let key = StoredKey::new(namespace.id(), partition, key);
-        // ORDER: what is no longer under way is visible.
-        let under_way = minting.seen(partition).latest(key.as_ref());
+        // ORDER: check in-flight writes first. A write that has left that list is visible in the
+        // engine.
+        let in_flight = guard.seen(partition).latest(key.as_ref());
         let stored = self.object(&key, partition, tier)?;
-        let latest = under_way.max(stored.latest().map(|one| one.version));
+        let latest = in_flight.max(stored.latest().map(|one| one.version));
         Ok(latest.map_or(Hlc::ZERO, |version| version.time))
     }
 
-    /// Stores what another replica minted together, at least one write, all of it in one record: but for what is
-    /// here already, and where something later is. Answers what rule 17 asks, for all of it.
+    /// Stores one or more versions that another replica assigned together, in one log record.
     ///
-    /// It is synced, whatever its namespace wants: who forgot what it has acknowledged could not be a replica any more
-    /// (rule 22).
+    /// Skips versions that are already stored or superseded. Returns one answer for the whole
+    /// group, as rule 17 defines it.
+    ///
+    /// The record is always synced, whatever the namespace's durability, because a replica must not
+    /// lose a write that it has acknowledged (rule 22).
     pub(crate) fn store(
         &self,
         namespace: &Namespace,
@@ -246,13 +275,13 @@ impl PartitionStore {
     ) -> Result<Arrived, NotTaken> {
         let last = arrivals.last().ok_or(NotTaken::Malformed)?;
         let partition = last.partition;
-        let mut minting = self.lock_for(namespace, last, epoch, now, tier)?;
-        minting.confine_to(arrivals.iter().map(|one| one.key));
+        let mut guard = self.lock_for_store(namespace, last, epoch, now, tier)?;
+        guard.restrict_to_keys(arrivals.iter().map(|one| one.key));
         let is_latest = arrivals
             .iter()
-            .all(|one| minting.is_above_ceiling(partition, one.key, one.version.time));
-        let hybrid = minting.time();
-        let seen = minting.seen(partition);
+            .all(|one| guard.is_above_max_timestamp(partition, one.key, one.version.time));
+        let hybrid = guard.time();
+        let seen = guard.seen(partition);
         let known = seen.known();
         let mut batch = Batch::new();
         let is_tombstone = |one: &Arrival<'_>| RecordHead::is_tombstone_stored(one.record);
@@ -262,11 +291,11 @@ impl PartitionStore {
         let (mut answer, mut is_new, mut discarded) = (Answer::Held, false, 0);
         for arrival in arrivals {
             let version = arrival.version;
-            if let Some(ticket) = seen.under_way(version.dot) {
+            if let Some(ticket) = seen.in_flight(version.dot) {
                 return Ok(Arrived::Behind(ticket));
             }
             let key = StoredKey::new(namespace.id(), partition, arrival.key);
-            // INVARIANT ceiling-1: whether an older version is held or none makes no difference.
+            // INVARIANT ceiling-1: a version above the bound wins regardless, so skip the read.
             let newest = match is_latest {
                 true => None,
                 false => self.newest(&key, partition, tier)?,
@@ -277,13 +306,14 @@ impl PartitionStore {
                     && dot.counter <= last.version.dot.counter
             };
             if newest.is_some_and(is_later_one) {
-                continue; // one of them has replaced it: it has nothing in its way
+                continue; // a later write of the same group has replaced this one
             }
-            // INVARIANT seen-2, and seen-1: what is under way may fail, and then has beaten nothing. What is
-            // beaten already, or beats all of it, need not wait: so one success ends the waiting, however many
-            // writes of the key come behind it.
+            // INVARIANT seen-1 and seen-2: a later in-flight write may still fail, so wait for its
+            // outcome. A version that loses to the stored one, or beats all in-flight writes, need
+            // not wait. One successful write therefore ends the wait, however many writes to the
+            // key follow it.
             if newest < Some(version)
-                && let Some(ticket) = seen.above(key.as_ref(), Some(version))
+                && let Some(ticket) = seen.later_write(key.as_ref(), Some(version))
             {
                 sometimes!(Overtaken);
                 return Ok(Arrived::Behind(ticket));
@@ -302,58 +332,61 @@ impl PartitionStore {
         }
         if !is_new {
             let mut batch = batch.essential();
-            // It may have come with less, as a repair brings it: what is synced now has it before it in the log.
+            // The version may have been stored without a sync, for example by anti-entropy. This
+            // synced record follows it in the log and makes it durable.
             known.write(&self.system, partition, &mut batch)?;
-            let ticket = minting.submit(&self.db, &mut batch, Durability::Synced)?;
+            let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
             return Ok(Arrived::Stored(ticket, answer));
         }
         let known = known.with(arrivals.iter().map(|arrival| arrival.version.dot));
         known.write(&self.system, partition, &mut batch)?;
-        let ticket = minting.submit(&self.db, &mut batch, Durability::Synced)?;
+        let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
         if discarded > 0 {
             self.discarded.add(discarded as u64);
         }
-        let seen = minting.seen(partition);
+        let seen = guard.seen(partition);
         for arrival in arrivals {
             let key = StoredKey::new(namespace.id(), partition, arrival.key);
-            seen.queue(key.as_ref(), arrival.version, true, &ticket);
+            seen.track(key.as_ref(), arrival.version, true, &ticket);
         }
         Ok(Arrived::Stored(ticket, answer))
     }
 
-    /// Has the partition of what another replica minted, if it is still taken in `epoch`.
-    pub(super) fn lock_for(
+    /// Locks the partition of a replicated version, after checking its epoch and timestamp.
+    pub(super) fn lock_for_store(
         &self,
         namespace: &Namespace,
         arrival: &Arrival<'_>,
         epoch: Epoch,
         now: UnixMillis,
         tier: ReadTier,
-    ) -> Result<Minting<'_>, NotTaken> {
+    ) -> Result<PartitionGuard<'_>, NotTaken> {
         let partition = arrival.partition;
-        let mut minting = self.mint.lock(&[partition]);
-        // INVARIANT serve-1, as above.
-        let here = minting.stint(partition).epoch;
-        if epoch < here && !is_planted(Plant::FenceIgnored) {
-            return Err(NotTaken::Fenced(here));
+        let mut guard = self.allocator.lock(&[partition]);
+        // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
+        let current = guard.replica_state(partition).epoch;
+        if epoch < current && !is_planted(Plant::FenceIgnored) {
+            return Err(NotTaken::Fenced(current));
         }
-        minting.expect(partition, epoch);
+        guard.expect_epoch(partition, epoch);
         namespace.check_alive()?;
         let time = arrival.version.time;
-        if let Err(skew) = minting.observe(time, now) {
+        if let Err(skew) = guard.observe(time, now) {
             // INVARIANT ahead-2.
-            let held = self.time_held(&mut minting, namespace, (partition, arrival.key), tier)?;
-            // A read brings back what was purged here.
-            let seen = minting.seen(partition).known().clocks().seen();
+            let held =
+                self.latest_timestamp(&mut guard, namespace, (partition, arrival.key), tier)?;
+            // Accept a dot that was seen before: read repair may resend a version that was purged
+            // here.
+            let seen = guard.seen(partition).known().clocks().seen();
             if !is_near(time, held, skew) && !seen.covers(arrival.version.dot) {
                 return Err(NotTaken::Skew(skew));
             }
-            minting.hold(time, now);
+            guard.observe_stored(time, now);
         }
-        Ok(minting)
+        Ok(guard)
     }
 
-    /// The version of a key that is stored, a tombstone's and an expired one's too.
+    /// Returns the stored version of a key, even if it is a tombstone or has expired.
     pub(super) fn newest(
         &self,
         key: &StoredKey,
@@ -373,7 +406,7 @@ impl PartitionStore {
         Ok(Some(head.version))
     }
 
-    /// A key as it is stored, a tombstone and what has expired too.
+    /// Returns the stored record of a key, even if it is a tombstone or has expired.
     pub(crate) fn record(
         &self,
         namespace: NamespaceId,
@@ -399,7 +432,7 @@ mod tests {
     use crate::{DEFAULT_NAMESPACE, NodeConfig};
     use ringwood_types::{Dot, Incarnation};
 
-    fn whole(epoch: u64, incarnation: Option<Incarnation>) -> Stint {
+    fn in_sync(epoch: u64, incarnation: Option<Incarnation>) -> Stint {
         Stint {
             epoch: Epoch::new(epoch),
             incarnation,
@@ -409,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stint_that_has_ended_gives_no_dot_twice() {
+    fn resumed_incarnation_never_reuses_a_dot() {
         let directory = tempfile::tempdir().unwrap();
         let open = || Node::open(NodeConfig::new(directory.path())).unwrap();
         let partition = PartitionId::new(0);
@@ -433,13 +466,15 @@ mod tests {
         let first = node.identity().incarnation;
         let begin = |node: &Node, incarnation| {
             let store = &node.shared.store;
-            store.enter(partition, whole(1, Some(incarnation))).unwrap();
+            store
+                .enter(partition, in_sync(1, Some(incarnation)))
+                .unwrap();
         };
         begin(&node, first);
         let mut dots = vec![mint(&node)];
         begin(&node, Incarnation::new(2));
         dots.push(mint(&node));
-        begin(&node, first); // a view that is behind
+        begin(&node, first); // an outdated view
         dots.push(mint(&node));
         node.close().unwrap();
         let node = open();
@@ -451,9 +486,9 @@ mod tests {
         assert_eq!(dots.len(), all, "{dots:?}");
     }
 
-    /// serve-1 (3): a request that looked at the view before it changed comes to the lock behind it.
+    /// serve-1 (3): a request may read the view before an epoch change and take the lock after it.
     #[test]
-    fn nothing_is_done_for_an_earlier_epoch_once_another_was_entered() {
+    fn writes_of_an_earlier_epoch_are_fenced() {
         let directory = tempfile::tempdir().unwrap();
         let node = Node::open(NodeConfig::new(directory.path())).unwrap();
         let (store, partition) = (&node.shared.store, PartitionId::new(0));
@@ -472,25 +507,29 @@ mod tests {
             change: Change::Delete,
             context: Hlc::ZERO,
         }];
-        store.enter(partition, whole(5, None)).unwrap();
+        store.enter(partition, in_sync(5, None)).unwrap();
         let at = |epoch| {
             let (epoch, now) = (Epoch::new(epoch), node.now());
             let times = (Hlc::ZERO, Hlc::at(u64::MAX));
             let minted = store.mint(&namespace, &writes, epoch, times, now, ReadTier::Disk);
             let stored = store.store(&namespace, &[arrival], epoch, now, ReadTier::Disk);
-            let here = |not_taken| match not_taken {
+            let current = |not_taken| match not_taken {
                 NotTaken::Fenced(epoch) => Some(epoch),
                 NotTaken::Ahead => None,
                 other => panic!("{other:?}"),
             };
             (
-                minted.map(drop).map_err(here),
-                stored.map(drop).map_err(here),
+                minted.map(drop).map_err(current),
+                stored.map(drop).map_err(current),
             )
         };
         let fenced = Err(Some(Epoch::new(5)));
         assert_eq!(at(4), (fenced, fenced));
-        assert_eq!(at(6), (Err(None), Ok(())), "others may know more");
+        assert_eq!(
+            at(6),
+            (Err(None), Ok(())),
+            "a coordinator may have a newer epoch"
+        );
         assert_eq!(at(5), (Ok(()), Ok(())));
     }
 }

@@ -1,23 +1,28 @@
-//! How late the keys of a partition can be. Nearly every write that arrives is later than that, and wins without a look at
-//! what it replaces, which may lie on the disk.
+//! An in-memory upper bound on the timestamps that a partition holds.
+//!
+//! A replica must compare an incoming last-write-wins version with the stored one, which may need a
+//! disk read. Nearly every incoming write is later than this bound, so it wins without that read.
 //!
 //! # Invariants
-//! - `ceiling-1` (9): where the last write wins, no version of a key, held or under way, is later than both its ceiling and the
-//!   mark of `ahead`. A write raises the ceiling of all keys, unless it says which ones it is for.
+//! - `ceiling-1` (9): in a last-write-wins namespace, no stored or in-flight version of a key is
+//!   later than both the key's bound and the mark of `future_versions`. A write raises the bound of
+//!   all keys unless it names the keys that it changes.
 
 use ringwood_env::UnixMillis;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Writes to a partition overtake each other all the time; those to such a part of it seldom do.
+/// Number of bounds per partition. Writes to one partition often arrive out of order, but writes to
+/// one slot rarely do.
 const SLOTS: usize = 64;
 
+/// Timestamp high-water marks of one partition: one for all keys, and one per hash slot.
 #[derive(Debug)]
-pub(super) struct Ceiling {
+pub(super) struct MaxTimestamps {
     all: UnixMillis,
     slots: Box<[UnixMillis; SLOTS]>,
 }
 
-/// Some keys, and those that share a slot with them: a bit for each.
+/// A bit set of hash slots.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slots(u64);
 
@@ -27,7 +32,7 @@ impl Slots {
     }
 }
 
-impl Ceiling {
+impl MaxTimestamps {
     pub(super) fn at(time: UnixMillis) -> Self {
         Self {
             all: time,
@@ -39,7 +44,7 @@ impl Ceiling {
         self.all.max(self.slots[slot(key)])
     }
 
-    /// `None`: for all keys.
+    /// Raises the bound of `slots` to `time`. `None` raises the bound of all keys.
     pub(super) fn raise(&mut self, slots: Option<Slots>, time: UnixMillis) {
         let Some(Slots(bits)) = slots else {
             self.all = self.all.max(time);
@@ -51,7 +56,7 @@ impl Ceiling {
     }
 }
 
-/// Of the middle of a hash: keys of one partition may have an end of theirs in common.
+/// Uses a middle byte of the hash, because the keys of one partition may share its outer bits.
 fn slot(key: &[u8]) -> usize {
     usize::from(xxh3_64(key).to_le_bytes()[3]) % SLOTS
 }

@@ -1,8 +1,10 @@
-//! Reads and writes keys of namespaces in the engine.
+//! [`PartitionStore`]: reads of user keys, and writes on a node that is their only replica.
+//!
+//! The sibling modules extend the same type with replicated writes, anti-entropy and tombstone GC.
 //!
 //! # Invariants
-//! - `store-1` (10): a delete leaves nothing only where no other node can hold anything older: where this one
-//!   is the only replica, current or pending.
+//! - `store-1` (10): a delete omits its tombstone only if this node is the only replica, current or
+//!   pending. Then no other node can hold an older version.
 
 use std::ops::{Bound, Range};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,31 +20,29 @@ use ringwood_types::{Dot, Epoch, Hlc, NamespaceId, PartitionId, Record, Ring, Ve
 use crate::error::{NodeError, Outcome};
 use crate::namespace::{Namespace, State};
 
-use super::clock_skew::Lead;
+use super::clock_skew::PeerTime;
 use super::entry::Entry;
 use super::stored_key::{StoredKey, namespace_range};
 use super::versioning::{Mint, Stint};
 
-/// Smaller memtables are not written out at rest: each would leave a small table.
-const WORTH_WRITING_LEN: usize = 4 << 20;
-/// Memtables are written out so often at most for the sake of room: deletes go on coming.
-const MAKE_ROOM_EVERY: Duration = Duration::from_secs(10);
+const IDLE_FLUSH_MIN_BYTES: usize = 4 << 20;
+const SPACE_FLUSH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// In the system keyspace: the last epoch of the whole that was entered, u64 little-endian.
-const ENTERED: &[u8] = b"entered";
+/// System key of the last topology epoch that this node applied (u64, little-endian).
+const APPLIED_EPOCH: &[u8] = b"entered";
 
-/// A write to one key, checked and ready to be given a version.
+/// A validated write to one key that has no version yet.
 #[derive(Debug)]
 pub(crate) struct Write<'a> {
     pub(crate) partition: PartitionId,
     pub(crate) key: &'a [u8],
     pub(crate) change: Change<'a>,
-    /// The time of what its client has read of the key.
+    /// The timestamp of the version that the client has read (its causal context).
     pub(crate) context: Hlc,
 }
 
 impl Write<'_> {
-    /// When what it writes expires.
+    /// Returns the expiry time of the written value, if it has one.
     pub(crate) fn deadline(&self) -> Option<UnixMillis> {
         match self.change {
             Change::Put { deadline, .. } => deadline,
@@ -61,16 +61,16 @@ pub(crate) enum Change<'a> {
     Delete,
 }
 
-/// What a delete leaves.
+/// How a delete is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Deletes {
-    /// Nothing: no other replica, current or pending, can hold anything older.
-    Forget,
-    /// A tombstone, for those that may.
+pub(super) enum DeleteMode {
+    /// Remove the key. No other replica, current or pending, can hold an older version.
+    Remove,
+    /// Store a tombstone, because another replica may hold an older version.
     LeaveTombstone,
 }
 
-/// What a write became.
+/// The version and expiry time that a write received.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Written {
     Put {
@@ -82,33 +82,39 @@ pub(crate) enum Written {
     },
 }
 
-/// Reads and writes keys of namespaces.
+/// The data and replication metadata of all partitions on this node.
 #[derive(Debug)]
 pub(crate) struct PartitionStore {
     pub(super) db: Db,
     pub(super) system: Keyspace,
     pub(super) data: Keyspace,
     ring: Ring,
-    pub(super) mint: Mint,
-    /// Writes that lost as they arrived.
+    pub(super) allocator: Mint,
+    /// Counts replicated writes that were discarded because a later version was already stored.
     pub(crate) discarded: Counter,
-    /// Held by whoever takes stock: it reads a whole partition.
-    pub(super) stocktaking: Mutex<()>,
-    /// When memtables were last written out for the sake of room, on the monotonic clock.
-    made_room: Mutex<Option<Duration>>,
+    /// Allows one clock reconciliation at a time, because each one scans a whole partition.
+    pub(super) reconciling: Mutex<()>,
+    /// Monotonic time of the last flush that was started to reclaim space.
+    last_space_flush: Mutex<Option<Duration>>,
 }
 
 impl PartitionStore {
-    pub(crate) fn new(db: Db, system: Keyspace, data: Keyspace, ring: Ring, mint: Mint) -> Self {
+    pub(crate) fn new(
+        db: Db,
+        system: Keyspace,
+        data: Keyspace,
+        ring: Ring,
+        allocator: Mint,
+    ) -> Self {
         Self {
             db,
             system,
             data,
             ring,
-            mint,
+            allocator,
             discarded: Counter::default(),
-            stocktaking: Mutex::new(()),
-            made_room: Mutex::new(None),
+            reconciling: Mutex::new(()),
+            last_space_flush: Mutex::new(None),
         }
     }
 
@@ -120,40 +126,46 @@ impl PartitionStore {
         &self.system
     }
 
-    /// See [`Mint::logged`].
+    /// See [`VersionAllocator::last_logged_dot`].
+    // rename: last_logged_dot
     pub(crate) fn logged(&self, partition: PartitionId) -> Dot {
-        self.mint.logged(partition)
+        self.allocator.logged(partition)
     }
 
-    /// See [`Mint::enter`].
-    pub(crate) fn enter(&self, partition: PartitionId, stint: Stint) -> Result<(), NodeError> {
-        Ok(self.mint.enter(&self.db, partition, stint)?)
+    /// See [`VersionAllocator::set_replica_state`].
+    // rename: set_replica_state
+    pub(crate) fn enter(&self, partition: PartitionId, replica: Stint) -> Result<(), NodeError> {
+        Ok(self.allocator.enter(&self.db, partition, replica)?)
     }
 
-    /// These incarnations of a partition are gone, and no others. Durable on return.
+    /// Replaces the list of a partition's retired incarnations. Durable on return.
     pub(crate) fn retire(&self, partition: PartitionId, gone: &[Gone]) -> Result<(), NodeError> {
-        Ok(self.mint.retire(&self.db, partition, gone)?)
+        Ok(self.allocator.retire(&self.db, partition, gone)?)
     }
 
-    /// Has the log know that an epoch of the whole was entered here, and with it all that lies before: what the
-    /// metadata group had committed by then among it. So no start finds an earlier topology than was answered for.
+    /// Records durably that this node has applied the topology of `epoch`.
+    ///
+    /// The sync also covers all earlier log records, including the committed metadata entries. A
+    /// restarted node therefore never finds an older topology than the one that it served.
+    // rename: persist_epoch
     pub(crate) fn remember_epoch(&self, epoch: Epoch) -> Result<(), NodeError> {
         let mut batch = Batch::new().essential();
-        batch.put(self.system.id(), ENTERED, &epoch.get().to_le_bytes())?;
+        batch.put(self.system.id(), APPLIED_EPOCH, &epoch.get().to_le_bytes())?;
         self.db.write(&batch, Durability::Synced)?;
         Ok(())
     }
 
     pub(crate) fn hybrid_time(&self, now: UnixMillis) -> Hlc {
-        self.mint.time(now)
+        self.allocator.time(now)
     }
 
     pub(crate) fn own_time(&self) -> Hlc {
-        self.mint.own_time(self.db.now())
+        self.allocator.own_time(self.db.now())
     }
 
-    pub(crate) fn lead(&self) -> &Lead {
-        &self.mint.lead
+    // rename: peer_time
+    pub(crate) fn lead(&self) -> &PeerTime {
+        &self.allocator.peer_time
     }
 
     pub(crate) fn ring(&self) -> &Ring {
@@ -183,7 +195,7 @@ impl PartitionStore {
         }
     }
 
-    /// As [`PartitionStore::get`] for many keys, from the disk where needed.
+    /// Reads several keys like [`PartitionStore::get`], from disk if necessary.
     pub(crate) fn multi_get(
         &self,
         namespace: &Namespace,
@@ -208,12 +220,14 @@ impl PartitionStore {
             .collect()
     }
 
-    /// Gives writes their versions and queues them, all or none, where this node is the only replica. Answers
-    /// in their order.
+    /// Assigns versions to `writes` and queues them atomically. Returns the results in input order.
     ///
-    /// A delete takes the key from the engine at once and leaves no tombstone of ours: with one
-    /// replica the stable clock is its own clock, which covers every dot it minted (CAUSALITY rule 7). Where
-    /// there are others, current or pending, it refuses: [`NodeError::HasReplicas`].
+    /// A delete removes the key from the engine and leaves no tombstone. On a sole replica the
+    /// stable clock equals the replica's own clock, which covers every dot that it assigned (rule
+    /// 7).
+    ///
+    /// # Errors
+    /// [`NodeError::HasReplicas`] if one of the partitions has another current or pending replica.
     pub(crate) fn submit(
         &self,
         namespace: &Namespace,
@@ -224,20 +238,26 @@ impl PartitionStore {
         let mut partitions: Vec<PartitionId> = writes.iter().map(|write| write.partition).collect();
         partitions.sort_unstable();
         partitions.dedup();
-        let mut minting = self.mint.lock(&partitions);
-        // INVARIANT catalog-2: under the locks.
+        let mut guard = self.allocator.lock(&partitions);
+        // INVARIANT catalog-2: checked under the partition locks.
         namespace.check_alive()?;
-        // INVARIANT store-1: under the locks too, which whoever enters another epoch takes.
-        if !minting.is_alone() {
+        // INVARIANT store-1: checked under the partition locks, which an epoch change also takes.
+        if !guard.is_alone() {
             return Err(NodeError::HasReplicas);
         }
         let mut batch = Batch::new();
         let mut written = Vec::with_capacity(writes.len());
         for write in writes {
-            let version = minting.version(write.partition, now);
-            written.push(self.put_write(namespace, write, version, Deletes::Forget, &mut batch)?);
+            let version = guard.version(write.partition, now);
+            written.push(self.put_write(
+                namespace,
+                write,
+                version,
+                DeleteMode::Remove,
+                &mut batch,
+            )?);
         }
-        let ticket = minting.submit(&self.db, &mut batch, durability)?;
+        let ticket = guard.submit(&self.db, &mut batch, durability)?;
         Ok((ticket, written))
     }
 
@@ -246,7 +266,7 @@ impl PartitionStore {
         namespace: &Namespace,
         write: &Write<'_>,
         version: Version,
-        deletes: Deletes,
+        deletes: DeleteMode,
         batch: &mut Batch,
     ) -> Result<Written, NodeError> {
         let key = StoredKey::new(namespace.id(), write.partition, write.key);
@@ -270,8 +290,8 @@ impl PartitionStore {
             }
             Change::Delete => {
                 match deletes {
-                    Deletes::Forget => batch.delete(self.data.id(), key.as_ref())?,
-                    Deletes::LeaveTombstone => {
+                    DeleteMode::Remove => batch.delete(self.data.id(), key.as_ref())?,
+                    DeleteMode::LeaveTombstone => {
                         let tombstone = Record::tombstone(version);
                         batch.put(self.data.id(), key.as_ref(), &tombstone)?;
                     }
@@ -282,8 +302,10 @@ impl PartitionStore {
         }
     }
 
-    /// Removes all keys of a namespace together with `batch`, durable on return. New writers are
-    /// kept away from when the batch is queued, while no writer is about to queue one.
+    /// Deletes all keys of a namespace atomically with `batch`. Durable on return.
+    ///
+    /// The batch is queued and the namespace is marked as dropped under the locks of all
+    /// partitions, so no write to the namespace can follow it in the log.
     pub(crate) fn drop_namespace(
         &self,
         namespace: &Namespace,
@@ -292,17 +314,17 @@ impl PartitionStore {
         let range = namespace_range(namespace.id());
         batch.delete_range(self.data.id(), &range.start, &range.end)?;
         let partitions: Vec<PartitionId> = self.ring.partitions().iter().collect();
-        let mut minting = self.mint.lock(&partitions);
-        let ticket = minting.submit(&self.db, batch, Durability::Synced)?;
+        let mut guard = self.allocator.lock(&partitions);
+        let ticket = guard.submit(&self.db, batch, Durability::Synced)?;
         namespace.life.set(State::Dropped);
-        drop(minting);
+        drop(guard);
         ticket.wait().map(drop).map_err(|error| {
             let error = NodeError::from(error);
             // INVARIANT catalog-3.
             if error.outcome() == Outcome::Unknown {
                 namespace.life.set(State::InDoubt);
                 let name = namespace.name();
-                tracing::error!(namespace = name, %error, "whether it is dropped shows at the next start");
+                tracing::error!(namespace = name, %error, "the outcome of dropping the namespace is unknown; it is unavailable until the node restarts");
             } else {
                 namespace.life.set(State::Alive);
             }
@@ -310,22 +332,23 @@ impl PartitionStore {
         })
     }
 
-    /// Writes memtables out that hold much.
+    /// Flushes the memtables of an idle node, unless they are small.
+    // rename: flush_idle
     pub(crate) fn write_out(&self) {
         let keyspaces = self.db.statistics().keyspaces;
         let held: usize = keyspaces.iter().map(|one| one.memtable_bytes).sum();
-        if held < WORTH_WRITING_LEN {
+        if held < IDLE_FLUSH_MIN_BYTES {
             return;
         }
         match self.db.flush() {
-            Ok(()) => tracing::debug!(bytes = held, "nothing is written: memtables are in tables"),
-            Err(error) => tracing::warn!(%error, "cannot write memtables out"),
+            Ok(()) => tracing::debug!(bytes = held, "flushed the memtables of an idle node"),
+            Err(error) => tracing::warn!(%error, "cannot flush the memtables"),
         }
     }
 
-    /// Brings the tallies of namespaces up to date.
+    /// Updates the size estimates of `namespaces` from the engine's SSTables.
     pub(crate) fn measure(&self, namespaces: &[Arc<Namespace>]) {
-        // ORDER: a flush that ends from here on is seen the next time.
+        // ORDER: read the flush count first, so that the next call notices a concurrent flush.
         let flushes = self.db.statistics().flushes;
         for namespace in namespaces {
             let Range { start, end } = namespace_range(namespace.id());
@@ -333,33 +356,36 @@ impl PartitionStore {
                 Ok(bytes) => namespace.bytes.measure(bytes, flushes),
                 Err(error) => {
                     let name = namespace.name();
-                    tracing::warn!(namespace = name, %error, "cannot measure a namespace");
+                    tracing::warn!(namespace = name, %error, "cannot estimate the size of the namespace");
                 }
             }
         }
     }
 
-    /// Writes memtables out where that leads to room: for one of these namespaces that is full, or after a namespace or a
-    /// partition was dropped. `now` is monotonic.
+    /// Flushes the memtables if that can reclaim space: a namespace has reached its quota, or a
+    /// namespace or partition was dropped. `now` is monotonic time.
+    // rename: flush_to_reclaim_space
     pub(crate) fn write_out_for_room(&self, namespaces: &[Arc<Namespace>], now: Duration) {
-        // What deletes have made of puts that are in memory shows in tables only.
-        let is_held_up = |one: &Arc<Namespace>| {
+        // The estimate counts every unflushed put. Deletes reduce it only after a flush.
+        let is_over_quota = |one: &Arc<Namespace>| {
             let limit = one.policy().bytes_max;
             limit.is_some_and(|limit| one.bytes.is_guessed() && one.bytes.bytes() >= limit)
         };
-        let made_room = self.made_room.lock();
-        let mut made_room = made_room.unwrap_or_else(PoisonError::into_inner);
-        let is_due = made_room.is_none_or(|last| now >= last + MAKE_ROOM_EVERY);
-        if is_due && (namespaces.iter().any(is_held_up) || self.data.has_unflushed_range_deletes())
+        let last_space_flush = self.last_space_flush.lock();
+        let mut last_space_flush = last_space_flush.unwrap_or_else(PoisonError::into_inner);
+        let is_due = last_space_flush.is_none_or(|last| now >= last + SPACE_FLUSH_INTERVAL);
+        if is_due
+            && (namespaces.iter().any(is_over_quota) || self.data.has_unflushed_range_deletes())
         {
-            *made_room = Some(now);
+            *last_space_flush = Some(now);
             if let Err(error) = self.db.flush() {
-                tracing::warn!(%error, "cannot write memtables out");
+                tracing::warn!(%error, "cannot flush the memtables");
             }
         }
     }
 
-    /// Merges the tables of a namespace, and gives whether that was done. Takes as long as writing it anew does.
+    /// Compacts the key range of a namespace, which rewrites all of its data. Returns `true` on
+    /// success.
     pub(crate) fn compact(&self, namespace: &Namespace) -> bool {
         let Range { start, end } = namespace_range(namespace.id());
         let name = namespace.name();
@@ -367,14 +393,14 @@ impl PartitionStore {
         match &merged {
             Ok(()) => tracing::info!(
                 namespace = name,
-                "merged, as it was full of replaced values"
+                "compacted a namespace that had reached its storage quota"
             ),
-            Err(error) => tracing::warn!(namespace = name, %error, "cannot merge a namespace"),
+            Err(error) => tracing::warn!(namespace = name, %error, "cannot compact the namespace"),
         }
         merged.is_ok()
     }
 
-    /// An iterator over stored keys of a namespace.
+    /// Returns an iterator over the stored keys of a namespace.
     pub(crate) fn iter(
         &self,
         namespace: NamespaceId,
@@ -391,7 +417,7 @@ impl PartitionStore {
         Ok(self.data.range(range, &options)?)
     }
 
-    /// The value of a stored key at the time of `snapshot`.
+    /// Reads a stored key from `snapshot`.
     pub(crate) fn get_at(
         &self,
         stored_key: &StoredKey,
@@ -437,21 +463,21 @@ mod tests {
         Ok(())
     }
 
-    /// Whoever looked at an earlier view leaves no delete without a tombstone.
+    /// A request that was routed with an outdated view must not delete without a tombstone.
     #[test]
-    fn nothing_is_written_alone_once_others_are_replicas() {
+    fn sole_replica_write_fails_once_the_partition_has_other_replicas() {
         let directory = tempfile::tempdir().unwrap();
         let node = Node::open(NodeConfig::new(directory.path())).unwrap();
         let partition = PartitionId::new(3);
         delete(&node, partition).unwrap();
         let enter = |epoch, is_alone| {
-            let stint = Stint {
+            let replica = Stint {
                 epoch: Epoch::new(epoch),
                 incarnation: Some(node.identity().incarnation),
                 is_whole: true,
                 is_alone,
             };
-            node.shared.store.enter(partition, stint).unwrap();
+            node.shared.store.enter(partition, replica).unwrap();
         };
         enter(2, false);
         assert!(matches!(
@@ -463,9 +489,9 @@ mod tests {
         delete(&node, partition).unwrap();
     }
 
-    /// Which partitions others hold is only known again once it was told.
+    /// After a restart, the node learns the replica sets only when it applies the topology again.
     #[test]
-    fn a_node_that_had_others_is_not_alone_when_it_is_opened_again() {
+    fn shared_node_is_not_sole_replica_after_restart() {
         let directory = tempfile::tempdir().unwrap();
         let open = || Node::open(NodeConfig::new(directory.path())).unwrap();
         let (node, partition) = (open(), PartitionId::new(3));

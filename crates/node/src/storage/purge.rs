@@ -1,9 +1,14 @@
-//! Forgets tombstones, and what has expired, when every replica has seen them (CAUSALITY rules 7, 15 and 16); and
-//! whole partitions, when this node is no replica any more (rule 13).
+//! Tombstone GC, and cleanup of partitions that have moved away.
+//!
+//! A tombstone or expired version may be removed only after every replica has seen it. Otherwise an
+//! older version could come back (`models/CAUSALITY.md`, rules 7, 15 and 16). The caller supplies
+//! that knowledge as a [`StableClocks`], and `purge` scans the partition in bounded steps.
+//! `drop_partition` deletes all data of a partition once this node is no longer a replica (rule
+//! 13).
 //!
 //! # Invariants
-//! - `purge-1` (10, 11): nothing is forgotten that a replica may lack, as of the epoch in which it is forgotten; and
-//!   the purged clock has it in the record that forgets it.
+//! - `purge-1` (10, 11): a version is purged only if every replica of the current epoch has seen
+//!   it. The log record that removes it also adds it to the purged clock.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -14,7 +19,7 @@ use ringwood_lsm::{Batch, Durability, Iter, ReadOptions};
 use ringwood_types::{Clock, Epoch, Hlc, Object, PartitionId, RecordHead, Version};
 
 use super::export::partition_range;
-use super::increment_ids::counted_range;
+use super::increment_ids::increment_id_range;
 use super::partition_store::PartitionStore;
 use super::stored_key::{PREFIX_LEN, StoredKey};
 use super::stream_session::KeyAt;
@@ -22,37 +27,42 @@ use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
 
-/// Keys that are forgotten in one record: whoever writes to the partition waits so long.
-const KEYS_AT_ONCE: usize = 256;
-/// A span ends at so many bytes: others wait for the disk too.
+/// Maximum keys purged in one log record. Writers to the partition wait for that record.
+const KEYS_PER_RECORD: usize = 256;
+/// Bytes scanned in one call, so that other work gets its turn at the disk.
 const SPAN_LEN: u64 = 1 << 20;
 
-/// What may be forgotten of a partition.
+/// The knowledge shared by all replicas of a partition, which determines the versions that may be
+/// purged.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: StableClocks
 pub struct Stable {
-    /// The epoch of the partition whose replicas have said so.
+    /// The partition epoch in which the replicas reported their clocks.
     pub epoch: Epoch,
-    /// What all of them have seen.
+    /// The dots that every replica has seen.
     pub seen: Clock,
-    /// Up to this time they have seen every version.
+    /// Every replica has seen all versions up to this timestamp.
     pub horizon: Hlc,
-    /// What they had seen before all that is stable by now was minted: deletes of counters wait for that.
+    /// An earlier value of `seen`, for which all dots assigned before it was reached are stable
+    /// too. The delete of a counter may be purged only when this clock covers it (rule 20).
     pub settled: Clock,
 }
 
-/// What came of looking through a span of a partition for what may be forgotten.
+/// The result of one step of a purge scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+// rename: PurgeProgress
 pub struct Purged {
-    /// Keys that were forgotten.
+    /// Number of keys purged.
     pub keys: u64,
-    /// Bytes that were read.
+    /// Bytes scanned.
     pub len: u64,
-    /// Behind what it goes on. `None`: it is over.
+    /// The key after which the next step continues. `None` if the scan is finished.
     pub up_to: Option<KeyAt>,
 }
 
 impl PartitionStore {
-    /// Forgets what `stable` allows, in a span behind `after`. Waits for the disk.
+    /// Scans one span of a partition, starting after `after`, and purges the versions that `stable`
+    /// allows. Blocks on disk I/O.
     pub(crate) fn purge(
         &self,
         partition: PartitionId,
@@ -64,7 +74,7 @@ impl PartitionStore {
         let snapshot = self.db.snapshot();
         let (mut dead, mut purged) = (Vec::new(), Purged::default());
         let visit = |namespace: &Arc<Namespace>, iter: &Iter| -> Result<_, NodeError> {
-            let goes = match Object::is_stored(iter.value()) {
+            let is_candidate = match Object::is_stored(iter.value()) {
                 true => {
                     let stored = Bytes::from_owner(iter.pin_value());
                     let object = decode(partition, &stored)?;
@@ -75,10 +85,10 @@ impl PartitionStore {
                     .is_some(),
             };
             let key = &iter.key()[PREFIX_LEN..];
-            if goes {
+            if is_candidate {
                 dead.push(StoredKey::new(namespace.id(), partition, key));
             }
-            if dead.len() == KEYS_AT_ONCE {
+            if dead.len() == KEYS_PER_RECORD {
                 purged.keys +=
                     self.purge_keys(partition, std::mem::take(&mut dead), stable, now)?;
             }
@@ -86,7 +96,7 @@ impl PartitionStore {
             if purged.len < SPAN_LEN {
                 return Ok(ControlFlow::Continue(()));
             }
-            // In another epoch nothing more would be forgotten.
+            // Stop if the epoch has changed: `stable` allows no further purges.
             purged.up_to = (self.stint(partition).epoch == stable.epoch).then(|| KeyAt {
                 namespace: namespace.id(),
                 key: Bytes::copy_from_slice(key),
@@ -98,42 +108,45 @@ impl PartitionStore {
         Ok(purged)
     }
 
-    /// Lets go of all that is held of a partition, where this node is no replica of it. Durable on return. Gives
-    /// whether that is so.
+    /// Deletes all local data of a partition. Durable on return.
+    ///
+    /// Returns `false` and changes nothing if this node is, or is about to become, a replica.
+    // rename: drop_partition
     pub(crate) fn let_go(
         &self,
         partition: PartitionId,
         namespaces: &[Arc<Namespace>],
     ) -> Result<bool, NodeError> {
-        let mut minting = self.mint.lock(&[partition]);
-        if !minting.is_over(partition) {
+        let mut guard = self.allocator.lock(&[partition]);
+        if !guard.is_removed(partition) {
             return Ok(false);
         }
         let mut is_empty = true;
-        // What cannot be read goes too.
+        // If the partition cannot be read, delete it all the same.
         let read = self.walk(namespaces, partition, None, &self.db.snapshot(), |_, _| {
             is_empty = false;
             Ok::<_, NodeError>(ControlFlow::Break(()))
         });
-        let known = minting.seen(partition).known();
+        let known = guard.seen(partition).known();
         if read.is_ok() && is_empty && known.emptied() == *known {
-            return Ok(true); // every start asks again
+            return Ok(true); // avoid a write: this is called again after every restart
         }
         let mut batch = Batch::new().essential();
         for namespace in namespaces {
             let (start, end) = partition_range(namespace.id(), partition);
             batch.delete_range(self.data.id(), &start, &end)?;
         }
-        // A count that only this node had goes with the rest: when it comes again, it is not done yet.
-        let (start, end) = counted_range(partition);
+        // An increment that only this node had is lost with the data. Delete its id too, so that a
+        // retry is not mistaken for a duplicate.
+        let (start, end) = increment_id_range(partition);
         batch.delete_range(self.system.id(), &start, &end)?;
-        let seen = minting.seen(partition);
-        // Nothing is held, so nothing was seen: whoever joins again needs all of it.
+        let seen = guard.seen(partition);
+        // Reset the seen-clock, so that the node receives the whole partition if it joins again.
         let known = seen.known().emptied();
         known.write(&self.system, partition, &mut batch)?;
-        seen.know(known);
-        let ticket = minting.submit(&self.db, &mut batch, Durability::Synced)?;
-        drop(minting);
+        seen.set_known(known);
+        let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
+        drop(guard);
         self.db.finish(ticket)?;
         Ok(true)
     }
@@ -145,13 +158,13 @@ impl PartitionStore {
         stable: &Stable,
         now: UnixMillis,
     ) -> Result<u64, NodeError> {
-        let mut minting = self.mint.lock(&[partition]);
-        // INVARIANT purge-1: whoever has joined since may lack anything.
-        if minting.stint(partition).epoch != stable.epoch {
+        let mut guard = self.allocator.lock(&[partition]);
+        // INVARIANT purge-1: a replica that joined in a later epoch may lack any version.
+        if guard.replica_state(partition).epoch != stable.epoch {
             sometimes!(PurgeOutdated);
             return Ok(0);
         }
-        let seen = minting.seen(partition);
+        let seen = guard.seen(partition);
         let mut batch = Batch::new().essential();
         let options = ReadOptions {
             show_expired: true,
@@ -164,12 +177,14 @@ impl PartitionStore {
             };
             if Object::is_stored(&found.value) {
                 // INVARIANT siblings-1.
-                if seen.above(key.as_ref(), None).is_none() {
+                if seen.later_write(key.as_ref(), None).is_none() {
                     let held = decode(partition, &Bytes::from_owner(found.value))?;
-                    // INVARIANT ahead-2: who purges later may mint above it, and that would be refused here.
+                    // INVARIANT ahead-2: keep a key with a future timestamp. A replica that has not
+                    // purged it yet may assign a later timestamp, which this node would reject if
+                    // the key were gone.
                     if held
                         .latest()
-                        .is_some_and(|one| one.version.time > self.mint.own_time(now))
+                        .is_some_and(|one| one.version.time > self.allocator.own_time(now))
                     {
                         continue;
                     }
@@ -184,7 +199,7 @@ impl PartitionStore {
             };
             let clocks = seen.known().clocks();
             if clocks.may_purge_lww(version, &stable.seen, stable.horizon)
-                && seen.above(key.as_ref(), Some(version)).is_none()
+                && seen.later_write(key.as_ref(), Some(version)).is_none()
             {
                 batch.delete(self.data.id(), key.as_ref())?;
             }
@@ -193,19 +208,19 @@ impl PartitionStore {
         if purged > 0 {
             let known = seen.known().purged(&stable.seen);
             known.write(&self.system, partition, &mut batch)?;
-            seen.know(known);
-            let ticket = minting.submit(&self.db, &mut batch, Durability::Buffered)?;
-            let seen = minting.seen(partition);
+            seen.set_known(known);
+            let ticket = guard.submit(&self.db, &mut batch, Durability::Buffered)?;
+            let seen = guard.seen(partition);
             for (key, version) in changed {
-                seen.queue(key.as_ref(), version, false, &ticket);
+                seen.track(key.as_ref(), version, false, &ticket);
             }
-            drop(minting);
+            drop(guard);
             self.db.finish(ticket)?;
         }
         Ok(purged)
     }
 
-    /// The version of a record, if it is a tombstone or has expired.
+    /// Returns the version of a record if it is a tombstone or has expired.
     fn is_dead(
         &self,
         partition: PartitionId,

@@ -1,6 +1,12 @@
-//! Finds out what is held here of incarnations that are closed, where a run has broken off, or a disk is an older one:
-//! then more may be held than was seen, and who could tell may be gone. Nothing of them is settled before that is clear
-//! (CAUSALITY rule 14).
+//! Reconciles a partition's seen-clock with the versions that are actually stored.
+//!
+//! An interrupted transfer, or a restore from an old disk image, can leave versions in the store
+//! that the seen-clock does not cover. If their incarnation is closed, no peer may be left to
+//! supply the missing clock entries, and the incarnation cannot be settled (`models/CAUSALITY.md`,
+//! rule 14).
+//!
+//! `reconcile_clock` scans a snapshot of the partition, adds the dots of those incarnations to the
+//! seen-clock and syncs the result. It runs before the replica reports its status to a peer.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, TryLockError};
@@ -14,34 +20,36 @@ use crate::error::NodeError;
 use crate::namespace::Namespace;
 
 impl PartitionStore {
-    /// Looks at all that is held of a partition, where that is needed and nobody else is about it. Durable on return.
-    /// Waits for the disk.
+    /// Reconciles the seen-clock of a partition if necessary. Does nothing while another
+    /// reconciliation runs. Blocks on disk I/O, and the result is durable on return.
+    // rename: reconcile_clock
     pub(crate) fn take_stock(
         &self,
         partition: PartitionId,
         namespaces: &[Arc<Namespace>],
     ) -> Result<(), NodeError> {
-        let mut minting = self.mint.lock(&[partition]);
-        let stint = minting.stint(partition);
-        let seen = minting.seen(partition);
-        let (unclear, unnoted) = (seen.known().unclear(), seen.unnoted());
-        drop(minting);
-        // Who joins or is rebuilt learns nearly all of it from others.
-        if unclear.is_empty() || !stint.is_whole {
+        let mut guard = self.allocator.lock(&[partition]);
+        let replica = guard.replica_state(partition);
+        let seen = guard.seen(partition);
+        let (unreconciled, unrecorded) = (seen.known().unreconciled(), seen.unrecorded());
+        drop(guard);
+        // Skip the scan on a joining or rebuilding replica: it receives nearly all of the missing
+        // clock entries from its sources.
+        if unreconciled.is_empty() || !replica.is_whole {
             return Ok(());
         }
-        let _alone = match self.stocktaking.try_lock() {
+        let _alone = match self.reconciling.try_lock() {
             Ok(alone) => alone,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
             Err(TryLockError::WouldBlock) => return Ok(()),
         };
-        // ORDER: what was queued by now becomes visible, and then all is looked at.
+        // ORDER: make all queued writes visible before taking the snapshot.
         let (_, ticket) = self.say(partition)?;
         self.db.finish(ticket)?;
         let snapshot = self.db.snapshot();
         let mut held = Clock::new();
         let mut add = |dot: Dot| {
-            if unclear.contains(&dot.incarnation) {
+            if unreconciled.contains(&dot.incarnation) {
                 held.add(dot);
             }
         };
@@ -61,19 +69,20 @@ impl PartitionStore {
             Ok(ControlFlow::Continue(()))
         };
         self.walk(namespaces, partition, None, &snapshot, visit)?;
-        let mut minting = self.mint.lock(&[partition]);
-        let is_same = minting.stint(partition).incarnation == stint.incarnation;
-        let seen = minting.seen(partition);
-        // INVARIANT seen-3. Otherwise the next one finds out.
-        if !is_same || seen.unnoted() != unnoted {
+        let mut guard = self.allocator.lock(&[partition]);
+        let is_same = guard.replica_state(partition).incarnation == replica.incarnation;
+        let seen = guard.seen(partition);
+        // INVARIANT seen-3: discard the result if the scan may have missed a write. The next call
+        // scans again.
+        if !is_same || seen.unrecorded() != unrecorded {
             return Ok(());
         }
-        let known = seen.known().cleared(&unclear, &held);
+        let known = seen.known().reconciled(&unreconciled, &held);
         let mut batch = Batch::new().essential();
         known.write(&self.system, partition, &mut batch)?;
-        seen.know(known);
-        let ticket = minting.submit(&self.db, &mut batch, Durability::Synced)?;
-        drop(minting);
+        seen.set_known(known);
+        let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
+        drop(guard);
         self.db.finish(ticket)?;
         Ok(())
     }

@@ -1,7 +1,12 @@
-//! Puts versions back that this replica has seen and lost (CAUSALITY rule 23): the one way in for what its clock covers.
+//! Restores versions that a scrub found missing on this replica.
+//!
+//! Normal replication skips a version whose dot is in the seen-clock, so it cannot repair a version
+//! that was seen and then lost. This module is the only path that writes such a version again
+//! (`models/CAUSALITY.md`, rule 23).
 //!
 //! # Invariants
-//! - `mend-1` (10): nothing is put back once anything was purged since it was missed: it may have been deleted meanwhile.
+//! - `mend-1` (10): a version is not restored if the replica has purged anything since the scrub
+//!   found it missing. The version may have been deleted in the meantime.
 
 use bytes::Bytes;
 use ringwood_lsm::{Batch, Durability, ReadTier};
@@ -15,7 +20,8 @@ use crate::error::NodeError;
 use crate::namespace::Namespace;
 
 impl PartitionStore {
-    /// All versions of a key; none where what is stored is no record. Waits for the disk.
+    /// Returns all stored versions of a key, or none if its record is corrupt. Blocks on disk I/O.
+    // rename: stored_versions
     pub(crate) fn held(&self, partition: PartitionId, place: &KeyAt) -> Result<Object, NodeError> {
         let found = self.record(place.namespace, partition, &place.key, ReadTier::Disk)?;
         let held =
@@ -23,8 +29,12 @@ impl PartitionStore {
         Ok(held.and_then(Result::ok).unwrap_or_default())
     }
 
-    /// Writes what `change` makes of a key, which was judged when the partition was as `then`. Gives whether it did.
-    /// Visible on return; what a crash takes of it is found again. Waits for the disk.
+    /// Replaces the versions of a key with the result of `change`, and returns whether it wrote.
+    ///
+    /// `then` is the partition's status at the time of the comparison. The write is visible on
+    /// return but not synced: if a crash loses it, the next scrub finds the difference again.
+    /// Blocks on disk I/O.
+    // rename: restore
     pub(crate) fn mend(
         &self,
         namespace: &Namespace,
@@ -33,14 +43,14 @@ impl PartitionStore {
         change: impl FnOnce(Object) -> Option<Object>,
     ) -> Result<bool, NodeError> {
         let key = StoredKey::new(place.namespace, partition, &place.key);
-        let mut minting = self.mint.lock(&[partition]);
+        let mut guard = self.allocator.lock(&[partition]);
         namespace.check_alive()?;
-        let epoch = minting.stint(partition).epoch;
-        let seen = minting.seen(partition);
-        // INVARIANT mend-1, and compare-1.
+        let epoch = guard.replica_state(partition).epoch;
+        let seen = guard.seen(partition);
+        // INVARIANT mend-1 and compare-1.
         if epoch != then.stint.epoch
             || seen.known().clocks().purged() != then.known.clocks().purged()
-            || seen.above(key.as_ref(), None).is_some()
+            || seen.later_write(key.as_ref(), None).is_some()
         {
             return Ok(false);
         }
@@ -54,11 +64,11 @@ impl PartitionStore {
         };
         let mut batch = Batch::new();
         batch.put_parts(self.data.id(), key.as_ref(), &[&record], mended.deadline())?;
-        minting.hold(latest.version.time, self.db.now());
-        let ticket = minting.submit(&self.db, &mut batch, Durability::Buffered)?;
-        let seen = minting.seen(partition);
-        seen.queue(key.as_ref(), latest.version, true, &ticket);
-        drop(minting);
+        guard.observe_stored(latest.version.time, self.db.now());
+        let ticket = guard.submit(&self.db, &mut batch, Durability::Buffered)?;
+        let seen = guard.seen(partition);
+        seen.track(key.as_ref(), latest.version, true, &ticket);
+        drop(guard);
         self.db.finish(ticket)?;
         Ok(true)
     }

@@ -1,22 +1,25 @@
-//! What a replica has seen of the writes of a partition, and what is under way to its log.
+//! A partition's seen-clock (the set of dots that this replica has seen) and its in-flight writes.
 //!
-//! The clocks stand in the log with what they speak of. They list what is known to be there and nothing
-//! else, so what is under way together may be missing in those written last: a replica that comes up
-//! may have seen more than it knows, and never less.
+//! The clocks are written in the same log record as the versions that they cover. They list only
+//! writes known to have succeeded, so the last stored clocks may omit writes that were in flight at
+//! the same time. After a restart a replica may therefore hold more than its clock covers, but
+//! never less.
 //!
 //! # Invariants
-//! - `seen-1` (12): a dot is in the clock only if it stands in the log, or what beat it does.
-//! - `seen-2`: what arrives waits for a later write of its key that is under way, which the engine does not
-//!   show yet: of two writes of a key the one that wins stays, also where the other one fails.
-//! - `seen-3`: whatever is held here is in the clock, or in that of what was taken. So whoever has seen both
-//!   has nothing to ask for.
+//! - `seen-1` (12): a dot is in the clock only if its version, or one that supersedes it, is in the
+//!   log.
+//! - `seen-2`: an incoming version waits for any later in-flight write of its key, which the engine
+//!   does not show yet. The winner of two writes therefore remains, even if the other write fails.
+//! - `seen-3`: every stored version is covered by the seen-clock or by the `maybe_stored` clock. A
+//!   peer that has seen both needs nothing from this replica.
 //!
 //! # Format
 //! Keyspace `system`:
 //! ```text
-//! "seen/" partition u16 big-endian → clock seen, [clock purged, clock taken]
+//! "seen/" partition u16 big-endian → seen clock, [purged clock, maybe-stored clock]
 //! ```
-//! Each as ringwood_types::clock encodes it; the later two may lack where both are empty.
+//! Each clock uses the encoding of `ringwood_types::clock`. The last two are omitted if both are
+//! empty.
 
 use ringwood_lsm::{Batch, Keyspace, Ticket};
 use ringwood_protocol::causality::{Clocks, Closed, Session};
@@ -28,35 +31,37 @@ use crate::error::OpenError;
 
 const SEEN: &[u8] = b"seen/";
 
-/// What was seen of a partition. Behind its lock.
+/// The clocks and in-flight writes of one partition, protected by the partition lock.
 #[derive(Debug)]
-pub(super) struct Seen {
-    known: Known,
-    under_way: Vec<UnderWay>,
-    /// How many writes of others were queued whose dots are not to be in the clock yet.
-    unnoted: u64,
+pub(super) struct SeenClock {
+    known: KnownClocks,
+    in_flight: Vec<InFlightWrite>,
+    /// Counts the queued writes from other replicas whose dots do not enter the seen-clock yet.
+    unrecorded: u64,
 }
 
-/// What stands in the log of it.
+/// The persistent clocks of a partition. Methods that change them return a modified copy, which the
+/// caller writes to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct KnownClocks {
     clocks: Clocks,
-    /// What was begun to be taken from others, whole partitions at a time, or was named by an earlier stint: it
-    /// may be held here, and not be in the clock.
+    /// Dots that may be stored here although the seen-clock does not cover them. They come from
+    /// unfinished stream sessions and from earlier incarnations of this replica.
+    // rename: maybe_stored
     taken: Clock,
 }
 
 #[derive(Debug)]
-struct UnderWay {
+struct InFlightWrite {
     stored_key: Box<[u8]>,
     version: Version,
     ticket: Ticket,
-    /// Whether its dot is to be added to the clock.
-    is_noted: bool,
+    /// Whether the dot enters the seen-clock when the write succeeds.
+    is_recorded: bool,
 }
 
-impl Seen {
-    /// As it was stored, by a replica that mints as `incarnation`.
+impl SeenClock {
+    /// Loads the clocks of a replica that assigns dots under `incarnation`.
     pub(super) fn open(
         system: &Keyspace,
         partition: PartitionId,
@@ -71,107 +76,116 @@ impl Seen {
         };
         let clocks = Clocks::new(incarnation, seen, purged);
         Ok(Self {
-            known: Known { clocks, taken },
-            under_way: Vec::new(),
-            unnoted: 0,
+            known: KnownClocks { clocks, taken },
+            in_flight: Vec::new(),
+            unrecorded: 0,
         })
     }
 
-    /// Under which this replica mints.
+    /// Returns the incarnation under which this replica assigns dots.
     pub(super) fn incarnation(&self) -> Incarnation {
         self.known.clocks.incarnation()
     }
 
-    /// What is known, as of the last time that this was [settled](Self::settle).
-    pub(super) fn known(&self) -> &Known {
+    /// Returns the clocks as of the last call to [`Self::refresh`].
+    pub(super) fn known(&self) -> &KnownClocks {
         &self.known
     }
 
-    /// What is known from now on.
-    pub(super) fn know(&mut self, known: Known) {
+    /// Replaces the clocks.
+    pub(super) fn set_known(&mut self, known: KnownClocks) {
         self.known = known;
     }
 
-    /// Takes note of what has become of what was under way, and that counters up to `last` were given out.
-    /// What failed was not seen.
-    pub(super) fn settle(&mut self, last: u64) {
+    /// Adds the dots of successful in-flight writes, and the local counters up to `last`, to the
+    /// seen-clock. Failed writes are discarded.
+    pub(super) fn refresh(&mut self, last: u64) {
         let Self {
-            known, under_way, ..
+            known, in_flight, ..
         } = self;
         known.clocks.minted_up_to(last);
-        under_way.retain(|one| {
+        in_flight.retain(|one| {
             let is_done = one.ticket.is_done();
             // INVARIANT seen-1
-            if is_done && one.is_noted && one.ticket.clone().wait().is_ok() {
+            if is_done && one.is_recorded && one.ticket.clone().wait().is_ok() {
                 known.clocks.add(&[one.version.dot]);
             }
             !is_done
         });
     }
 
-    /// A write that is on its way to the log.
-    pub(super) fn under_way(&self, dot: Dot) -> Option<Ticket> {
-        let found = self.under_way.iter().find(|one| one.version.dot == dot)?;
+    /// Returns the ticket of the in-flight write with this dot.
+    pub(super) fn in_flight(&self, dot: Dot) -> Option<Ticket> {
+        let found = self.in_flight.iter().find(|one| one.version.dot == dot)?;
         Some(found.ticket.clone())
     }
 
-    /// The first write of a key that is under way and wins over `version`; over nothing does any.
-    pub(super) fn above(&self, stored_key: &[u8], version: Option<Version>) -> Option<Ticket> {
-        let wins = |one: &&UnderWay| *one.stored_key == *stored_key && Some(one.version) > version;
-        Some(self.under_way.iter().find(wins)?.ticket.clone())
+    /// Returns the ticket of the first in-flight write to a key that is later than `version`. If
+    /// `version` is `None`, any write to the key matches.
+    pub(super) fn later_write(
+        &self,
+        stored_key: &[u8],
+        version: Option<Version>,
+    ) -> Option<Ticket> {
+        let wins =
+            |one: &&InFlightWrite| *one.stored_key == *stored_key && Some(one.version) > version;
+        Some(self.in_flight.iter().find(wins)?.ticket.clone())
     }
 
-    /// The latest write of a key that is under way.
+    /// Returns the latest version among the in-flight writes to a key.
     pub(super) fn latest(&self, stored_key: &[u8]) -> Option<Version> {
-        let of_key = |one: &&UnderWay| *one.stored_key == *stored_key;
-        self.under_way
+        let of_key = |one: &&InFlightWrite| *one.stored_key == *stored_key;
+        self.in_flight
             .iter()
             .filter(of_key)
             .map(|one| one.version)
             .max()
     }
 
-    /// Another number than before where something was written since that the clock does not list.
-    pub(super) fn unnoted(&self) -> u64 {
-        self.unnoted
+    /// Returns a counter that changes whenever a version is written without entering the
+    /// seen-clock.
+    pub(super) fn unrecorded(&self) -> u64 {
+        self.unrecorded
     }
 
-    /// Takes note that `version` is under way with `ticket`, and whether its dot is to be in the clock then.
-    pub(super) fn queue(
+    /// Tracks an in-flight write. If `is_recorded`, its dot enters the seen-clock when it succeeds.
+    pub(super) fn track(
         &mut self,
         stored_key: &[u8],
         version: Version,
-        is_noted: bool,
+        is_recorded: bool,
         ticket: &Ticket,
     ) {
-        // What is minted here is in the clock as it is written.
+        // Local dots are already in the clock that their own log record carries.
         let is_own = version.dot.incarnation == self.incarnation();
-        self.unnoted += u64::from(!is_noted && !is_own);
-        self.under_way.push(UnderWay {
+        self.unrecorded += u64::from(!is_recorded && !is_own);
+        self.in_flight.push(InFlightWrite {
             stored_key: stored_key.into(),
             version,
             ticket: ticket.clone(),
-            is_noted,
+            is_recorded,
         });
     }
 }
 
-impl Known {
-    /// The clocks of the rules.
+impl KnownClocks {
+    /// Returns the seen-clock and purged clock that the causality rules operate on.
     pub(crate) fn clocks(&self) -> &Clocks {
         &self.clocks
     }
 
-    /// What may be held here and not be in the clocks.
+    /// Returns the dots that may be stored here without being in the seen-clock.
+    // rename: maybe_stored
     pub(crate) fn taken(&self) -> &Clock {
         &self.taken
     }
 
-    /// What is known when incarnations of the partition are gone: nothing of those that are closed is taken any more,
-    /// but with whole partitions, and of those that are settled all is seen (CAUSALITY rule 14).
-    pub(super) fn without(&self, gone: &[Gone], is_replica: bool) -> Self {
-        let mut without = self.clone();
-        *without.clocks.closed_mut() = Closed::default();
+    /// Applies the list of retired incarnations (`models/CAUSALITY.md`, rule 14). Versions of a
+    /// closed incarnation are then accepted only through anti-entropy, and all dots of a settled
+    /// incarnation count as seen.
+    pub(super) fn with_retired(&self, gone: &[Gone], is_replica: bool) -> Self {
+        let mut with_retired = self.clone();
+        *with_retired.clocks.closed_mut() = Closed::default();
         for Gone {
             incarnation,
             up_to,
@@ -180,61 +194,62 @@ impl Known {
         } in gone
         {
             if matches!(stage, GoneStage::Closed | GoneStage::Settled { .. }) {
-                without.clocks.closed_mut().close(*incarnation, *up_to);
+                with_retired.clocks.closed_mut().close(*incarnation, *up_to);
             }
             if let GoneStage::Settled { with } = stage
                 && is_replica
             {
-                without.clocks.settle(*incarnation, *up_to, with);
+                with_retired.clocks.settle(*incarnation, *up_to, with);
             }
         }
-        without
+        with_retired
     }
 
-    /// Closed incarnations of which more may be held here than was seen. Nobody may be left who has seen all of that.
-    pub(super) fn unclear(&self) -> Vec<Incarnation> {
+    /// Returns the closed incarnations that may have stored versions outside the seen-clock. No
+    /// peer may be left that has seen all of those versions.
+    pub(super) fn unreconciled(&self) -> Vec<Incarnation> {
         let is_unclear = |one: &Incarnation| !self.clocks.seen().contains(&self.taken.of(*one));
         let closed = self.clocks.closed().incarnations();
         closed.filter(is_unclear).collect()
     }
 
-    /// What is known when nothing else is held of `incarnations` than `held`, and what was seen.
-    pub(super) fn cleared(&self, incarnations: &[Incarnation], held: &Clock) -> Self {
-        let mut cleared = self.clone();
+    /// Applies the result of a scan that found exactly the dots `held` for `incarnations`.
+    pub(super) fn reconciled(&self, incarnations: &[Incarnation], held: &Clock) -> Self {
+        let mut reconciled = self.clone();
         for &incarnation in incarnations {
-            cleared.taken.forget(incarnation);
+            reconciled.taken.forget(incarnation);
         }
-        cleared.clocks.merge(held);
-        cleared
+        reconciled.clocks.merge(held);
+        reconciled
     }
 
-    /// Whether someone who has seen `other` has seen all that is held here.
+    /// Returns whether `other` covers every version that may be stored here.
     pub(crate) fn is_covered_by(&self, other: &Clock) -> bool {
         other.contains(self.clocks.seen()) && other.contains(&self.taken)
     }
 
-    /// The greatest counter of `incarnation`.
+    /// Returns the highest known counter of `incarnation`.
     pub(super) fn last(&self, incarnation: Incarnation) -> u64 {
         let last = |clock: &Clock| clock.last(incarnation);
         last(self.clocks.seen()).max(last(&self.taken))
     }
 
-    /// What is known with `dots`.
+    /// Adds `dots` to the seen-clock.
     pub(super) fn with(&self, dots: impl IntoIterator<Item = Dot>) -> Self {
         let mut with = self.clone();
         dots.into_iter().for_each(|dot| with.clocks.add(&[dot]));
         with
     }
 
-    /// What is known when tombstones are gone of which `stable` allows it.
+    /// Records that tombstones covered by `stable` have been purged.
     pub(super) fn purged(&self, stable: &Clock) -> Self {
         let mut purged = self.clone();
         purged.clocks.note_purged(stable);
         purged
     }
 
-    /// What is known when all that was held is gone. The counters of earlier stints are remembered: none is given
-    /// out twice.
+    /// Resets the clocks after the partition's data was deleted. The old dots move to
+    /// `maybe_stored`, so that the counters of earlier incarnations are never reused.
     pub(super) fn emptied(&self) -> Self {
         let mut taken = self.taken.clone();
         taken.merge(self.clocks.seen());
@@ -242,8 +257,8 @@ impl Known {
         Self { clocks, taken }
     }
 
-    /// What is known when a run begins, whose first page came with `first`.
-    pub(super) fn beginning(&self, first: &Session) -> Self {
+    /// Starts a stream session whose first page came with the clocks in `first`.
+    pub(super) fn begin_stream(&self, first: &Session) -> Self {
         let mut beginning = self.clone();
         beginning.clocks.begin(first);
         if !self.clocks.seen().contains(&first.seen) {
@@ -252,9 +267,9 @@ impl Known {
         beginning
     }
 
-    /// What is known at the end of a run whose source had seen `first` before its first page, and whose last page
-    /// came with `last`; `None` where it was for another stint.
-    pub(super) fn after(&self, first: &Clock, last: &Session) -> Option<Self> {
+    /// Completes a stream session. `first` is the source's seen-clock at the first page, and `last`
+    /// came with the last page. Returns `None` if the session was for another incarnation.
+    pub(super) fn finish_stream(&self, first: &Clock, last: &Session) -> Option<Self> {
         let mut after = self.clone();
         if !after.clocks.finish_run(first, last) {
             return None;
@@ -265,9 +280,11 @@ impl Known {
         Some(after)
     }
 
-    /// What is known in the stint that begins, as `incarnation`. A whole replica has seen all that the one
-    /// before has named. One that joins or rebuilds has not: its disk may be an older one, or emptied.
-    pub(super) fn in_stint(&self, incarnation: Incarnation, is_whole: bool) -> Self {
+    /// Switches to a new incarnation.
+    ///
+    /// An in-sync replica has seen all dots of its previous incarnation. A joining or rebuilding
+    /// replica has not, because its disk may have been rolled back or emptied.
+    pub(super) fn with_incarnation(&self, incarnation: Incarnation, is_whole: bool) -> Self {
         let (mut seen, mut taken) = (self.clocks.seen().clone(), self.taken.clone());
         if !is_whole {
             let ended = self.clocks.incarnation();
@@ -278,7 +295,8 @@ impl Known {
         Self { clocks, taken }
     }
 
-    /// Adds it to `batch`, which has all that it speaks of, or goes behind that.
+    /// Adds the clocks to `batch`. Every version that they cover must be in that batch or earlier
+    /// in the log.
     pub(super) fn write(
         &self,
         system: &Keyspace,

@@ -1,15 +1,13 @@
-//! Keys where concurrent writes all stay, as replicas mint, store, compare and purge them. Such a key is one record
-//! with every version that nothing has replaced (CAUSALITY rules 1, 2, 4, 6, 9 and 18).
+//! The replica's write path for multi-value namespaces: siblings, counters and sets.
+//!
+//! Concurrent writes to such a key are all kept. The key is stored as one record with every version
+//! that has not been superseded, so each change is a read-modify-write. This module assigns
+//! versions, stores replicated records, and provides the per-key steps of anti-entropy and
+//! tombstone GC (`models/CAUSALITY.md`, rules 1, 2, 4, 6, 9 and 18).
 //!
 //! # Invariants
-//! - `siblings-1` (8): a key is changed by one write at a time: whoever comes next waits until it sees the one before,
-//!   and makes its own of that. So no version is lost between two.
-//!
-//! # Format
-//! Keyspace `system`, for an hour each:
-//! ```text
-//! "counted/" partition u16 big-endian | id u128 → the version that counts it, as the record of a tombstone
-//! ```
+//! - `siblings-1` (8): only one write to a key is in flight at a time. The next write waits until
+//!   the previous one is visible and builds on it, so no version is lost.
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
@@ -20,46 +18,54 @@ use ringwood_types::{
     Epoch, Incarnation, Kind, Object, PartitionId, Record, RecordHead, Sibling, Version, counter,
 };
 
-use super::increment_ids::{REMEMBERED_MS, counted_key};
+use super::increment_ids::{RETENTION_MS, increment_id_key};
 use super::lww::{Arrival, Arrived, NotTaken, check_epoch};
 use super::partition_store::PartitionStore;
 use super::purge::Stable;
-use super::seen_clock::Seen;
+use super::seen_clock::SeenClock;
 use super::stored_key::StoredKey;
 use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
 
-/// No write makes a key with several versions longer than this: as many replicas as there may be, that do so at the same
-/// time, end with what one record holds.
+/// Maximum total size in bytes of a key's values after a write. If all replicas accept concurrent
+/// writes up to this size, the merged siblings still fit in one record.
 pub(crate) const LEN_MAX: usize = MAX_VALUE_LEN / (REPLICAS_MAX + 2);
 
-/// A version that has no name yet: whoever mints it gives it one.
+/// A write to a multi-value key before the origin replica has assigned its version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Draft {
-    /// All of it but its version. Its past is what its client has read; one that counts says how much more.
+    /// The new sibling, whose version is a placeholder. Its causal history is the client's context.
+    /// For an increment, the value is the amount to add.
     pub sibling: Sibling,
-    /// It replaces whatever its minter holds.
+    /// Whether the write supersedes all siblings that the origin replica holds.
+    // rename: replaces_all
     pub takes_held: bool,
-    /// Names what is counted: as long as its minter remembers this, it counts once (CAUSALITY rule 21).
+    /// The id of an increment. It is applied only once while the origin replica retains the id
+    /// (`models/CAUSALITY.md`, rule 21).
     pub id: Option<u128>,
-    /// Nobody else may mint it: no other remembers its id.
+    /// The only incarnation that may apply the increment, because no other one has its id.
     pub actor: Option<Incarnation>,
 }
 
-/// What becomes of a draft.
+/// The result of assigning a version to a [`Draft`].
+// rename: DraftOutcome
 pub(crate) enum Drafted {
-    /// It has this version, with all that is held of the key, once the ticket completes.
+    /// The write is queued with this version. The object is the key's state once the ticket
+    /// completes.
     Minted(Ticket, Version, Object),
-    /// It was counted before, as this version; and this is held of the key now.
+    /// The increment was already applied with this version. The object is the key's current state.
+    // rename: Duplicate
     Known(Version, Object),
-    /// As [`Arrived::Behind`].
+    /// See [`StoreOutcome::RetryAfter`].
+    // rename: RetryAfter
     Behind(Ticket),
 }
 
 impl PartitionStore {
-    /// Gives a draft its version, and queues the key with it for the log: synced, as [`PartitionStore::mint`].
+    /// Assigns a version to a draft and queues the updated key. Always synced, for the same reason
+    /// as [`PartitionStore::mint`].
     pub(crate) fn mint_sibling(
         &self,
         namespace: &Namespace,
@@ -69,35 +75,35 @@ impl PartitionStore {
         now: UnixMillis,
         tier: ReadTier,
     ) -> Result<Drafted, NotTaken> {
-        let mut minting = self.mint.lock(&[partition]);
-        // INVARIANT serve-1, as there.
-        check_epoch(epoch, minting.stint(partition).epoch)?;
+        let mut guard = self.allocator.lock(&[partition]);
+        // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
+        check_epoch(epoch, guard.replica_state(partition).epoch)?;
         namespace.check_alive()?;
         let key = StoredKey::new(namespace.id(), partition, key);
-        let seen = minting.seen(partition);
+        let seen = guard.seen(partition);
         if draft.actor.is_some_and(|actor| actor != seen.incarnation())
             && !is_planted(Plant::AnyActorCounts)
         {
             return Err(NotTaken::Void);
         }
         // INVARIANT siblings-1.
-        if let Some(ticket) = seen.above(key.as_ref(), None) {
+        if let Some(ticket) = seen.later_write(key.as_ref(), None) {
             return Ok(Drafted::Behind(ticket));
         }
         let known = seen.known().clone();
         let held = self.object(&key, partition, tier)?;
-        let id = draft.id.map(|id| counted_key(partition, id));
+        let id = draft.id.map(|id| increment_id_key(partition, id));
         if let Some(id) = &id
             && let Some(counted) = self.system.get_with(id, &read_options(tier))?
             && counted.deadline > Some(now)
         {
             sometimes!(CountedBefore);
-            let version = counted_before(&counted.value)?;
+            let version = decode_increment_version(&counted.value)?;
             return Ok(Drafted::Known(version, held));
         }
         let latest = held.latest().map(|latest| latest.version);
-        let version = minting.sibling(partition, latest, now);
-        let sibling = named(draft, version, &held, known.clocks())?;
+        let version = guard.sibling(partition, latest, now);
+        let sibling = build_sibling(draft, version, &held, known.clocks())?;
         let is_delete = sibling.kind == Kind::Tombstone;
         let object = known.clocks().minted(&held, sibling);
         let mut batch = Batch::new();
@@ -105,8 +111,8 @@ impl PartitionStore {
             batch = batch.essential();
         }
         let known = known.with([version.dot]);
-        match minting.is_alone() {
-            // INVARIANT store-1: nobody else can hold anything older.
+        match guard.is_alone() {
+            // INVARIANT store-1: no other node can hold an older version, so purge at once.
             true => {
                 let (rest, _) = known.clocks().purge(&object, now, known.clocks().seen());
                 self.put_object(&key, &rest, &mut batch)?;
@@ -116,19 +122,19 @@ impl PartitionStore {
         namespace.count_bytes(key.as_ref().len() + draft.sibling.value.len());
         known.write(&self.system, partition, &mut batch)?;
         if let Some(id) = &id {
-            // For so long by the engine's time, and by that of the other nodes.
+            // Keep the id for the full period by both the engine's clock and the peers' clocks.
             let from = self.lead().not_behind(self.db.now());
-            let until = Some(from.saturating_add(REMEMBERED_MS));
+            let until = Some(from.saturating_add(RETENTION_MS));
             batch.put_parts(self.system.id(), id, &[&Record::tombstone(version)], until)?;
         }
-        let ticket = minting.submit(&self.db, &mut batch, Durability::Synced)?;
-        let seen = minting.seen(partition);
-        seen.queue(key.as_ref(), version, false, &ticket);
+        let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
+        let seen = guard.seen(partition);
+        seen.track(key.as_ref(), version, false, &ticket);
         Ok(Drafted::Minted(ticket, version, object))
     }
 
-    /// Stores what another replica holds of a key with the version that it has minted, or what a read has found: synced,
-    /// as [`PartitionStore::store`].
+    /// Merges the siblings sent by an origin replica or by read repair into the stored key. Always
+    /// synced, for the same reason as [`PartitionStore::store`].
     pub(crate) fn store_object(
         &self,
         namespace: &Namespace,
@@ -139,12 +145,12 @@ impl PartitionStore {
     ) -> Result<Arrived, NotTaken> {
         let partition = arrival.partition;
         let incoming = arrival.object(partition)?;
-        let mut minting = self.lock_for(namespace, &arrival, epoch, now, tier)?;
-        let hybrid = minting.time();
+        let mut guard = self.lock_for_store(namespace, &arrival, epoch, now, tier)?;
+        let hybrid = guard.time();
         let key = StoredKey::new(namespace.id(), partition, arrival.key);
-        let seen = minting.seen(partition);
+        let seen = guard.seen(partition);
         // INVARIANT siblings-1.
-        if let Some(ticket) = seen.above(key.as_ref(), None) {
+        if let Some(ticket) = seen.later_write(key.as_ref(), None) {
             return Ok(Arrived::Behind(ticket));
         }
         let held = self.object(&key, partition, tier)?;
@@ -152,18 +158,20 @@ impl PartitionStore {
         let stored = known
             .clocks()
             .store(&held, &incoming, Conflict::Siblings, Way::Message);
-        // The latest is the one that was minted: its minter's time was past that of all others.
+        // The latest sibling is the new one, because its origin gave it a timestamp above all
+        // others.
         let answer = stored.answer(&held, arrival.version, hybrid);
         let answer: Answer = answer.ok_or(NotTaken::Closed)?;
-        // All of its minter counts as seen, also what nobody has got: that must not be taken for stored.
-        // What is replaced here, or purged, is as good as stored.
-        let is_over = |one| {
+        // All dots of a settled incarnation count as seen, including those that no replica
+        // received. Do not acknowledge such a version as stored, unless it has been superseded or
+        // purged here.
+        let is_obsolete = |one| {
             held.siblings().iter().any(|later| later.replaces(one))
-                || is_as_purged(one, &held, known.clocks(), now)
+                || is_equivalent_to_purged(one, &held, known.clocks(), now)
         };
         if answer != Answer::Held
             && known.clocks().is_settled(arrival.version.dot.incarnation)
-            && !incoming.latest().is_some_and(is_over)
+            && !incoming.latest().is_some_and(is_obsolete)
         {
             return Err(NotTaken::Closed);
         }
@@ -178,21 +186,24 @@ impl PartitionStore {
         }
         let known = known.with(stored.dots.iter().copied());
         known.write(&self.system, partition, &mut batch)?;
-        let ticket = minting.submit(&self.db, &mut batch, Durability::Synced)?;
-        let seen = minting.seen(partition);
+        let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
+        let seen = guard.seen(partition);
         for dot in stored.dots {
             let version = incoming.get(dot).expect("it came with it").version;
-            seen.queue(key.as_ref(), version, true, &ticket);
+            seen.track(key.as_ref(), version, true, &ticket);
         }
         Ok(Arrived::Stored(ticket, answer))
     }
 
-    /// What becomes of a key in an exchange, added to `batch`, with the versions that are to be noted: at least one,
-    /// so that whoever comes next waits. `None`: nothing.
+    /// Adds the anti-entropy change for one key to `batch`, or returns `None` if the key is
+    /// unchanged.
+    ///
+    /// Returns the versions to track as in flight. There is at least one, so that the next write to
+    /// the key waits.
     pub(super) fn receive_object(
         &self,
         key: &StoredKey,
-        seen: &Seen,
+        seen: &SeenClock,
         session: &Session,
         arrival: Option<Arrival<'_>>,
         partition: PartitionId,
@@ -216,7 +227,8 @@ impl PartitionStore {
         }))
     }
 
-    /// Forgets what `stable` allows of a key. Gives a version that went; `None`: nothing did.
+    /// Purges the siblings of a key that `stable` allows. Returns one of the purged versions, or
+    /// `None` if nothing was purged.
     pub(super) fn purge_object(
         &self,
         key: &StoredKey,
@@ -226,7 +238,7 @@ impl PartitionStore {
         now: UnixMillis,
         batch: &mut Batch,
     ) -> Result<Option<Version>, NodeError> {
-        // What a tombstone takes of a counter, it says in its value.
+        // The tombstone of a counter has a value, which lists the increments that it removes.
         let is_counter = |one: &Sibling| one.kind != Kind::Live && !one.value.is_empty();
         let stable = match held.siblings().iter().any(is_counter) {
             true => &stable.settled,
@@ -240,7 +252,7 @@ impl PartitionStore {
         Ok(Some(purged.version))
     }
 
-    /// All that is held of a key.
+    /// Returns all stored siblings of a key.
     pub(super) fn object(
         &self,
         key: &StoredKey,
@@ -269,8 +281,14 @@ impl PartitionStore {
     }
 }
 
-/// Whether a key is just as if `dead` had been stored and purged. Reads bring such a one from a replica that purges later.
-fn is_as_purged(dead: &Sibling, held: &Object, clocks: &Clocks, now: UnixMillis) -> bool {
+/// Returns whether the key is in the state that storing and then purging `dead` would leave. Read
+/// repair sends such siblings from replicas that have not purged them yet.
+fn is_equivalent_to_purged(
+    dead: &Sibling,
+    held: &Object,
+    clocks: &Clocks,
+    now: UnixMillis,
+) -> bool {
     clocks.may_purge(dead, now, clocks.purged())
         && !held.siblings().iter().any(|one| dead.replaces(one))
         && !counter::is_needed(held, dead)
@@ -284,15 +302,15 @@ fn read_options(tier: ReadTier) -> ReadOptions<'static> {
     }
 }
 
-fn counted_before(stored: &[u8]) -> Result<Version, NotTaken> {
+fn decode_increment_version(stored: &[u8]) -> Result<Version, NotTaken> {
     match RecordHead::decode(stored) {
         Ok(head) => Ok(head.version),
         Err(_) => Err(NotTaken::Malformed),
     }
 }
 
-/// The version that a draft becomes.
-fn named(
+/// Builds the sibling that a draft becomes, and enforces the limits on siblings.
+fn build_sibling(
     draft: &Draft,
     version: Version,
     held: &Object,
@@ -321,9 +339,9 @@ fn named(
         return Err(NodeError::ValueTooLarge { len, limit }.into());
     }
     let stays = |one: &&Sibling| !sibling.past.covers(one.dot());
-    let beside = held.siblings().iter().filter(stays);
-    let beside: usize = beside.map(|one| one.value.len()).sum();
-    match beside + sibling.value.len() > LEN_MAX {
+    let concurrent = held.siblings().iter().filter(stays);
+    let concurrent: usize = concurrent.map(|one| one.value.len()).sum();
+    match concurrent + sibling.value.len() > LEN_MAX {
         true => Err(NotTaken::TooManyVersions),
         false => Ok(sibling),
     }

@@ -1,11 +1,11 @@
-//! How keys of namespaces lie in the engine: the only module that knows.
+//! The encoding of namespace, partition and user key as one engine key.
 //!
 //! # Format
 //! ```text
 //! stored key    namespace u32 | partition u16 | user key        (big-endian, so that ids sort)
 //! stored value  see ringwood_types::record
 //! ```
-//! A namespace is one contiguous range, and in it each partition.
+//! Each namespace is one contiguous key range, and so is each partition within a namespace.
 
 use std::ops::Range;
 
@@ -14,13 +14,13 @@ use ringwood_types::{NamespaceId, PartitionId};
 /// Bytes before the user key.
 pub(crate) const PREFIX_LEN: usize = 6;
 
-/// Where all keys of a namespace lie.
+/// Returns the range of engine keys that belong to a namespace.
 pub(super) fn namespace_range(namespace: NamespaceId) -> Range<[u8; 4]> {
     let next = namespace.get() + 1; // never overflows: ids end at NamespaceId::MAX
     namespace.get().to_be_bytes()..next.to_be_bytes()
 }
 
-/// A key as the engine has it. Usual ones need no memory of their own.
+/// An encoded engine key. Keys of up to `INLINE_LEN` bytes need no heap allocation.
 #[derive(Clone)]
 pub(crate) struct StoredKey(Buffer);
 
@@ -59,7 +59,7 @@ impl AsRef<[u8]> for StoredKey {
     }
 }
 
-/// Splits a stored key into namespace, partition and user key; `None` where it is too short to be one.
+/// Splits a stored key into namespace, partition and user key. Returns `None` if it is too short.
 pub(crate) fn split(stored_key: &[u8]) -> Option<(NamespaceId, PartitionId, &[u8])> {
     let (prefix, key) = stored_key.split_first_chunk::<PREFIX_LEN>()?;
     let (namespace, partition) = prefix.split_first_chunk::<4>()?;
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_namespace_holds_its_keys_and_no_others() {
+    fn namespace_range_contains_only_its_own_keys() {
         let range = namespace_range(NamespaceId::new(7));
         let holds = |namespace, partition, key: &[u8]| {
             let stored = StoredKey::new(

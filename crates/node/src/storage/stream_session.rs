@@ -1,15 +1,20 @@
-//! How far a partition was taken from another replica: a run of pages, kept with the data, so that it goes on
-//! behind its last page whoever was down meanwhile.
+//! The durable progress of a partition stream, on the destination replica.
+//!
+//! Anti-entropy and partition moves copy a partition in pages. The destination stores its position
+//! in the same log as the data, so the session resumes after the last page when either node
+//! restarts. The source's seen-clock is merged only at the end (`models/CAUSALITY.md`, rules 8 and
+//! 9).
 //!
 //! # Invariants
-//! - `run-1` (9): the clock that is merged at the end is that of the first page. Whatever it covers was there,
-//!   or had been replaced, when any page was read.
-//! - `run-2` (9): a run that breaks off merges nothing, and one that goes on is of the same two stints.
+//! - `run-1` (9): the clock that is merged at the end is the one sent with the first page. Every
+//!   version that it covers was stored or superseded on the source when each page was read.
+//! - `run-2` (9): an interrupted session merges no clock. A session resumes only between the same
+//!   two incarnations.
 //!
 //! # Format
-//! Keyspace `system`, as ringwood_wire::Encoded writes the fields of [`Run`]:
+//! Keyspace `system`; the fields of [`StreamSession`] are written with `ringwood_wire::Encoded`:
 //! ```text
-//! "run/" partition u16 big-endian → run
+//! "run/" partition u16 big-endian → session
 //! ```
 
 use bytes::Bytes;
@@ -27,12 +32,13 @@ use crate::error::NodeError;
 
 const RUN: &[u8] = b"run/";
 
-/// A place among the keys of a partition: that of this one.
+/// A key of a partition, qualified by its namespace. Used as the position of a partition scan.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+// rename: PartitionKey
 pub struct KeyAt {
-    /// Whose key.
+    /// The namespace of the key.
     pub namespace: NamespaceId,
-    /// The key.
+    /// The user key.
     pub key: Bytes,
 }
 
@@ -50,18 +56,19 @@ impl Encoded for KeyAt {
     }
 }
 
-/// A run of pages.
+/// One resumable transfer of a partition from a source replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: StreamSession
 pub(crate) struct Run {
     pub(crate) partition: PartitionId,
-    /// Who sends them, and what it had applied when it sent the first.
+    /// The source's incarnation, and the epoch that it had applied when it sent the first page.
     pub(crate) source: Witness,
-    /// The stint that takes them.
+    /// The incarnation that receives the pages.
     pub(crate) destination: Incarnation,
     pub(crate) path: Path,
-    /// What the source had seen when it sent the first.
+    /// The source's seen-clock at the first page.
     pub(crate) seen: Clock,
-    /// How far it has come.
+    /// The last key that was applied.
     pub(crate) after: Option<KeyAt>,
 }
 
@@ -75,13 +82,15 @@ encoded_fields!(Run {
 });
 
 impl Run {
-    /// Whether it goes from `source` to `destination` by this path.
+    /// Returns whether the session has this source, destination and path.
+    // rename: matches
     pub(crate) fn is_of(&self, source: Incarnation, destination: Incarnation, path: Path) -> bool {
         (self.source.incarnation, self.destination, self.path) == (source, destination, path)
     }
 
-    /// INVARIANT run-2: whoever has let go of the partition since has seen nothing of it.
-    fn check_stint(&self, now: &Stint) -> Result<(), NotTaken> {
+    /// INVARIANT run-2: a replica that has dropped the partition since the session began no longer
+    /// has the earlier pages.
+    fn check_incarnation(&self, now: &Stint) -> Result<(), NotTaken> {
         match now.incarnation == Some(self.destination) {
             true => Ok(()),
             false => Err(NotTaken::Void),
@@ -90,74 +99,90 @@ impl Run {
 }
 
 impl PartitionStore {
-    /// The last run of a partition, if it has not come to its end.
+    /// Returns the unfinished session of a partition, if there is one.
+    // rename: stream_session
     pub(crate) fn run(&self, partition: PartitionId) -> Result<Option<Run>, NodeError> {
         let stored = self.system.get(&key_of(partition))?;
-        // One that cannot be read is begun again.
+        // An undecodable session is ignored, and the stream starts again.
         Ok(stored.and_then(|stored| Run::decode(&stored).ok()))
     }
 
-    /// Takes note that a run begins, whose first page came with `first`: before any of it is applied.
-    pub(crate) fn begin(&self, run: &Run, first: &Session) -> Result<(), NotTaken> {
-        let mut minting = self.mint.lock(&[run.partition]);
-        run.check_stint(&minting.stint(run.partition))?;
-        let seen = minting.seen(run.partition);
-        let known = seen.known().beginning(first);
+    /// Records the start of a session whose first page came with the clocks in `first`. Must be
+    /// called before any key is applied.
+    // rename: begin_stream
+    pub(crate) fn begin(&self, stream: &Run, first: &Session) -> Result<(), NotTaken> {
+        let mut guard = self.allocator.lock(&[stream.partition]);
+        stream.check_incarnation(&guard.replica_state(stream.partition))?;
+        let seen = guard.seen(stream.partition);
+        let known = seen.known().begin_stream(first);
         if known == *seen.known() {
             return Ok(());
         }
         let mut batch = Batch::new();
-        known.write(&self.system, run.partition, &mut batch)?;
-        seen.know(known);
-        let ticket = minting.submit(&self.db, &mut batch, Durability::Buffered)?;
-        drop(minting);
+        known.write(&self.system, stream.partition, &mut batch)?;
+        seen.set_known(known);
+        let ticket = guard.submit(&self.db, &mut batch, Durability::Buffered)?;
+        drop(guard);
         self.db.finish(ticket)?;
         Ok(())
     }
 
-    /// Takes note that `run` has come as far as it says, unless another one is there than `before`.
-    pub(crate) fn go_on(&self, run: &Run, before: Option<&Run>) -> Result<(), NotTaken> {
-        let mut minting = self.mint.lock(&[run.partition]);
-        run.check_stint(&minting.stint(run.partition))?;
-        if self.run(run.partition)?.as_ref() != before {
+    /// Stores the position of `stream`. Fails if the stored session is not `before`.
+    // rename: advance_stream
+    pub(crate) fn go_on(&self, stream: &Run, before: Option<&Run>) -> Result<(), NotTaken> {
+        let mut guard = self.allocator.lock(&[stream.partition]);
+        stream.check_incarnation(&guard.replica_state(stream.partition))?;
+        if self.run(stream.partition)?.as_ref() != before {
             return Err(NotTaken::Void);
         }
         let mut batch = Batch::new();
-        batch.put(self.system.id(), &key_of(run.partition), &run.to_vec())?;
-        let ticket = minting.submit(&self.db, &mut batch, Durability::Buffered)?;
-        drop(minting);
+        batch.put(
+            self.system.id(),
+            &key_of(stream.partition),
+            &stream.to_vec(),
+        )?;
+        let ticket = guard.submit(&self.db, &mut batch, Durability::Buffered)?;
+        drop(guard);
         self.db.finish(ticket)?;
         Ok(())
     }
 
-    /// Ends `run`, of which every page was applied, the last with the clocks of `last`, unless another one is
-    /// there than `before`. Durable on return, with all that it has brought.
+    /// Completes `stream` after its last page, which came with the clocks in `last`, and merges the
+    /// source's clock. Fails if the stored session is not `before`.
+    ///
+    /// The clock and all received data are durable on return.
+    // rename: finish_stream
     pub(crate) fn end(
         &self,
-        run: &Run,
+        stream: &Run,
         before: Option<&Run>,
         last: &Session,
         now: UnixMillis,
     ) -> Result<(), NotTaken> {
-        let mut minting = self.mint.lock(&[run.partition]);
-        run.check_stint(&minting.stint(run.partition))?;
-        if self.run(run.partition)?.as_ref() != before {
+        let mut guard = self.allocator.lock(&[stream.partition]);
+        stream.check_incarnation(&guard.replica_state(stream.partition))?;
+        if self.run(stream.partition)?.as_ref() != before {
             return Err(NotTaken::Void);
         }
-        minting.observe(last.hybrid, now).map_err(NotTaken::Skew)?;
-        let seen = minting.seen(run.partition);
-        // INVARIANT run-1. What the source has purged by the last page is more than by the first.
-        let known = seen.known().after(&run.seen, last).ok_or(NotTaken::Void)?;
-        if run.path == Path::Fast && before.is_none() && known == *seen.known() {
-            return Ok(()); // the two know the same: nothing is written
+        guard.observe(last.hybrid, now).map_err(NotTaken::Skew)?;
+        let seen = guard.seen(stream.partition);
+        // INVARIANT run-1. The purged clock comes from the last page, because the source may have
+        // purged more since the first.
+        let known = seen
+            .known()
+            .finish_stream(&stream.seen, last)
+            .ok_or(NotTaken::Void)?;
+        if stream.path == Path::Fast && before.is_none() && known == *seen.known() {
+            return Ok(()); // the replicas were already in sync
         }
         let mut batch = Batch::new();
-        batch.delete(self.system.id(), &key_of(run.partition))?;
-        known.write(&self.system, run.partition, &mut batch)?;
-        // Before it is durable, as all that it speaks of is visible: so no record behind this one says less.
-        seen.know(known);
-        let ticket = minting.submit(&self.db, &mut batch, Durability::Synced)?;
-        drop(minting);
+        batch.delete(self.system.id(), &key_of(stream.partition))?;
+        known.write(&self.system, stream.partition, &mut batch)?;
+        // Update memory before the sync, so that no later log record carries an older clock. This
+        // is safe because all versions that the clock covers are already visible.
+        seen.set_known(known);
+        let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
+        drop(guard);
         self.db.finish(ticket)?;
         Ok(())
     }
@@ -177,19 +202,19 @@ mod tests {
     use ringwood_types::{Dot, Epoch, Hlc};
 
     #[test]
-    fn run_2_whoever_has_let_go_of_a_partition_has_seen_nothing_of_it() {
+    fn run_2_session_cannot_finish_after_the_partition_is_dropped() {
         let directory = tempfile::tempdir().unwrap();
         let node = Node::open(NodeConfig::new(directory.path())).unwrap();
         let (store, partition) = (&node.shared.store, PartitionId::new(0));
         let (me, source) = (node.identity().incarnation, Incarnation::new(9));
         let enter = |epoch, incarnation| {
-            let stint = Stint {
+            let replica = Stint {
                 epoch: Epoch::new(epoch),
                 incarnation,
                 is_whole: true,
                 is_alone: false,
             };
-            store.enter(partition, stint).unwrap();
+            store.enter(partition, replica).unwrap();
         };
         enter(1, Some(me));
         let seen = Clock::from_iter([Dot {
@@ -203,7 +228,7 @@ mod tests {
             purged: Clock::new(),
             hybrid: Hlc::ZERO,
         };
-        let run = Run {
+        let stream = Run {
             partition,
             source: Witness {
                 incarnation: source,
@@ -214,10 +239,10 @@ mod tests {
             seen,
             after: None,
         };
-        store.begin(&run, &session).unwrap();
+        store.begin(&stream, &session).unwrap();
         enter(2, None);
         assert!(store.let_go(partition, &[]).unwrap());
-        let late = store.end(&run, None, &session, node.now());
+        let late = store.end(&stream, None, &session, node.now());
         assert!(matches!(late, Err(NotTaken::Void)), "{late:?}");
         assert_eq!(store.told(partition).known.clocks().seen().last(source), 0);
     }

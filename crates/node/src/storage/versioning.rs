@@ -1,30 +1,36 @@
-//! Gives writes their versions: a dot and a hybrid time, neither ever given twice, whatever crashes.
+//! Assigns each write a version: a dot and a hybrid timestamp that are never reused, even after a
+//! crash.
 //!
-//! Counters and times are handed out from memory, below marks that are on disk. A write that reaches
-//! a mark carries the next one in its own log record. So does every write behind it until the mark is
-//! known to be on disk: the first may fail and a later one not.
+//! Counters and timestamps are allocated in memory, below high-water marks that are stored on disk.
+//! A write that reaches a mark carries a higher mark in its own log record. So does every following
+//! write until the new mark is known to be durable, because the first write may fail while a later
+//! one succeeds.
+//!
+//! After a crash, counters continue from the stored mark. The skipped dots name no write, so the
+//! replica may count them as seen.
+//!
+//! [`VersionAllocator`] holds the per-partition state. Writers lock it through a
+//! [`PartitionGuard`].
 //!
 //! # Invariants
-//! - `mint-1`: a version is only visible once the marks above its counter and time are durable. A
-//!   write that moves a mark is therefore synced, whatever it asked for; those behind it in the log
-//!   become visible after it.
-//! - `mint-2`: within a partition, counters and times grow in the order of the log: versions are
-//!   given out and submitted under the partition's lock. So of two writes to a key the later version
-//!   is the one that stays. A key that is ahead has times of its own, which grow too (`ahead-1`).
-//! - `mint-3`: marks only grow in the log, and memory never takes one for durable whose write has not
-//!   succeeded.
-//!
-//! After a crash counters go on from their mark. The dots between name no write; as their minter
-//! knows that, it may count them as seen.
+//! - `mint-1`: a version becomes visible only after the marks above its counter and timestamp are
+//!   durable. A write that raises a mark is therefore synced, whatever durability it requested.
+//!   Later writes in the log become visible after it.
+//! - `mint-2`: within a partition, counters and timestamps increase in log order, because versions
+//!   are assigned and submitted under the partition lock. Of two writes to a key, the later version
+//!   is therefore the one that remains. A key with a future timestamp has its own increasing
+//!   sequence (`ahead-1`).
+//! - `mint-3`: marks never decrease in the log, and a mark counts as durable only after its write
+//!   has succeeded.
 //!
 //! # Format
-//! Keyspace `system`, numbers of the values little-endian:
+//! Keyspace `system`; numbers in values are little-endian:
 //! ```text
 //! "dots/" partition u16 big-endian → counter mark u64, [incarnation u64]
 //! "time"                           → hybrid time mark, milliseconds u64
-//! "shared"                         → nothing; there once any partition had other replicas
+//! "shared"                         → empty; present once any partition has had other replicas
 //! ```
-//! Without an incarnation it is that of the node's identity, with which a store begins.
+//! If the incarnation is omitted, it is the one in the node's identity.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -37,11 +43,11 @@ use ringwood_types::{
     Dot, Epoch, Hlc, HybridClock, Incarnation, PartitionCount, PartitionId, SkewTooLarge, Version,
 };
 
-use super::clock_skew::Lead;
+use super::clock_skew::PeerTime;
 use super::expiry::Elsewhere;
-use super::future_versions::Ahead;
-use super::max_timestamp::{Ceiling, Slots};
-use super::seen_clock::Seen;
+use super::future_versions::FutureMark;
+use super::max_timestamp::{MaxTimestamps, Slots};
+use super::seen_clock::SeenClock;
 use crate::error::OpenError;
 use crate::injected_bugs::{Plant, is_planted};
 
@@ -49,81 +55,91 @@ const DOTS: &[u8] = b"dots/";
 const TIME: &[u8] = b"time";
 const SHARED: &[u8] = b"shared";
 
-/// Counters reserved at once: a mark is moved once in so many writes to a partition.
+/// Counters reserved by each raise of a partition's counter mark.
 const COUNTERS_RESERVED: u64 = 1 << 16;
-/// Most that the mark of times is set ahead. After a crash times begin there; and a time that is further
-/// ahead than clocks may differ is refused by all other nodes, so it is half of that where that is less.
+/// Maximum distance by which the time mark is set ahead, in milliseconds.
+///
+/// Timestamps resume at the mark after a crash, and peers reject timestamps beyond the skew limit.
+/// The distance is therefore also limited to half of the skew limit.
 const TIME_RESERVED_MS_MAX: u64 = 10_000;
 
-/// The source of versions of a node's incarnations: one for each partition.
+/// Allocates versions, and holds the replica state and seen-clock of each partition.
 #[derive(Debug)]
+// rename: VersionAllocator
 pub(crate) struct Mint {
-    /// What a partition is minted under that has had one stint here.
-    first: Incarnation,
+    /// The incarnation in the node's identity. A partition uses it until it receives another one.
+    first_incarnation: Incarnation,
     system: Keyspace,
     hybrid: HybridClock,
-    ahead: Ahead,
-    pub(crate) lead: Lead,
+    future: FutureMark,
+    pub(crate) peer_time: PeerTime,
     time_reserved_ms: u64,
-    /// What of `time` is durable, to be read without its lock.
+    /// A copy of the durable time mark that can be read without the lock.
     time_mark: AtomicU64,
-    /// The time mark, in milliseconds; locked by whoever is moving it.
-    time: Mutex<Mark>,
-    counters: Box<[Mutex<Counter>]>,
-    elsewhere: Arc<Elsewhere>,
+    /// The time mark in milliseconds. A writer holds the lock while it raises the mark.
+    time: Mutex<HighWaterMark>,
+    states: Box<[Mutex<PartitionState>]>,
+    replicated: Arc<Elsewhere>,
 }
 
+/// The state of one partition that its lock protects.
 #[derive(Debug)]
-struct Counter {
-    stint: Stint,
-    /// An epoch in which it is a replica, as a coordinator knows that has had something stored.
-    expected: Epoch,
+struct PartitionState {
+    replica: Stint,
+    /// The highest epoch for which a coordinator has asked this node to store a write. The node is
+    /// a replica in that epoch, even if it has not applied the epoch yet.
+    expected_epoch: Epoch,
+    /// The last counter that was assigned.
     last: u64,
-    /// The last that the log knew of at the start.
+    /// The last local dot that the log contained at start-up.
     logged: Dot,
-    mark: Mark,
-    ceiling: Ceiling,
-    /// Knows under which incarnation this node mints.
-    seen: Seen,
+    mark: HighWaterMark,
+    max_timestamps: MaxTimestamps,
+    /// Also holds the incarnation under which this node assigns dots.
+    seen: SeenClock,
 }
 
-/// What this node is to a partition, as it has applied it in this run. Where no partition ever had others, its only
-/// replica from the start.
+/// This node's role in a partition, according to the last topology that it applied.
+///
+/// A node that has never shared a partition starts as the sole replica of all partitions.
 #[derive(Clone, Copy, Debug)]
+// rename: ReplicaState
 pub(crate) struct Stint {
-    /// Of the partition.
+    /// The partition's epoch.
     pub(crate) epoch: Epoch,
-    /// Its stint as a replica, if it is one.
+    /// This node's incarnation, or `None` if it is not a replica.
     pub(crate) incarnation: Option<Incarnation>,
-    /// Whether it answers for all that it should hold: it neither joins nor rebuilds.
+    /// Whether the replica is complete: it is neither joining nor rebuilding.
+    // rename: is_in_sync
     pub(crate) is_whole: bool,
-    /// Whether nobody else is a replica, current or pending.
+    /// Whether there is no other replica, current or pending.
+    // rename: is_sole_replica
     pub(crate) is_alone: bool,
 }
 
-/// A mark: as it is on disk, and as it is on its way there.
+/// A high-water mark, with its durable value and the raises that are still in flight.
 #[derive(Debug)]
-struct Mark {
+struct HighWaterMark {
     durable: u64,
-    /// The highest that was queued, whatever became of it.
+    /// The highest value that was queued, whether or not its write succeeded.
     queued: u64,
-    /// The oldest move whose outcome was not seen yet. Later ones are not waited for: under a steady
-    /// stream of writes the last one never settles.
-    moving: Option<(u64, Ticket)>,
+    /// The oldest raise whose outcome is not known yet. Later raises are not tracked, because under
+    /// a steady stream of writes the newest one would always be pending.
+    pending: Option<(u64, Ticket)>,
 }
 
-impl Mark {
+impl HighWaterMark {
     fn at(durable: u64) -> Self {
         Self {
             durable,
             queued: durable,
-            moving: None,
+            pending: None,
         }
     }
 
-    /// What is durable, as far as is known by now.
-    fn settle(&mut self) -> u64 {
-        if let Some((mark, ticket)) = self.moving.take_if(|(_, ticket)| ticket.is_done())
+    /// Checks the pending raise and returns the highest value known to be durable.
+    fn poll_durable(&mut self) -> u64 {
+        if let Some((mark, ticket)) = self.pending.take_if(|(_, ticket)| ticket.is_done())
             && ticket.wait().is_ok()
         {
             self.durable = mark;
@@ -131,30 +147,32 @@ impl Mark {
         self.durable
     }
 
-    /// Takes note that `mark` was queued with the write of `ticket`.
+    /// Records that the write of `ticket` carries `mark`.
     fn queue(&mut self, mark: u64, ticket: &Ticket) {
         self.queued = mark;
-        self.moving.get_or_insert_with(|| (mark, ticket.clone()));
+        self.pending.get_or_insert_with(|| (mark, ticket.clone()));
     }
 }
 
 impl Mint {
-    /// Goes on where the store left off. `is_alone`: no other node is a replica of anything, as far as is known.
+    /// Loads the marks and seen-clocks. `is_alone` is true if no other node is known to be a
+    /// replica of any partition.
     pub(crate) fn open(
         system: Keyspace,
         is_alone: bool,
         incarnation: Incarnation,
         partitions: PartitionCount,
         (skew_max, clock): (Duration, Arc<dyn Clock>),
-        elsewhere: Arc<Elsewhere>,
+        replicated: Arc<Elsewhere>,
     ) -> Result<Self, OpenError> {
-        // Until it is told otherwise, a node that had others beside it is not alone.
+        // A node that has ever shared a partition assumes other replicas until it applies a
+        // topology.
         let is_alone = is_alone && system.get(SHARED)?.is_none();
         let time_mark = match system.get(TIME)? {
             Some(stored) => read_mark(TIME, &stored)?,
             None => 0,
         };
-        let counters = partitions
+        let states = partitions
             .iter()
             .map(|partition| {
                 let key = dots_key(partition);
@@ -162,154 +180,158 @@ impl Mint {
                     Some(stored) => read_dots(&key, &stored, incarnation)?,
                     None => (0, incarnation),
                 };
-                let stint = Stint {
+                let replica = Stint {
                     epoch: Epoch::default(),
                     incarnation: Some(incarnation),
                     is_whole: true,
                     is_alone,
                 };
-                elsewhere.set(partition, !is_alone);
-                let seen = Seen::open(&system, partition, incarnation)?;
+                replicated.set(partition, !is_alone);
+                let seen = SeenClock::open(&system, partition, incarnation)?;
                 let logged = Dot {
                     incarnation,
                     counter: seen.known().last(incarnation),
                 };
-                Ok(Mutex::new(Counter {
-                    stint,
-                    expected: Epoch::default(),
+                Ok(Mutex::new(PartitionState {
+                    replica,
+                    expected_epoch: Epoch::default(),
                     last: match is_planted(Plant::CountsFromZero) {
                         true => 0,
                         false => mark,
                     },
                     logged,
-                    mark: Mark::at(mark),
-                    ceiling: Ceiling::at(time_mark),
+                    mark: HighWaterMark::at(mark),
+                    max_timestamps: MaxTimestamps::at(time_mark),
                     seen,
                 }))
             })
             .collect::<Result<_, OpenError>>()?;
         let skew_max_ms = u64::try_from(skew_max.as_millis()).unwrap_or(u64::MAX);
         Ok(Self {
-            first: incarnation,
-            ahead: Ahead::open(&system)?,
+            first_incarnation: incarnation,
+            future: FutureMark::open(&system)?,
             system,
             hybrid: HybridClock::starting_after(Hlc::at(time_mark), skew_max_ms),
-            lead: Lead::new(clock, skew_max_ms),
+            peer_time: PeerTime::new(clock, skew_max_ms),
             time_reserved_ms: (skew_max_ms / 2).clamp(1, TIME_RESERVED_MS_MAX),
             time_mark: AtomicU64::new(time_mark),
-            time: Mutex::new(Mark::at(time_mark)),
-            counters,
-            elsewhere,
+            time: Mutex::new(HighWaterMark::at(time_mark)),
+            states,
+            replicated,
         })
     }
 
-    /// The latest time that this node knows of, as others are told of it.
+    /// Returns the hybrid time to report to peers, corrected if the local clock is too far ahead.
     pub(crate) fn time(&self, now: UnixMillis) -> Hlc {
-        self.lead.told(self.own_time(now))
+        self.peer_time.corrected(self.own_time(now))
     }
 
-    /// The same, as it is here.
+    /// Returns the hybrid time without correction for clock skew.
     pub(crate) fn own_time(&self, now: UnixMillis) -> Hlc {
         self.hybrid.last().max(Hlc::at(now))
     }
 
-    /// The last dot of a partition that this node's log knew of when it came up: no later one had left it.
+    /// Returns the last local dot of a partition that the log contained at start-up. No later dot
+    /// was sent to another node before the restart.
+    // rename: last_logged_dot
     pub(crate) fn logged(&self, partition: PartitionId) -> Dot {
-        let shared = self.counters[partition.index()].lock();
-        shared.unwrap_or_else(PoisonError::into_inner).logged
+        let state = self.states[partition.index()].lock();
+        state.unwrap_or_else(PoisonError::into_inner).logged
     }
 
-    /// Locks partitions for writing. They must be sorted, without repetition.
-    pub(crate) fn lock(&self, partitions: &[PartitionId]) -> Minting<'_> {
+    /// Locks partitions for writing. They must be sorted and distinct.
+    pub(crate) fn lock(&self, partitions: &[PartitionId]) -> PartitionGuard<'_> {
         debug_assert!(partitions.is_sorted_by(|a, b| a < b), "or threads deadlock");
         let lock = |&partition: &PartitionId| {
-            let shared = self.counters[partition.index()]
+            let state = self.states[partition.index()]
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner);
-            let last = shared.last;
-            Locked {
+            let last = state.last;
+            LockedPartition {
                 partition,
-                shared,
+                state,
                 last,
                 moved: None,
             }
         };
-        Minting {
-            mint: self,
+        PartitionGuard {
+            allocator: self,
             locked: partitions.iter().map(lock).collect(),
             time_needed: 0,
-            ahead: None,
+            future: None,
             slots: None,
         }
     }
 
-    /// This node is that to the partition from now on: nothing more is minted or stored for an earlier epoch.
-    /// Where another stint begins it is durable on return.
+    /// Applies a new replica state. Afterwards, no write of an earlier epoch is versioned or
+    /// stored. A change of incarnation is durable on return.
     ///
     /// # Errors
-    /// As a synced write; then the partition is where it was.
+    /// Fails if the synced write fails. The partition then keeps its previous state.
+    // rename: set_replica_state
     pub(crate) fn enter(
         &self,
         db: &Db,
         partition: PartitionId,
-        stint: Stint,
+        replica: Stint,
     ) -> ringwood_lsm::Result<()> {
-        let mut shared = self.counters[partition.index()]
+        let mut state = self.states[partition.index()]
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let present = shared.seen.incarnation();
-        if let Some(incarnation) = stint.incarnation.filter(|one| *one != present) {
-            self.begin_stint(db, partition, &mut shared, (incarnation, stint.is_whole))?;
+        let present = state.seen.incarnation();
+        if let Some(incarnation) = replica.incarnation.filter(|one| *one != present) {
+            self.begin_incarnation(db, partition, &mut state, (incarnation, replica.is_whole))?;
         }
-        shared.stint = stint;
-        self.elsewhere.set(partition, !stint.is_alone);
+        state.replica = replica;
+        self.replicated.set(partition, !replica.is_alone);
         Ok(())
     }
 
-    /// These incarnations of the partition are gone, and no others. Durable on return.
+    /// Replaces the list of the partition's retired incarnations. Durable on return.
     ///
     /// # Errors
-    /// As a synced write; then it is not known.
+    /// Fails if the synced write fails. The new list is then not applied in memory.
     pub(crate) fn retire(
         &self,
         db: &Db,
         partition: PartitionId,
         gone: &[Gone],
     ) -> ringwood_lsm::Result<()> {
-        let mut shared = self.counters[partition.index()]
+        let mut state = self.states[partition.index()]
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let last = shared.last;
-        shared.seen.settle(last);
-        let is_replica = shared.stint.incarnation.is_some();
-        let known = shared.seen.known().without(gone, is_replica);
-        if known.clocks().seen() != shared.seen.known().clocks().seen() {
+        let last = state.last;
+        state.seen.refresh(last);
+        let is_replica = state.replica.incarnation.is_some();
+        let known = state.seen.known().with_retired(gone, is_replica);
+        if known.clocks().seen() != state.seen.known().clocks().seen() {
             let mut batch = Batch::new().essential();
             known.write(&self.system, partition, &mut batch)?;
             db.write(&batch, Durability::Synced)?;
         }
-        shared.seen.know(known);
+        state.seen.set_known(known);
         Ok(())
     }
 
-    fn begin_stint(
+    fn begin_incarnation(
         &self,
         db: &Db,
         partition: PartitionId,
-        shared: &mut Counter,
+        state: &mut PartitionState,
         (incarnation, is_whole): (Incarnation, bool),
     ) -> ringwood_lsm::Result<()> {
-        shared.seen.settle(shared.last);
-        let known = shared.seen.known().in_stint(incarnation, is_whole);
+        state.seen.refresh(state.last);
+        let known = state.seen.known().with_incarnation(incarnation, is_whole);
         let mut batch = Batch::new().essential();
-        // Nothing, but for a caller whose view is behind, which names an ended stint: no dot is given twice.
+        // Normally zero. A caller with an outdated view may name an incarnation that has ended;
+        // continuing from its last counter ensures that no dot is reused.
         let last = known.last(incarnation);
         self.put_dots(&mut batch, partition, last, incarnation)?;
         known.write(&self.system, partition, &mut batch)?;
         db.write(&batch, Durability::Synced)?;
-        shared.seen.know(known);
-        shared.last = last;
-        shared.mark = Mark::at(last);
+        state.seen.set_known(known);
+        state.last = last;
+        state.mark = HighWaterMark::at(last);
         Ok(())
     }
 
@@ -321,57 +343,60 @@ impl Mint {
         incarnation: Incarnation,
     ) -> ringwood_lsm::Result<()> {
         let mut value = mark.to_le_bytes().to_vec();
-        if incarnation != self.first {
+        if incarnation != self.first_incarnation {
             value.extend_from_slice(&incarnation.get().to_le_bytes());
         }
         batch.put(self.system.id(), &dots_key(partition), &value)
     }
 
-    /// The lock is held until the batch is queued, so that marks only grow in the log.
+    /// Adds a higher time mark to `batch` if `time_needed` has reached the durable one.
+    ///
+    /// The caller must hold the returned lock until the batch is queued, so that the mark never
+    /// decreases in the log.
     fn move_time_mark(
         &self,
         time_needed: u64,
         batch: &mut Batch,
-    ) -> ringwood_lsm::Result<Option<(u64, MutexGuard<'_, Mark>)>> {
+    ) -> ringwood_lsm::Result<Option<(u64, MutexGuard<'_, HighWaterMark>)>> {
         if time_needed < self.time_mark.load(Ordering::Acquire) {
             return Ok(None);
         }
         let mut time = self.time.lock().unwrap_or_else(PoisonError::into_inner);
-        let durable = time.settle();
+        let durable = time.poll_durable();
         self.time_mark.store(durable, Ordering::Release);
         if time_needed < durable {
             return Ok(None);
         }
-        // INVARIANT mint-3: a writer to another partition may have queued a later time already.
+        // INVARIANT mint-3: a writer to another partition may already have queued a higher mark.
         let mark = time.queued.max(time_needed + self.time_reserved_ms);
         batch.put(self.system.id(), TIME, &mark.to_le_bytes())?;
         Ok(Some((mark, time)))
     }
 }
 
-/// Partitions locked for writing, until the write is in the queue of the log.
-pub(crate) struct Minting<'a> {
-    mint: &'a Mint,
-    locked: Vec<Locked<'a>>,
-    /// Milliseconds that the time mark must be above.
+/// Holds the locks of one or more partitions while a write is versioned and queued for the log.
+pub(crate) struct PartitionGuard<'a> {
+    allocator: &'a Mint,
+    locked: Vec<LockedPartition<'a>>,
+    /// The time mark must be above this time, in milliseconds.
     time_needed: u64,
-    /// The latest time that the write brings and this node's does not follow.
-    ahead: Option<Hlc>,
-    /// The keys that the write is for, if it says so.
+    /// The latest future timestamp in the write, which the hybrid clock does not follow.
+    future: Option<Hlc>,
+    /// The hash slots of the keys that the write changes. `None` means any key.
     slots: Option<Slots>,
 }
 
-struct Locked<'a> {
+struct LockedPartition<'a> {
     partition: PartitionId,
-    shared: MutexGuard<'a, Counter>,
-    /// The last counter, if the write is taken.
+    state: MutexGuard<'a, PartitionState>,
+    /// The last assigned counter. Takes effect only if the write is queued.
     last: u64,
-    /// The mark that the write carries.
+    /// The new counter mark that the write carries, if any.
     moved: Option<u64>,
 }
 
-impl<'a> Minting<'a> {
-    fn locked(&mut self, partition: PartitionId) -> &mut Locked<'a> {
+impl<'a> PartitionGuard<'a> {
+    fn locked(&mut self, partition: PartitionId) -> &mut LockedPartition<'a> {
         let index = self
             .locked
             .binary_search_by_key(&partition, |locked| locked.partition)
@@ -379,13 +404,13 @@ impl<'a> Minting<'a> {
         &mut self.locked[index]
     }
 
-    /// The next version in a partition that is locked.
+    /// Assigns the next version in a locked partition.
     pub(crate) fn version(&mut self, partition: PartitionId, now: UnixMillis) -> Version {
         self.versions(partition, 1, now)
     }
 
-    /// The next versions in a partition that is locked, at least one, for writes that belong together: the last of
-    /// them, see [`in_group`].
+    /// Assigns `count` consecutive versions (at least one) in a locked partition, and returns the
+    /// last. [`group_versions`] derives the others.
     pub(super) fn versions(
         &mut self,
         partition: PartitionId,
@@ -393,65 +418,71 @@ impl<'a> Minting<'a> {
         now: UnixMillis,
     ) -> Version {
         let count = count as u64;
-        let time = self.mint.hybrid.ticks(now, count);
+        let time = self.allocator.hybrid.ticks(now, count);
         self.time_needed = self.time_needed.max(time.millis());
         let locked = self.locked(partition);
         locked.last += count;
         let dot = Dot {
-            incarnation: locked.shared.seen.incarnation(),
+            incarnation: locked.state.seen.incarnation(),
             counter: locked.last,
         };
         Version { time, dot }
     }
 
-    /// Takes note of a time that another node gave out: all later versions are above it, also after
-    /// a restart, once the write that is submitted next is durable.
+    /// Advances the hybrid clock to a timestamp from another node. Once the next submitted write is
+    /// durable, all later versions are above that timestamp, even after a restart.
     pub(super) fn observe(&mut self, time: Hlc, now: UnixMillis) -> Result<(), SkewTooLarge> {
-        self.mint.hybrid.observe(time, now)?;
+        self.allocator.hybrid.observe(time, now)?;
         self.time_needed = self.time_needed.max(time.millis());
         Ok(())
     }
 
-    /// The write that is submitted next brings a version of that time, however late it is (`ahead-1`).
-    pub(super) fn hold(&mut self, time: Hlc, now: UnixMillis) {
+    /// Records that the next submitted write stores a version with this timestamp, even if it is
+    /// beyond the skew limit (`ahead-1`).
+    pub(super) fn observe_stored(&mut self, time: Hlc, now: UnixMillis) {
         if self.observe(time, now).is_err() {
-            self.ahead = self.ahead.max(Some(time));
+            self.future = self.future.max(Some(time));
         }
     }
 
-    /// Whether something may be held that is later than the next version.
-    pub(super) fn may_hold_later(&self, now: UnixMillis) -> bool {
-        self.mint.ahead.mark() >= self.mint.own_time(now)
+    /// Returns whether a stored version may be later than the next assigned one.
+    pub(super) fn may_have_future_versions(&self, now: UnixMillis) -> bool {
+        self.allocator.future.mark() >= self.allocator.own_time(now)
     }
 
-    /// The write that is submitted next changes no other keys than these (`ceiling-1`).
-    pub(super) fn confine_to<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
+    /// Declares that the next submitted write changes only these keys (`ceiling-1`).
+    pub(super) fn restrict_to_keys<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
         self.slots = Some(Slots::of(keys));
     }
 
-    /// Whether a time is surely later than all that a key has, in any namespace.
-    pub(super) fn is_above_ceiling(
+    /// Returns whether `time` is certainly later than every version of the key, in any namespace.
+    pub(super) fn is_above_max_timestamp(
         &mut self,
         partition: PartitionId,
         key: &[u8],
         time: Hlc,
     ) -> bool {
-        time.millis() > self.locked(partition).shared.ceiling.of(key)
-            && time > self.mint.ahead.mark()
+        time.millis() > self.locked(partition).state.max_timestamps.of(key)
+            && time > self.allocator.future.mark()
     }
 
-    /// Nothing is minted before the present time, also after a restart, once the write that is submitted next is durable.
-    pub(super) fn promise(&mut self) {
-        self.time_needed = self.time_needed.max(self.mint.hybrid.last().millis());
+    /// Ensures that no later version is below the current hybrid time, even after a restart. Takes
+    /// effect when the next submitted write is durable.
+    pub(super) fn persist_time(&mut self) {
+        self.time_needed = self.time_needed.max(self.allocator.hybrid.last().millis());
     }
 
-    /// The latest time that this node knows of, as others are told of it.
+    /// Returns the hybrid time to report to peers, corrected if the local clock is too far ahead.
     pub(super) fn time(&self) -> Hlc {
-        self.mint.lead.told(self.mint.hybrid.last())
+        self.allocator
+            .peer_time
+            .corrected(self.allocator.hybrid.last())
     }
 
-    /// A version beside those that are held of a key, later than the latest of them. Nothing else hangs on its time: so
-    /// others take it, also where this node's is far ahead of theirs.
+    /// Assigns a version for a new sibling, later than `latest`, the key's newest stored version.
+    ///
+    /// Nothing else depends on a sibling's timestamp. It is therefore corrected for clock skew, so
+    /// that peers accept it even if the local clock is far ahead.
     pub(super) fn sibling(
         &mut self,
         partition: PartitionId,
@@ -460,62 +491,69 @@ impl<'a> Minting<'a> {
     ) -> Version {
         let version = self.version(partition, now);
         let above = latest.map_or(0, |latest| latest.time.later(1).to_bits());
-        let time = self.mint.lead.told(version.time).to_bits().max(above);
+        let time = self
+            .allocator
+            .peer_time
+            .corrected(version.time)
+            .to_bits()
+            .max(above);
         Version {
             time: Hlc::from_bits(time),
             ..version
         }
     }
 
-    /// What this node is to a partition that is locked: it stands still while the lock is held.
-    pub(super) fn stint(&mut self, partition: PartitionId) -> Stint {
-        self.locked(partition).shared.stint
+    /// Returns the replica state of a locked partition, which cannot change while the lock is held.
+    pub(super) fn replica_state(&mut self, partition: PartitionId) -> Stint {
+        self.locked(partition).state.replica
     }
 
-    /// Something is stored here for `epoch`.
-    pub(super) fn expect(&mut self, partition: PartitionId, epoch: Epoch) {
-        let shared = &mut self.locked(partition).shared;
-        shared.expected = shared.expected.max(epoch);
+    /// Records that a coordinator treats this node as a replica in `epoch`.
+    pub(super) fn expect_epoch(&mut self, partition: PartitionId, epoch: Epoch) {
+        let state = &mut self.locked(partition).state;
+        state.expected_epoch = state.expected_epoch.max(epoch);
     }
 
-    /// Whether this node is no replica of a partition that is locked, and nobody knows better.
-    pub(super) fn is_over(&mut self, partition: PartitionId) -> bool {
-        let shared = &self.locked(partition).shared;
-        shared.stint.incarnation.is_none() && shared.expected <= shared.stint.epoch
+    /// Returns whether this node is not a replica of a locked partition, and has not received a
+    /// write for a later epoch in which it is one.
+    pub(super) fn is_removed(&mut self, partition: PartitionId) -> bool {
+        let state = &self.locked(partition).state;
+        state.replica.incarnation.is_none() && state.expected_epoch <= state.replica.epoch
     }
 
-    /// The partitions that are locked have other replicas from now on. Durable on return.
+    /// Records that the locked partitions have other replicas. Durable on return.
     ///
     /// # Errors
-    /// As a synced write; then they have none yet.
-    pub(super) fn share(&mut self, db: &Db) -> ringwood_lsm::Result<()> {
+    /// Fails if the synced write fails. The node then remains their sole replica.
+    pub(super) fn mark_shared(&mut self, db: &Db) -> ringwood_lsm::Result<()> {
         let mut batch = Batch::new().essential();
-        batch.put(self.mint.system.id(), SHARED, &[])?;
+        batch.put(self.allocator.system.id(), SHARED, &[])?;
         db.write(&batch, Durability::Synced)?;
         for locked in &mut self.locked {
-            locked.shared.stint.is_alone = false;
-            self.mint.elsewhere.set(locked.partition, true);
+            locked.state.replica.is_alone = false;
+            self.allocator.replicated.set(locked.partition, true);
         }
         Ok(())
     }
 
-    /// Whether this node is the only replica of all partitions that are locked.
+    /// Returns whether this node is the sole replica of all locked partitions.
     pub(super) fn is_alone(&self) -> bool {
         let mut locked = self.locked.iter();
-        locked.all(|locked| locked.shared.stint.is_alone)
+        locked.all(|locked| locked.state.replica.is_alone)
     }
 
-    /// What was seen by now of a partition that is locked: by arrival, or as the one who minted it. What lies
-    /// below the mark at a start was, for nobody else can name it.
-    pub(super) fn seen(&mut self, partition: PartitionId) -> &mut Seen {
-        let shared = &mut self.locked(partition).shared;
-        let last = shared.last;
-        shared.seen.settle(last);
-        &mut shared.seen
+    /// Returns the up-to-date seen-clock of a locked partition, covering received and locally
+    /// assigned dots. Local dots below the mark found at start-up count as seen, because no other
+    /// node can assign them.
+    pub(super) fn seen(&mut self, partition: PartitionId) -> &mut SeenClock {
+        let state = &mut self.locked(partition).state;
+        let last = state.last;
+        state.seen.refresh(last);
+        &mut state.seen
     }
 
-    /// Queues the write, together with the marks that its versions need.
-    /// The locks are held until this value goes.
+    /// Queues the write together with the marks that its versions need. The locks stay held until
+    /// the guard is dropped.
     pub(crate) fn submit(
         &mut self,
         db: &Db,
@@ -523,10 +561,10 @@ impl<'a> Minting<'a> {
         durability: Durability,
     ) -> ringwood_lsm::Result<Ticket> {
         let moves_dots = self.move_dot_marks(batch)?;
-        let mint = self.mint;
-        let moving_time = mint.move_time_mark(self.time_needed, batch)?;
-        let _raising = match self.ahead {
-            Some(time) => Some(mint.ahead.raise(time, &mint.system, batch)?),
+        let allocator = self.allocator;
+        let moving_time = allocator.move_time_mark(self.time_needed, batch)?;
+        let _raising = match self.future {
+            Some(time) => Some(allocator.future.raise(time, &allocator.system, batch)?),
             None => None,
         };
         // INVARIANT mint-1.
@@ -537,10 +575,13 @@ impl<'a> Minting<'a> {
         };
         let ticket = db.submit(batch, durability)?;
         for locked in &mut self.locked {
-            locked.shared.last = locked.last;
-            locked.shared.ceiling.raise(self.slots, self.time_needed);
+            locked.state.last = locked.last;
+            locked
+                .state
+                .max_timestamps
+                .raise(self.slots, self.time_needed);
             if let Some(mark) = locked.moved {
-                locked.shared.mark.queue(mark, &ticket);
+                locked.state.mark.queue(mark, &ticket);
             }
         }
         if let Some((mark, mut time)) = moving_time {
@@ -552,10 +593,10 @@ impl<'a> Minting<'a> {
     fn move_dot_marks(&mut self, batch: &mut Batch) -> ringwood_lsm::Result<bool> {
         let mut moved = false;
         for locked in &mut self.locked {
-            if locked.last > locked.shared.mark.settle() {
+            if locked.last > locked.state.mark.poll_durable() {
                 let mark = locked.last + COUNTERS_RESERVED;
-                let incarnation = locked.shared.seen.incarnation();
-                self.mint
+                let incarnation = locked.state.seen.incarnation();
+                self.allocator
                     .put_dots(batch, locked.partition, mark, incarnation)?;
                 locked.moved = Some(mark);
                 moved = true;
@@ -565,8 +606,11 @@ impl<'a> Minting<'a> {
     }
 }
 
-/// The versions of writes that were minted together, in their order: times and dots are in a row, so the last one
-/// names them all. Where there cannot be so many, as another node may say, the first are none: their counter is 0.
+/// Returns, in order, the versions of `count` writes that were versioned together.
+///
+/// Their timestamps and counters are consecutive, so the last version determines all of them. If a
+/// peer claims more versions than can exist, the first ones have the invalid counter 0.
+// rename: group_versions
 pub(crate) fn in_group(last: Version, count: usize) -> impl Iterator<Item = Version> {
     (0..count as u64).rev().map(move |before| Version {
         time: Hlc::from_bits(last.time.to_bits().saturating_sub(before)),
@@ -577,8 +621,11 @@ pub(crate) fn in_group(last: Version, count: usize) -> impl Iterator<Item = Vers
     })
 }
 
-/// Sets the mark of times back to `now`, where it is further ahead than it comes by itself: then a wrong
-/// clock moved it. Returns where it was. The one exception from `mint-3`; nobody mints meanwhile.
+/// Resets the time mark to `now` if it is further ahead than normal operation can explain, which
+/// means that a wrong clock raised it. Returns the old mark in that case.
+///
+/// This is the only exception to `mint-3`. No versions may be assigned concurrently.
+// rename: reset_time_mark
 pub(crate) fn take_time_back(
     db: &Db,
     system: &Keyspace,
@@ -591,11 +638,11 @@ pub(crate) fn take_time_back(
     if Duration::from_millis(mark.saturating_sub(now)) <= USUALLY_AHEAD {
         return Ok(None);
     }
-    // Also on a full disk: the engine's time was taken back by now.
+    // Must succeed on a full disk too, because the engine's clock has already been reset.
     let mut batch = Batch::new().essential();
     batch.put(system.id(), TIME, &now.to_le_bytes())?;
-    // INVARIANT ahead-1: what was minted meanwhile stays.
-    drop(Ahead::open(system)?.raise(Hlc::at(mark), system, &mut batch)?);
+    // INVARIANT ahead-1: the versions with future timestamps remain stored.
+    drop(FutureMark::open(system)?.raise(Hlc::at(mark), system, &mut batch)?);
     db.write(&batch, Durability::Synced)?;
     Ok(Some(mark))
 }
@@ -610,15 +657,15 @@ fn dots_key(partition: PartitionId) -> [u8; DOTS.len() + 2] {
 fn read_dots(
     key: &[u8],
     stored: &[u8],
-    first: Incarnation,
+    first_incarnation: Incarnation,
 ) -> Result<(u64, Incarnation), OpenError> {
     match stored.split_at_checked(8) {
-        Some((mark, [])) => Ok((read_mark(key, mark)?, first)),
+        Some((mark, [])) => Ok((read_mark(key, mark)?, first_incarnation)),
         Some((mark, incarnation)) => {
             let incarnation = Incarnation::new(read_mark(key, incarnation)?);
             Ok((read_mark(key, mark)?, incarnation))
         }
-        None => read_mark(key, stored).map(|mark| (mark, first)),
+        None => read_mark(key, stored).map(|mark| (mark, first_incarnation)),
     }
 }
 

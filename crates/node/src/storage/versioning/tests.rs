@@ -1,3 +1,5 @@
+//! Unit tests of version allocation and replica state.
+
 use ringwood_protocol::topology::GoneStage;
 
 use super::*;
@@ -11,7 +13,7 @@ fn open(directory: &tempfile::TempDir) -> Node {
 }
 
 #[test]
-fn what_is_settled_of_a_minter_that_is_gone_stays_seen_over_a_restart() {
+fn settled_incarnation_stays_seen_after_restart() {
     let directory = tempfile::tempdir().unwrap();
     let (node, incarnation) = (open(&directory), Incarnation::new(77));
     let with = vec![node.identity().incarnation];
@@ -24,27 +26,27 @@ fn what_is_settled_of_a_minter_that_is_gone_stays_seen_over_a_restart() {
     node.shared.store.retire(PARTITION, &[gone]).unwrap();
     node.close().unwrap();
     let node = open(&directory);
-    let mut minting = node.shared.store.mint.lock(&[PARTITION]);
-    assert_eq!(minting.seen(PARTITION).known().last(incarnation), 9);
+    let mut guard = node.shared.store.allocator.lock(&[PARTITION]);
+    assert_eq!(guard.seen(PARTITION).known().last(incarnation), 9);
 }
 
 #[test]
-fn a_sibling_is_later_than_one_of_a_clock_that_is_ahead() {
+fn new_sibling_is_later_than_a_future_sibling() {
     let directory = tempfile::tempdir().unwrap();
     let node = open(&directory);
-    let mut minting = node.shared.store.mint.lock(&[PARTITION]);
-    let mut latest = minting.version(PARTITION, node.now());
+    let mut guard = node.shared.store.allocator.lock(&[PARTITION]);
+    let mut latest = guard.version(PARTITION, node.now());
     latest.time = Hlc::at(node.now() + 3_600_000);
-    assert!(minting.sibling(PARTITION, Some(latest), node.now()).time > latest.time);
+    assert!(guard.sibling(PARTITION, Some(latest), node.now()).time > latest.time);
 }
 
 #[test]
-fn a_stint_is_over_once_the_epoch_is_known_for_which_something_was_stored() {
+fn replica_is_removed_only_after_applying_the_epoch_of_its_last_write() {
     let directory = tempfile::tempdir().unwrap();
     let node = open(&directory);
     let store = &node.shared.store;
-    let minting = || store.mint.lock(&[PARTITION]);
-    minting().expect(PARTITION, Epoch::new(5));
+    let guard = || store.allocator.lock(&[PARTITION]);
+    guard().expect_epoch(PARTITION, Epoch::new(5));
     for (epoch, is_over) in [(4, false), (5, true)] {
         let none = Stint {
             epoch: Epoch::new(epoch),
@@ -53,35 +55,35 @@ fn a_stint_is_over_once_the_epoch_is_known_for_which_something_was_stored() {
             is_alone: false,
         };
         store.enter(PARTITION, none).unwrap();
-        assert_eq!(minting().is_over(PARTITION), is_over);
+        assert_eq!(guard().is_removed(PARTITION), is_over);
     }
 }
 
 #[test]
-fn ahead_1_keys_are_looked_at_up_to_the_time_of_the_mark_and_no_longer() {
+fn ahead_1_writes_read_the_key_until_the_future_mark_has_passed() {
     let directory = tempfile::tempdir().unwrap();
     let node = open(&directory);
     let (store, then) = (&node.shared.store, node.now() + 3_600_000);
-    let mut minting = store.mint.lock(&[PARTITION]);
-    minting.hold(Hlc::at(then), node.now());
-    let ticket = minting.submit(store.db(), &mut Batch::new(), Durability::Synced);
+    let mut guard = store.allocator.lock(&[PARTITION]);
+    guard.observe_stored(Hlc::at(then), node.now());
+    let ticket = guard.submit(store.db(), &mut Batch::new(), Durability::Synced);
     store.db().finish(ticket.unwrap()).unwrap();
     for (time, looks) in [(then, true), (then + 1, false)] {
-        assert_eq!(minting.may_hold_later(time), looks);
+        assert_eq!(guard.may_have_future_versions(time), looks);
         assert_eq!(
-            minting.is_above_ceiling(PARTITION, b"key", Hlc::at(time)),
+            guard.is_above_max_timestamp(PARTITION, b"key", Hlc::at(time)),
             !looks
         );
     }
 }
 
 #[test]
-fn a_time_that_others_were_told_is_not_gone_behind_after_a_restart() {
+fn reported_time_does_not_decrease_after_restart() {
     let directory = tempfile::tempdir().unwrap();
     let node = open(&directory);
     let (store, then) = (&node.shared.store, node.now() + 30_000);
-    // As of a write that was not taken.
-    store.mint.lock(&[PARTITION]).version(PARTITION, then);
+    // Advance the hybrid clock as a write does that is never submitted.
+    store.allocator.lock(&[PARTITION]).version(PARTITION, then);
     let (told, ticket) = store.say(PARTITION).unwrap();
     store.db().finish(ticket).unwrap();
     node.close().unwrap();

@@ -1,12 +1,12 @@
-//! Scans kept warm between two pages.
+//! A cache of open scans between two pages ("warm" scans).
 //!
-//! A page is right without them: a cursor says where to go on. They only save seeking every
-//! partition again, where nothing was written in between. (A client that pages on at once could be
-//! shown the state of its first page. But only while the scan is warm: what it may rely on would
-//! depend on how busy the node is.)
+//! The cache is only an optimization, because a cursor alone identifies the next page. It saves one
+//! seek per partition. A cached scan is reused only if nothing was written in between. Serving
+//! later pages from the first page's snapshot would be possible, but then the guarantee to clients
+//! would depend on whether the scan stayed cached, and thus on the node's load.
 //!
-//! A warm scan holds memory, and a snapshot that keeps deleted data from being freed; so they are
-//! few, small, and let go when no page was asked for a while, or when they have lived long.
+//! A cached scan holds memory, and its snapshot prevents deleted data from being freed. The cache
+//! is therefore limited in size, and evicts scans that are idle or old.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -19,10 +19,11 @@ use crate::cursor::Position;
 
 use super::merge::{Merge, Shown};
 
-/// A scan that is paged on steadily lives this many times as long as one that is not.
-const LIFETIMES: u64 = 6;
+/// The maximum age of a scan that is in steady use, as a multiple of the idle timeout.
+const MAX_AGE_FACTOR: u64 = 6;
 
-/// The table of warm scans.
+/// The open scans that wait for their next page.
+// rename: ScanCache
 pub(crate) struct Parked {
     table: Mutex<Table>,
     len_max: usize,
@@ -33,19 +34,19 @@ pub(crate) struct Parked {
 struct Table {
     scans: HashMap<u64, Slot>,
     len: usize,
-    last_name: u64,
+    last_id: u64,
 }
 
 struct Slot {
     merge: Merge,
     len: usize,
-    /// Where it stands.
+    /// The position of the scan.
     at: Position,
-    parked: UnixMillis,
+    cached_at: UnixMillis,
 }
 
 impl Parked {
-    /// Holds up to `len_max` bytes, each scan for up to `time` between two pages.
+    /// Creates a cache of up to `len_max` bytes with the idle timeout `time`.
     pub(crate) fn new(len_max: usize, time: Duration) -> Self {
         Self {
             table: Mutex::default(),
@@ -54,22 +55,23 @@ impl Parked {
         }
     }
 
-    /// Keeps a scan that stands at `at`; gives the name to find it by.
+    /// Caches a scan that has reached `at`. Returns the position with the scan's new cache id.
+    // rename: insert
     pub(crate) fn park(&self, merge: Merge, mut at: Position, now: UnixMillis) -> Position {
         let len = merge.memory_used();
         let mut table = self.lock();
-        table.last_name += 1;
-        at.warm = table.last_name;
+        table.last_id += 1;
+        at.warm = table.last_id;
         if len > self.len_max {
             return at;
         }
-        let removed = table.make_room(self.len_max - len);
+        let removed = table.evict_to(self.len_max - len);
         table.len += len;
         let slot = Slot {
             merge,
             len,
             at: at.clone(),
-            parked: now,
+            cached_at: now,
         };
         table.scans.insert(at.warm, slot);
         drop(table);
@@ -77,26 +79,26 @@ impl Parked {
         at
     }
 
-    /// The scan that stands at `at`, if it is still warm.
+    /// Removes and returns the scan at position `at`, if it is still cached.
     pub(crate) fn take(&self, at: &Position, shown: Shown, now: UnixMillis) -> Option<Merge> {
         let slot = self.lock().remove(at.warm)?;
-        // Names begin anew with every run, so a cursor may name a scan it does not come from.
+        // Ids restart with the process, so a cursor's id may belong to an unrelated scan.
         let same = slot.at == *at && slot.merge.shown() == shown;
-        (same && !self.is_over(&slot, now)).then_some(slot.merge)
+        (same && !self.is_expired(&slot, now)).then_some(slot.merge)
     }
 
-    /// Lets go of scans whose time is over.
+    /// Evicts idle and old scans.
     pub(crate) fn sweep(&self, now: UnixMillis) {
         let mut table = self.lock();
-        let over: Vec<u64> = table
+        let expired: Vec<u64> = table
             .scans
             .iter()
-            .filter(|(_, slot)| self.is_over(slot, now))
-            .map(|(name, _)| *name)
+            .filter(|(_, slot)| self.is_expired(slot, now))
+            .map(|(id, _)| *id)
             .collect();
-        let removed: Vec<_> = over.into_iter().map(|name| table.remove(name)).collect();
+        let removed: Vec<_> = expired.into_iter().map(|id| table.remove(id)).collect();
         drop(table);
-        drop(removed); // snapshots are given up outside of the lock
+        drop(removed); // release the snapshots outside the lock
     }
 
     pub(crate) fn clear(&self) {
@@ -104,15 +106,16 @@ impl Parked {
         drop(removed);
     }
 
-    /// Number of scans, and bytes they hold.
+    /// Returns the number of cached scans and their size in bytes.
     pub(crate) fn usage(&self) -> (u64, u64) {
         let table = self.lock();
         (table.scans.len() as u64, table.len as u64)
     }
 
-    fn is_over(&self, slot: &Slot, now: UnixMillis) -> bool {
-        now.saturating_sub(slot.parked) > self.time
-            || now.saturating_sub(slot.merge.born()) > self.time.saturating_mul(LIFETIMES)
+    fn is_expired(&self, slot: &Slot, now: UnixMillis) -> bool {
+        now.saturating_sub(slot.cached_at) > self.time
+            || now.saturating_sub(slot.merge.started_at())
+                > self.time.saturating_mul(MAX_AGE_FACTOR)
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
@@ -121,14 +124,14 @@ impl Parked {
 }
 
 impl Table {
-    fn remove(&mut self, name: u64) -> Option<Slot> {
-        let slot = self.scans.remove(&name)?;
+    fn remove(&mut self, id: u64) -> Option<Slot> {
+        let slot = self.scans.remove(&id)?;
         self.len -= slot.len;
         Some(slot)
     }
 
-    /// Takes out the scans parked first until no more than `len_max` bytes are held.
-    fn make_room(&mut self, len_max: usize) -> Vec<Slot> {
+    /// Evicts the least recently cached scans until at most `len_max` bytes remain.
+    fn evict_to(&mut self, len_max: usize) -> Vec<Slot> {
         let mut removed = Vec::new();
         while self.len > len_max {
             let oldest = *self.scans.keys().min().expect("bytes are held by scans");
@@ -141,7 +144,7 @@ impl Table {
 impl fmt::Debug for Parked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (scans, len) = self.usage();
-        f.debug_struct("Parked")
+        f.debug_struct("ScanCache")
             .field("scans", &scans)
             .field("len", &len)
             .finish_non_exhaustive()
