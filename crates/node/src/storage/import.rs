@@ -19,8 +19,8 @@ use ringwood_lsm::{Batch, Durability, ReadOptions, ReadTier, Ticket};
 use ringwood_protocol::causality::{Received, Session};
 use ringwood_types::{Dot, Epoch, Version};
 
-use super::lww::{Arrival, NotTaken};
 use super::partition_store::PartitionStore;
+use super::replica_write::{Arrival, NotTaken};
 use super::seen_clock::SeenClock;
 use super::stored_key::StoredKey;
 use super::stream_session::Run;

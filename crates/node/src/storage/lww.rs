@@ -5,140 +5,19 @@
 //! coordinator needs this to preserve real-time order (`models/CAUSALITY.md`, rules 1, 4, 15 and
 //! 17). Quorums and the choice of replicas are in `eventual`.
 
-use std::cmp::Ordering;
-
-use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Durability, Found, ReadOptions, ReadTier, Ticket};
 use ringwood_protocol::causality::{Answer, Way};
-use ringwood_types::{
-    Epoch, Hlc, NamespaceId, Object, PartitionId, RecordError, RecordHead, SkewTooLarge, Version,
-};
+use ringwood_types::{Epoch, Hlc, NamespaceId, PartitionId, RecordHead, Version};
 
 use super::partition_store::{Change, DeleteMode, PartitionStore, Write};
+use super::replica_write::{Arrival, Arrived, NotTaken, check_epoch, is_near};
 use super::stored_key::StoredKey;
 use super::versioning::{PartitionGuard, in_group};
 use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
-
-/// A version of a key received from another replica, in its stored encoding.
-#[derive(Clone, Copy, Debug)]
-// rename: ReplicatedVersion
-pub(crate) struct Arrival<'a> {
-    pub(super) partition: PartitionId,
-    pub(super) key: &'a [u8],
-    pub(super) record: &'a [u8],
-    pub(super) version: Version,
-    pub(super) deadline: Option<UnixMillis>,
-}
-
-impl<'a> Arrival<'a> {
-    /// Parses the version from an encoded record.
-    ///
-    /// # Errors
-    /// [`RecordError`] if `record` is malformed.
-    pub(crate) fn new(
-        partition: PartitionId,
-        key: &'a [u8],
-        record: &'a [u8],
-        deadline: Option<UnixMillis>,
-    ) -> Result<Self, RecordError> {
-        Ok(Self {
-            partition,
-            key,
-            record,
-            version: match Object::is_stored(record) {
-                true => decode(record)?.latest().ok_or(RecordError::Object)?.version,
-                false => RecordHead::decode(record)?.version,
-            },
-            deadline,
-        })
-    }
-
-    /// Decodes all siblings of a multi-value record.
-    pub(super) fn object(&self, partition: PartitionId) -> Result<Object, NodeError> {
-        decode(self.record).map_err(|cause| NodeError::DamagedRecord { partition, cause })
-    }
-}
-
-fn decode(record: &[u8]) -> Result<Object, RecordError> {
-    Object::decode(&Bytes::copy_from_slice(record), None)
-}
-
-/// Returns whether `time`, which is too far ahead of the clock, is within the skew limit of the
-/// key's stored timestamp `held`.
-fn is_near(time: Hlc, held: Hlc, skew: SkewTooLarge) -> bool {
-    time.millis().saturating_sub(held.millis()) <= skew.limit_ms
-}
-
-/// Checks that a request to assign a version has the partition's current epoch (`serve-1`).
-pub(super) fn check_epoch(epoch: Epoch, current: Epoch) -> Result<(), NotTaken> {
-    match epoch.cmp(&current) {
-        Ordering::Less if is_planted(Plant::FenceIgnored) => Ok(()),
-        Ordering::Less => Err(NotTaken::Fenced(current)),
-        Ordering::Equal => Ok(()),
-        Ordering::Greater => Err(NotTaken::Ahead),
-    }
-}
-
-/// The result of storing a replicated version.
-#[derive(Debug)]
-// rename: StoreOutcome
-pub(crate) enum Arrived {
-    /// The write is queued. The answer is valid once the ticket completes.
-    Stored(Ticket, Answer),
-    /// The result depends on an in-flight write. Retry when its ticket completes, with any outcome.
-    // rename: RetryAfter
-    Behind(Ticket),
-}
-
-/// The reason why a replica did not assign or store a version. Nothing was changed.
-#[derive(Debug)]
-// rename: Rejection
-pub(crate) enum NotTaken {
-    /// The version would be later than the request's time limit. Holds the replica's time.
-    AboveLimit(Hlc),
-    /// The key has a version with this timestamp, which is beyond both the limit and the local
-    /// clock.
-    KeyAhead(Hlc),
-    /// The timestamp is too far ahead of the local clock.
-    Skew(SkewTooLarge),
-    /// The request's epoch is older than the partition's. Holds the partition's epoch.
-    Fenced(Epoch),
-    /// The request's epoch has not been applied on this node yet.
-    // rename: UnknownEpoch
-    Ahead,
-    /// This node's role in the partition does not allow the request.
-    // rename: WrongRole
-    NoPart,
-    /// The request was meant for another incarnation of this node, or its session has been
-    /// superseded.
-    // rename: Stale
-    Void,
-    /// The source has purged versions that this replica has not seen, so a full comparison is
-    /// needed.
-    Purged,
-    /// The request is malformed.
-    Malformed,
-    /// The version is accepted only through anti-entropy, if at all. Either its incarnation is
-    /// closed (rule 14), or it was purged before this replica joined (`Clocks::begin`).
-    Closed,
-    /// The key has too many siblings, its siblings are too large, or the context has too many
-    /// entries.
-    TooManyVersions,
-    /// This replica's share of the counter would overflow 64 bits.
-    Overflow,
-    /// A read or write failed.
-    Node(NodeError),
-}
-
-impl<E: Into<NodeError>> From<E> for NotTaken {
-    fn from(error: E) -> Self {
-        Self::Node(error.into())
-    }
-}
 
 impl PartitionStore {
     /// Assigns versions to one or more writes to one partition, and queues them in one log record.
@@ -240,24 +119,6 @@ impl PartitionStore {
         }
     }
 
-    /// Returns the latest timestamp of a key, including in-flight writes. The partition must be
-    /// locked.
-    fn latest_timestamp(
-        &self,
-        guard: &mut PartitionGuard<'_>,
-        namespace: &Namespace,
-        (partition, key): (PartitionId, &[u8]),
-        tier: ReadTier,
-    ) -> Result<Hlc, NodeError> {
-        let key = StoredKey::new(namespace.id(), partition, key);
-        // ORDER: check in-flight writes first. A write that has left that list is visible in the
-        // engine.
-        let in_flight = guard.seen(partition).latest(key.as_ref());
-        let stored = self.object(&key, partition, tier)?;
-        let latest = in_flight.max(stored.latest().map(|one| one.version));
-        Ok(latest.map_or(Hlc::ZERO, |version| version.time))
-    }
-
     /// Stores one or more versions that another replica assigned together, in one log record.
     ///
     /// Skips versions that are already stored or superseded. Returns one answer for the whole
@@ -350,40 +211,6 @@ impl PartitionStore {
             seen.track(key.as_ref(), arrival.version, true, &ticket);
         }
         Ok(Arrived::Stored(ticket, answer))
-    }
-
-    /// Locks the partition of a replicated version, after checking its epoch and timestamp.
-    pub(super) fn lock_for_store(
-        &self,
-        namespace: &Namespace,
-        arrival: &Arrival<'_>,
-        epoch: Epoch,
-        now: UnixMillis,
-        tier: ReadTier,
-    ) -> Result<PartitionGuard<'_>, NotTaken> {
-        let partition = arrival.partition;
-        let mut guard = self.allocator.lock(&[partition]);
-        // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
-        let current = guard.replica_state(partition).epoch;
-        if epoch < current && !is_planted(Plant::FenceIgnored) {
-            return Err(NotTaken::Fenced(current));
-        }
-        guard.expect_epoch(partition, epoch);
-        namespace.check_alive()?;
-        let time = arrival.version.time;
-        if let Err(skew) = guard.observe(time, now) {
-            // INVARIANT ahead-2.
-            let held =
-                self.latest_timestamp(&mut guard, namespace, (partition, arrival.key), tier)?;
-            // Accept a dot that was seen before: read repair may resend a version that was purged
-            // here.
-            let seen = guard.seen(partition).known().clocks().seen();
-            if !is_near(time, held, skew) && !seen.covers(arrival.version.dot) {
-                return Err(NotTaken::Skew(skew));
-            }
-            guard.observe_stored(time, now);
-        }
-        Ok(guard)
     }
 
     /// Returns the stored version of a key, even if it is a tombstone or has expired.

@@ -7,7 +7,7 @@
 //!   pending. Then no other node can hold an older version.
 
 use std::ops::{Bound, Range};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use ringwood_env::{Counter, UnixMillis};
@@ -24,9 +24,6 @@ use super::clock_skew::PeerTime;
 use super::entry::Entry;
 use super::stored_key::{StoredKey, namespace_range};
 use super::versioning::{Mint, Stint};
-
-const IDLE_FLUSH_MIN_BYTES: usize = 4 << 20;
-const SPACE_FLUSH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// System key of the last topology epoch that this node applied (u64, little-endian).
 const APPLIED_EPOCH: &[u8] = b"entered";
@@ -95,7 +92,7 @@ pub(crate) struct PartitionStore {
     /// Allows one clock reconciliation at a time, because each one scans a whole partition.
     pub(super) reconciling: Mutex<()>,
     /// Monotonic time of the last flush that was started to reclaim space.
-    last_space_flush: Mutex<Option<Duration>>,
+    pub(super) last_space_flush: Mutex<Option<Duration>>,
 }
 
 impl PartitionStore {
@@ -330,74 +327,6 @@ impl PartitionStore {
             }
             error
         })
-    }
-
-    /// Flushes the memtables of an idle node, unless they are small.
-    // rename: flush_idle
-    pub(crate) fn write_out(&self) {
-        let keyspaces = self.db.statistics().keyspaces;
-        let held: usize = keyspaces.iter().map(|one| one.memtable_bytes).sum();
-        if held < IDLE_FLUSH_MIN_BYTES {
-            return;
-        }
-        match self.db.flush() {
-            Ok(()) => tracing::debug!(bytes = held, "flushed the memtables of an idle node"),
-            Err(error) => tracing::warn!(%error, "cannot flush the memtables"),
-        }
-    }
-
-    /// Updates the size estimates of `namespaces` from the engine's SSTables.
-    pub(crate) fn measure(&self, namespaces: &[Arc<Namespace>]) {
-        // ORDER: read the flush count first, so that the next call notices a concurrent flush.
-        let flushes = self.db.statistics().flushes;
-        for namespace in namespaces {
-            let Range { start, end } = namespace_range(namespace.id());
-            match self.data.approximate_len(&start, &end) {
-                Ok(bytes) => namespace.bytes.measure(bytes, flushes),
-                Err(error) => {
-                    let name = namespace.name();
-                    tracing::warn!(namespace = name, %error, "cannot estimate the size of the namespace");
-                }
-            }
-        }
-    }
-
-    /// Flushes the memtables if that can reclaim space: a namespace has reached its quota, or a
-    /// namespace or partition was dropped. `now` is monotonic time.
-    // rename: flush_to_reclaim_space
-    pub(crate) fn write_out_for_room(&self, namespaces: &[Arc<Namespace>], now: Duration) {
-        // The estimate counts every unflushed put. Deletes reduce it only after a flush.
-        let is_over_quota = |one: &Arc<Namespace>| {
-            let limit = one.policy().bytes_max;
-            limit.is_some_and(|limit| one.bytes.is_guessed() && one.bytes.bytes() >= limit)
-        };
-        let last_space_flush = self.last_space_flush.lock();
-        let mut last_space_flush = last_space_flush.unwrap_or_else(PoisonError::into_inner);
-        let is_due = last_space_flush.is_none_or(|last| now >= last + SPACE_FLUSH_INTERVAL);
-        if is_due
-            && (namespaces.iter().any(is_over_quota) || self.data.has_unflushed_range_deletes())
-        {
-            *last_space_flush = Some(now);
-            if let Err(error) = self.db.flush() {
-                tracing::warn!(%error, "cannot flush the memtables");
-            }
-        }
-    }
-
-    /// Compacts the key range of a namespace, which rewrites all of its data. Returns `true` on
-    /// success.
-    pub(crate) fn compact(&self, namespace: &Namespace) -> bool {
-        let Range { start, end } = namespace_range(namespace.id());
-        let name = namespace.name();
-        let merged = self.data.compact_range(&start, &end);
-        match &merged {
-            Ok(()) => tracing::info!(
-                namespace = name,
-                "compacted a namespace that had reached its storage quota"
-            ),
-            Err(error) => tracing::warn!(namespace = name, %error, "cannot compact the namespace"),
-        }
-        merged.is_ok()
     }
 
     /// Returns an iterator over the stored keys of a namespace.

@@ -19,9 +19,9 @@ use ringwood_types::{
 };
 
 use super::increment_ids::{RETENTION_MS, increment_id_key};
-use super::lww::{Arrival, Arrived, NotTaken, check_epoch};
 use super::partition_store::PartitionStore;
 use super::purge::Stable;
+use super::replica_write::{Arrival, Arrived, NotTaken, check_epoch};
 use super::seen_clock::SeenClock;
 use super::stored_key::StoredKey;
 use crate::coverage::sometimes;

@@ -25,8 +25,8 @@ use ringwood_protocol::topology::Witness;
 use ringwood_types::{Clock, Incarnation, NamespaceId, PartitionId};
 use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 
-use super::lww::NotTaken;
 use super::partition_store::PartitionStore;
+use super::replica_write::NotTaken;
 use super::versioning::Stint;
 use crate::error::NodeError;
 

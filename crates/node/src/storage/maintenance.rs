@@ -1,0 +1,88 @@
+//! Background flushes, size measurements and compactions that the node requests from the engine.
+//!
+//! Storage quotas are based on the size of a namespace's SSTables, and deleted data counts until it
+//! has been flushed and compacted. These methods measure that size and reclaim the space, so that a
+//! full namespace accepts writes again after deletes. They also free the memtables of an idle node.
+
+use std::ops::Range;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use super::partition_store::PartitionStore;
+use super::stored_key::namespace_range;
+use crate::namespace::Namespace;
+
+/// An idle node does not flush less than this many bytes, to avoid creating many small SSTables.
+const IDLE_FLUSH_MIN_BYTES: usize = 4 << 20;
+/// Minimum time between two flushes to reclaim space, since deletes may arrive continuously.
+const SPACE_FLUSH_INTERVAL: Duration = Duration::from_secs(10);
+
+impl PartitionStore {
+    /// Flushes the memtables of an idle node, unless they are small.
+    // rename: flush_idle
+    pub(crate) fn write_out(&self) {
+        let keyspaces = self.db.statistics().keyspaces;
+        let held: usize = keyspaces.iter().map(|one| one.memtable_bytes).sum();
+        if held < IDLE_FLUSH_MIN_BYTES {
+            return;
+        }
+        match self.db.flush() {
+            Ok(()) => tracing::debug!(bytes = held, "flushed the memtables of an idle node"),
+            Err(error) => tracing::warn!(%error, "cannot flush the memtables"),
+        }
+    }
+
+    /// Updates the size estimates of `namespaces` from the engine's SSTables.
+    pub(crate) fn measure(&self, namespaces: &[Arc<Namespace>]) {
+        // ORDER: read the flush count first, so that the next call notices a concurrent flush.
+        let flushes = self.db.statistics().flushes;
+        for namespace in namespaces {
+            let Range { start, end } = namespace_range(namespace.id());
+            match self.data.approximate_len(&start, &end) {
+                Ok(bytes) => namespace.bytes.measure(bytes, flushes),
+                Err(error) => {
+                    let name = namespace.name();
+                    tracing::warn!(namespace = name, %error, "cannot estimate the size of the namespace");
+                }
+            }
+        }
+    }
+
+    /// Flushes the memtables if that can reclaim space: a namespace has reached its quota, or a
+    /// namespace or partition was dropped. `now` is monotonic time.
+    // rename: flush_to_reclaim_space
+    pub(crate) fn write_out_for_room(&self, namespaces: &[Arc<Namespace>], now: Duration) {
+        // The estimate counts every unflushed put. Deletes reduce it only after a flush.
+        let is_over_quota = |one: &Arc<Namespace>| {
+            let limit = one.policy().bytes_max;
+            limit.is_some_and(|limit| one.bytes.is_guessed() && one.bytes.bytes() >= limit)
+        };
+        let last_space_flush = self.last_space_flush.lock();
+        let mut last_space_flush = last_space_flush.unwrap_or_else(PoisonError::into_inner);
+        let is_due = last_space_flush.is_none_or(|last| now >= last + SPACE_FLUSH_INTERVAL);
+        if is_due
+            && (namespaces.iter().any(is_over_quota) || self.data.has_unflushed_range_deletes())
+        {
+            *last_space_flush = Some(now);
+            if let Err(error) = self.db.flush() {
+                tracing::warn!(%error, "cannot flush the memtables");
+            }
+        }
+    }
+
+    /// Compacts the key range of a namespace, which rewrites all of its data. Returns `true` on
+    /// success.
+    pub(crate) fn compact(&self, namespace: &Namespace) -> bool {
+        let Range { start, end } = namespace_range(namespace.id());
+        let name = namespace.name();
+        let merged = self.data.compact_range(&start, &end);
+        match &merged {
+            Ok(()) => tracing::info!(
+                namespace = name,
+                "compacted a namespace that had reached its storage quota"
+            ),
+            Err(error) => tracing::warn!(namespace = name, %error, "cannot compact the namespace"),
+        }
+        merged.is_ok()
+    }
+}
