@@ -5,36 +5,28 @@
 //! clock directly instead of `ringwood-env`.
 #![allow(clippy::disallowed_methods)]
 
-mod attack_test;
 mod binary;
-mod browser_test;
 mod cargo;
 mod consensus;
 mod count;
 mod draw;
 mod engine;
-mod full_disk_test;
-mod heal_test;
 mod http;
-mod idle_test;
-mod kill_test;
 mod lint_new;
 mod load;
 mod mutants;
 mod package;
 mod process;
 mod release;
-mod ring_test;
 mod scale;
 mod screens;
 mod server;
 mod sim;
-mod start_test;
 mod suite;
 mod surface;
+mod system;
 mod terminal;
 mod tidy;
-mod tree_test;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -80,27 +72,27 @@ enum Chore {
     /// Simulate whole clusters from seeds.
     Sim(sim::Arguments),
     /// Import a real directory tree while the server is killed repeatedly.
-    KillTest(kill_test::Arguments),
+    KillTest(system::kill_test::Arguments),
     /// Kill, pause, partition and wipe the nodes of a real cluster while clients check every response.
-    RingTest(ring_test::Arguments),
+    RingTest(system::ring_test::Arguments),
     /// Upgrade a cluster of the latest release to this build, one node at a time, under load.
-    UpgradeTest(ring_test::upgrade::Arguments),
+    UpgradeTest(system::ring_test::upgrade::Arguments),
     /// Import a real directory tree into a cluster while nodes fail, join and are replaced.
-    TreeTest(tree_test::Arguments),
+    TreeTest(system::tree_test::Arguments),
     /// Time a cluster's recovery from an outage, a lost disk, a new node and a dead node.
-    HealTest(heal_test::Arguments),
+    HealTest(system::heal_test::Arguments),
     /// Measure memory and latency while clients send or read very slowly.
-    AttackTest(attack_test::Arguments),
+    AttackTest(system::attack_test::Arguments),
     /// Check the defence against DNS rebinding with a real browser.
-    BrowserTest(browser_test::Arguments),
+    BrowserTest(system::browser_test::Arguments),
     /// Fill small file systems and empty them with deletes, repeatedly.
-    FullDiskTest(full_disk_test::Arguments),
+    FullDiskTest(system::full_disk_test::Arguments),
     /// Kill a server with gigabytes of data during writes, and time its restarts.
-    StartTest(start_test::Arguments),
+    StartTest(system::start_test::Arguments),
     /// Count the instructions, allocations and clock reads per request, and compare with the record.
     Count(count::Arguments),
     /// Measure the CPU and memory of an idle server, also with thousands of open connections.
-    IdleTest(idle_test::Arguments),
+    IdleTest(system::idle_test::Arguments),
     /// Run commands on terminals of 80 and 120 columns, and save the screens in docs/screens.
     Screens(screens::Arguments),
 }
@@ -123,7 +115,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::Surface(arguments) => surface::run(&root(), &arguments),
         Chore::Semver => release::check_semver(&root()),
         Chore::Package(arguments) => package::run(&root(), &arguments),
-        Chore::UpgradeTest(arguments) => ring_test::upgrade::run(&root(), &arguments),
+        Chore::UpgradeTest(arguments) => system::ring_test::upgrade::run(&root(), &arguments),
         Chore::Crash(arguments) => engine::crash(&root(), &arguments),
         Chore::Flip(arguments) => engine::flip(&root(), &arguments),
         Chore::Power(arguments) => engine::power(&root(), &arguments),
@@ -132,16 +124,16 @@ fn run(chore: Chore) -> Result<()> {
         Chore::Consensus(arguments) => consensus::run(&root(), &arguments),
         Chore::Sim(arguments) => sim::run(&root(), &arguments),
         Chore::Scale(arguments) => scale::run(&root(), &arguments),
-        Chore::KillTest(arguments) => kill_test::run(&root(), &arguments),
-        Chore::RingTest(arguments) => ring_test::run(&root(), &arguments),
-        Chore::TreeTest(arguments) => tree_test::run(&root(), &arguments),
-        Chore::HealTest(arguments) => heal_test::run(&root(), &arguments),
-        Chore::AttackTest(arguments) => attack_test::run(&root(), &arguments),
-        Chore::BrowserTest(arguments) => browser_test::run(&root(), &arguments),
-        Chore::FullDiskTest(arguments) => full_disk_test::run(&root(), &arguments),
-        Chore::StartTest(arguments) => start_test::run(&root(), &arguments),
+        Chore::KillTest(arguments) => system::kill_test::run(&root(), &arguments),
+        Chore::RingTest(arguments) => system::ring_test::run(&root(), &arguments),
+        Chore::TreeTest(arguments) => system::tree_test::run(&root(), &arguments),
+        Chore::HealTest(arguments) => system::heal_test::run(&root(), &arguments),
+        Chore::AttackTest(arguments) => system::attack_test::run(&root(), &arguments),
+        Chore::BrowserTest(arguments) => system::browser_test::run(&root(), &arguments),
+        Chore::FullDiskTest(arguments) => system::full_disk_test::run(&root(), &arguments),
+        Chore::StartTest(arguments) => system::start_test::run(&root(), &arguments),
         Chore::Count(arguments) => count::run(&root(), &arguments),
-        Chore::IdleTest(arguments) => idle_test::run(&root(), &arguments),
+        Chore::IdleTest(arguments) => system::idle_test::run(&root(), &arguments),
         Chore::Screens(arguments) => screens::run(&root(), &arguments),
     }
 }

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::http::{self, ask};
-use crate::ring_test::Nodes;
+use crate::system::ring_test::Nodes;
 use crate::{binary, load};
 
 const PATIENCE: Duration = Duration::from_secs(3600);

@@ -9,8 +9,8 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use crate::binary;
-use crate::kill_test::{Files, Importing, POLL, Reader, Watch};
-use crate::ring_test::Nodes;
+use crate::system::kill_test::{Files, Importing, POLL, Reader, Watch};
+use crate::system::ring_test::Nodes;
 
 /// What happens once so many percent of the files are acknowledged.
 const EVENTS: [(usize, &[&str]); 4] = [

@@ -1,0 +1,11 @@
+//! Long tests that run the real binary as one or more processes, under faults and load.
+
+pub(crate) mod attack_test;
+pub(crate) mod browser_test;
+pub(crate) mod full_disk_test;
+pub(crate) mod heal_test;
+pub(crate) mod idle_test;
+pub(crate) mod kill_test;
+pub(crate) mod ring_test;
+pub(crate) mod start_test;
+pub(crate) mod tree_test;
