@@ -27,11 +27,11 @@ use self::directory::Directory;
 use self::shard::{CHARGE_MAX, DEPTH_MAX, Entry, Shard, Sweep};
 pub(crate) use self::statistics::Statistics;
 use self::statistics::{Counters, Event};
-use crate::budget::{Elastic, allocated_len};
 use crate::files::FileNumber;
-use crate::heap::GiveBack;
-use crate::sync::Mutex;
-use crate::sync::atomic::{AtomicUsize, Ordering};
+use crate::memory::budget::{Elastic, allocated_len};
+use crate::memory::heap::GiveBack;
+use crate::util::sync::Mutex;
+use crate::util::sync::atomic::{AtomicUsize, Ordering};
 
 /// Names a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

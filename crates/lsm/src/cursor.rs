@@ -2,7 +2,7 @@
 
 use crate::error::Result;
 use crate::key::{InternalKey, SeqNo};
-use crate::slice::Slice;
+use crate::memory::slice::Slice;
 
 /// Whether a read may wait for the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

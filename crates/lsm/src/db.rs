@@ -10,27 +10,27 @@ use std::time::Duration;
 
 use ringwood_env::{Clock, DiskLock, UnixMillis};
 
+use crate::admin::checkpoint;
+use crate::admin::verify::VerifyReport;
+use crate::background::pool::Pool;
 use crate::batch::{Batch, KeyspaceId};
-use crate::checkpoint;
 use crate::cursor::ReadTier;
 use crate::error::{Error, Result};
 use crate::feed::{ChangeFeed, FeedPosition};
 use crate::iter::Iter;
-use crate::jobs::Job;
 use crate::key::SeqNo;
-use crate::key_locks::KeyLocks;
-use crate::keyspaces::OpenKeyspace;
-use crate::locks::lock;
+use crate::memory::slice::Slice;
 use crate::options::{Durability, KeyspaceOptions, Options};
-use crate::pool::Pool;
 use crate::read::{Found, ReadOptions};
 use crate::recovery::{self, OpenReport, TimeSource};
-use crate::slice::Slice;
 use crate::snapshot::Snapshot;
 use crate::statistics::{CheckpointProgress, Statistics};
 use crate::store::Store;
-use crate::ticket::Ticket;
-use crate::verify::VerifyReport;
+use crate::store::jobs::Job;
+use crate::store::keyspaces::OpenKeyspace;
+use crate::util::locks::lock;
+use crate::write::key_locks::KeyLocks;
+use crate::write::ticket::Ticket;
 
 /// An open store. Cheap to clone; it closes when the last clone and the last [`Keyspace`] are gone.
 ///

@@ -14,7 +14,7 @@
 
 use std::cmp::Ordering;
 
-use crate::bytes::compare;
+use crate::util::bytes::compare;
 
 /// Longest key in bytes: 64 KiB, and room for what a user of the engine puts before its own keys.
 pub const MAX_KEY_LEN: usize = (64 << 10) + 64;

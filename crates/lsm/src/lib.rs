@@ -11,90 +11,67 @@
 //! somebody takes and runs, be it the small pool of `Db::open` or a simulator.
 #![allow(rustdoc::private_intra_doc_links)]
 
-mod batch;
-mod bytes;
-mod cursor;
-mod error;
-mod key;
-mod options;
-mod slice;
-
+mod admin;
 mod background;
-mod beside;
-mod budget;
+mod batch;
 mod cache;
-mod checkpoint;
-mod clock;
-mod commit;
 mod compaction;
+mod cursor;
 mod db;
-mod expiry;
+mod error;
 mod feed;
 mod files;
-mod flush;
 #[cfg(fuzzing)]
 #[doc(hidden)]
 pub mod fuzz;
-mod heap;
-mod install;
+mod injected_bugs;
 mod iter;
-mod jobs;
-mod key_locks;
-mod keyspaces;
-mod locks;
+mod key;
 mod manifest;
+mod memory;
 mod memtable;
-#[cfg(feature = "plant")]
-pub mod plant;
-#[cfg(not(feature = "plant"))]
-mod plant;
-mod pool;
-mod prefetch;
-mod pressure;
+mod options;
 mod range_tombstone;
-mod rate;
 mod read;
 mod recovery;
-mod repair;
-mod reserve;
-mod reset_clock;
-mod schedule;
 mod snapshot;
 mod space;
 mod sstable;
 mod statistics;
 mod store;
-mod survey;
-mod sync;
 mod tables;
-mod ticket;
-mod values;
-mod varint;
-mod verify;
-mod view;
+mod time;
+mod util;
 mod wal;
+mod write;
 
+pub use admin::repair::{KeyRange, Loss, RepairReport, repair};
+pub use admin::reset_clock::{ClockReset, USUALLY_AHEAD, reset_clock};
+pub use admin::verify::{VerifyReport, verify};
 pub use batch::{Batch, KeyspaceId};
 pub use cursor::ReadTier;
 pub use db::{Db, Keyspace, Update};
 pub use error::{Corruption, CorruptionKind, Error, Result, TargetProblem};
 pub use feed::{Change, ChangeFeed, FeedPosition, Operation};
 pub use files::is_store_file;
-pub use heap::give_back_memory;
 pub use iter::{Entries, Iter};
-pub use jobs::Job;
 pub use key::{MAX_KEY_LEN, MAX_VALUE_LEN, SeqNo};
+pub use memory::heap::give_back_memory;
+pub use memory::slice::Slice;
 pub use options::{
     Compression, Durability, ExpiryFilter, KeyspaceOptions, Options, ValueLogOptions,
 };
 pub use read::{Found, ReadOptions};
 pub use recovery::{OpenReport, TornLog};
-pub use repair::{KeyRange, Loss, RepairReport, repair};
-pub use reset_clock::{ClockReset, USUALLY_AHEAD, reset_clock};
-pub use slice::Slice;
 pub use snapshot::Snapshot;
 pub use statistics::{
     CheckpointProgress, KeyspaceStatistics, LATENCY_BOUNDS_US, Latency, LevelStatistics, Statistics,
 };
-pub use ticket::Ticket;
-pub use verify::{VerifyReport, verify};
+pub use store::jobs::Job;
+pub use write::ticket::Ticket;
+
+/// Injected bugs, which check that the engine's tests detect real defects. For tests only.
+#[cfg(feature = "plant")]
+pub mod plant {
+    pub use crate::injected_bugs::{Pause, Plant, at_next, plant};
+}

@@ -14,8 +14,8 @@
 
 mod arena;
 mod cursor;
-mod guide;
 mod index;
+mod insert_index;
 mod skiplist;
 #[cfg(test)]
 mod tests;
@@ -28,11 +28,11 @@ use arc_swap::{ArcSwap, Guard};
 
 pub(crate) use self::cursor::MemtableCursor;
 use self::skiplist::SkipList;
-use crate::budget::{Consumer, MemoryBudget, Reservation};
 use crate::key::{InternalKey, Kind, SeqNo, split_deadline};
+use crate::memory::budget::{Consumer, MemoryBudget, Reservation};
+use crate::memory::slice::Slice;
 use crate::range_tombstone::{RangeTombstones, Readers};
-use crate::slice::Slice;
-use crate::sync::Mutex;
+use crate::util::sync::Mutex;
 
 /// A sorted buffer of changes to one keyspace.
 pub(crate) struct Memtable {

@@ -17,22 +17,22 @@ use std::sync::Arc;
 use arc_swap::Guard;
 use ringwood_env::{Clock, UnixMillis};
 
-use crate::clock::{Deadlines, NothingPasses};
 use crate::cursor::{BlockRead, Cursor, ReadTier};
 use crate::error::{Error, Result};
+use crate::injected_bugs::{Pause, Plant, is_planted, pause};
 use crate::iter::{self, Iter, LevelCursor, MergeCursor};
 use crate::key::{Kind, SeqNo, split_deadline};
-use crate::keyspaces::OpenKeyspace;
+use crate::memory::slice::Slice;
 use crate::memtable::Ranges;
-use crate::plant::{Pause, Plant, is_planted, pause};
 use crate::range_tombstone::RangeTombstones;
-use crate::slice::Slice;
 use crate::snapshot::Snapshot;
 use crate::sstable::filter_hash;
 use crate::store::Store;
+use crate::store::keyspaces::OpenKeyspace;
+use crate::store::view::View;
 use crate::tables::TableRun;
-use crate::values::{ValueReader, ValueScan};
-use crate::view::View;
+use crate::tables::values::{ValueReader, ValueScan};
+use crate::time::clock::{Deadlines, NothingPasses};
 
 /// How a read is done.
 #[derive(Clone, Copy, Debug)]

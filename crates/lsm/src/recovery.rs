@@ -19,33 +19,33 @@ use std::time::Duration;
 use ringwood_env::{Clock, Disk, DiskLock, LatchedDisk, OpenMode, UnixMillis};
 
 use crate::batch::{BatchReader, StoreTag};
-use crate::budget::MemoryBudget;
 use crate::cache::BlockCache;
-use crate::clock::ForwardClock;
-use crate::commit::CommitQueue;
 use crate::error::{Corruption, CorruptionKind, Error, Result};
-use crate::expiry::Expiry;
 use crate::files::{self, DataFile, FileKind, FileNumber};
-use crate::jobs::Jobs;
 use crate::key::SeqNo;
-use crate::keyspaces::{Keyspaces, OpenKeyspace};
 use crate::manifest::{
     Edit, LogPart, Manifest, ObsoleteFiles, State, Table, ValueLog, ValueLogs, Version,
 };
+use crate::memory::budget::MemoryBudget;
 use crate::options::Options;
 use crate::range_tombstone::Readers;
-use crate::reserve::Reserve;
 use crate::space::Share;
+use crate::space::reserve::Reserve;
 use crate::sstable::ValueLogMeta;
 use crate::statistics::Counters;
+use crate::store::jobs::Jobs;
+use crate::store::keyspaces::{Keyspaces, OpenKeyspace};
+use crate::store::view::LoggedMemtable;
 use crate::store::{Contents, Limits, Log, Store, apply};
 use crate::tables::TableCache;
-use crate::view::LoggedMemtable;
+use crate::time::clock::ForwardClock;
+use crate::time::expiry::Expiry;
 use crate::wal::format::LogPosition;
 use crate::wal::{
     LiveSegment, LogWriter, Recovered, Segment, SegmentPool, TornTail, holds_frames,
     payload_len_max, read_log, recover, recover_side_by_side,
 };
+use crate::write::commit::CommitQueue;
 
 /// What opening a store found.
 #[derive(Clone, Debug, Default)]

@@ -13,7 +13,9 @@
 //!   fit although it should have gives way to others.
 //! - `space-3`: where room is tight, what comes of a compaction fits, and leaves room for deletes to be
 //!   logged and written out. Where even that is taken, by others on the disk or by a quota that it does not
-//!   tell of, deletes have the [`reserve`](crate::reserve). Without that too they are refused: none waits for ever.
+//!   tell of, deletes have the [`reserve`](crate::space::reserve). Without that too they are refused: none waits for ever.
+
+pub(crate) mod reserve;
 
 use std::path::Path;
 use std::sync::Mutex;
@@ -22,8 +24,8 @@ use std::time::Duration;
 
 use ringwood_env::{Disk, LatchedDisk};
 
-use crate::locks::lock;
 use crate::options::Options;
+use crate::util::locks::lock;
 use crate::wal::FIRST_LEN;
 
 /// The parts of a disk that log segments, memtables and tables have at most; and that stays free.

@@ -4,8 +4,12 @@
 //! [`limits`] within which it works. Here is the way of a write through them.
 
 mod contents;
+pub(crate) mod install;
+pub(crate) mod jobs;
+pub(crate) mod keyspaces;
 mod limits;
 mod log;
+pub(crate) mod view;
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -21,23 +25,23 @@ pub(crate) use self::contents::Contents;
 pub(crate) use self::limits::Limits;
 pub(crate) use self::log::Log;
 use crate::batch::{Batch, BatchReader, KeyspaceId, KeyspaceNumber, MalformedBatch, StoreTag};
-use crate::clock::ForwardClock;
-use crate::commit::{CommitQueue, CommitTarget, Token};
 use crate::error::{Error, Result};
-use crate::expiry::Expiry;
 use crate::files::FileNumber;
-use crate::jobs::{Jobs, Sealed};
 use crate::key::{InternalKey, SeqNo};
-use crate::keyspaces::{Keyspaces, OpenKeyspace};
 use crate::manifest::Manifest;
 use crate::options::{Durability, Options};
 use crate::range_tombstone::Readers;
 use crate::snapshot::SnapshotList;
 use crate::statistics::Counters;
+use crate::store::jobs::{Jobs, Sealed};
+use crate::store::keyspaces::{Keyspaces, OpenKeyspace};
+use crate::store::view::LoggedMemtable;
 use crate::tables::TableCache;
-use crate::ticket::Ticket;
-use crate::view::LoggedMemtable;
+use crate::time::clock::ForwardClock;
+use crate::time::expiry::Expiry;
 use crate::wal::{Frame, LogWriter, payload_len_max};
+use crate::write::commit::{CommitQueue, CommitTarget, Token};
+use crate::write::ticket::Ticket;
 
 /// Everything an open store consists of.
 pub(crate) struct Store {

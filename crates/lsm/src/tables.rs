@@ -4,6 +4,8 @@
 //! A table keeps its reader itself, so that finding it costs one load and no lock. This cache only
 //! knows which tables have one, and closes those that were not used for a while (a clock sweep).
 
+pub(crate) mod values;
+
 use std::collections::VecDeque;
 use std::fmt;
 use std::ops::{Deref, Range};
@@ -13,15 +15,15 @@ use std::sync::{Arc, Mutex, Weak};
 use arc_swap::Guard;
 use ringwood_env::Disk;
 
-use crate::budget::{Consumer, MemoryBudget, Reservation};
 use crate::cache::BlockCache;
 use crate::cursor::{BlockRead, ReadTier};
 use crate::error::{Error, Result};
 use crate::files::{FileNumber, table_path, value_log_path};
 use crate::iter::Run;
-use crate::locks::lock;
 use crate::manifest::{FileMeta, LiveFile, SortedRun, Table, ValueLog};
+use crate::memory::budget::{Consumer, MemoryBudget, Reservation};
 use crate::sstable::{Block, TableCursor, TableMeta, TableReader, ValueLogReader};
+use crate::util::locks::lock;
 
 /// Opens tables when they are first read, and closes the least used when too many are open.
 pub(crate) struct TableCache {

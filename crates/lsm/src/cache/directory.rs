@@ -15,8 +15,8 @@
 use std::ptr::{self, NonNull};
 
 use super::shard::{Guard, Shard};
-use crate::sync::Mutex;
-use crate::sync::atomic::{AtomicPtr, Ordering};
+use crate::util::sync::Mutex;
+use crate::util::sync::atomic::{AtomicPtr, Ordering};
 
 pub(super) struct Directory<V> {
     map: AtomicPtr<Map<V>>,

@@ -25,9 +25,9 @@ use std::sync::Arc;
 
 use super::{CacheKey, Priority};
 use crate::files::FileNumber;
-use crate::prefetch::prefetch;
-use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
-use crate::sync::{Mutex, MutexGuard, hint};
+use crate::util::prefetch::prefetch;
+use crate::util::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
+use crate::util::sync::{Mutex, MutexGuard, hint};
 
 /// Few for those who explore every schedule or interpret every step.
 pub(super) const SLOTS: usize = if cfg!(any(miri, shuttle)) { 16 } else { 512 };

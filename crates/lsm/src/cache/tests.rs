@@ -231,13 +231,13 @@ mod alone {
     #[test]
     fn gives_way_to_reservations_budget_2() {
         let cache = Cache::new(0);
-        let budget = crate::budget::MemoryBudget::new(8 << 20, Arc::clone(&cache) as _);
+        let budget = crate::memory::budget::MemoryBudget::new(8 << 20, Arc::clone(&cache) as _);
         for n in 0..if cfg!(miri) { 20 } else { 2000 } {
             insert(&cache, key(1, n), 400_000, Priority::Data);
         }
         let full = cache.used();
         assert!(full > 7 << 20);
-        let reservation = budget.reserve(crate::budget::Consumer::Memtables, 4 << 20);
+        let reservation = budget.reserve(crate::memory::budget::Consumer::Memtables, 4 << 20);
         assert!(cache.used() <= 4 << 20);
         drop(reservation);
         assert_eq!(cache.capacity(), 8 << 20);

@@ -120,8 +120,8 @@ mod tests {
     use crate::key::{Kind, SeqNo};
     use crate::memtable::Memtable;
     use crate::options::KeyspaceOptions;
-    use crate::rate::Urgency;
     use crate::sstable::TableOwner;
+    use crate::util::rate_limiter::Urgency;
 
     /// A hundred puts, a delete, and a range delete that reaches beyond them all.
     fn memtable() -> Arc<Memtable> {

@@ -22,8 +22,8 @@ use crate::error::Result;
 use crate::files::DataFile;
 use crate::key::{InternalKey, Kind, SeqNo};
 use crate::range_tombstone::RangeTombstones;
-use crate::rate::{RateLimiter, Urgency};
 use crate::sstable::{TableMeta, ValueLogMeta};
+use crate::util::rate_limiter::{RateLimiter, Urgency};
 
 /// Bytes read or moved between two looks at the rate limit and the cancel flag.
 const BREATH_LEN: u64 = 256 << 10;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use crate::compaction::plan::{CompactionKind, CompactionPlan, Span};
 use crate::compaction::policy::Picker;
+use crate::injected_bugs::{Plant, is_planted};
 use crate::manifest::Table;
-use crate::plant::{Plant, is_planted};
 
 /// Compacting L0 within itself pays from this many sublevels on.
 const INTRA_DEPTH_MIN: usize = 3;

@@ -9,7 +9,6 @@
 //!
 //! Long values stand apart: [`separate`] puts them into value logs, and [`collect`] says which of them move on.
 
-mod collect;
 pub(crate) mod files;
 pub(crate) mod job;
 mod l0;
@@ -21,6 +20,7 @@ pub(crate) mod separate;
 mod shape;
 #[cfg(test)]
 pub(crate) mod testing;
+mod value_log_gc;
 
 pub(crate) use plan::{CompactionKind, CompactionPlan, InProgress, JobId};
 pub(crate) use policy::{ManualCompaction, ManualStep, Picker};

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::error::Result;
 use crate::key::InternalKey;
 use crate::range_tombstone::{Fragment, RangeTombstone, RangeTombstones};
-use crate::rate::{RateLimiter, Urgency};
 use crate::sstable::{TableMeta, ValueLogMeta};
+use crate::util::rate_limiter::{RateLimiter, Urgency};
 
 /// Where output tables end.
 #[derive(Clone, Debug)]

@@ -22,9 +22,9 @@ use std::sync::Arc;
 use ringwood_env::UnixMillis;
 
 use crate::error::{Corruption, CorruptionKind, Result};
+use crate::injected_bugs::{Plant, is_planted};
 use crate::key::{InternalKey, Kind, SeqNo, split_deadline};
 use crate::options::ExpiryFilter;
-use crate::plant::{Plant, is_planted};
 use crate::range_tombstone::{RangeTombstone, RangeTombstoneCursor, RangeTombstones, Readers};
 
 /// What must be kept, and for whom.

@@ -9,11 +9,11 @@ use super::files::TableFiles;
 use super::output::NewTables;
 use crate::error::Result;
 use crate::files::FileNumber;
+use crate::injected_bugs::{Plant, is_planted};
 use crate::key::{InternalKey, Kind};
 use crate::options::KeyspaceOptions;
-use crate::plant::{Plant, is_planted};
 use crate::sstable::{Pointer, References, TableWriter, ValueLogMeta, ValueLogWriter};
-use crate::values::{self, ValueScan};
+use crate::tables::values::{self, ValueScan};
 
 /// Makes tables, and value logs beside them.
 pub(crate) struct Separating<N> {

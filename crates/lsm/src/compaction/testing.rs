@@ -14,8 +14,8 @@ use crate::files::FileNumber;
 use crate::iter::testing::{Entry, TestTable, entry_len, planted_failure};
 use crate::key::InternalKey;
 use crate::range_tombstone::RangeTombstone;
-use crate::rate::RateLimiter;
 use crate::sstable::TableMeta;
+use crate::util::rate_limiter::RateLimiter;
 
 pub(crate) static NOT_CANCELLED: AtomicBool = AtomicBool::new(false);
 

@@ -3,7 +3,7 @@
 use crate::cursor::Cursor;
 use crate::error::Result;
 use crate::key::{InternalKey, SeqNo};
-use crate::slice::Slice;
+use crate::memory::slice::Slice;
 use crate::sstable::TableMeta;
 
 /// Tables in key order that do not overlap: a level, a sublevel of L0, or a part of one. A bounded

@@ -10,7 +10,7 @@ use std::cmp::Ordering;
 use crate::cursor::Cursor;
 use crate::error::Result;
 use crate::key::{InternalKey, SeqNo};
-use crate::slice::Slice;
+use crate::memory::slice::Slice;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Direction {

@@ -17,7 +17,7 @@ pub(crate) use visible::{View, VisibleCursor};
 
 use crate::cursor::Values;
 use crate::error::Result;
-use crate::slice::Slice;
+use crate::memory::slice::Slice;
 
 /// The keys of a range at one moment, in order, in both directions.
 ///

@@ -14,8 +14,8 @@ use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileNumber;
 use crate::iter::level::Run;
 use crate::key::{InternalKey, Kind, SeqNo, split_deadline};
+use crate::memory::slice::Slice;
 use crate::range_tombstone::{RangeTombstone, RangeTombstones};
-use crate::slice::Slice;
 use crate::sstable::TableMeta;
 
 /// An owned entry; sorts as internal keys do.

@@ -16,13 +16,13 @@ use std::sync::Arc;
 
 use ringwood_env::UnixMillis;
 
-use crate::bytes::{compare, equal};
-use crate::clock::Deadlines;
 use crate::cursor::{Cursor, ReadTier};
 use crate::error::{Corruption, CorruptionKind, Result};
 use crate::key::{InternalKey, Kind, SeqNo, split_deadline};
+use crate::memory::slice::Slice;
 use crate::range_tombstone::{RangeTombstoneCursor, RangeTombstones};
-use crate::slice::Slice;
+use crate::time::clock::Deadlines;
+use crate::util::bytes::{compare, equal};
 
 /// Entries passed one by one before something faster is tried: about what a search costs.
 const PATIENCE: u32 = 16;

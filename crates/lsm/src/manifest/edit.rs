@@ -16,7 +16,7 @@ use crate::key::{InternalKey, SeqNo};
 use crate::manifest::LEVELS;
 use crate::options::{Compression, KeyspaceOptions, ValueLogOptions};
 use crate::sstable::{Expiring, References, Spread, TableMeta};
-use crate::varint::{self, put};
+use crate::util::varint::{self, put};
 
 /// One change to what the store consists of.
 #[derive(Clone, Debug)]

@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-use crate::bytes::{common_prefix, head, starts_with};
 use crate::manifest::table::Table;
+use crate::util::bytes::{common_prefix, head, starts_with};
 
 /// Tables in key order that do not overlap. No user key lies in two of them.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! Memory that is handed out piece by piece, and given back all at once when the arena is dropped.
 //!
 //! Short pieces are cut from chunks; a long one is a chunk of its own. A cache that gives way to a memtable leaves gaps as long as
-//! its blocks, all over the [heap](crate::heap); so chunks are no longer than those.
+//! its blocks, all over the [heap](crate::memory::heap); so chunks are no longer than those.
 //!
 //! # Invariants
 //! - arena-1: no byte belongs to two pieces.
@@ -10,7 +10,7 @@
 use std::alloc::Layout;
 use std::ptr::{self, NonNull};
 
-use crate::heap::Piece;
+use crate::memory::heap::Piece;
 
 /// What every piece's address and length is a multiple of.
 pub(super) const ALIGN: usize = size_of::<u64>();

@@ -8,7 +8,7 @@ use super::skiplist::{Entry, Position};
 use crate::cursor::Cursor;
 use crate::error::Result;
 use crate::key::{InternalKey, Kind, SeqNo};
-use crate::slice::Slice;
+use crate::memory::slice::Slice;
 
 /// Walks the point entries of a memtable, including those that are inserted ahead of it meanwhile.
 pub(crate) struct MemtableCursor {

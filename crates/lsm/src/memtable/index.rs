@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicPtr, AtomicU64};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::prefetch::prefetch;
+use crate::util::prefetch::prefetch;
 
 /// 32 bits for each of 64 MiB of 1 KB values, and 5 where they have 100 B. A key sets three bits of one word.
 const WORDS: usize = 1 << 15;

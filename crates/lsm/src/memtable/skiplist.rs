@@ -30,13 +30,13 @@ use std::sync::OnceLock;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::arena::{ALIGN, Arena};
-use super::guide::{Guide, Keys};
 use super::index::{self, KeyIndex};
-use crate::bytes::{compare, equal, head};
+use super::insert_index::{Guide, Keys};
 use crate::key::{InternalKey, SeqNo};
-use crate::prefetch::{prefetch, prefetch_all};
-use crate::sync::Mutex;
-use crate::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
+use crate::util::bytes::{compare, equal, head};
+use crate::util::prefetch::{prefetch, prefetch_all};
+use crate::util::sync::Mutex;
+use crate::util::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 
 /// Enough for 4^12 entries at one in four.
 const HEIGHT_MAX: usize = 12;

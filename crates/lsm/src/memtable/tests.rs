@@ -213,8 +213,8 @@ fn bytes_outlive_every_handle_memtable_2() {
 #[cfg(not(shuttle))]
 fn reserves_what_it_holds_for_as_long_as_a_reader_holds_it() {
     let cache = crate::cache::BlockCache::<()>::new(0);
-    let budget = crate::budget::MemoryBudget::new(64 << 20, cache);
-    let reserved = || budget.usage()[crate::budget::Consumer::Memtables as usize].1;
+    let budget = crate::memory::budget::MemoryBudget::new(64 << 20, cache);
+    let reserved = || budget.usage()[crate::memory::budget::Consumer::Memtables as usize].1;
     let memtable = Memtable::reserving(&budget);
     assert_eq!(reserved(), memtable.memory_used());
     let key = InternalKey::new(b"key", SeqNo::new(1), Kind::Put);

@@ -9,8 +9,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::Fragment;
-use crate::bytes::compare;
 use crate::key::SeqNo;
+use crate::util::bytes::compare;
 
 /// Fragments of a leaf, or children of an inner node, at most.
 const WIDTH_MAX: usize = 32;

@@ -27,10 +27,10 @@ use super::filter::Filter;
 use super::format::{Malformed, u32_at};
 use super::index::IndexBlock;
 use super::payload::Payload;
-use crate::budget::allocated_len;
-use crate::bytes::{common_prefix, compare};
 use crate::cache::{BlockCache, CacheKey, Priority};
 use crate::key::{InternalKey, TRAILER_LEN};
+use crate::memory::budget::allocated_len;
+use crate::util::bytes::{common_prefix, compare};
 
 const BUCKET_EMPTY: u8 = 0xff;
 const BUCKET_SEVERAL: u8 = 0xfe;

@@ -10,7 +10,7 @@ use crate::cache::Priority;
 use crate::cursor::{BlockRead, Cursor, ReadTier};
 use crate::error::{Error, Result};
 use crate::key::{InternalKey, SeqNo};
-use crate::slice::Slice;
+use crate::memory::slice::Slice;
 
 /// Blocks read one after another before reading ahead begins.
 const IN_ORDER_MIN: u32 = 2;

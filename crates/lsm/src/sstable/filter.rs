@@ -11,9 +11,9 @@
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::format::Malformed;
-use crate::budget::allocated_len;
-use crate::heap::Buffer;
-use crate::plant::{Plant, is_planted};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::memory::budget::allocated_len;
+use crate::memory::heap::Buffer;
 
 const LINE_LEN: usize = 64;
 const PROBES_MAX: u8 = 16;

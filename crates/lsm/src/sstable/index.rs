@@ -14,11 +14,11 @@
 
 use super::format::{BlockHandle, Malformed, len_u32, u32_at, u64_at};
 use super::payload::Payload;
-use crate::budget::allocated_len;
-use crate::bytes::{common_prefix, compare, head, starts_with};
-use crate::heap::Buffer;
 use crate::key::InternalKey;
-use crate::prefetch::prefetch_all;
+use crate::memory::budget::allocated_len;
+use crate::memory::heap::Buffer;
+use crate::util::bytes::{common_prefix, compare, head, starts_with};
+use crate::util::prefetch::prefetch_all;
 
 const FIXED_LEN: usize = 16;
 const ENTRY_LEN: usize = 16;

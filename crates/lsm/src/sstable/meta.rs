@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::batch::KeyspaceNumber;
 use crate::files::FileNumber;
 use crate::key::{InternalKey, SeqNo};
+use crate::sstable::expiry_histogram::Spread;
 use crate::sstable::pointer::References;
-use crate::sstable::spread::Spread;
 
 /// Whose entries a table holds: what a repair goes by where the manifest is lost.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! What a block's bytes are before anybody knows its kind.
 
 use super::format::BLOCK_HEADER_LEN;
-use crate::budget::allocated_len;
-use crate::heap::Buffer;
+use crate::memory::budget::allocated_len;
+use crate::memory::heap::Buffer;
 
 /// A decompressed payload. One that was stored raw keeps its header before it, which saves a copy.
 pub(crate) struct Payload {

@@ -10,7 +10,7 @@
 use super::format::{BLOCK_HEADER_LEN, BlockHandle};
 use crate::files::FileNumber;
 use crate::key::Kind;
-use crate::varint;
+use crate::util::varint;
 
 /// Where a value is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,10 +6,10 @@
 //! ```
 //! Numbers are u64. A tag this build does not know is passed over, so that later builds may add some.
 
+use super::expiry_histogram::{Expiring, Spread};
 use super::format::{Malformed, len_u32};
 use super::meta::{TableMeta, TableOwner};
 use super::pointer::{Pointer, References};
-use super::spread::{Expiring, Spread};
 use crate::batch::KeyspaceNumber;
 use crate::files::FileNumber;
 use crate::key::{InternalKey, Kind, SeqNo, split_deadline};

@@ -24,8 +24,8 @@ use crate::cursor::{BlockRead, ReadTier};
 use crate::error::{CorruptionKind, Error, Result};
 use crate::files::FileNumber;
 use crate::key::{InternalKey, Kind, SeqNo};
+use crate::memory::slice::Slice;
 use crate::range_tombstone::{RangeTombstones, Readers};
-use crate::slice::Slice;
 
 /// Bytes read from the end of the file at once when it is opened: most often all that opening needs.
 const TAIL_LEN: u64 = 16 << 10;

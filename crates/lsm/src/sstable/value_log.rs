@@ -22,8 +22,8 @@ use super::pointer::Pointer;
 use crate::cursor::ReadTier;
 use crate::error::{CorruptionKind, Result};
 use crate::files::FileNumber;
+use crate::memory::slice::Slice;
 use crate::options::Compression;
-use crate::slice::Slice;
 
 /// A scan reads so much at once of a log: at first, and when it has gone on in it for a while.
 const WINDOW_LEN_MIN: u64 = 4 << 10;

@@ -5,9 +5,9 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::files::FileNumbers;
-use crate::keyspaces::Keyspaces;
-use crate::locks::lock;
 use crate::manifest::{FileMeta, LiveFile, Manifest, ObsoleteFiles};
+use crate::store::keyspaces::Keyspaces;
+use crate::util::locks::lock;
 
 pub(crate) struct Contents {
     manifest: Arc<Mutex<Manifest>>,

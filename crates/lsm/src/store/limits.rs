@@ -8,15 +8,15 @@ use std::sync::{Arc, Mutex};
 
 use ringwood_env::{Clock, LatchedDisk};
 
-use crate::budget::{Consumer, MemoryBudget};
 use crate::compaction::{self, WritePressure};
-use crate::keyspaces::{Keyspaces, OpenKeyspace};
-use crate::locks::lock;
+use crate::memory::budget::{Consumer, MemoryBudget};
 use crate::options::Options;
-use crate::pressure::Pressure;
-use crate::rate::RateLimiter;
-use crate::reserve::Reserve;
+use crate::space::reserve::Reserve;
 use crate::space::{Share, Space};
+use crate::store::keyspaces::{Keyspaces, OpenKeyspace};
+use crate::util::locks::lock;
+use crate::util::rate_limiter::RateLimiter;
+use crate::write::throttle::Pressure;
 
 /// Memtables that may wait to be written out before writes must wait for them.
 const SEALED_MAX: usize = 3;

@@ -5,7 +5,7 @@
 //! - log-2: a writer waits for the disk for the sake of its own write only, as far as can be: segments are made
 //!   ahead of it, and what a flush needs synced is synced beside it.
 
-mod room;
+mod segments;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -15,13 +15,13 @@ use ringwood_env::Clock;
 use super::Store;
 use crate::error::Result;
 use crate::files::{self, FileNumber};
+use crate::injected_bugs::{Pause, Plant, is_planted, pause};
 use crate::key::SeqNo;
-use crate::keyspaces::OpenKeyspace;
-use crate::locks::lock;
 use crate::manifest::{Edit, Manifest};
-use crate::plant::{Pause, Plant, is_planted, pause};
 use crate::sstable::TableMeta;
-use crate::view::LoggedMemtable;
+use crate::store::keyspaces::OpenKeyspace;
+use crate::store::view::LoggedMemtable;
+use crate::util::locks::lock;
 use crate::wal::{Frame, LogWriter, SegmentPool, segment_len_for};
 
 /// The log and its segments.

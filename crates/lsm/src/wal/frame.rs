@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::format::{FRAME_HEADER_LEN, FrameHeader, PAGE_LEN};
 use crate::batch::BatchReader;
-use crate::budget::{Consumer, MemoryBudget, Reservation, allocated_len};
+use crate::memory::budget::{Consumer, MemoryBudget, Reservation, allocated_len};
 
 /// Memory that [`Frame::clear`] keeps for the next group.
 const KEPT_LEN: usize = 1 << 20;

@@ -28,11 +28,11 @@
 //!
 //! # Not here
 //! Which segments are live, and when one is obsolete: the manifest. Who is in a group, who waits and
-//! who is woken: [`commit`](crate::commit).
+//! who is woken: [`commit`](crate::write::commit).
 
+mod crc_correct;
 pub(crate) mod format;
 pub(crate) mod frame;
-mod mend;
 pub(crate) mod reader;
 mod recover;
 pub(crate) mod salvage;

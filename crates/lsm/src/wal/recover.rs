@@ -13,9 +13,9 @@ use ringwood_env::{Disk, DiskFile, OpenMode};
 use super::format::to_usize;
 use super::reader::{Recovered, RecoveredFrame, read_log, replay_all};
 use super::segment_reader::{LiveSegment, SegmentReader};
-use crate::beside::begin_beside;
 use crate::error::{Corruption, CorruptionKind, Error, Result};
-use crate::plant::{Plant, is_planted};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::util::scoped_thread::begin_beside;
 
 /// Bytes written at once, unless a frame is longer.
 const WRITE_LEN: usize = 1 << 20;

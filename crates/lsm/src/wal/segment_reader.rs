@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use ringwood_env::{Disk, DiskFile, OpenMode};
 
+use super::crc_correct::{self, MendedHeader};
 use super::format::{
     self, FIRST_FRAME, FRAME_ALIGNMENT, FRAME_HEADER_LEN, FrameHeader, NO_HASH, PAGE_LEN,
     SegmentHeader, SegmentHeaderFault, checksum, payload_hash, to_usize,
 };
-use super::mend::{self, MendedHeader};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileNumber;
 
@@ -188,7 +188,7 @@ impl<'a> SegmentReader<'a> {
         let salt = self.header.salt;
         let start = to_usize(offset - self.window_start) + FRAME_HEADER_LEN;
         let payload = &mut self.window[start..][..to_usize(header.payload_len.into())];
-        let at = mend::payload(payload, &header, salt);
+        let at = crc_correct::payload(payload, &header, salt);
         Ok(at.map(|at| (header, FRAME_HEADER_LEN + at)))
     }
 
@@ -198,7 +198,7 @@ impl<'a> SegmentReader<'a> {
         bytes: [u8; FRAME_HEADER_LEN],
     ) -> Result<Option<(FrameHeader, usize)>> {
         let SegmentHeader { number, salt, .. } = self.header;
-        for MendedHeader { header, bytes, at } in mend::headers(bytes, number, salt) {
+        for MendedHeader { header, bytes, at } in crc_correct::headers(bytes, number, salt) {
             if !self.load_frame(offset, &header)? {
                 continue;
             }

@@ -279,7 +279,7 @@ impl Store {
             lower: Bound::Unbounded,
             upper: Bound::Unbounded,
             tombstones,
-            deadlines: Arc::clone(&self.clock) as Arc<dyn crate::clock::Deadlines>,
+            deadlines: Arc::clone(&self.clock) as Arc<dyn crate::time::clock::Deadlines>,
             tier: crate::cursor::ReadTier::Disk,
         };
         let mut cursor = VisibleCursor::new(MergeCursor::new(sources), view);

@@ -1,10 +1,10 @@
 //! Putting a data block together.
 
 use super::{BUCKET_EMPTY, BUCKET_SEVERAL, INDEXED_RESTARTS_MAX, bucket_of};
-use crate::bytes::common_prefix;
 use crate::key::InternalKey;
 use crate::sstable::format::len_u32;
-use crate::varint;
+use crate::util::bytes::common_prefix;
+use crate::util::varint;
 
 /// Bytes of entries after which there is a restart point, however few they are.
 const RESTART_LEN: usize = 1024;

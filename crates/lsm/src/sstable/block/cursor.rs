@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::{Block, DataBlock};
 use crate::key::InternalKey;
-use crate::prefetch::prefetch_all;
 use crate::sstable::format::Malformed;
+use crate::util::prefetch::prefetch_all;
 
 /// A position in a data block.
 #[derive(Default)]

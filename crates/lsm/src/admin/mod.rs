@@ -1,0 +1,5 @@
+pub(crate) mod checkpoint;
+pub(crate) mod collect_stats;
+pub(crate) mod repair;
+pub(crate) mod reset_clock;
+pub(crate) mod verify;

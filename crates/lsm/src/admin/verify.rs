@@ -1,0 +1,457 @@
+//! Walking every byte that a store relies on, to find damage before a reader does.
+//!
+//! Nothing is changed, and nothing stops at the first damage: each file is looked at for itself, and
+//! of a damaged table or log every damaged part is named.
+
+use std::collections::BTreeSet;
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::path::Path;
+use std::sync::Arc;
+
+use ringwood_env::{Disk, OpenMode};
+
+use crate::batch::BatchReader;
+use crate::cache::BlockCache;
+use crate::cursor::{BlockRead, Cursor};
+use crate::error::{Corruption, CorruptionKind, Error, Result};
+use crate::files::{self, FileKind, FileNumber};
+use crate::key::InternalKey;
+use crate::manifest::{KeyspaceState, Manifest, ObsoleteFiles, Reading, State, Table, Version};
+use crate::memory::slice::Slice;
+use crate::options::Options;
+use crate::recovery::{self, TornLog};
+use crate::sstable::{
+    self, Block, BlockKind, LostBytes, Pointer, TableMeta, TableOwner, TableReader, ValueLogReader,
+    Window,
+};
+use crate::store::Store;
+use crate::util::locks::lock;
+use crate::wal::{self, LiveSegment};
+
+/// Value logs that are kept open while the values of one table are read.
+const OPEN_VALUE_LOGS_MAX: usize = 32;
+
+/// What verifying a store found.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct VerifyReport {
+    /// Files read.
+    pub files: u64,
+    /// Bytes of them that count.
+    pub bytes: u64,
+    /// Entries of tables, range deletes among them.
+    pub table_entries: u64,
+    /// Changes that stand in the log.
+    pub log_entries: u64,
+    /// Damage. Empty: everything is as it was written.
+    pub problems: Vec<Corruption>,
+    /// Damage of what stands twice, or of one byte of the log that can be told: nothing is lost. It goes
+    /// with the next opening, or the next write to the file.
+    pub healed: Vec<Corruption>,
+    /// The end of the log that a crash tore off, if one did: writes nobody was told of.
+    pub torn_tail: Option<TornLog>,
+}
+
+impl VerifyReport {
+    /// Whether there are no problems.
+    #[must_use]
+    pub fn is_clean(&self) -> bool {
+        self.problems.is_empty()
+    }
+}
+
+/// Reads and checks everything of a store that no process has open to write. Changes nothing.
+///
+/// # Errors
+/// [`Error::NotFound`], [`Error::Locked`], [`Error::UnsupportedFormat`], and [`Error::Io`] where not
+/// even the directory can be read, or a permission or a file descriptor is lacking. Damage is no error: it is in the report.
+pub fn verify(options: &Options) -> Result<VerifyReport> {
+    let disk = Arc::clone(&options.disk);
+    let _lock = recovery::lock_to_read(&*disk, options)?;
+    let mut check = Check::new(&*disk, options);
+    let reading = match Manifest::read(&*disk, &options.path) {
+        Ok(reading) => reading,
+        Err(error) => {
+            check.problem(error)?;
+            check.tables_without_manifest()?;
+            return Ok(check.report);
+        }
+    };
+    check.manifest(&reading);
+    match recovery::refuse_older_manifest(&*disk, options, &reading.state) {
+        Ok(()) => {}
+        Err(error) => check.problem(error)?,
+    }
+    let live = recovery::live_segments(options, &reading.state);
+    check.logs(&reading.state, &live)?;
+    check.tables(&reading.state)?;
+    Ok(check.report)
+}
+
+impl Store {
+    /// As [`verify`], while the store is in use. What is written meanwhile may be left out.
+    pub(crate) fn verify(&self) -> Result<VerifyReport> {
+        let mut check = Check::new(&*self.disk, &self.options);
+        let (reading, _pinned) = {
+            // Views follow the manifest: while it is held, they name the same tables.
+            let _manifest = self.manifest();
+            let keyspaces = self.contents.keyspaces.all();
+            let versions: Vec<_> = keyspaces.values().map(|one| one.version()).collect();
+            (Manifest::read(&*self.disk, &self.options.path), versions)
+        };
+        match reading {
+            Ok(reading) => {
+                check.manifest(&reading);
+                self.verify_logs(&mut check)?;
+                check.tables(&reading.state)?;
+            }
+            Err(error) => check.problem(error)?,
+        }
+        lock(&self.counters.damage_verified).clone_from(&check.report.problems);
+        Ok(check.report)
+    }
+
+    /// Logs that become obsolete while they are read are written anew: their damage is none.
+    fn verify_logs(&self, check: &mut Check<'_>) -> Result<()> {
+        let report = check.report.clone();
+        loop {
+            check.report = report.clone();
+            let written = self.log().position();
+            let state = self.manifest().state().clone();
+            let live = recovery::written_segments(&self.options, &state, written);
+            check.logs(&state, &live)?;
+            let is_current = self.manifest().state().min_log == state.min_log;
+            if is_current || check.report.problems.len() == report.problems.len() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Checks one table: its bytes, and that they are what the manifest says.
+///
+/// # Errors
+/// The first damage found.
+pub(crate) fn check_table(
+    disk: &dyn Disk,
+    path: &Path,
+    owner: &TableOwner,
+    meta: &TableMeta,
+) -> Result<()> {
+    let table = TableReader::open(disk, path, meta.number, BlockCache::<Block>::new(0))?;
+    table.refuse_foreign(meta)?;
+    table.verify()?;
+    table.verify_fingerprint()?;
+    if table.properties().owner == *owner {
+        Ok(())
+    } else {
+        Err(Corruption::new(path, 0, CorruptionKind::Encoding).into())
+    }
+}
+
+/// Reads every value that a sound table points to; returns the first damage of each value log that has any.
+pub(crate) fn damaged_values(
+    disk: &dyn Disk,
+    options: &Options,
+    meta: &TableMeta,
+) -> Result<BTreeMap<FileNumber, Corruption>> {
+    let mut damaged = BTreeMap::new();
+    if meta.references.len() == 0 {
+        return Ok(damaged);
+    }
+    let mut values = PlainValues::new(disk, options);
+    walk_table(disk, options, meta, |key, stored| {
+        if let Some(pointer) = Pointer::of(key.kind(), stored)
+            && let Entry::Vacant(first) = damaged.entry(pointer.log)
+            && let Err(damage) = values.read(pointer)?
+        {
+            first.insert(damage);
+        }
+        Ok(())
+    })?;
+    Ok(damaged)
+}
+
+/// Hands over every entry of a sound table, and returns the table.
+pub(crate) fn walk_table(
+    disk: &dyn Disk,
+    options: &Options,
+    meta: &TableMeta,
+    mut take: impl FnMut(InternalKey<'_>, &[u8]) -> Result<()>,
+) -> Result<Arc<TableReader>> {
+    let path = files::table_path(&options.path, meta.number);
+    let table = TableReader::open(disk, &path, meta.number, BlockCache::<Block>::new(0))?;
+    let mut entries = table.cursor(BlockRead::default());
+    entries.seek_to_first()?;
+    while entries.valid() {
+        take(entries.key(), entries.value())?;
+        entries.next()?;
+    }
+    Ok(table)
+}
+
+/// Reads values straight from the files, whatever is open or cached.
+pub(crate) struct PlainValues<'a> {
+    disk: &'a dyn Disk,
+    options: &'a Options,
+    open: BTreeMap<FileNumber, (ValueLogReader, Window)>,
+}
+
+impl<'a> PlainValues<'a> {
+    pub(crate) fn new(disk: &'a dyn Disk, options: &'a Options) -> Self {
+        Self {
+            disk,
+            options,
+            open: BTreeMap::new(),
+        }
+    }
+
+    /// The value, or its damage. A log that is there and cannot be opened is an error, and no damage: a repair must not
+    /// give values up for want of a permission or a file descriptor.
+    pub(crate) fn read(&mut self, pointer: Pointer) -> Result<Result<Slice, Corruption>> {
+        if self.open.len() == OPEN_VALUE_LOGS_MAX && !self.open.contains_key(&pointer.log) {
+            self.open.pop_first();
+        }
+        let (log, window) = match self.open.entry(pointer.log) {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(closed) => {
+                let path = files::value_log_path(&self.options.path, pointer.log);
+                match ValueLogReader::open(self.disk, &path, pointer.log) {
+                    Err(Error::Corruption(missing)) => return Ok(Err(missing)),
+                    log => closed.insert((log?, Window::default())),
+                }
+            }
+        };
+        match log
+            .read_through(window, pointer)
+            .and_then(|value| value.unpack())
+        {
+            Ok(block) => Ok(Ok(Arc::new(block)
+                .into_value()
+                .expect("it is from a value log"))),
+            Err(error) => damage_of(error).map(Err),
+        }
+    }
+}
+
+/// Whether the levels and sublevels of a keyspace are in order.
+pub(crate) fn levels_are_sound(keyspace: &KeyspaceState) -> bool {
+    let obsolete = Arc::new(ObsoleteFiles::default());
+    let tables = keyspace.tables.values().map(|(level, meta)| {
+        let table = Table::new(Arc::clone(meta), Arc::clone(&obsolete));
+        (usize::from(*level), table)
+    });
+    Version::load(tables).is_ok()
+}
+
+/// Damage for what it is; any other error is passed on.
+pub(crate) fn damage_of(error: Error) -> Result<Corruption> {
+    match error {
+        Error::Corruption(damage) => Ok(damage),
+        error if error.is_refusal() => Err(error),
+        Error::Io {
+            operation: "read" | "open",
+            path,
+            ..
+        } => Ok(Corruption::new(&path, 0, CorruptionKind::Unreadable)),
+        error => Err(error),
+    }
+}
+
+/// Whether entries or range deletes may have stood in lost bytes.
+pub(crate) fn held_entries(lost: &LostBytes) -> bool {
+    matches!(
+        lost.kind,
+        None | Some(BlockKind::Data | BlockKind::RangeTombstones)
+    )
+}
+
+struct Check<'a> {
+    disk: &'a dyn Disk,
+    options: &'a Options,
+    report: VerifyReport,
+    /// Those that were counted.
+    value_logs: BTreeSet<FileNumber>,
+}
+
+impl<'a> Check<'a> {
+    fn new(disk: &'a dyn Disk, options: &'a Options) -> Self {
+        Self {
+            disk,
+            options,
+            report: VerifyReport::default(),
+            value_logs: BTreeSet::new(),
+        }
+    }
+
+    fn problem(&mut self, error: Error) -> Result<()> {
+        let damage = damage_of(error)?;
+        if !self.report.problems.contains(&damage) {
+            self.report.problems.push(damage);
+        }
+        Ok(())
+    }
+
+    fn manifest(&mut self, reading: &Reading) {
+        let report = &mut self.report;
+        report.files += 2;
+        let current = self.disk.file_len(&self.options.file(files::CURRENT));
+        report.bytes += reading.len + current.unwrap_or(0);
+        report.healed.extend(reading.damage.iter().cloned());
+        for keyspace in reading.state.keyspaces.values() {
+            if !levels_are_sound(keyspace) {
+                let damage = Corruption::new(&reading.path, 0, CorruptionKind::Order);
+                report.problems.push(damage);
+            }
+        }
+    }
+
+    fn logs(&mut self, state: &State, live: &[LiveSegment]) -> Result<()> {
+        let (disk, options) = (self.disk, self.options);
+        for segment in live {
+            self.log_header(segment);
+        }
+        let report = &mut self.report;
+        let read = wal::read_log(disk, live, &mut |frame| {
+            let batches = BatchReader::new(frame.payload);
+            let malformed = batches.clone().any(|entry| entry.is_err());
+            if malformed {
+                let (at, kind) = (frame.position.offset, CorruptionKind::Encoding);
+                return Err(Corruption::new(frame.file, at, kind).into());
+            }
+            report.log_entries += u64::from(frame.count);
+            recovery::refuse_unknown_keyspace(options, state, batches)
+        });
+        match read {
+            Ok(recovered) => {
+                self.report.torn_tail = recovered.torn.map(TornLog::from);
+                self.report.healed.extend(recovered.mended);
+                Ok(())
+            }
+            Err(error) => {
+                self.problem(error)?;
+                let found = wal::salvage(self.disk, live, &mut |_| Ok(()))?;
+                self.report.healed.extend(found.mended);
+                for lost in found.lost {
+                    self.problem(lost.to_corruption().into())?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Counts a segment, and notes where one of its two headers is damaged.
+    fn log_header(&mut self, segment: &LiveSegment) {
+        let mut page = [0; wal::format::PAGE_LEN];
+        let read = self
+            .disk
+            .open(&segment.path, OpenMode::Read)
+            .and_then(|file| {
+                let len = file.len()?;
+                Ok((file.read_at(&mut page, 0)?, len))
+            });
+        // What cannot be read is found when the frames are.
+        if let Ok((read, len)) = read {
+            self.report.files += 1;
+            self.report.bytes += segment.end.unwrap_or(len);
+            if read == page.len() && wal::format::SegmentHeader::is_half(&page) {
+                let damage = Corruption::new(&segment.path, 0, CorruptionKind::Checksum);
+                self.report.healed.push(damage);
+            }
+        }
+    }
+
+    fn tables(&mut self, state: &State) -> Result<()> {
+        for (id, keyspace) in &state.keyspaces {
+            let owner = TableOwner {
+                id: *id,
+                name: keyspace.name.as_str().into(),
+            };
+            for (_, meta) in keyspace.tables.values() {
+                let path = files::table_path(&self.options.path, meta.number);
+                match check_table(self.disk, &path, &owner, meta) {
+                    Ok(()) => self.sound_table(meta)?,
+                    Err(error) => self.damaged_table(&path, meta.number, error)?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Every table of the directory, each for itself.
+    fn tables_without_manifest(&mut self) -> Result<()> {
+        for number in table_files(self.disk, self.options)? {
+            let path = files::table_path(&self.options.path, number);
+            let cache = BlockCache::<Block>::new(0);
+            let checked = TableReader::open(self.disk, &path, number, cache)
+                .and_then(|table| table.verify().map(|()| table));
+            match checked {
+                Ok(table) => self.sound_table(&table.properties().meta)?,
+                Err(error) => self.damaged_table(&path, number, error)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts a table, and checks the values that it points to. What nothing points to does not count.
+    fn sound_table(&mut self, meta: &TableMeta) -> Result<()> {
+        self.report.files += 1;
+        self.report.bytes += meta.weight();
+        self.report.table_entries += meta.entries + meta.range_deletes;
+        for log in meta.references.logs() {
+            self.report.files += u64::from(self.value_logs.insert(log));
+        }
+        match damaged_values(self.disk, self.options, meta) {
+            Ok(damaged) => damaged
+                .into_values()
+                .try_for_each(|damage| self.problem(damage.into())),
+            Err(error) => self.problem(error),
+        }
+    }
+
+    /// Names every damaged part of a table.
+    fn damaged_table(&mut self, path: &Path, number: FileNumber, first: Error) -> Result<()> {
+        let first = damage_of(first)?;
+        let is_missing = first.kind == CorruptionKind::MissingFile;
+        let kind = match first.kind {
+            CorruptionKind::Unreadable => CorruptionKind::Unreadable,
+            _ => CorruptionKind::Checksum,
+        };
+        self.problem(first.into())?;
+        if is_missing {
+            return Ok(());
+        }
+        self.report.files += 1;
+        self.report.bytes += self.disk.file_len(path).unwrap_or(0);
+        let mut entries = 0;
+        let salvaged = sstable::salvage(self.disk, path, number, &mut |_, _| {
+            entries += 1;
+            Ok(())
+        });
+        self.report.table_entries += entries;
+        for lost in salvaged.into_iter().flat_map(|salvaged| salvaged.lost) {
+            let at = lost.bytes.start;
+            let is_known = |known: &Corruption| known.file == path && known.offset == at;
+            if !self.report.problems.iter().any(is_known) {
+                self.problem(Corruption::new(path, at, kind).into())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Numbers of all table files of the directory.
+pub(crate) fn table_files(disk: &dyn Disk, options: &Options) -> Result<Vec<FileNumber>> {
+    let names = disk
+        .read_dir(&options.path)
+        .map_err(|error| Error::io("list", &options.path, error))?;
+    let mut numbers: Vec<_> = names
+        .iter()
+        .filter_map(|entry| match FileKind::parse(&entry.name) {
+            Some(FileKind::Table(number)) => Some(number),
+            _ => None,
+        })
+        .collect();
+    numbers.sort_unstable();
+    Ok(numbers)
+}

@@ -1,0 +1,376 @@
+//! Flushes and compactions, from what the store is to what it becomes.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ringwood_env::{Clock, Disk};
+
+use crate::background::flush::Flush;
+use crate::compaction::files::TableFiles;
+use crate::compaction::job::{Compacted, Compaction};
+use crate::compaction::output::{Cuts, Part};
+use crate::compaction::retain::Retention;
+use crate::compaction::separate::Separating;
+use crate::compaction::{CompactionKind, CompactionPlan, InProgress, ManualCompaction, Picker};
+use crate::cursor::{BlockRead, Cursor, ReadTier};
+use crate::error::{Error, Result};
+use crate::files::FileNumber;
+use crate::injected_bugs::{Pause, Plant, is_planted, pause};
+use crate::iter::{LevelCursor, MergeCursor};
+use crate::key::SeqNo;
+use crate::manifest::{BOTTOM, LEVELS, SortedRun, Table, Version};
+use crate::memory::budget::Consumer;
+use crate::range_tombstone::{RangeTombstones, Readers};
+use crate::sstable::{References, TableOptions, TableOwner};
+use crate::store::Store;
+use crate::store::jobs::{ManualJob, WorkKind};
+use crate::store::keyspaces::OpenKeyspace;
+use crate::tables::TableRun;
+use crate::tables::values::ValueScan;
+use crate::util::rate_limiter::Urgency;
+use crate::util::scoped_thread::begin_beside;
+
+/// Read this much at once of a compaction's inputs.
+const READ_AHEAD: usize = 256 << 10;
+/// What an output table takes until it is finished: its write buffer, index and key hashes.
+const OUTPUT_BUFFERS: usize = 4 << 20;
+
+impl Store {
+    /// Writes out the memtables of a keyspace that are sealed now, as tables of L0.
+    pub(crate) fn flush_keyspace(&self, keyspace: &OpenKeyspace) -> Result<()> {
+        let early = is_planted(Plant::MomentsBeforeInputs).then(|| {
+            let moments = self.moments();
+            pause(Pause::Flush);
+            moments
+        });
+        // ORDER: the inputs first: then each of them is older than any moment that `moments` may miss.
+        let view = keyspace.view_owned();
+        pause(Pause::Flush);
+        let memtables = &self.jobs.flushable(&view.sealed);
+        if memtables.is_empty() {
+            return Ok(());
+        }
+        let memtables_only: Vec<_> = memtables.iter().map(|one| Arc::clone(&one.table)).collect();
+        let flush = Flush {
+            memtables: &memtables_only,
+            snapshots: early.unwrap_or_else(|| self.moments()),
+            expiry_filter: keyspace.options.expiry_filter.clone(),
+            now: self.clock.wall(),
+
+            tables: self.new_files(keyspace, &view.version, false, References::default()),
+            rate: &self.limits.rate,
+            // Not cut short by closing: it is not long, and the next open would do it again.
+            cancelled: &NEVER,
+        };
+        let made = flush.run()?.expect("it is never cancelled");
+        self.counters.flushes.add(1);
+        self.counters.flush_bytes.add(made.statistics.bytes_written);
+        self.install_flush(keyspace, memtables, made)
+    }
+
+    /// Decides what of a keyspace is compacted next.
+    pub(crate) fn picker<'a>(
+        &self,
+        keyspace: &'a OpenKeyspace,
+        version: &'a Version,
+        running: &'a InProgress,
+    ) -> Picker<'a> {
+        let oldest = self.snapshots.seqs().first().copied();
+        let oldest = oldest.unwrap_or_else(|| self.commit.published());
+        Picker::new(
+            version,
+            &keyspace.options,
+            running,
+            self.clock.wall(),
+            oldest,
+        )
+    }
+
+    /// Does what a plan says.
+    pub(crate) fn compact(&self, keyspace: &OpenKeyspace, plan: &CompactionPlan) -> Result<()> {
+        let inputs: Vec<_> = plan
+            .inputs
+            .iter()
+            .flat_map(|(level, tables)| tables.iter().map(|table| (*level, Arc::clone(table))))
+            .collect();
+        self.counters.compactions.add(1);
+        if plan.kind == CompactionKind::TrivialMove {
+            return self.install_move(keyspace, &inputs, plan.output_level);
+        }
+        let version = keyspace.version();
+        // ORDER: asked after the version was taken, which then has the value logs of the inputs.
+        if keyspace.is_dropped() {
+            return Ok(());
+        }
+        let parts = plan.parts(self.options.subcompactions());
+        // Each input reads ahead, and an output is written through buffers of its own.
+        let buffers = parts.len() * (READ_AHEAD * inputs.len() + OUTPUT_BUFFERS);
+        let _buffers = self.limits.budget.reserve(Consumer::Compactions, buffers);
+        let mut outcomes = self.side_by_side(&parts, |part| {
+            self.compact_part(keyspace, plan, &version, part)
+        });
+        let mut made = Compacted::default();
+        for part in outcomes.iter_mut().flatten().flatten() {
+            made.tables.append(&mut part.tables);
+            made.value_logs.append(&mut part.value_logs);
+            self.counters
+                .compaction_written_bytes
+                .add(part.statistics.bytes_written);
+            tracing::debug!(keyspace = keyspace.name, kind = ?plan.kind, to = plan.output_level, ?part.statistics, "compacted");
+        }
+        // INVARIANT job-1: all parts or none.
+        if let Some(undone) = outcomes
+            .into_iter()
+            .find(|part| !matches!(part, Ok(Some(_))))
+        {
+            self.remove_files(&made.files());
+            return undone.map(drop);
+        }
+        self.counters.compaction_read_bytes.add(plan.input_len());
+        self.install_compaction(keyspace, &inputs, plan.output_level, made)
+    }
+
+    /// Works on the first part here, and on each other on a thread of its own, where there is one to be had.
+    fn side_by_side<T: Send>(&self, parts: &[Part], work: impl Fn(&Part) -> T + Sync) -> Vec<T> {
+        let work = &work;
+        std::thread::scope(|scope| {
+            let begin = |(at, part)| {
+                (at > 0 && self.jobs.has_threads)
+                    .then(|| begin_beside(scope, "ringwood-part", move || work(part)))?
+            };
+            let threads: Vec<_> = parts.iter().enumerate().map(begin).collect();
+            threads
+                .into_iter()
+                .zip(parts)
+                .map(|(outcome, part)| outcome.map_or_else(|| work(part), |outcome| outcome()))
+                .collect()
+        })
+    }
+
+    /// Makes the files for some of a plan's keys; `None` when it was cancelled.
+    fn compact_part(
+        &self,
+        keyspace: &OpenKeyspace,
+        plan: &CompactionPlan,
+        version: &Arc<Version>,
+        part: &Part,
+    ) -> Result<Option<Compacted>> {
+        let older_below = |first: &[u8], last: &[u8]| {
+            // L0 may hold older tables that this compaction leaves alone.
+            let within_l0 = plan.output_level == 0;
+            let last = Bound::Included(last);
+            let mut below = plan.output_level + 1..LEVELS;
+            within_l0 || below.any(|level| version.overlapping(level, first, last).next().is_some())
+        };
+        let mut retention = self.retention(keyspace, &older_below);
+        if is_planted(Plant::CollectorIgnoresSnapshots)
+            && matches!(plan.kind, CompactionKind::Collect(_))
+        {
+            retention.snapshots = vec![self.commit.published()];
+        }
+        let compaction = Compaction {
+            inputs: self.compaction_inputs(plan)?,
+            tombstones: self.compaction_tombstones(plan, &retention.snapshots)?,
+            retention,
+            cuts: Cuts::beside(
+                plan.table_len,
+                plan.grandparents.iter().map(|table| &**table.meta()),
+            )
+            .within(part.clone()),
+            tables: self.new_files(keyspace, version, plan.is_bottom, plan.drained.clone()),
+            rate: &self.limits.rate,
+            urgency: Urgency::Compaction,
+            cancelled: &self.jobs.stopping,
+        };
+        compaction.run()
+    }
+
+    /// Merges everything written so far from `start` up to `end` into the lowest level.
+    pub(crate) fn compact_range(
+        &self,
+        keyspace: &Arc<OpenKeyspace>,
+        start: Vec<u8>,
+        end: Bound<Vec<u8>>,
+    ) -> Result<()> {
+        self.flush_all()?;
+        let mut wish = ManualCompaction {
+            start,
+            end,
+            upto: self.commit.published(),
+            since: self.contents.numbers.next(),
+            with_history: BTreeSet::new(),
+        };
+        self.fulfil(keyspace, &wish)?;
+        // ORDER: afterwards, so that only those tables are read that were left as they are.
+        wish.with_history = self.tables_with_history(keyspace, &wish)?;
+        self.fulfil(keyspace, &wish)
+    }
+
+    fn fulfil(&self, keyspace: &Arc<OpenKeyspace>, wish: &ManualCompaction) -> Result<()> {
+        loop {
+            keyspace.check_alive()?;
+            self.check_writable()?;
+            if self.jobs.stopping.load(Ordering::Acquire) {
+                return Err(Error::Closed);
+            }
+            match self.next_manual_job(keyspace, wish) {
+                ManualJob::Done => return Ok(()),
+                ManualJob::Damaged(damage) => return Err(damage.into()),
+                ManualJob::Run(job) => self.run_job(job)?,
+                ManualJob::WaitFor(job_end) => {
+                    let kinds = [WorkKind::Flush(keyspace.id), WorkKind::Compact(keyspace.id)];
+                    self.work_until(&kinds, |store| store.jobs.ended() >= job_end)?;
+                }
+            }
+        }
+    }
+
+    /// The old tables of the lowest level that have kept changes for a snapshot, which may be gone by now.
+    fn tables_with_history(
+        &self,
+        keyspace: &OpenKeyspace,
+        wish: &ManualCompaction,
+    ) -> Result<BTreeSet<FileNumber>> {
+        let version = keyspace.version();
+        let end = wish.end.as_ref().map(Vec::as_slice);
+        let mut found = BTreeSet::new();
+        for table in version.overlapping(BOTTOM, &wish.start, end) {
+            self.check_writable()?;
+            if table.number < wish.since && self.has_history(table)? {
+                found.insert(table.number);
+            }
+        }
+        Ok(found)
+    }
+
+    fn has_history(&self, table: &Arc<Table>) -> Result<bool> {
+        let mut entries = self
+            .tables
+            .reader(table, ReadTier::Disk)?
+            .cursor(BlockRead {
+                fill_cache: false,
+                read_ahead: READ_AHEAD,
+                ..BlockRead::default()
+            });
+        let mut last: Option<Vec<u8>> = None;
+        entries.seek_to_first()?;
+        while entries.valid() {
+            let key = entries.key().user;
+            if last.as_deref() == Some(key) {
+                return Ok(true);
+            }
+            key.clone_into(last.get_or_insert_default());
+            entries.next()?;
+        }
+        Ok(false)
+    }
+
+    fn compaction_inputs(&self, plan: &CompactionPlan) -> Result<MergeCursor> {
+        let read = BlockRead {
+            fill_cache: false,
+            read_ahead: READ_AHEAD,
+            ..BlockRead::default()
+        };
+        let mut sources: Vec<Box<dyn Cursor>> = Vec::new();
+        for (level, tables) in &plan.inputs {
+            if *level == 0 {
+                // Tables of L0 may overlap: each is a source of its own.
+                for table in tables {
+                    sources.push(Box::new(
+                        self.tables.reader(table, ReadTier::Disk)?.cursor(read),
+                    ));
+                }
+            } else {
+                let run = TableRun {
+                    run: Arc::new(SortedRun::new(tables.clone()).expect("they are of one level")),
+                    positions: 0..tables.len(),
+                    cache: Arc::clone(&self.tables),
+                    read,
+                };
+                sources.push(Box::new(LevelCursor::new(run)));
+            }
+        }
+        Ok(MergeCursor::new(sources))
+    }
+
+    /// The range deletes of all inputs, as far as `moments` tell them apart.
+    fn compaction_tombstones(
+        &self,
+        plan: &CompactionPlan,
+        moments: &[SeqNo],
+    ) -> Result<Arc<RangeTombstones>> {
+        let mut sets = Vec::new();
+        for table in plan.tables().filter(|table| table.range_deletes > 0) {
+            sets.push(Arc::clone(
+                self.tables
+                    .reader(table, ReadTier::Disk)?
+                    .range_tombstones(),
+            ));
+        }
+        Ok(RangeTombstones::merged(&sets, Readers::At(moments)))
+    }
+
+    fn retention<'a>(
+        &self,
+        keyspace: &OpenKeyspace,
+        older_below: &'a (dyn Fn(&[u8], &[u8]) -> bool + Sync),
+    ) -> Retention<'a> {
+        Retention {
+            snapshots: self.moments(),
+            older_below,
+            expiry_filter: keyspace.options.expiry_filter.clone(),
+            now: self.clock.wall(),
+        }
+    }
+
+    /// The moments that readers see, or may come to see: every snapshot, and what is published now.
+    /// Asked once the inputs are decided on: a snapshot taken later sees the newest change of each key
+    /// in them, which is kept.
+    pub(crate) fn moments(&self) -> Vec<SeqNo> {
+        let (published, mut moments) = if is_planted(Plant::PublishedAfterSnapshots) {
+            let listed = self.snapshots.seqs();
+            pause(Pause::Moments);
+            (self.commit.published(), listed)
+        } else {
+            // Published first: a snapshot taken in between is then newer, or in the list.
+            let published = self.commit.published();
+            pause(Pause::Moments);
+            (published, self.snapshots.seqs())
+        };
+        if let Err(at) = moments.binary_search(&published) {
+            moments.insert(at, published);
+        }
+        moments
+    }
+
+    fn new_files(
+        &self,
+        keyspace: &OpenKeyspace,
+        version: &Arc<Version>,
+        is_bottom: bool,
+        drained: References,
+    ) -> Separating<impl FnMut() -> FileNumber> {
+        let numbers = Arc::clone(&self.contents.numbers);
+        let owner = TableOwner {
+            id: keyspace.id,
+            name: keyspace.name.as_str().into(),
+        };
+        let files = TableFiles::new(
+            Arc::clone(&self.disk) as Arc<dyn Disk>,
+            self.options.path.clone(),
+            TableOptions::new(owner, &keyspace.options, is_bottom),
+            self.clock.wall(),
+            move || numbers.issue(),
+        );
+        let values = ValueScan::new(
+            Arc::clone(&self.tables),
+            Arc::clone(version),
+            BlockRead::default(),
+        );
+        Separating::new(files, &keyspace.options, drained, values)
+    }
+}
+
+static NEVER: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);

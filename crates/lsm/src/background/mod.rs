@@ -1,0 +1,4 @@
+pub(crate) mod execute;
+pub(crate) mod flush;
+pub(crate) mod pool;
+pub(crate) mod schedule;

@@ -1,0 +1,3 @@
+pub(crate) mod budget;
+pub(crate) mod heap;
+pub(crate) mod slice;

@@ -1,0 +1,313 @@
+//! Changes to what the store consists of: keyspaces and tables come and go here, and nowhere else.
+//!
+//! Each change is one record of the manifest, and then one swap of a view; whoever holds the manifest
+//! does both, so views follow each other in the manifest's order. Readers never wait for either.
+//!
+//! # Invariants
+//! - install-1: files are durable, and their names, before the manifest names them.
+//! - install-2: a view shows a change only after the manifest has it.
+//! - install-3: a log goes only after everything in it is in tables that the manifest names.
+//! - install-4: when it is unknown whether the manifest has a change, files of both outcomes stay.
+//! - install-5: what other keyspaces have in the log only is durable before a flush is named: after a
+//!   power cut nothing is kept of which something older, in another keyspace, is lost.
+//! - install-6: so is the log of a flush that has deletes or deadlines. Compactions leave no trace of those, and a
+//!   repair without a manifest would find in the log only what they have removed.
+
+use std::sync::Arc;
+
+use ringwood_env::{Clock, Disk};
+
+use crate::batch::KeyspaceNumber;
+use crate::compaction::job::Compacted;
+use crate::error::{Error, Result};
+use crate::files::DataFile;
+use crate::injected_bugs::{Plant, is_planted};
+use crate::key::SeqNo;
+use crate::manifest::{Edit, Manifest, Table, ValueLog, Version};
+use crate::options::KeyspaceOptions;
+use crate::store::Store;
+use crate::store::keyspaces::OpenKeyspace;
+use crate::store::view::{LoggedMemtable, View};
+
+/// What comes to a keyspace.
+#[derive(Default)]
+struct Added {
+    /// Each with its level.
+    tables: Vec<(usize, Arc<Table>)>,
+    value_logs: Vec<Arc<ValueLog>>,
+    /// Those of them that were made for this.
+    new: Vec<DataFile>,
+}
+
+impl Store {
+    /// Makes a keyspace, durable on return.
+    pub(crate) fn create_keyspace(
+        &self,
+        name: &str,
+        options: KeyspaceOptions,
+    ) -> Result<Arc<OpenKeyspace>> {
+        self.check_writable()?;
+        let mut manifest = self.manifest();
+        if self.contents.keyspaces.by_name(name).is_some() {
+            return Err(Error::KeyspaceExists {
+                name: name.to_owned(),
+            });
+        }
+        let id = manifest.state().next_keyspace;
+        manifest.append(&[Edit::CreateKeyspace {
+            id,
+            name: name.to_owned(),
+            options: options.clone(),
+        }])?;
+        let version = Arc::new(Version::default());
+        let keyspace = OpenKeyspace::new(
+            id,
+            name.to_owned(),
+            KeyspaceOptions {
+                table_len: self.limits.share.table_len(options.table_len),
+                ..options
+            },
+            SeqNo::ZERO,
+            self.new_memtable(),
+            version,
+        );
+        self.contents.keyspaces.add(&keyspace);
+        Ok(keyspace)
+    }
+
+    /// Drops a keyspace, durable on return. Its files go when the last reader does.
+    pub(crate) fn drop_keyspace(&self, name: &str) -> Result<()> {
+        self.check_writable()?;
+        let mut manifest = self.manifest();
+        let missing = || Error::NoSuchKeyspace {
+            name: name.to_owned(),
+        };
+        let keyspace = self.contents.keyspaces.by_name(name).ok_or_else(missing)?;
+        manifest.append(&[Edit::DropKeyspace { id: keyspace.id }])?;
+        keyspace.mark_dropped();
+        self.contents.keyspaces.remove(keyspace.id);
+        for (_, table) in keyspace.view().version.tables() {
+            table.mark_obsolete();
+        }
+        for usage in keyspace.view().version.value_logs().iter() {
+            usage.log.mark_obsolete();
+        }
+        keyspace.change_view(|_| View {
+            active: self.new_memtable(),
+            sealed: Vec::new(),
+            version: Arc::default(),
+        });
+        drop(manifest);
+        self.update_pressure();
+        self.jobs.wake();
+        Ok(())
+    }
+
+    /// Puts the tables made of `memtables` in their place, and frees the logs that held them.
+    pub(crate) fn install_flush(
+        &self,
+        keyspace: &OpenKeyspace,
+        memtables: &[Arc<LoggedMemtable>],
+        made: Compacted,
+    ) -> Result<()> {
+        if !is_planted(Plant::FlushBeforeLogSync) {
+            self.sync_log_beside(keyspace, &made.tables)?;
+        }
+        let last_seq = memtables
+            .iter()
+            .filter_map(|memtable| memtable.table.last_seq())
+            .max();
+        let added = self.added_at(0, made);
+        let mut manifest = self.manifest();
+        if keyspace.is_dropped() {
+            drop(manifest);
+            self.remove_files(&added.new);
+            return Ok(());
+        }
+        let mut edits = add_edits(keyspace.id, &added.tables);
+        if let Some(upto) = last_seq {
+            edits.extend([
+                Edit::LastSeq(upto),
+                Edit::Flushed {
+                    keyspace: keyspace.id,
+                    upto,
+                },
+            ]);
+        }
+        edits.push(Edit::ClockHigh(self.clock.wall()));
+        edits.extend(self.releasing_logs(&manifest, self.first_needed_log(memtables)));
+        let logs_before = manifest.state().all_logs();
+        self.append_or_remove(&mut manifest, &edits, &added.new)?;
+        let version = next_version(&keyspace.view().version, &added, &[]);
+        keyspace.change_view(|view| View {
+            active: Arc::clone(&view.active),
+            sealed: without(&view.sealed, memtables),
+            version: Arc::clone(&version),
+        });
+        self.free_logs(manifest, logs_before);
+        self.limits.space.note_flush(true);
+        self.update_pressure();
+        Ok(())
+    }
+
+    /// Puts the tables that a compaction made at `level` in the place of its inputs.
+    pub(crate) fn install_compaction(
+        &self,
+        keyspace: &OpenKeyspace,
+        inputs: &[(usize, Arc<Table>)],
+        level: usize,
+        made: Compacted,
+    ) -> Result<()> {
+        let added = self.added_at(level, made);
+        self.replace_tables(keyspace, inputs, &added)?;
+        if is_planted(Plant::PointerSurvivesLog) {
+            let logs = inputs.iter().flat_map(|(_, table)| table.references.logs());
+            self.remove_files(&logs.map(DataFile::ValueLog).collect::<Vec<_>>());
+        }
+        for (_, table) in inputs {
+            table.mark_obsolete();
+        }
+        Ok(())
+    }
+
+    /// Moves tables to another level as they are.
+    pub(crate) fn install_move(
+        &self,
+        keyspace: &OpenKeyspace,
+        inputs: &[(usize, Arc<Table>)],
+        level: usize,
+    ) -> Result<()> {
+        let moved: Vec<_> = inputs
+            .iter()
+            .map(|(_, table)| (level, Arc::clone(table)))
+            .collect();
+        self.replace_tables(
+            keyspace,
+            inputs,
+            &Added {
+                tables: moved,
+                ..Added::default()
+            },
+        )
+    }
+
+    fn replace_tables(
+        &self,
+        keyspace: &OpenKeyspace,
+        removed: &[(usize, Arc<Table>)],
+        added: &Added,
+    ) -> Result<()> {
+        let mut manifest = self.manifest();
+        if keyspace.is_dropped() {
+            drop(manifest);
+            self.remove_files(&added.new);
+            return Ok(());
+        }
+        let mut edits: Vec<_> = removed
+            .iter()
+            .map(|(level, table)| Edit::RemoveTable {
+                keyspace: keyspace.id,
+                level: level_byte(*level),
+                number: table.number,
+            })
+            .collect();
+        edits.extend(add_edits(keyspace.id, &added.tables));
+        edits.push(Edit::ClockHigh(self.clock.wall()));
+        self.append_or_remove(&mut manifest, &edits, &added.new)?;
+        let version = next_version(&keyspace.view().version, added, removed);
+        keyspace.change_view(|view| View {
+            active: Arc::clone(&view.active),
+            sealed: view.sealed.clone(),
+            version: Arc::clone(&version),
+        });
+        drop(manifest);
+        self.update_pressure();
+        Ok(())
+    }
+
+    /// INVARIANT install-1, install-4.
+    fn append_or_remove(
+        &self,
+        manifest: &mut Manifest,
+        edits: &[Edit],
+        new: &[DataFile],
+    ) -> Result<()> {
+        let directory = &self.options.path;
+        let named = if new.is_empty() {
+            Ok(())
+        } else {
+            self.disk.sync_dir(directory)
+        };
+        let appended = named
+            .map_err(|error| Error::io("sync", directory, error))
+            .and_then(|()| manifest.append(edits));
+        if let Err(error) = &appended {
+            if manifest.has_failed() {
+                self.commit.fail(error.clone());
+            } else {
+                self.remove_files(new);
+            }
+        }
+        appended
+    }
+
+    fn added_at(&self, level: usize, made: Compacted) -> Added {
+        Added {
+            new: made.files(),
+            tables: made
+                .tables
+                .into_iter()
+                .map(|meta| (level, self.contents.live(meta)))
+                .collect(),
+            value_logs: made
+                .value_logs
+                .into_iter()
+                .map(|meta| self.contents.live(meta))
+                .collect(),
+        }
+    }
+
+    /// Deletes files that no manifest names.
+    pub(crate) fn remove_files(&self, files: &[DataFile]) {
+        self.tables.forget_dead();
+        for file in files {
+            self.tables.forget(file.number());
+            self.discard_file(&file.path(&self.options.path));
+        }
+    }
+}
+
+/// What `version` becomes by a change that the manifest has. Value logs that it leaves without a pointer are obsolete.
+fn next_version(version: &Version, added: &Added, removed: &[(usize, Arc<Table>)]) -> Arc<Version> {
+    let new = added.value_logs.iter().cloned();
+    let (value_logs, dead) = version.value_logs().with(new, &added.tables, removed);
+    for usage in dead {
+        usage.log.mark_obsolete();
+    }
+    let gone: Vec<_> = removed
+        .iter()
+        .map(|(level, table)| (*level, table.number))
+        .collect();
+    Arc::new(version.with(&added.tables, &gone).pointing_into(value_logs))
+}
+
+fn add_edits(keyspace: KeyspaceNumber, added: &[(usize, Arc<Table>)]) -> Vec<Edit> {
+    added
+        .iter()
+        .map(|(level, table)| Edit::AddTable {
+            keyspace,
+            level: level_byte(*level),
+            meta: Arc::clone(table.meta()),
+        })
+        .collect()
+}
+
+fn level_byte(level: usize) -> u8 {
+    u8::try_from(level).expect("there are seven levels")
+}
+
+fn without(all: &[Arc<LoggedMemtable>], gone: &[Arc<LoggedMemtable>]) -> Vec<Arc<LoggedMemtable>> {
+    let stays =
+        |memtable: &&Arc<LoggedMemtable>| !gone.iter().any(|gone| Arc::ptr_eq(gone, memtable));
+    all.iter().filter(stays).cloned().collect()
+}

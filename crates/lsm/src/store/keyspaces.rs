@@ -1,0 +1,190 @@
+//! The keyspaces of an open store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use arc_swap::{ArcSwap, Guard};
+use ringwood_env::UnixMillis;
+
+use crate::batch::KeyspaceNumber;
+use crate::error::{Error, Result};
+use crate::key::SeqNo;
+use crate::manifest::Version;
+use crate::options::KeyspaceOptions;
+use crate::store::view::{LoggedMemtable, View};
+
+/// One keyspace of an open store.
+#[derive(Debug)]
+pub(crate) struct OpenKeyspace {
+    pub(crate) id: KeyspaceNumber,
+    pub(crate) name: String,
+    pub(crate) options: KeyspaceOptions,
+    /// Every change up to this one was in tables when the store was opened.
+    pub(crate) flushed: SeqNo,
+    view: ArcSwap<View>,
+    dropped: AtomicBool,
+}
+
+impl OpenKeyspace {
+    pub(crate) fn new(
+        id: KeyspaceNumber,
+        name: String,
+        options: KeyspaceOptions,
+        flushed: SeqNo,
+        active: Arc<LoggedMemtable>,
+        version: Arc<Version>,
+    ) -> Arc<Self> {
+        let view = View {
+            active,
+            sealed: Vec::new(),
+            version,
+        };
+        let view = ArcSwap::from_pointee(view);
+        Arc::new(Self {
+            id,
+            name,
+            options,
+            flushed,
+            view,
+            dropped: AtomicBool::new(false),
+        })
+    }
+
+    /// What readers look into now.
+    #[inline]
+    pub(crate) fn view(&self) -> Guard<Arc<View>> {
+        self.view.load()
+    }
+
+    /// The same, to be held for longer.
+    pub(crate) fn view_owned(&self) -> Arc<View> {
+        self.view.load_full()
+    }
+
+    /// Its tables, for work that takes long: a view would keep its memtables too, when they are written out.
+    pub(crate) fn version(&self) -> Arc<Version> {
+        Arc::clone(&self.view().version)
+    }
+
+    /// Replaces the view by what `change` makes of it. Memtables are switched by the commit token's
+    /// holder and tables by the manifest's; neither waits for the other, so `change` may run twice.
+    pub(crate) fn change_view(&self, change: impl Fn(&View) -> View) {
+        self.view.rcu(|view| change(view));
+    }
+
+    /// Makes `active` the memtable that takes writes. INVARIANT commit-3: for the token's holder only.
+    pub(crate) fn seal(&self, active: &Arc<LoggedMemtable>) {
+        self.change_view(|view| View {
+            active: Arc::clone(active),
+            sealed: view.memtables().cloned().collect(),
+            version: Arc::clone(&view.version),
+        });
+    }
+
+    /// Whether a value may expire behind `after`, and at `until` at the latest.
+    fn expires_within(&self, after: UnixMillis, until: UnixMillis) -> bool {
+        let view = self.view();
+        let is_within = |least, greatest| least <= until && greatest > after;
+        let mut memtables = view.memtables().filter_map(|one| one.table.deadlines());
+        let mut tables = view.version.tables().filter_map(|(_, table)| {
+            let (least, greatest) = table.deadlines?;
+            is_within(least, greatest).then_some(&table.spread)
+        });
+        memtables.any(|(least, greatest)| is_within(least, greatest))
+            || tables.any(|spread| spread.may_expire_within(after, until))
+    }
+
+    /// Bytes in the active memtable.
+    pub(crate) fn filled(&self) -> usize {
+        self.view().active.table.filled()
+    }
+
+    pub(crate) fn is_dropped(&self) -> bool {
+        self.dropped.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn mark_dropped(&self) {
+        self.dropped.store(true, Ordering::Release);
+    }
+
+    /// Fails where the keyspace was dropped.
+    pub(crate) fn check_alive(&self) -> Result<()> {
+        if self.is_dropped() {
+            return Err(Error::NoSuchKeyspace {
+                name: self.name.clone(),
+            });
+        }
+        Ok(())
+    }
+}
+
+/// All keyspaces, by id. Replaced as a whole when one comes or goes, so that a write never locks.
+#[derive(Debug, Default)]
+pub(crate) struct Keyspaces {
+    by_id: ArcSwap<BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>>,
+    /// No active memtable has more bytes: so a write need not look at those of other keyspaces. For the holder of the
+    /// commit token.
+    fullest: AtomicUsize,
+}
+
+impl Keyspaces {
+    pub(crate) fn all(&self) -> Arc<BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>> {
+        self.by_id.load_full()
+    }
+
+    pub(crate) fn contains(&self, id: KeyspaceNumber) -> bool {
+        self.by_id.load().contains_key(&id)
+    }
+
+    pub(crate) fn by_name(&self, name: &str) -> Option<Arc<OpenKeyspace>> {
+        self.by_id
+            .load()
+            .values()
+            .find(|keyspace| keyspace.name == name)
+            .map(Arc::clone)
+    }
+
+    /// Whether a value of any may expire behind `after`, and at `until` at the latest.
+    pub(crate) fn expire_within(&self, after: UnixMillis, until: UnixMillis) -> bool {
+        let all = self.all();
+        all.values().any(|one| one.expires_within(after, until))
+    }
+
+    /// Notes that an active memtable has come to so many bytes.
+    pub(crate) fn note_filled(&self, filled: usize) {
+        if filled > self.fullest.load(Ordering::Relaxed) {
+            self.fullest.store(filled, Ordering::Relaxed);
+        }
+    }
+
+    /// Those whose active memtable has at least `len` bytes.
+    pub(crate) fn filled_to(&self, len: usize) -> Vec<Arc<OpenKeyspace>> {
+        if self.fullest.load(Ordering::Relaxed) < len {
+            return Vec::new();
+        }
+        let all = self.all();
+        let fullest = all.values().map(|one| one.filled()).max();
+        self.fullest.store(fullest.unwrap_or(0), Ordering::Relaxed);
+        all.values()
+            .filter(|one| one.filled() >= len)
+            .cloned()
+            .collect()
+    }
+
+    pub(crate) fn add(&self, keyspace: &Arc<OpenKeyspace>) {
+        self.by_id.rcu(|all| {
+            let mut all = BTreeMap::clone(all);
+            all.insert(keyspace.id, Arc::clone(keyspace));
+            all
+        });
+    }
+
+    pub(crate) fn remove(&self, id: KeyspaceNumber) {
+        self.by_id.rcu(|all| {
+            let mut all = BTreeMap::clone(all);
+            all.remove(&id);
+            all
+        });
+    }
+}
