@@ -50,20 +50,19 @@ pub(crate) struct Threads {
 }
 
 pub(crate) fn crash(root: &Path, arguments: &Crash) -> Result<()> {
-    let tests = ["crash", "model", "plants", "orders"];
-    let tests = tests.iter().flat_map(|name| ["--test", name]);
-    let what: Vec<_> = ["--features", "plant"].into_iter().chain(tests).collect();
+    let flags = ["--features", "plant", "--test", "injected_bugs"];
+    let modules = ["crash::", "model::", "plants::", "orders::"];
     let variables = [
         ("RINGWOOD_CRASH_SCHEDULES", arguments.schedules.to_string()),
         ("RINGWOOD_CRASH_FIRST", arguments.first.to_string()),
         ("RINGWOOD_MODEL_STEPS", arguments.steps.to_string()),
     ];
-    test(root, &what, &variables)
+    test(root, &flags, &modules, &variables)
 }
 
 pub(crate) fn flip(root: &Path, arguments: &Flip) -> Result<()> {
     let variables = [("RINGWOOD_FLIP_STRIDE", arguments.stride.to_string())];
-    test(root, &["--release", "--test", "damage"], &variables)
+    test(root, &["--release"], &["damage::"], &variables)
 }
 
 pub(crate) fn power(root: &Path, arguments: &Power) -> Result<()> {
@@ -71,7 +70,7 @@ pub(crate) fn power(root: &Path, arguments: &Power) -> Result<()> {
         ("RINGWOOD_POWER_STORES", arguments.stores.to_string()),
         ("RINGWOOD_POWER_FIRST", arguments.first.to_string()),
     ];
-    test(root, &["--test", "power"], &variables)
+    test(root, &[], &["power::"], &variables)
 }
 
 pub(crate) fn threads(root: &Path, arguments: &Threads) -> Result<()> {
@@ -79,15 +78,16 @@ pub(crate) fn threads(root: &Path, arguments: &Threads) -> Result<()> {
         ("RINGWOOD_THREADS_SECONDS", arguments.seconds.to_string()),
         ("RINGWOOD_THREADS_FIRST", arguments.first.to_string()),
     ];
-    test(root, &["--release", "--test", "threads"], &variables)
+    test(root, &["--release"], &["threads::"], &variables)
 }
 
-/// Runs tests of the engine's that read these variables.
-fn test(root: &Path, what: &[&str], variables: &[(&str, String)]) -> Result<()> {
+/// Runs the integration tests in `modules`, with further cargo `flags` and environment `variables`.
+fn test(root: &Path, flags: &[&str], modules: &[&str], variables: &[(&str, String)]) -> Result<()> {
     let status = Command::new("cargo")
-        .args(["test", "--package", "ringwood-lsm"])
-        .args(what)
+        .args(["test", "--package", "ringwood-lsm", "--test", "engine"])
+        .args(flags)
         .args(["--", "--nocapture"])
+        .args(modules)
         .envs(variables.iter().map(|(name, value)| (name, value)))
         .current_dir(root)
         .status()

@@ -1,5 +1,4 @@
 //! What users of the library do where the store calls them: in callbacks, wakers and updates.
-#![allow(clippy::unwrap_used, missing_docs)]
 
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,4 @@
 //! The system says no, and nothing has happened: an error of that call, not the end of the store.
-#![allow(clippy::unwrap_used, missing_docs)]
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};

@@ -1,7 +1,5 @@
 //! The room that the log takes, and directories of the format's first writers.
 
-#![allow(clippy::unwrap_used, missing_docs)] // helpers of the tests, outside their functions
-
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! Handles that do not belong to the store: of another one, of an earlier opening, of what was dropped.
-#![allow(clippy::unwrap_used, missing_docs)]
 
 use std::ops::Bound;
 use std::path::Path;

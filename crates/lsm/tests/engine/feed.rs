@@ -1,9 +1,5 @@
 //! The change feed, and stores that are only read.
 
-#![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
-
-mod store_kit;
-
 use std::collections::BTreeMap;
 use std::ops::Bound::Unbounded;
 use std::path::Path;
@@ -16,7 +12,9 @@ use ringwood_lsm::{
     ChangeFeed, Db, Durability, Error, Keyspace, KeyspaceOptions, Operation, Options, ReadOptions,
     SeqNo,
 };
-use store_kit::{after_a_crash, key, options};
+
+use crate::store_kit;
+use crate::store_kit::{after_a_crash, key, options};
 
 const LONG: [u8; 4096] = [1; 4096];
 

@@ -1,7 +1,4 @@
 //! A memtable that is written out goes, whatever else the store is busy with.
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod store_kit;
 
 use std::path::Path;
 use std::sync::{Mutex, mpsc};
@@ -10,7 +7,8 @@ use std::time::Duration;
 use ringwood_env::faulty::{Class, Delay, Operation};
 use ringwood_env::{FaultPlan, FaultyDisk};
 use ringwood_lsm::{Db, Durability, Keyspace, KeyspaceOptions, Options};
-use store_kit::{in_memtables, key, options};
+
+use crate::store_kit::{in_memtables, key, options};
 
 const LOAD_LEN: usize = 400_000;
 /// What an empty memtable may take.

@@ -1,18 +1,15 @@
 //! Tests of the tests: every planted defect is found, within a budget of schedules.
 //!
-//! `cargo test -p ringwood-lsm --features plant --test plants -- --nocapture`
-
-#![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
-
-mod many_keys;
-mod oracle;
+//! `cargo test -p ringwood-lsm --features plant --test injected_bugs -- plants:: --nocapture`
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use oracle::schedule::Schedule;
 use ringwood_env::FaultPlan;
 use ringwood_lsm::plant::{Plant, plant};
 use ringwood_lsm::{Db, Durability, KeyspaceOptions, Options, ReadOptions};
+
+use crate::many_keys;
+use crate::oracle::schedule::Schedule;
 
 /// Runs schedules until one finds a defect; how many it took and what was said.
 fn first_found(defects: &FaultPlan, budget: u64) -> Option<(u64, String)> {
@@ -37,9 +34,9 @@ fn must_find(name: &str, defects: &FaultPlan, budget: u64) {
     println!("{name}: found after {schedules} schedules: {what}");
 }
 
-/// One test, as plants are of the whole process.
 #[test]
 fn every_planted_defect_is_found() {
+    let _exclusive = crate::exclusive();
     let none = FaultPlan::default();
     assert_eq!(first_found(&none, 300), None, "there is nothing to find");
     let log_sync = FaultPlan {

@@ -3,17 +3,14 @@
 //! `fixtures/format-2` is what a power failure left of the [`changes`], as the last build without either made them. Values
 //! from the tenth on stand in value logs. Round 0 was compacted, round 1 flushed, and round 2 is in the log only.
 
-#![allow(clippy::unwrap_used, missing_docs)] // helpers of the tests, outside their functions
-
-mod store_kit;
-
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use ringwood_env::faulty::{Class, Failure, Fault};
 use ringwood_env::{CrashMode, Disk, FaultPlan, FaultyDisk, OpenMode, RealDisk};
 use ringwood_lsm::{Db, Durability, Options, repair, verify};
-use store_kit::{Expected, PATH, key, options, read_everything, value};
+
+use crate::store_kit::{Expected, PATH, key, options, read_everything, value};
 
 fn fixture() -> FaultyDisk {
     let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/format-2");

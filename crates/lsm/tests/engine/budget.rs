@@ -1,7 +1,4 @@
 //! Many keyspaces in one memory budget, with jobs run by hand.
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod store_kit;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,7 +6,8 @@ use std::time::Duration;
 use ringwood_env::faulty::{Class, Failure, Fault, Operation};
 use ringwood_env::{Clock, FaultPlan, FaultyDisk, SystemClock};
 use ringwood_lsm::{Db, Durability, Error, Job, Keyspace, KeyspaceOptions, Options, Result};
-use store_kit::{after_a_crash, in_memtables, key, options};
+
+use crate::store_kit::{after_a_crash, in_memtables, key, options};
 
 const BUDGET: usize = 4 << 20;
 

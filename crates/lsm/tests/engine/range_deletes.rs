@@ -1,13 +1,11 @@
 //! Very many range deletes: in memory, written out, and read back.
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod store_kit;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringwood_lsm::{Batch, Db, Durability, KeyspaceOptions, Options, ReadOptions};
-use store_kit::in_memtables;
 use tempfile::TempDir;
+
+use crate::store_kit::in_memtables;
 
 const COUNT: u32 = 25_000;
 

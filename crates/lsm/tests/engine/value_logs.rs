@@ -1,10 +1,6 @@
 //! Values apart from their keys: what is written, what is kept, and what damage costs. That answers are right
 //! is for the oracles to show, which draw value logs at random.
 
-#![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
-
-mod store_kit;
-
 use std::ops::Bound::Unbounded;
 use std::path::Path;
 
@@ -14,7 +10,9 @@ use ringwood_lsm::{
     Compression, CorruptionKind, Db, Durability, Error, Keyspace, KeyspaceOptions,
     KeyspaceStatistics, Options, ReadOptions, ValueLogOptions, repair, verify,
 };
-use store_kit::key;
+
+use crate::store_kit;
+use crate::store_kit::key;
 
 const VALUE_LEN: usize = 1000;
 const SEPARATED: Option<ValueLogOptions> = Some(ValueLogOptions {

@@ -1,9 +1,5 @@
 //! What becomes of what has expired.
 
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod store_kit;
-
 use std::ops::Bound::Unbounded;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,7 +9,8 @@ use ringwood_env::{Clock, FaultPlan, FaultyDisk, ManualClock};
 use ringwood_lsm::{
     Batch, Db, Durability, KeyspaceOptions, Options, ReadOptions, ReadTier, verify,
 };
-use store_kit::{after_a_crash, options_by as options};
+
+use crate::store_kit::{after_a_crash, options_by as options};
 
 const START: u64 = 1_700_000_000_000;
 const HOUR: Duration = Duration::from_secs(3600);

@@ -1,9 +1,5 @@
 //! Past bugs of recovery, each found by the crash oracle first.
 
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod store_kit;
-
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,7 +7,8 @@ use ringwood_env::Disk as _;
 use ringwood_env::faulty::{Class, Failure, Fault, Operation};
 use ringwood_env::{FaultPlan, FaultyDisk, ManualClock};
 use ringwood_lsm::{Batch, Db, Durability, Error, KeyspaceOptions, Options, ReadOptions, ReadTier};
-use store_kit::after_a_crash;
+
+use crate::store_kit::after_a_crash;
 
 fn options(disk: &FaultyDisk) -> Options {
     Options {

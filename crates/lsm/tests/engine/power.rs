@@ -9,21 +9,18 @@
 //! - P3: opening again, also with the power failing meanwhile, changes nothing.
 //! - P4: no number is issued twice.
 
-#![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
-
-mod oracle;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use oracle::coverage::Coverage;
-use oracle::draw::skewed;
 use ringwood_env::{CrashMode, FaultPlan, FaultyDisk, SeededRandom};
 use ringwood_lsm::{
     Batch, Db, Durability, Error, KeyspaceOptions, Options, ReadOptions, ValueLogOptions,
 };
+
+use crate::oracle::coverage::Coverage;
+use crate::oracle::draw::skewed;
 
 const WRITERS: usize = 4;
 /// Writes of one writer before the power fails at the latest.

@@ -1,9 +1,5 @@
 //! What collecting garbage may cost, and whom it may keep waiting.
 
-#![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
-
-mod store_kit;
-
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +10,9 @@ use ringwood_lsm::Durability::{Buffered, Synced};
 use ringwood_lsm::{
     Batch, Compression, CorruptionKind, Db, Error, Keyspace, KeyspaceOptions, Options,
 };
-use store_kit::options;
+
+use crate::store_kit;
+use crate::store_kit::options;
 
 const TABLE_LEN: u64 = 64 << 10;
 const LONG: [u8; 4096] = [1; 4096];

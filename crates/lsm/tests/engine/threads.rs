@@ -2,25 +2,22 @@
 //!
 //! The long run: `cargo xtask threads --seconds 3600`.
 
-#![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
 #![allow(clippy::disallowed_methods)] // a real disk, for as long as was said
-
-mod crew;
-mod oracle;
 
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crew::check::{compare_all, states};
-use crew::site::Site;
-use crew::writer::Writer;
-use crew::{keeper, reader};
-use oracle::coverage::Coverage;
-use oracle::model::State;
 use ringwood_env::SeededRandom;
 use ringwood_lsm::{Options, Snapshot};
 use tempfile::TempDir;
+
+use crate::crew::check::{compare_all, states};
+use crate::crew::site::Site;
+use crate::crew::writer::Writer;
+use crate::crew::{keeper, reader};
+use crate::oracle::coverage::Coverage;
+use crate::oracle::model::State;
 
 const WRITERS: usize = 3;
 const READERS: usize = 2;

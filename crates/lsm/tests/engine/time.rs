@@ -1,9 +1,5 @@
 //! A machine's clock that is wrong, and what a store makes of it.
 
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod store_kit;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +8,8 @@ use ringwood_env::{FaultPlan, FaultyDisk, ManualClock};
 use ringwood_lsm::{
     Db, Durability, Error, Keyspace, KeyspaceOptions, ReadOptions, reset_clock, verify,
 };
-use store_kit::{after_a_crash, options_by as options};
+
+use crate::store_kit::{after_a_crash, options_by as options};
 
 const START: u64 = 1_700_000_000_000;
 const HOUR: Duration = Duration::from_secs(3600);

@@ -1,14 +1,10 @@
 //! The store against a sorted map, with nothing going wrong but restarts.
 //!
-//! The long run: `RINGWOOD_MODEL_STEPS=1000000 cargo test -p ringwood-lsm --test model --
-//! --nocapture`.
+//! The long run: `RINGWOOD_MODEL_STEPS=1000000 cargo test -p ringwood-lsm --test engine --
+//! model:: --nocapture`.
 
-#![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
-
-mod oracle;
-
-use oracle::coverage::Coverage;
-use oracle::schedule;
+use crate::oracle::coverage::Coverage;
+use crate::oracle::schedule;
 
 #[test]
 fn a_store_shows_what_a_sorted_map_does() {

@@ -1,8 +1,6 @@
 //! A small disk that is filled until it takes nothing more: deletes always end in room (`space-1`,
 //! `space-2`), and nothing that was acknowledged is missing.
 
-#![allow(clippy::unwrap_used, missing_docs)] // helpers of the tests, outside their functions
-
 mod crowded_disk;
 
 use std::collections::BTreeSet;

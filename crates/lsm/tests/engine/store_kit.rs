@@ -1,8 +1,5 @@
 //! A small store with every kind of file, and what must be read from it.
 
-#![allow(clippy::unwrap_used)] // a test's own module, outside its functions
-#![allow(dead_code, unreachable_pub)] // each test uses a part
-
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::Bound;

@@ -1,16 +1,14 @@
 //! A compaction of L0: in parts, and when.
 
-#![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
-
-mod store_kit;
-
 use std::ops::Bound::Unbounded;
 
 use ringwood_env::faulty::{Class, Failure, Fault, Operation};
 use ringwood_env::{FaultPlan, FaultyDisk};
 use ringwood_lsm::Durability::Buffered;
 use ringwood_lsm::{Db, Keyspace, KeyspaceOptions, Options, ReadOptions};
-use store_kit::key;
+
+use crate::store_kit;
+use crate::store_kit::key;
 
 /// Three short tables in the lowest level, and one above them all, with a range delete over the second.
 fn store(disk: &FaultyDisk, threads: usize) -> (Db, Keyspace) {

@@ -1,9 +1,6 @@
 //! What opening a store finds, says, and refuses.
 
-#![allow(clippy::unwrap_used, missing_docs)]
 #![allow(clippy::disallowed_methods)] // files are put back as a person would
-
-mod store_kit;
 
 use std::fs;
 use std::sync::Arc;
@@ -12,7 +9,8 @@ use std::time::Duration;
 use ringwood_env::faulty::{Class, Failure, Fault, Operation};
 use ringwood_env::{Disk, FaultPlan, FaultyDisk, ManualClock, RealDisk};
 use ringwood_lsm::{CorruptionKind, Db, Durability, Error, KeyspaceOptions, Options, SeqNo};
-use store_kit::{after_a_crash, key, options, options_by};
+
+use crate::store_kit::{after_a_crash, key, options, options_by};
 
 const DAY: Duration = Duration::from_hours(24);
 

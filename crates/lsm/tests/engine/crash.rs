@@ -1,14 +1,10 @@
 //! The crash oracle: random work on a disk that fails, and what is there afterwards.
 //!
-//! The long run: `RINGWOOD_CRASH_SCHEDULES=20000 cargo test -p ringwood-lsm --test crash --
-//! --nocapture`. One schedule: `RINGWOOD_CRASH_SEED=17`.
+//! The long run: `RINGWOOD_CRASH_SCHEDULES=20000 cargo test -p ringwood-lsm --test engine --
+//! crash:: --nocapture`. One schedule: `RINGWOOD_CRASH_SEED=17`.
 
-#![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
-
-mod oracle;
-
-use oracle::coverage::Coverage;
-use oracle::schedule::Schedule;
+use crate::oracle::coverage::Coverage;
+use crate::oracle::schedule::Schedule;
 
 /// From so many schedules on, every rare state must have been reached.
 const LONG_RUN: u64 = 5000;

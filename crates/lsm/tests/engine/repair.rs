@@ -1,9 +1,5 @@
 //! A repaired store opens, is sound, has lost no more than the report says, and is repaired once.
 
-#![allow(clippy::unwrap_used)] // helpers of the tests, outside their functions
-
-mod store_kit;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +8,9 @@ use ringwood_env::{CrashMode, FaultPlan, FaultyDisk, ManualClock};
 use ringwood_lsm::{
     Db, Durability, Error, Keyspace, KeyspaceOptions, RepairReport, repair, verify,
 };
-use store_kit::{Expected, KEYS, closed_store, key, options, read_everything};
+
+use crate::store_kit;
+use crate::store_kit::{Expected, KEYS, closed_store, key, options, read_everything};
 
 /// What may happen to a file.
 const DAMAGES: [&str; 7] = [

@@ -3,9 +3,7 @@
 //! One thread does it all where it can: a plant says what is done at the next pause of this thread, so
 //! that every run is the same.
 //!
-//! `cargo test -p ringwood-lsm --features plant --test orders -- --nocapture`
-
-#![allow(clippy::unwrap_used, missing_docs)]
+//! `cargo test -p ringwood-lsm --features plant --test injected_bugs -- orders:: --nocapture`
 
 use std::ops::Bound;
 use std::sync::{Arc, Mutex};
@@ -42,9 +40,9 @@ const LOOKS: [(&str, Look); 3] = [
     }),
 ];
 
-/// One test, as plants are of the whole process.
 #[test]
 fn every_rule_of_order_is_needed_and_tested() {
+    let _exclusive = crate::exclusive();
     type Scenario<'a> = &'a dyn Fn() -> Found;
     let read = || {
         LOOKS

@@ -4,17 +4,15 @@
 //! killed behind a write that was acknowledged; so much by default as takes seconds, and all of it with
 //! `cargo xtask flip` (about a quarter of an hour).
 
-#![allow(clippy::unwrap_used)] // helpers of the tests, outside their functions
-
-mod store_kit;
-
 use std::collections::BTreeMap;
 use std::fmt;
 
 use ringwood_env::FaultyDisk;
 use ringwood_env::faulty::FaultPlan;
 use ringwood_lsm::{Db, Durability, Error, KeyspaceOptions, Options, VerifyReport, verify};
-use store_kit::{Expected, PATH, closed_store, options, read_everything};
+
+use crate::store_kit;
+use crate::store_kit::{Expected, PATH, closed_store, options, read_everything};
 
 /// How many bytes lie between two that are changed.
 fn stride() -> usize {

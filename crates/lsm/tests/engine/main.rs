@@ -1,0 +1,36 @@
+//! Integration tests of the storage engine.
+//!
+//! They form one binary so that the shared helpers are compiled and linked once. Tests that need a
+//! process of their own are separate: `memory` measures resident memory, and `injected_bugs`
+//! changes the behaviour of every store in the process.
+#![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
+
+// Shared helpers.
+mod crew;
+mod oracle;
+mod store_kit;
+
+mod budget;
+mod calls;
+mod collecting;
+mod crash;
+mod damage;
+mod expiry;
+mod feed;
+mod full_disk;
+mod handles;
+mod log_room;
+mod memtables_go;
+mod model;
+mod opening;
+mod power;
+mod range_deletes;
+mod recovery;
+mod refusals;
+mod repair;
+mod store;
+mod subcompactions;
+mod threads;
+mod time;
+mod upgrade;
+mod value_logs;
