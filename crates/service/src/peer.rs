@@ -1,40 +1,44 @@
-//! Connections between nodes: coordinators' questions go out over them, and replicas' answers come back.
+//! The peer transport: RPCs and one-way messages between nodes, over TCP.
 //!
-//! How to read it: [`Peers`] (in `ask`) asks and tells other nodes, over a connection to each for each class of
-//! messages; `link` is one of them, and `calls` the questions that wait on it. [`PeerListener`] (in `listen`) takes the
-//! connections of others and hands what they say to the node that owns it, its [`Owner`]. `stream` is what both have in
-//! common: frames over a socket, and the handshake. [`join_call`] is for who is no member yet. [`Between`] is apart
-//! from them: a network that can be cut, for demonstrations and tests.
+//! - Outgoing: [`Peers`] (in `client`) keeps one `link` per node and message class. `calls` matches
+//!   responses to the requests on a link.
+//! - Incoming: [`PeerListener`] (in `listener`) accepts connections and passes requests to an
+//!   [`RpcHandler`]. `generations` detects two processes that run with the same node id.
+//! - Both directions use `connection` for framing and the handshake.
+//! - [`join_call`] sends the single request that a node may make before it is a member.
+//! - [`FaultProxy`] simulates network partitions for demonstrations and tests.
+//!
+//! The byte formats are in `ringwood-wire` and `docs/internals/peer-protocol.md`.
 //!
 //! # Invariants
-//! - `peers-1`: a question is sent once at most. What was not sent is answered by `Unreachable` or `Overloaded`,
-//!   what may have been sent by `Silent`.
-//! - `peers-2`: nobody asks or is asked who has not gone through the handshake, as another node of this cluster; but
-//!   a newcomer, who may ask to join, once.
-//! - `peers-3`: whatever comes over a connection, it takes a bounded amount of memory, and at worst ends that
+//! - `peers-1`: a request is sent at most once. A request that was not sent fails with
+//!   `Unreachable` or `Overloaded`. One that may have been sent fails with `Silent`.
+//! - `peers-2`: requests are exchanged only with a peer that has completed the handshake as another
+//!   node of this cluster. The exception is one join request from a new node.
+//! - `peers-3`: any input on a connection uses a bounded amount of memory, and at worst closes that
 //!   connection.
-//! - `peers-4`: no message waits behind one of a less urgent class.
-//! - `peers-5`: of two processes with one id only the one that started later is heard, and the other is told: by
-//!   who has gone through the handshake, for it stops at that.
-//! - `peers-6`: the numbers of questions grow on a connection, and one that comes again ends it: a write is not minted
-//!   twice. What is told, and echoes, may be repeated at will.
+//! - `peers-4`: no message waits behind a message of a less urgent class.
+//! - `peers-5`: of two processes with the same node id, only the one that started later is served.
+//!   The other is notified and stops, so it accepts that notice only from an authenticated peer.
+//! - `peers-6`: request numbers increase on a connection, and a repeated number closes it, so a
+//!   replayed write is never versioned twice. One-way messages and echoes may be repeated.
 
-mod ask;
-mod between;
 mod calls;
+mod client;
+mod connection;
+mod fault_proxy;
 mod generations;
 mod join;
 mod link;
-mod listen;
-mod stream;
+mod listener;
 #[cfg(test)]
 mod tests;
 
-pub use ask::Peers;
-pub use between::{Between, Cuts, Way};
+pub use client::Peers;
+pub use connection::ConnectionError;
+pub use fault_proxy::{Between, Cuts, Way};
 pub use join::{join_call, node_at};
-pub use listen::{Owner, PeerListener};
-pub use stream::Broken;
+pub use listener::{Owner, PeerListener};
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,23 +46,24 @@ use std::time::Duration;
 use ringwood_env::Random;
 use ringwood_wire::handshake::{Challenge, Local};
 
-/// Most bytes of questions, or of answers that are owed, on one connection.
+/// Maximum bytes of queued requests, or of requests and responses in progress, on one connection.
 const BYTES_MAX: usize = 32 << 20;
-/// What a question takes beside its bytes, about.
-const CALL_LEN: usize = 4 << 10;
-/// How long the other side may say nothing while it owes something, or take nothing of what it is sent.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// How long a connection is kept that nobody uses.
-const IDLE_MAX: Duration = Duration::from_secs(60);
-/// Written at once, about.
+/// Estimated memory of a request in bytes, excluding its payload.
+const CALL_OVERHEAD: usize = 4 << 10;
+/// A connection is closed if the peer sends nothing while a response is due, or reads nothing, for
+/// this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// An unused connection is closed after this time.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Target number of bytes per socket write.
 const WRITE_LEN: usize = 64 << 10;
 
-/// Who this node is among its peers.
+/// This node's identity and source of randomness for peer connections.
 #[derive(Clone, Debug)]
 pub struct PeerConfig {
-    /// What it says in handshakes.
+    /// The identity, protocol versions and secret for handshakes.
     pub local: Local,
-    /// Draws challenges, and how long to wait before dialling again.
+    /// Generates handshake challenges and reconnection jitter.
     pub random: Arc<dyn Random>,
 }
 
@@ -72,9 +77,9 @@ impl PeerConfig {
     }
 }
 
-/// What a message of so many bytes takes of [`BYTES_MAX`].
+/// Returns the share of [`BYTES_MAX`] that a message of `len` bytes uses.
 fn cost(len: usize) -> u32 {
-    u32::try_from(len + CALL_LEN).unwrap_or(u32::MAX)
+    u32::try_from(len + CALL_OVERHEAD).unwrap_or(u32::MAX)
 }
 
-const _: () = assert!(ringwood_wire::frame::Frame::PAYLOAD_LEN_MAX + CALL_LEN <= BYTES_MAX);
+const _: () = assert!(ringwood_wire::frame::Frame::PAYLOAD_LEN_MAX + CALL_OVERHEAD <= BYTES_MAX);

@@ -1,4 +1,13 @@
-//! Runs the sans-I/O state machines of the node on Tokio.
+//! Runs the node's sans-I/O state machines on Tokio.
+//!
+//! The state machines in `ringwood-node` only return effects. This module supplies their timers,
+//! network calls and threads:
+//!
+//! - `replication` drives the quorum coordinator of each client request, and serves replica
+//!   requests.
+//! - `member` joins a cluster and runs the cluster task: Raft, gossip, anti-entropy and hinted
+//!   handoff.
+//! - `disk_threads` runs blocking disk reads with bounded concurrency.
 
 mod disk_threads;
 mod member;

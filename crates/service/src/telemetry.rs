@@ -1,4 +1,6 @@
-//! Metrics, health state and log rate limiting.
+//! Observability: Prometheus metrics, the node's health state, and rate limiting of log messages.
+//!
+//! `docs/reference/metrics.md` is generated from the HELP texts of the metrics.
 
 pub mod engine_metrics;
 mod health;

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Durability, MAX_VALUE_LEN, ReadOptions, ReadTier, Ticket};
 use ringwood_protocol::causality::{Answer, Clocks, Conflict, Session, Way, mint::NotMinted};
-use ringwood_protocol::coordinator::REPLICAS_MAX;
+use ringwood_protocol::quorum::REPLICAS_MAX;
 use ringwood_types::{
     Epoch, Incarnation, Kind, Object, PartitionId, Record, RecordHead, Sibling, Version, counter,
 };

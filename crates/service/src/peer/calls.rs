@@ -1,16 +1,19 @@
-//! Questions that wait for an answer, on one connection.
+//! The table of outstanding requests on one connection, which matches responses to their callers.
+//!
+//! It also tracks whether each request has been sent. That decides whether a failure means "not
+//! executed" or "outcome unknown" (`peers-1`).
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use ringwood_protocol::coordinator::Failure;
+use ringwood_protocol::quorum::Failure;
 use ringwood_wire::Kind;
 use tokio::sync::oneshot;
 
-/// The answer's payload, or why there is none.
+/// The payload of the response, or the reason why there is none.
 pub(super) type Outcome = Result<Vec<u8>, Failure>;
 
-/// Questions that wait, by their numbers.
+/// Outstanding requests by request number.
 #[derive(Debug, Default)]
 pub(super) struct Calls(Mutex<Table>);
 
@@ -22,9 +25,9 @@ struct Table {
 
 #[derive(Debug)]
 struct Waiting {
-    /// INVARIANT peers-1: set before its first byte is written, never taken back.
+    /// INVARIANT peers-1: set before the request's first byte is written, and never cleared.
     is_sent: bool,
-    /// The kind that answers it.
+    /// The expected kind of the response.
     kind: Kind,
     answer: oneshot::Sender<Outcome>,
 }
@@ -34,7 +37,7 @@ impl Calls {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A new question, to be answered by a message of this kind.
+    /// Registers a request that expects a response of `kind`.
     pub(super) fn open(&self, kind: Kind) -> (Caller<'_>, oneshot::Receiver<Outcome>) {
         let (answer, answered) = oneshot::channel();
         let mut table = self.lock();
@@ -50,8 +53,9 @@ impl Calls {
         (Caller { calls, number }, answered)
     }
 
-    /// From now on it counts as sent. Whether somebody still waits for it: if not, it is not to be sent.
-    pub(super) fn is_sent_now(&self, number: u64) -> bool {
+    /// Marks a request as sent. Returns `false` if its caller has stopped waiting; the request must
+    /// then not be sent.
+    pub(super) fn mark_sent(&self, number: u64) -> bool {
         match self.lock().waiting.get_mut(&number) {
             Some(waiting) => {
                 waiting.is_sent = true;
@@ -61,8 +65,10 @@ impl Calls {
         }
     }
 
-    /// Hands an answer to whoever waits for it, if anybody still does. `kind` is none where the question was not
-    /// looked at. Whether it was asked for: if not, the other side makes things up.
+    /// Passes a response to its caller, if the caller is still waiting. `kind` is `None` for a
+    /// transport-level error response.
+    ///
+    /// Returns `false` if the response matches no sent request, which is a protocol violation.
     pub(super) fn settle(&self, number: u64, kind: Option<Kind>, outcome: Outcome) -> bool {
         let waiting = {
             let mut table = self.lock();
@@ -74,18 +80,18 @@ impl Calls {
             }
         };
         if let Some(waiting) = waiting {
-            // Whoever asked may be gone just now.
+            // The caller may have just stopped waiting.
             let _ = waiting.answer.send(outcome);
         }
         true
     }
 
-    /// Whether nobody waits.
-    pub(super) fn are_none(&self) -> bool {
+    /// Returns whether no request is outstanding.
+    pub(super) fn is_empty(&self) -> bool {
         self.lock().waiting.is_empty()
     }
 
-    /// Fails all that waits.
+    /// Fails all outstanding requests.
     pub(super) fn fail(&self) {
         let failed = std::mem::take(&mut self.lock().waiting);
         for waiting in failed.into_values() {
@@ -93,8 +99,8 @@ impl Calls {
         }
     }
 
-    /// Fails a question that was not sent.
-    pub(super) fn turn_away(&self, number: u64) {
+    /// Fails a request that was not sent.
+    pub(super) fn fail_unsent(&self, number: u64) {
         let waiting = self.lock().waiting.remove(&number);
         if let Some(waiting) = waiting {
             let _ = waiting.answer.send(Err(Failure::Unreachable));
@@ -102,7 +108,7 @@ impl Calls {
     }
 }
 
-/// What it means that no answer will come.
+/// Returns the failure for a request that will get no response.
 fn failure(is_sent: bool) -> Failure {
     match is_sent {
         true => Failure::Silent,
@@ -110,15 +116,16 @@ fn failure(is_sent: bool) -> Failure {
     }
 }
 
-/// A caller that waits. Once it is gone, its question is not sent any more.
+/// The caller's registration. Dropping it cancels the request if it has not been sent.
 pub(super) struct Caller<'a> {
     calls: &'a Calls,
     pub(super) number: u64,
 }
 
 impl Caller<'_> {
-    /// Stops waiting. What that means, `None` where the answer is already there.
-    pub(super) fn give_up(&self) -> Option<Failure> {
+    /// Stops waiting and returns the resulting failure, or `None` if the response has already
+    /// arrived.
+    pub(super) fn cancel(&self) -> Option<Failure> {
         let waiting = self.calls.lock().waiting.remove(&self.number);
         waiting.map(|waiting| failure(waiting.is_sent))
     }
@@ -126,7 +133,7 @@ impl Caller<'_> {
 
 impl Drop for Caller<'_> {
     fn drop(&mut self) {
-        self.give_up();
+        self.cancel();
     }
 }
 
@@ -135,14 +142,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn peers_3_only_what_was_sent_can_be_answered_and_that_may_be_late() {
+    fn peers_3_only_sent_requests_accept_a_response_even_a_late_one() {
         let calls = Calls::default();
         let answer = |number| calls.settle(number, Some(Kind::ReplicaReply), Ok(Vec::new()));
         let (caller, _answered) = calls.open(Kind::ReplicaReply);
         assert!(!answer(caller.number), "it is not sent yet");
         assert!(!answer(caller.number + 1), "nobody has asked that");
-        assert!(calls.is_sent_now(caller.number));
-        assert_eq!(caller.give_up(), Some(Failure::Silent));
+        assert!(calls.mark_sent(caller.number));
+        assert_eq!(caller.cancel(), Some(Failure::Silent));
         assert!(answer(caller.number), "it breaks no connection");
     }
 }

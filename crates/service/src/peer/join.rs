@@ -1,4 +1,5 @@
-//! Asking a node of which nothing is known but its address.
+//! One-off connections to a node that is known only by its address: join requests and identity
+//! probes.
 
 use ringwood_types::NodeId;
 use ringwood_wire::frame::Frame;
@@ -7,53 +8,54 @@ use ringwood_wire::{Encoded, Kind, Question};
 use tokio::time::{Instant, timeout_at};
 
 use super::PeerConfig;
-use super::stream::{self, Broken, Standing};
+use super::connection::{self, Connection, ConnectionError};
 
-/// Asks whoever listens at `address` (a host's name or address, and a port) one question, over a connection of its
-/// own. `config` has no cluster and no node id yet: all that such a one may ask is [`Kind::Join`].
+/// Sends one request to `address` (`host:port`) over a new connection.
+///
+/// `config` has no cluster id and no node id yet, so the peer accepts only [`Kind::Join`].
 ///
 /// # Errors
-/// [`Broken`] says why there is no answer, for whoever runs the nodes. Behind anything but a handshake that failed or
-/// a system's error, the node may have been asked.
+/// [`ConnectionError`] if no response arrives. Unless the error occurred while connecting or during
+/// the handshake, the peer may have executed the request.
 pub async fn join_call<Q: Question>(
     address: &str,
     config: &PeerConfig,
     question: &Q,
     deadline: Instant,
-) -> Result<Q::Answer, Broken> {
+) -> Result<Q::Answer, ConnectionError> {
     let call = call(address, config, question);
     timeout_at(deadline, call)
         .await
-        .unwrap_or(Err(Broken::TooLate))
+        .unwrap_or(Err(ConnectionError::TimedOut))
 }
 
-/// Who answers at an address, by the handshake alone.
+/// Performs a handshake with `address` and returns the id of the node there.
 pub async fn node_at(address: &str, config: &PeerConfig) -> Option<NodeId> {
-    let (machine, hello) = Handshake::dial(config.local.clone(), None, config.challenge());
-    let standing = stream::dial(address, machine, hello).await.ok()?;
-    standing.peer.identity.node
+    let (handshake, hello) = Handshake::dial(config.local.clone(), None, config.challenge());
+    let connection = connection::dial(address, handshake, hello).await.ok()?;
+    connection.peer.identity.node
 }
 
 async fn call<Q: Question>(
     address: &str,
     config: &PeerConfig,
     question: &Q,
-) -> Result<Q::Answer, Broken> {
-    let (machine, hello) = Handshake::dial(config.local.clone(), None, config.challenge());
-    let Standing {
+) -> Result<Q::Answer, ConnectionError> {
+    let (handshake, hello) = Handshake::dial(config.local.clone(), None, config.challenge());
+    let Connection {
         mut incoming,
         mut write,
         peer,
-    } = stream::dial(address, machine, hello).await?;
+    } = connection::dial(address, handshake, hello).await?;
     let mut bytes = Vec::new();
     Q::KIND.head(1, false).write(&question.to_vec(), &mut bytes);
-    stream::write(&mut write, &mut bytes).await?;
-    let Frame { head, payload } = incoming.next().await?.ok_or(Broken::Closed)?;
+    connection::write(&mut write, &mut bytes).await?;
+    let Frame { head, payload } = incoming.next().await?.ok_or(ConnectionError::Closed)?;
     match Kind::of(&head, peer.version)? {
         kind if kind == Q::ANSWER => {
-            Q::Answer::decode(&payload).map_err(|cause| Broken::Malformed { kind, cause })
+            Q::Answer::decode(&payload).map_err(|cause| ConnectionError::Malformed { kind, cause })
         }
-        Kind::NotUnderstood => Err(Broken::NotAnswered),
-        kind => Err(Broken::Unexpected(kind)),
+        Kind::NotUnderstood => Err(ConnectionError::Unsupported),
+        kind => Err(ConnectionError::Unexpected(kind)),
     }
 }

@@ -1,10 +1,14 @@
-//! One connection to a node: dialled when something is to be sent, and again when it breaks.
+//! An outgoing connection to one node, with a send queue, reconnection and keepalives.
+//!
+//! A background task connects when the first message is queued. If the connection breaks, the task
+//! fails all outstanding requests and reconnects with exponential backoff. It never resends a
+//! request (`peers-1`). It stops reconnecting when the link has been unused for a minute.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ringwood_protocol::coordinator::Failure;
+use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
 use ringwood_wire::frame::{Frame, Head};
 use ringwood_wire::handshake::{Handshake, Refusal};
@@ -15,34 +19,35 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, interval, sleep, timeout_at};
 
 use super::calls::Calls;
-use super::stream::{self, Broken, Incoming, Standing};
-use super::{BYTES_MAX, IDLE_MAX, PeerConfig, SILENCE_MAX, WRITE_LEN, cost};
+use super::connection::{self, Connection, ConnectionError, Incoming};
+use super::{BYTES_MAX, IDLE_TIMEOUT, PeerConfig, STALL_TIMEOUT, WRITE_LEN, cost};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// The owner's end: what goes in here is sent in its order. Once it is dropped, the connection ends.
+/// The sending end of a link. Messages are sent in order. Dropping it closes the connection.
 #[derive(Debug)]
 pub(super) struct Link {
     calls: Arc<Calls>,
     queue: mpsc::UnboundedSender<Outgoing>,
-    /// Held from when a question gets its number until it is queued (`peers-6`).
+    /// Held from numbering a request until it is queued, so that numbers increase on the wire
+    /// (`peers-6`).
     numbering: Mutex<()>,
-    /// Bounds the queue, in bytes.
-    room: Arc<Semaphore>,
+    /// Limits the bytes in the queue.
+    budget: Arc<Semaphore>,
     task: AbortHandle,
 }
 
-/// A message on its way to the connection.
+/// A queued message.
 #[derive(Debug)]
 struct Outgoing {
     head: Head,
     payload: Vec<u8>,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Link {
-    /// Nothing is dialled yet.
+    /// Starts the link's task, which connects when the first message is queued.
     pub(super) fn start(
         config: PeerConfig,
         node: NodeId,
@@ -51,7 +56,7 @@ impl Link {
     ) -> Self {
         let calls = Arc::new(Calls::default());
         let (queue, outgoing) = mpsc::unbounded_channel();
-        let dialler = Dialler {
+        let task = LinkTask {
             config,
             node,
             address,
@@ -64,13 +69,13 @@ impl Link {
             calls,
             queue,
             numbering: Mutex::default(),
-            room: Arc::new(Semaphore::new(BYTES_MAX)),
-            task: tokio::spawn(dialler.run()).abort_handle(),
+            budget: Arc::new(Semaphore::new(BYTES_MAX)),
+            task: tokio::spawn(task.run()).abort_handle(),
         }
     }
 
-    /// Asks, and waits until `deadline` for the payload of the answer.
-    pub(super) async fn ask(
+    /// Sends a request and waits until `deadline` for the payload of the response.
+    pub(super) async fn call(
         &self,
         kind: Kind,
         payload: Vec<u8>,
@@ -79,7 +84,7 @@ impl Link {
         if payload.len() > Frame::PAYLOAD_LEN_MAX {
             return Err(Failure::Refused);
         }
-        let room = self.room(payload.len()).ok_or(Failure::Overloaded)?;
+        let permit = self.reserve(payload.len()).ok_or(Failure::Overloaded)?;
         let answer = kind.answer().ok_or(Failure::Refused)?;
         let (caller, mut answered) = {
             let _numbering = self
@@ -90,7 +95,7 @@ impl Link {
             let outgoing = Outgoing {
                 head: kind.head(caller.number, false),
                 payload,
-                _room: room,
+                _permit: permit,
             };
             if self.queue.send(outgoing).is_err() {
                 return Err(Failure::Unreachable);
@@ -99,38 +104,38 @@ impl Link {
         };
         match timeout_at(deadline, &mut answered).await {
             Ok(answer) => answer.unwrap_or(Err(Failure::Silent)),
-            Err(_) => match caller.give_up() {
+            Err(_) => match caller.cancel() {
                 Some(failure) => Err(failure),
-                // It came at the last moment.
+                // The response arrived just as the deadline passed.
                 None => answered.await.unwrap_or(Err(Failure::Silent)),
             },
         }
     }
 
-    /// Sends what is not answered, if there is room.
-    pub(super) fn tell(&self, kind: Kind, payload: Vec<u8>) {
+    /// Queues a one-way message, or drops it if the queue is full.
+    pub(super) fn send_one_way(&self, kind: Kind, payload: Vec<u8>) {
         if payload.len() > Frame::PAYLOAD_LEN_MAX {
-            tracing::error!(%kind, len = payload.len(), "a message is too long to be sent");
+            tracing::error!(%kind, len = payload.len(), "dropping a peer message that exceeds the maximum frame size");
             return;
         }
-        if let Some(room) = self.room(payload.len()) {
+        if let Some(permit) = self.reserve(payload.len()) {
             let head = kind.head(0, false);
             let _ = self.queue.send(Outgoing {
                 head,
                 payload,
-                _room: room,
+                _permit: permit,
             });
         }
     }
 
-    /// Ends the connection. Who waits hears so.
+    /// Closes the connection and fails all outstanding requests.
     pub(super) fn close(&self) {
         self.task.abort();
         self.calls.fail();
     }
 
-    fn room(&self, len: usize) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.room)
+    fn reserve(&self, len: usize) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.budget)
             .try_acquire_many_owned(cost(len))
             .ok()
     }
@@ -142,71 +147,74 @@ impl Drop for Link {
     }
 }
 
-/// Keeps the connection.
-struct Dialler {
+/// The task that opens, uses and reopens the connection.
+struct LinkTask {
     config: PeerConfig,
     node: NodeId,
     address: Arc<str>,
     calls: Arc<Calls>,
     outgoing: mpsc::UnboundedReceiver<Outgoing>,
-    /// When it last had a connection, or was given something without one.
+    /// The last time at which the link was connected or a message was queued.
     wanted_at: Instant,
-    /// Hears of a later process that runs as this node.
+    /// Receives the generation of a later process that runs with this node's id.
     replaced: watch::Sender<Option<u64>>,
 }
 
-impl Dialler {
+impl LinkTask {
     async fn run(mut self) {
-        // What comes first, and behind it until there is a connection, waits for that.
+        // Messages wait in the queue during the first connection attempt.
         while let Some(first) = self.outgoing.recv().await {
             let mut first = Some(first);
             self.wanted_at = Instant::now();
             let mut pause = BACKOFF_MIN;
             let mut dialled = self.dial().await;
-            let mut told = None;
+            let mut last_logged = None;
             loop {
                 let why = match dialled {
-                    Ok(standing) => {
-                        (pause, told) = (BACKOFF_MIN, None);
-                        let why = self.carry(standing, first.take()).await;
+                    Ok(connection) => {
+                        (pause, last_logged) = (BACKOFF_MIN, None);
+                        let why = self.run_connection(connection, first.take()).await;
                         self.wanted_at = Instant::now();
                         why
                     }
                     Err(why) => why,
                 };
-                if matches!(why, Broken::Idle) {
+                if matches!(why, ConnectionError::Idle) {
                     break;
                 }
-                // INVARIANT peers-5: a refusal inside of the handshake may be anybody's.
-                if let Broken::Replaced(generation) = why {
+                // INVARIANT peers-5: trust this notice only after the handshake. A refusal during
+                // the handshake is unauthenticated.
+                if let ConnectionError::Replaced(generation) = why {
                     self.replaced.send_replace(Some(generation));
                 }
                 let why = why.to_string();
-                // It is dialled twice a second, and may be gone for days.
-                if told.as_ref() != Some(&why) {
+                // Log each reason only once, because a node may be down for days.
+                if last_logged.as_ref() != Some(&why) {
                     let (node, address) = (self.node, &self.address);
-                    tracing::info!(%node, %address, why, "no connection to a node; it is dialled again");
-                    told = Some(why);
+                    tracing::info!(%node, %address, why, "no connection to a peer; reconnecting");
+                    last_logged = Some(why);
                 }
-                // Also what is not sent yet: the connection may have taken it from the queue.
+                // Also fail unsent requests, which the broken connection may have removed from the
+                // queue.
                 first = None;
                 self.calls.fail();
-                if self.wanted_at.elapsed() > IDLE_MAX {
+                if self.wanted_at.elapsed() > IDLE_TIMEOUT {
                     break;
                 }
-                dialled = self.dial_again(pause).await;
+                dialled = self.reconnect(pause).await;
                 pause = (pause * 2).min(BACKOFF_MAX);
             }
         }
     }
 
-    async fn dial(&self) -> Result<Standing, Broken> {
+    async fn dial(&self) -> Result<Connection, ConnectionError> {
         dial(&self.config, self.node, &self.address).await
     }
 
-    /// Dials after a pause. Whoever has something for the node meanwhile is turned away at once.
-    async fn dial_again(&mut self, pause: Duration) -> Result<Standing, Broken> {
-        // Half of it at random: nodes that lost one another together do not come back together.
+    /// Reconnects after a pause. Requests that are queued in the meantime fail immediately.
+    async fn reconnect(&mut self, pause: Duration) -> Result<Connection, ConnectionError> {
+        // Randomize half of the pause, so that nodes that were disconnected together do not
+        // reconnect together.
         let half = pause / 2;
         let jitter =
             self.config.random.next_u64() % u64::try_from(half.as_micros()).unwrap_or(1).max(1);
@@ -214,36 +222,44 @@ impl Dialler {
             sleep(half + Duration::from_micros(jitter)).await;
             dial(&self.config, self.node, &self.address).await
         };
-        let turning_away = async {
+        let failing_requests = async {
             while let Some(outgoing) = self.outgoing.recv().await {
                 self.wanted_at = Instant::now();
-                self.calls.turn_away(outgoing.head.request);
+                self.calls.fail_unsent(outgoing.head.request);
             }
         };
         tokio::select! {
             dialled = dialling => dialled,
-            () = turning_away => Err(Broken::Closed),
+            () = failing_requests => Err(ConnectionError::Closed),
         }
     }
 
-    /// Sends what is to be sent and takes answers until the connection breaks.
-    async fn carry(&mut self, standing: Standing, first: Option<Outgoing>) -> Broken {
-        let Standing {
+    /// Sends messages and receives responses until the connection ends.
+    async fn run_connection(
+        &mut self,
+        connection: Connection,
+        first: Option<Outgoing>,
+    ) -> ConnectionError {
+        let Connection {
             mut incoming,
             mut write,
             peer,
-        } = standing;
-        let pulse = Pulse::new(Arc::clone(&incoming.received));
+        } = connection;
+        let keepalive = Keepalive::new(Arc::clone(&incoming.received));
         tokio::select! {
-            why = take_answers(&mut incoming, peer.version, &self.calls) => why,
-            why = send(&mut write, first, &mut self.outgoing, &self.calls, pulse) => why,
+            why = receive_responses(&mut incoming, peer.version, &self.calls) => why,
+            why = send(&mut write, first, &mut self.outgoing, &self.calls, keepalive) => why,
         }
     }
 }
 
-async fn dial(config: &PeerConfig, node: NodeId, address: &str) -> Result<Standing, Broken> {
-    let (machine, hello) = Handshake::dial(config.local.clone(), Some(node), config.challenge());
-    stream::dial(address, machine, hello).await
+async fn dial(
+    config: &PeerConfig,
+    node: NodeId,
+    address: &str,
+) -> Result<Connection, ConnectionError> {
+    let (handshake, hello) = Handshake::dial(config.local.clone(), Some(node), config.challenge());
+    connection::dial(address, handshake, hello).await
 }
 
 async fn send(
@@ -251,13 +267,13 @@ async fn send(
     first: Option<Outgoing>,
     outgoing: &mut mpsc::UnboundedReceiver<Outgoing>,
     calls: &Calls,
-    mut pulse: Pulse,
-) -> Broken {
+    mut keepalive: Keepalive,
+) -> ConnectionError {
     let mut bytes = Vec::new();
     let mut next = first;
-    let mut beat = interval(Pulse::BEAT);
+    let mut ticker = interval(Keepalive::INTERVAL);
     loop {
-        stream::let_others_queue().await;
+        connection::yield_for_batching().await;
         while let Some(one) = next {
             put(&one, calls, &mut bytes);
             next = match bytes.len() < WRITE_LEN {
@@ -265,15 +281,15 @@ async fn send(
                 false => None,
             };
         }
-        if let Err(why) = stream::write(write, &mut bytes).await {
+        if let Err(why) = connection::write(write, &mut bytes).await {
             return why;
         }
         tokio::select! {
             one = outgoing.recv() => match one {
-                Some(one) => (next, pulse.is_used) = (Some(one), true),
-                None => return Broken::Closed,
+                Some(one) => (next, keepalive.is_used) = (Some(one), true),
+                None => return ConnectionError::Closed,
             },
-            _ = beat.tick() => match pulse.beat(!calls.are_none()) {
+            _ = ticker.tick() => match keepalive.tick(!calls.is_empty()) {
                 Ok(true) => Kind::Echo.head(1, false).write(&[], &mut bytes),
                 Ok(false) => {}
                 Err(why) => return why,
@@ -282,19 +298,25 @@ async fn send(
     }
 }
 
-/// INVARIANT peers-1: from here on a question counts as sent. Nobody sends what nobody waits for.
+/// Appends a message to the write buffer, unless its caller has stopped waiting.
+///
+/// INVARIANT peers-1: a request counts as sent from this point.
 fn put(outgoing: &Outgoing, calls: &Calls, bytes: &mut Vec<u8>) {
     let Outgoing { head, payload, .. } = outgoing;
-    if head.request == 0 || calls.is_sent_now(head.request) {
+    if head.request == 0 || calls.mark_sent(head.request) {
         head.write(payload, bytes);
     }
 }
 
-async fn take_answers(incoming: &mut Incoming, version: u16, calls: &Calls) -> Broken {
+async fn receive_responses(
+    incoming: &mut Incoming,
+    version: u16,
+    calls: &Calls,
+) -> ConnectionError {
     loop {
         let frame = match incoming.next().await {
             Ok(Some(frame)) => frame,
-            Ok(None) => return Broken::Closed,
+            Ok(None) => return ConnectionError::Closed,
             Err(why) => return why,
         };
         let kind = match Kind::of(&frame.head, version) {
@@ -302,41 +324,41 @@ async fn take_answers(incoming: &mut Incoming, version: u16, calls: &Calls) -> B
             Err(why) => return why.into(),
         };
         let number = frame.head.request;
-        let is_asked_for = frame.head.is_answer
+        let is_expected = frame.head.is_answer
             && match kind {
                 Kind::Echoed => true,
                 Kind::Refused => match Refusal::decode(&frame.payload) {
                     Ok(Refusal::Replaced { generation, .. }) => {
-                        return Broken::Replaced(generation);
+                        return ConnectionError::Replaced(generation);
                     }
                     _ => false,
                 },
-                // Neither was looked at.
+                // Transport-level errors, which may answer a request of any kind.
                 Kind::NotUnderstood => calls.settle(number, None, Err(Failure::Refused)),
                 Kind::Overloaded => calls.settle(number, None, Err(Failure::Overloaded)),
                 Kind::AnswerDropped => calls.settle(number, None, Err(Failure::Silent)),
                 kind => calls.settle(number, Some(kind), Ok(frame.payload)),
             };
-        if !is_asked_for {
-            return Broken::Unexpected(kind);
+        if !is_expected {
+            return ConnectionError::Unexpected(kind);
         }
     }
 }
 
-/// Whether the other side is still there, and whether anybody cares.
-struct Pulse {
-    /// Bytes that came so far.
+/// Detects an unresponsive peer with echo requests, and an idle connection.
+struct Keepalive {
+    /// Total bytes received.
     received: Arc<AtomicU64>,
     received_before: u64,
-    /// Since when it owes a sign of life.
+    /// The time of the first echo request since bytes last arrived.
     silent_since: Option<Instant>,
-    /// Something was sent since the last beat.
+    /// Whether a message was sent since the last tick.
     is_used: bool,
     used_at: Instant,
 }
 
-impl Pulse {
-    const BEAT: Duration = Duration::from_secs(1);
+impl Keepalive {
+    const INTERVAL: Duration = Duration::from_secs(1);
 
     fn new(received: Arc<AtomicU64>) -> Self {
         Self {
@@ -348,25 +370,25 @@ impl Pulse {
         }
     }
 
-    /// Whether to ask for a sign of life now.
-    fn beat(&mut self, is_awaited: bool) -> Result<bool, Broken> {
+    /// Returns whether to send an echo request, or an error if the connection should close.
+    fn tick(&mut self, is_awaited: bool) -> Result<bool, ConnectionError> {
         let (now, received) = (Instant::now(), self.received.load(Relaxed));
         if received != self.received_before {
             (self.received_before, self.silent_since) = (received, None);
         }
         if self
             .silent_since
-            .is_some_and(|since| now - since > SILENCE_MAX)
+            .is_some_and(|since| now - since > STALL_TIMEOUT)
         {
-            return Err(Broken::Silent);
+            return Err(ConnectionError::Silent);
         }
         if std::mem::take(&mut self.is_used) || is_awaited {
             self.used_at = now;
             self.silent_since.get_or_insert(now);
             return Ok(true);
         }
-        match now - self.used_at > IDLE_MAX {
-            true => Err(Broken::Idle),
+        match now - self.used_at > IDLE_TIMEOUT {
+            true => Err(ConnectionError::Idle),
             false => Ok(false),
         }
     }

@@ -1,3 +1,5 @@
+//! Tests of the peer transport over loopback, and their shared helpers.
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -6,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringwood_env::SystemRandom;
 use ringwood_node::{DiskMark, Found, KeyRequest, Marked, PeerReply, PeerRequest, ReplicaRequest};
-use ringwood_protocol::coordinator::Failure;
+use ringwood_protocol::quorum::Failure;
 use ringwood_types::{ClusterId, Epoch, NamespaceId, NodeId};
 use ringwood_wire::handshake::{Identity, Local, Refusal, Secret};
 use ringwood_wire::{Encoded, Kind, Versions};
@@ -19,7 +21,7 @@ use super::{Owner, PeerConfig, PeerListener, Peers};
 
 mod limits;
 mod messages;
-mod strangers;
+mod unauthenticated;
 
 const SERVER: NodeId = NodeId::new(2);
 
@@ -64,7 +66,8 @@ fn echo(key: Bytes) -> Marked {
     }
 }
 
-/// Answers with the key, later where that begins with `slow`, or with as many MiB as it says; counts what it is asked.
+/// Counts requests and responds with their key. The key can request a delay (`slow`) or a response
+/// size in MiB.
 #[derive(Default)]
 struct Echoing {
     asked: AtomicUsize,
@@ -93,11 +96,11 @@ impl Owner for Echoing {
     }
 }
 
-async fn listen(address: &str, owner: &Arc<impl Owner>) -> (SocketAddr, JoinHandle<()>) {
+async fn listen(address: &str, handler: &Arc<impl Owner>) -> (SocketAddr, JoinHandle<()>) {
     let address: SocketAddr = address.parse().unwrap();
     let listener = PeerListener::bind(address).await.unwrap();
     let address = listener.address().unwrap();
-    let serving = tokio::spawn(listener.serve(config(2, 7, None), Arc::clone(owner)));
+    let serving = tokio::spawn(listener.serve(config(2, 7, None), Arc::clone(handler)));
     (address, serving)
 }
 
@@ -111,7 +114,7 @@ fn within(seconds: u64) -> Instant {
     Instant::now() + Duration::from_secs(seconds)
 }
 
-/// Asks until there is a connection.
+/// Retries a request until the connection is established.
 async fn until_answered(peers: &Peers) {
     let ask = async {
         while peers.ask(SERVER, &read("k"), within(5)).await != Ok(echo("k".into())) {
@@ -125,10 +128,10 @@ async fn until_answered(peers: &Peers) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peers_1_thousands_of_calls_get_their_own_answers_once() {
-    let owner = Arc::new(Echoing::default());
-    let (address, _serving) = listen("127.0.0.1:0", &owner).await;
+    let handler = Arc::new(Echoing::default());
+    let (address, _serving) = listen("127.0.0.1:0", &handler).await;
     let peers = peers_of(config(1, 7, Some(b"0123456789abcdef")), address);
-    // A side with a secret does not speak to one that has none.
+    // A node with a secret refuses a node without one.
     let refused = peers.ask(SERVER, &read("k"), within(5)).await;
     assert_eq!(refused, Err(Failure::Unreachable));
 
@@ -148,14 +151,15 @@ async fn peers_1_thousands_of_calls_get_their_own_answers_once() {
     while let Some(call) = calls.join_next().await {
         call.unwrap();
     }
-    assert_eq!(owner.asked.load(SeqCst), 5000);
+    assert_eq!(handler.asked.load(SeqCst), 5000);
 }
 
 #[tokio::test]
-async fn what_was_done_is_not_denied_where_its_answer_has_no_room() {
+async fn dropped_response_is_not_reported_as_unexecuted() {
     let (address, _serving) = listen("127.0.0.1:0", &Arc::new(Echoing::default())).await;
     let peers = peers_of(config(1, 7, None), address);
-    // A page with the longest value behind it; more than a frame; more than a connection.
+    // The sizes are a page that ends with the largest value, more than a frame, and more than a
+    // connection's budget.
     for (mib, failure) in [
         ("24", None),
         ("26", Some(Failure::Silent)),
@@ -169,7 +173,7 @@ async fn what_was_done_is_not_denied_where_its_answer_has_no_room() {
 }
 
 #[tokio::test]
-async fn a_slow_answer_delays_no_other_and_is_silent_at_its_deadline() {
+async fn slow_response_delays_no_other_and_times_out() {
     let (address, _serving) = listen("127.0.0.1:0", &Arc::new(Echoing::default())).await;
     let peers = peers_of(config(1, 7, None), address);
     until_answered(&peers).await;
@@ -187,17 +191,17 @@ async fn a_slow_answer_delays_no_other_and_is_silent_at_its_deadline() {
 }
 
 #[tokio::test]
-async fn peers_1_what_was_sent_is_silent_and_the_link_comes_back() {
-    let owner = Arc::new(Echoing::default());
-    let (address, serving) = listen("127.0.0.1:0", &owner).await;
+async fn peers_1_sent_request_has_unknown_outcome_and_the_link_reconnects() {
+    let handler = Arc::new(Echoing::default());
+    let (address, serving) = listen("127.0.0.1:0", &handler).await;
     let peers = peers_of(config(1, 7, None), address);
     until_answered(&peers).await;
-    let before = owner.asked.load(SeqCst);
+    let before = handler.asked.load(SeqCst);
     let slow = tokio::spawn({
         let peers = Arc::clone(&peers);
         async move { peers.ask(SERVER, &read("slow"), within(30)).await }
     });
-    while owner.asked.load(SeqCst) == before {
+    while handler.asked.load(SeqCst) == before {
         sleep(Duration::from_millis(5)).await;
     }
     serving.abort();
@@ -206,24 +210,24 @@ async fn peers_1_what_was_sent_is_silent_and_the_link_comes_back() {
     let reply = peers.ask(SERVER, &read("k"), within(5)).await;
     assert_eq!(reply, Err(Failure::Unreachable));
     assert_eq!(
-        owner.asked.load(SeqCst),
+        handler.asked.load(SeqCst),
         before + 1,
         "nothing is sent twice"
     );
 
-    let (_, _serving) = listen(&address.to_string(), &owner).await;
+    let (_, _serving) = listen(&address.to_string(), &handler).await;
     until_answered(&peers).await;
     assert_eq!(
-        owner.asked.load(SeqCst),
+        handler.asked.load(SeqCst),
         before + 2,
         "nothing is sent twice"
     );
 }
 
 #[tokio::test]
-async fn peers_2_strangers_are_refused() {
-    let owner = Arc::new(Echoing::default());
-    let (address, _serving) = listen("127.0.0.1:0", &owner).await;
+async fn peers_2_foreign_nodes_are_refused() {
+    let handler = Arc::new(Echoing::default());
+    let (address, _serving) = listen("127.0.0.1:0", &handler).await;
     for stranger in [
         config(1, 8, None),
         config(2, 7, None),
@@ -233,13 +237,13 @@ async fn peers_2_strangers_are_refused() {
         let reply = peers.ask(SERVER, &read("k"), within(5)).await;
         assert_eq!(reply, Err(Failure::Unreachable));
     }
-    // Another node than was looked for answers there.
+    // A different node than expected listens at the address.
     let peers = Peers::new(config(1, 7, None));
     let other = NodeId::new(3);
     peers.set(other, &address.to_string());
     let reply = peers.ask(other, &read("k"), within(5)).await;
     assert_eq!(reply, Err(Failure::Unreachable));
-    assert_eq!(owner.asked.load(SeqCst), 0);
+    assert_eq!(handler.asked.load(SeqCst), 0);
 }
 
 #[tokio::test]
@@ -266,7 +270,7 @@ async fn peers_3_garbage_ends_its_own_connection_only() {
 }
 
 #[tokio::test]
-async fn peers_1_a_node_that_never_shakes_hands_was_asked_nothing() {
+async fn peers_1_no_request_is_sent_without_a_handshake() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let peers = peers_of(config(1, 7, None), address);
@@ -276,7 +280,7 @@ async fn peers_1_a_node_that_never_shakes_hands_was_asked_nothing() {
     let unknown = peers.ask(NodeId::new(9), &read("k"), within(5)).await;
     assert_eq!(unknown, Err(Failure::Unreachable));
 
-    // What waits is bounded: more is turned away at once.
+    // The queue is bounded, and further requests fail immediately.
     let value = Bytes::from(vec![0; 8 << 20]);
     let store = ReplicaRequest::Store {
         record: value,
@@ -294,26 +298,26 @@ async fn peers_1_a_node_that_never_shakes_hands_was_asked_nothing() {
 }
 
 #[tokio::test]
-async fn peers_1_what_was_said_not_to_be_sent_is_not_sent_later() {
+async fn peers_1_request_reported_as_unsent_is_never_sent() {
     let listener = PeerListener::bind(([127, 0, 0, 1], 0).into());
     let listener = listener.await.unwrap();
     let peers = peers_of(config(1, 7, None), listener.address().unwrap());
     let reply = peers.ask(SERVER, &read("late"), within(0)).await;
     assert_eq!(reply, Err(Failure::Unreachable));
-    let owner = Arc::new(Echoing::default());
-    tokio::spawn(listener.serve(config(2, 7, None), Arc::clone(&owner)));
+    let handler = Arc::new(Echoing::default());
+    tokio::spawn(listener.serve(config(2, 7, None), Arc::clone(&handler)));
     until_answered(&peers).await;
-    assert_eq!(owner.asked.load(SeqCst), 1);
+    assert_eq!(handler.asked.load(SeqCst), 1);
 }
 
 #[tokio::test]
-async fn a_node_that_has_moved_is_asked_where_it_is_now() {
+async fn requests_follow_an_address_change() {
     let owners = [(); 2].map(|()| Arc::new(Echoing::default()));
     let peers = Peers::new(config(1, 7, None));
-    for owner in &owners {
-        let (address, _serving) = listen("127.0.0.1:0", owner).await;
+    for handler in &owners {
+        let (address, _serving) = listen("127.0.0.1:0", handler).await;
         peers.set(SERVER, &address.to_string());
         until_answered(&peers).await;
-        assert_eq!(owner.asked.load(SeqCst), 1);
+        assert_eq!(handler.asked.load(SeqCst), 1);
     }
 }

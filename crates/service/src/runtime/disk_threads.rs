@@ -1,4 +1,5 @@
-//! Where waiting for the disk hurts nobody: few threads, and a bounded queue before them.
+//! Runs blocking disk I/O off the async worker threads, with bounded concurrency and a bounded
+//! queue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -9,50 +10,54 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::admission::Counted;
 
-/// The threads that wait for the disk.
+/// Limits the number of running and waiting jobs on Tokio's blocking threads.
 pub struct DiskThreads {
-    places: Arc<Semaphore>,
+    concurrency: Arc<Semaphore>,
     queued: AtomicUsize,
-    queue: usize,
+    queue_limit: usize,
 }
 
-/// Why what was to be done was not, or is not yet.
+/// The reason why a job returned no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: DiskJobError
 pub enum Unfinished {
-    /// It was not begun: too many wait.
+    /// The job was not started because the queue is full.
+    // rename: QueueFull
     Queue,
-    /// It was not begun in time.
+    /// The job was not started before the deadline.
+    // rename: NotStarted
     NotBegun,
-    /// It goes on, and nobody waits for it any more.
+    /// The job was still running at the deadline. It continues in the background.
+    // rename: TimedOut
     Slow,
-    /// It panicked.
+    /// The job panicked.
     Panicked,
 }
 
 impl DiskThreads {
-    /// So many at once, and so many that may wait for them.
-    pub fn new(places: usize, queue: usize) -> Self {
+    /// Allows `concurrency` running jobs, and `queue_limit` running or waiting jobs in total.
+    pub fn new(concurrency: usize, queue_limit: usize) -> Self {
         Self {
-            places: Arc::new(Semaphore::new(places)),
+            concurrency: Arc::new(Semaphore::new(concurrency)),
             queued: AtomicUsize::new(0),
-            queue,
+            queue_limit,
         }
     }
 
-    /// Has `work` done on one of them.
+    /// Runs `work` on a blocking thread and waits for its result until `until`.
     ///
     /// # Errors
-    /// [`Unfinished`].
+    /// [`DiskJobError`], which tells whether the job was started.
     pub async fn run<T: Send + 'static>(
         &self,
         until: Instant,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Unfinished> {
-        let _queued = Counted::below(&self.queued, self.queue).ok_or(Unfinished::Queue)?;
-        let place = timeout_at(until, Arc::clone(&self.places).acquire_owned()).await;
-        let place = place.map_err(|_| Unfinished::NotBegun)?;
+        let _queued = Counted::below(&self.queued, self.queue_limit).ok_or(Unfinished::Queue)?;
+        let permit = timeout_at(until, Arc::clone(&self.concurrency).acquire_owned()).await;
+        let permit = permit.map_err(|_| Unfinished::NotBegun)?;
         let running = spawn_blocking(move || {
-            let _place = place;
+            let _permit = permit;
             work()
         });
         match timeout_at(until, running).await {
@@ -65,7 +70,7 @@ impl DiskThreads {
         }
     }
 
-    /// How many are at it, or wait for that.
+    /// Returns the number of running and waiting jobs.
     pub fn queued(&self) -> usize {
         self.queued.load(Relaxed)
     }

@@ -1,19 +1,26 @@
-//! This node among others: how it comes into its cluster, and what keeps it there.
+//! Cluster membership at run time: joining a cluster, and the tasks that keep a node in it.
 //!
-//! How to read it: [`Joining`] (in `join`) is the way in: from an address to listen on to an open node, by way of a
-//! member where there is a cluster to join. [`Member`] (here) is what the rest of the program knows of the cluster.
-//! `host` is the task that owns [`Cluster`], this node's part in it, and does what that wants; `owner` answers what
-//! other nodes ask, and `reports` asks them how they are.
+//! [`Joining`] binds the peer port, joins a cluster if necessary, and starts the tasks. It returns
+//! a [`Member`], the handle through which the rest of the program reaches the cluster.
+//!
+//! - `cluster_task` owns the [`Cluster`] state machine and executes its effects.
+//! - `anti_entropy` runs the multi-step effects: streaming, scrubs and hint delivery.
+//! - `topology_applier` applies committed topologies to the node.
+//! - `rpc_handler` serves the requests of other nodes.
+//! - `reports` polls other nodes for their status and quota usage.
 //!
 //! # Invariants
-//! - `join-1`: no request for data is served before this node knows what its cluster is: it is no replica alone.
-//! - `join-2`: what the cluster is reaches the node in the order in which it was decided, and other nodes hear that
-//!   an epoch is applied here only once it is.
+//! - `join-1`: a member serves no data request before it knows the cluster's topology, so it never
+//!   acts as a sole replica by mistake.
+//! - `join-2`: topologies reach the node in commit order, and the node reports an epoch as applied
+//!   only after it has applied it.
 
-mod host;
+mod anti_entropy;
+mod cluster_task;
 mod join;
-mod owner;
 mod reports;
+mod rpc_handler;
+mod topology_applier;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,93 +36,104 @@ use crate::peer::Peers;
 
 pub use join::{JoinError, Joining, MemberConfig};
 
-use host::Mail;
+use cluster_task::ClusterCommand;
 
-/// How long a node that is a member usually waits at most to hear what its cluster is.
-const HEARS_WITHIN: Duration = Duration::from_secs(30);
+/// Interval between warnings while a member waits for its first topology.
+const TOPOLOGY_WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// This node's cluster, as the rest of the program reaches it. Cheap to clone.
+/// A handle to this node's cluster task and peers. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Member {
     node: Node,
-    mail: mpsc::UnboundedSender<Mail>,
+    commands: mpsc::UnboundedSender<ClusterCommand>,
     peers: Arc<Peers>,
     stopped: watch::Receiver<Option<Stopped>>,
-    /// Whether it has heard of a cluster that it is in.
-    knows: watch::Receiver<bool>,
-    /// Where the cluster's time begins.
-    began: Instant,
+    /// Becomes true once the node has applied a topology that includes it.
+    has_topology: watch::Receiver<bool>,
+    /// The origin of the [`Time`] values that the cluster state machine uses.
+    started: Instant,
 }
 
 impl Member {
-    /// Has a command decided; `None`: nobody could say in time, and it may still be applied.
+    /// Commits a command through the metadata Raft group. Returns `None` if the outcome is not
+    /// known in time; the command may still be applied later.
     pub async fn propose(&self, command: Command, within: Duration) -> Option<Outcome> {
         let (answer, answered) = oneshot::channel();
-        let propose = Mail::Propose {
+        let propose = ClusterCommand::Propose {
             command,
             within,
             answer,
         };
-        self.mail.send(propose).ok()?;
+        self.commands.send(propose).ok()?;
         answered.await.ok().flatten()
     }
 
-    /// Looks at this node's part in the cluster; `None` where that is over.
+    /// Runs a function on the cluster task with read access to its state. Returns `None` if the
+    /// task has stopped.
+    // rename: inspect
     pub async fn look<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Cluster) -> T + Send + 'static,
     ) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         let look = move |cluster: &Cluster| {
-            // Whoever asked may be gone by now.
+            // The caller may have stopped waiting.
             let _ = answer.send(look(cluster));
         };
-        self.mail.send(Mail::Look(Box::new(look))).ok()?;
+        self.commands
+            .send(ClusterCommand::Inspect(Box::new(look)))
+            .ok()?;
         answered.await.ok()
     }
 
-    /// Hands a node, which may be this one, what was kept for it. Whether it took that.
+    /// Delivers hints to a node, which may be this one. Returns whether the node accepted them.
+    // rename: deliver_hints
     pub async fn hand_over(&self, to: NodeId, hints: HandOver, until: Instant) -> bool {
         let taken = match to == self.node.identity().node {
-            true => host::take_over(&self.node, &self.mail, hints).await,
+            true => anti_entropy::apply_hints(&self.node, &self.commands, hints).await,
             false => self.peers.ask(to, &hints, until).await.ok(),
         };
         taken.is_some_and(|taken| taken.taken.is_some())
     }
 
-    /// This moment, as its cluster counts time.
+    /// Returns the current time on the cluster state machine's monotonic clock.
     pub fn time(&self) -> Time {
-        Time::ZERO.after(self.began.elapsed())
+        Time::ZERO.after(self.started.elapsed())
     }
 
-    /// The other nodes.
+    /// Returns the RPC client for the other nodes.
     #[must_use]
     pub fn peers(&self) -> &Arc<Peers> {
         &self.peers
     }
 
-    /// Waits until this node knows what its cluster is, with itself in it. While it hears nothing, the log says so.
+    /// Waits until this node has applied a topology that includes it. Logs a warning every 30
+    /// seconds.
+    // rename: wait_for_topology
     pub async fn has_heard(&self) {
-        let mut knows = self.knows.clone();
-        while timeout(HEARS_WITHIN, knows.wait_for(|knows| *knows))
-            .await
-            .is_err()
+        let mut has_topology = self.has_topology.clone();
+        while timeout(
+            TOPOLOGY_WARNING_INTERVAL,
+            has_topology.wait_for(|has_topology| *has_topology),
+        )
+        .await
+        .is_err()
         {
             tracing::warn!(
-                waited = ?self.began.elapsed(),
-                "this node belongs to a cluster and has not heard from it: is any other member up, and reachable? It \
-                 serves as soon as it does"
+                waited = ?self.started.elapsed(),
+                "this node has not been able to contact its cluster and cannot serve requests yet; \
+            check that another member is running and reachable"
             );
         }
     }
 
-    /// Waits until this node must not serve any more, and says why.
+    /// Waits until this node must stop serving, and returns the reason.
     pub async fn stopped(&self) -> Stopped {
         let mut stopped = self.stopped.clone();
         let why = stopped.wait_for(Option::is_some).await;
         match why.map(|why| *why) {
             Ok(Some(why)) => why,
-            // The host went without a word: the program ends.
+            // The cluster task ended without a reason, so the program is already shutting down.
             _ => std::future::pending().await,
         }
     }

@@ -1,16 +1,17 @@
-//! Requests over the replicas of their keys: this node asks others, and is one itself.
+//! The replication driver: runs quorum coordinators and serves replica requests.
 //!
-//! How to read it: a request that has replicas on other nodes comes from [`Node::step`](ringwood_node::Node::step)
-//! as a coordinator, which decides and does nothing. [`Ring::drive`] (in `drive`) does what it wants: asks this
-//! node and others, wakes it, hands it answers. [`Ring::serve`] is this node as a replica, for its own
-//! coordinators and for those of others.
+//! For a request whose replicas are on other nodes, [`Node::execute`](ringwood_node::Node::execute)
+//! returns a coordinator, which is a sans-I/O state machine. [`ReplicationDriver::drive`] sends its
+//! RPCs, sets its timers and passes the replies back. [`ReplicationDriver::serve`] is the replica
+//! side, for local and remote coordinators alike.
 //!
-//! A coordinator is owned by the task of its request: it takes no lock of its own. Those that requests share on their way,
-//! in `peers` and at the replica, are in decision 63.
+//! Each coordinator is owned by the task of its request and needs no lock. Decision 63 lists the
+//! locks that requests share in the peer transport and on the replica.
 //!
 //! # Invariants
-//! - `ring-3`: what a coordinator has asked for is done also when its client is gone, or has its answer, as far as
-//!   there is room for that: [`Limits::behind_bytes`](crate::admission::Limits::behind_bytes).
+//! - `ring-3`: a coordinator's replication and read repair continue after the client has its
+//!   response or has disconnected, within the budget
+//!   [`Limits::behind_bytes`](crate::admission::Limits::behind_bytes).
 
 mod drive;
 
@@ -19,7 +20,7 @@ use std::time::Duration;
 
 use ringwood_node::{Deferred, Node, PeerReply, PeerRequest, Serving, Work};
 use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::Failure;
+use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
 use tokio::time::{Instant, sleep};
 
@@ -29,38 +30,42 @@ use crate::peer::Peers;
 use crate::runtime::disk_threads::{DiskThreads, Unfinished};
 use crate::telemetry::Page;
 
-/// How long a node is asked last that let a request wait.
+/// How long a replica that delayed a request is tried last.
 const SLOW_FOR: Duration = Duration::from_secs(5);
 
-/// This node among the replicas of its keys.
+/// Connects the node's coordinators and replica to the network, timers and disk threads.
+// rename: ReplicationDriver
 pub struct Ring {
     node: Node,
-    /// None: nobody can be asked yet.
+    /// Unset until the node has joined a cluster.
     peers: OnceLock<Arc<Peers>>,
+    /// The threads for requests that block on disk I/O.
     pub disk: DiskThreads,
-    /// What goes on behind answers.
-    behind: Budget,
-    /// Where coordinators' time begins.
-    epoch: Instant,
+    /// The memory budget of coordinators that continue after their response.
+    background: Budget,
+    /// The origin of the [`Time`] values that coordinators use.
+    started: Instant,
 }
 
 impl Ring {
+    /// Creates a driver that has no peers yet.
     pub fn new(node: Node, limits: &Limits) -> Self {
         Self {
             node,
             peers: OnceLock::new(),
             disk: DiskThreads::new(limits.blocking_reads, limits.blocking_queue),
-            behind: Budget::new(limits.behind_bytes),
-            epoch: Instant::now(),
+            background: Budget::new(limits.behind_bytes),
+            started: Instant::now(),
         }
     }
 
-    /// Says how other nodes are reached. Until then they are not. Once; the first counts.
+    /// Sets the RPC client. Until then, all other nodes are unreachable. Later calls have no
+    /// effect.
     pub fn connect(&self, peers: Arc<Peers>) {
         let _ = self.peers.set(peers);
     }
 
-    /// Asks another node as a replica.
+    /// Sends a replica request to another node and waits for the reply until `until`.
     pub async fn ask(&self, to: NodeId, request: &PeerRequest, until: Instant) -> PeerReply {
         let answer = match self.peers.get() {
             Some(peers) => peers.ask(to, request, until).await,
@@ -69,15 +74,16 @@ impl Ring {
         answer.map_or_else(PeerReply::Failed, |answer| self.node.unmark(answer))
     }
 
-    /// Does what a coordinator asks of this node as a replica: one of its own, or of another node.
+    /// Executes a replica request from a local or remote coordinator.
     pub async fn serve(&self, request: PeerRequest, until: Instant) -> PeerReply {
         let serving = self.node.serve(self.node.now(), request);
-        self.settle(serving, until).await
+        self.await_reply(serving, until).await
     }
 
-    /// Takes note of who lets requests wait: others are asked first, until it answers quickly again, or for so long that
-    /// whoever says nothing at all is suspicious.
-    fn is_slow(&self, node: NodeId, work: Work) {
+    /// Marks a replica as slow, so that coordinators prefer others. The mark is removed when the
+    /// replica responds promptly or after `SLOW_FOR`, by which time the failure detector suspects a
+    /// dead node.
+    fn mark_slow(&self, node: NodeId, work: Work) {
         if self.node.set_slow(node, work, true) {
             let this = self.node.clone();
             tokio::spawn(async move {
@@ -87,13 +93,14 @@ impl Ring {
         }
     }
 
-    async fn settle(&self, mut serving: Serving, until: Instant) -> PeerReply {
+    /// Waits for the log writes and disk reads that a replica request needs, and returns its reply.
+    async fn await_reply(&self, mut serving: Serving, until: Instant) -> PeerReply {
         loop {
             let deferred = match serving {
                 Serving::Reply(reply) => return reply,
                 Serving::Persisting(ticket, reply) => return reply.once(ticket.await.map(drop)),
                 Serving::Behind(ticket, deferred) => {
-                    // Whatever has become of it, the question can be answered now.
+                    // Retry once the blocking write has finished, whatever its outcome.
                     let _ = ticket.await;
                     deferred
                 }
@@ -103,22 +110,23 @@ impl Ring {
                 }
                 Serving::Blocking(deferred) => deferred,
             };
-            serving = match self.again(deferred, until).await {
+            serving = match self.run_deferred(deferred, until).await {
                 Ok(serving) => serving,
                 Err(failure) => return PeerReply::Failed(failure),
             };
         }
     }
 
-    async fn again(&self, deferred: Deferred, until: Instant) -> Result<Serving, Failure> {
+    async fn run_deferred(&self, deferred: Deferred, until: Instant) -> Result<Serving, Failure> {
         let node = self.node.clone();
-        let asked = self.disk.run(until, move || deferred.run(node.now())).await;
-        asked.map_err(|unfinished| match unfinished {
+        let result = self.disk.run(until, move || deferred.run(node.now())).await;
+        result.map_err(|unfinished| match unfinished {
             Unfinished::Queue | Unfinished::NotBegun => Failure::Overloaded,
             Unfinished::Slow | Unfinished::Panicked => Failure::Silent,
         })
     }
 
+    /// Writes the metrics of peer RPCs, the disk queue and background replication.
     pub fn render(&self, page: &mut Page) {
         if let (Some(peers), Some(view)) = (self.peers.get(), self.node.view()) {
             peers.render(&view, page);
@@ -126,24 +134,24 @@ impl Ring {
         page.single(
             "ringwood_http_blocking_queue",
             "gauge",
-            "Requests that wait for or use a place to wait for the disk.",
+            "Requests that are running on, or queued for, the threads that block on disk I/O.",
             self.disk.queued(),
         );
         page.single(
             "ringwood_behind_bytes",
             "gauge",
-            "Bytes of what goes on behind answers: writes on their way to slow replicas, and repairs.",
-            self.behind.held(),
+            "Memory held by work that continues after the response: writes to slow replicas and read repair.",
+            self.background.held(),
         );
     }
 
-    /// A moment as coordinators count it.
+    /// Converts an instant to the time that coordinators use.
     #[must_use]
     pub fn time(&self, at: Instant) -> Time {
-        Time::ZERO.after(at.saturating_duration_since(self.epoch))
+        Time::ZERO.after(at.saturating_duration_since(self.started))
     }
 
     fn instant(&self, time: Time) -> Instant {
-        self.epoch + time.since(Time::ZERO)
+        self.started + time.since(Time::ZERO)
     }
 }

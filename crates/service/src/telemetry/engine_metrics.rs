@@ -1,17 +1,17 @@
-//! The node's and the engine's numbers, as Prometheus reads them.
+//! Renders the statistics of the node and its storage engine as Prometheus metrics.
 
 use ringwood_lsm::{KeyspaceStatistics, LATENCY_BOUNDS_US, Latency, Statistics};
 use ringwood_node::{Node, NodeStatistics};
 
 use super::page::{Page, seconds};
 
-/// Writes what the node and its engine count.
+/// Writes the metrics of the node and its engine.
 pub fn render(node: &Node, page: &mut Page) {
     render_node(&node.statistics(), page);
     page.family(
         "ringwood_quorum_failures_total",
         "counter",
-        "Requests that did not get enough replicas, by operation and reason.",
+        "Requests that failed because too few replicas took part.",
     );
     for ((operation, reason), count) in node.quorum_failures() {
         let labels = format!("operation=\"{operation}\",reason=\"{reason}\"");
@@ -26,59 +26,72 @@ pub fn render(node: &Node, page: &mut Page) {
     page.single(
         "ringwood_store_failed",
         "gauge",
-        "1: no writes since a disk failure.",
+        "1 if the node rejects all writes after a disk error, otherwise 0.",
         failed,
     );
     page.single(
         "ringwood_clock_silence_milliseconds",
         "gauge",
-        "How long nothing had been written at the start, by the machine's clock, where that is more than 30 days.",
+        "Wall-clock gap between the last write and the start of the node if it exceeds 30 days, otherwise 0. A large gap may indicate a wrong clock.",
         node.engine().open_report().silence.as_millis(),
     );
 }
 
 fn render_node(counts: &NodeStatistics, page: &mut Page) {
     for (name, help, value) in [
-        ("ringwood_keys_read_total", "Keys read.", counts.keys_read),
+        (
+            "ringwood_keys_read_total",
+            "Keys read by get, head and batch requests.",
+            counts.keys_read,
+        ),
         (
             "ringwood_keys_found_total",
             "Keys read that had a value.",
             counts.keys_found,
         ),
-        ("ringwood_keys_put_total", "Keys set.", counts.keys_put),
+        (
+            "ringwood_keys_put_total",
+            "Keys written by put requests.",
+            counts.keys_put,
+        ),
         (
             "ringwood_siblings_found_total",
-            "Keys read of which concurrent writes had left several values.",
+            "Keys read that had several concurrent values (siblings).",
             counts.siblings_found,
         ),
         (
             "ringwood_writes_minted_again_total",
-            "Writes that were given a second version, as a replica had something later.",
+            "Last-write-wins writes retried with a later timestamp because a replica held a later version.",
             counts.writes_minted_again,
         ),
         (
             "ringwood_siblings_crowded_total",
-            "Writes that left their key with more than a fourth of the values that it may have.",
+            "Writes that left their key with more than a quarter of the maximum number of siblings.",
             counts.siblings_crowded,
         ),
         (
             "ringwood_siblings_refused_total",
-            "Writes refused because the key had as many values as it may.",
+            "Writes rejected because the key had the maximum number of siblings.",
             counts.siblings_refused,
         ),
         (
             "ringwood_contexts_withheld_total",
-            "Answers with a set that had no context, as it had more versions than one names.",
+            "Set reads returned without a causal context because the set had too many versions for one context.",
             counts.contexts_withheld,
         ),
         (
+            "ringwood_cluster_keys_restored_total",
+            "Keys whose versions this node had lost silently and a scrub restored from other replicas.",
+            counts.keys_mended,
+        ),
+        (
             "ringwood_cluster_keys_mended_total",
-            "Keys of which this node had lost versions without a sign, and an audit has put them back.",
+            "Deprecated: use ringwood_cluster_keys_restored_total, which has the same value.",
             counts.keys_mended,
         ),
         (
             "ringwood_lww_discarded_total",
-            "Writes that came to this replica when a later one of their key had.",
+            "Replicated last-write-wins writes discarded because this replica held a later version.",
             counts.writes_discarded,
         ),
         (
@@ -88,43 +101,43 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
         ),
         (
             "ringwood_writes_failed_total",
-            "Writes that the engine did not take or finish.",
+            "Writes that the storage engine rejected or could not complete.",
             counts.writes_failed,
         ),
         (
             "ringwood_requests_blocked_total",
-            "Requests that had to leave their thread for the disk.",
+            "Requests that could not be served from memory and moved to a thread that blocks on disk I/O.",
             counts.requests_blocked,
         ),
         (
             "ringwood_pages_warm_total",
-            "Pages served from a warm scan.",
+            "Scan pages served from a cached scan.",
             counts.pages_warm,
         ),
         (
             "ringwood_pages_cold_total",
-            "Pages that sought their place anew.",
+            "Scan pages that had to open a new scan.",
             counts.pages_cold,
         ),
         (
             "ringwood_entries_listed_total",
-            "Entries in pages.",
+            "Entries returned by scans.",
             counts.entries_listed,
         ),
-        ("ringwood_batches_total", "Batches.", counts.batches),
+        ("ringwood_batches_total", "Batch requests.", counts.batches),
         (
             "ringwood_items_unprocessed_total",
-            "Items of batches sent back unprocessed.",
+            "Batch items returned to the client as unprocessed.",
             counts.items_unprocessed,
         ),
         (
             "ringwood_requests_limited_total",
-            "Requests refused because their namespace was over its rate.",
+            "Requests rejected because their namespace exceeded its rate limit.",
             counts.requests_limited,
         ),
         (
             "ringwood_puts_over_quota_total",
-            "Puts refused because their namespace has as many bytes as it may.",
+            "Puts rejected because their namespace had reached its storage quota.",
             counts.puts_over_quota,
         ),
     ] {
@@ -133,23 +146,23 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
     page.single(
         "ringwood_parked_scans",
         "gauge",
-        "Scans kept warm between two pages.",
+        "Open scans cached between two pages.",
         counts.parked_scans,
     );
     page.single(
         "ringwood_parked_scans_bytes",
         "gauge",
-        "Memory that they hold.",
+        "Memory held by cached scans.",
         counts.parked_scans_len,
     );
 }
 
-/// Memory, cache and disk.
+/// Writes the memory, cache, disk and clock metrics.
 fn render_resources(engine: &Statistics, page: &mut Page) {
     page.family(
         "ringwood_memory_bytes",
         "gauge",
-        "Memory of the budget, by who holds it.",
+        "Memory in use from the memory budget of the storage engine.",
     );
     for (consumer, bytes) in &engine.memory {
         page.sample("", &format!("consumer=\"{consumer}\""), bytes);
@@ -157,32 +170,32 @@ fn render_resources(engine: &Statistics, page: &mut Page) {
     page.single(
         "ringwood_memory_budget_bytes",
         "gauge",
-        "The budget.",
+        "The memory budget of the storage engine.",
         engine.memory_budget,
     );
     page.single(
         "ringwood_cache_hits_total",
         "counter",
-        "Blocks that were in the cache when wanted.",
+        "Block cache hits.",
         engine.cache_hits,
     );
     page.single(
         "ringwood_cache_misses_total",
         "counter",
-        "Blocks that were not.",
+        "Block cache misses.",
         engine.cache_misses,
     );
     page.single(
         "ringwood_cache_hit_ratio",
         "gauge",
-        "Hits among all, since the start; 0 before the first.",
+        "Block cache hits as a fraction of all lookups since the node started; 0 before the first lookup.",
         ratio(engine.cache_hits, engine.cache_misses),
     );
     if let Some(bytes) = engine.disk_available {
         page.single(
             "ringwood_disk_available_bytes",
             "gauge",
-            "Free on the disk.",
+            "Free space on the disk of the data directory. Absent if the operating system does not report it.",
             bytes,
         );
     }
@@ -190,31 +203,31 @@ fn render_resources(engine: &Statistics, page: &mut Page) {
     page.single(
         "ringwood_disk_full",
         "gauge",
-        "1: only reads and deletes go on.",
+        "1 if the disk is full and the node accepts only reads and deletes, otherwise 0.",
         full,
     );
     page.single(
         "ringwood_open_tables",
         "gauge",
-        "Tables open.",
+        "Open SSTable files.",
         engine.open_tables,
     );
     page.single(
         "ringwood_clock_held_back_milliseconds",
         "gauge",
-        "How far the machine's clock leapt ahead, while it is not followed.",
+        "Size of a forward jump of the system clock that the storage engine is not following, otherwise 0.",
         engine.clock_held_back_ms,
     );
     page.single(
         "ringwood_clock_behind_milliseconds",
         "gauge",
-        "How far the machine's clock is behind the store's time, which waits for it.",
+        "How far the system clock is behind the time of the storage engine, which pauses until the clock catches up.",
         engine.clock_behind_ms,
     );
     page.single(
         "ringwood_snapshots",
         "gauge",
-        "Snapshots held.",
+        "Open snapshots of the storage engine.",
         engine.snapshots,
     );
 }
@@ -223,39 +236,39 @@ fn render_log(engine: &Statistics, page: &mut Page) {
     page.single(
         "ringwood_log_segments",
         "gauge",
-        "Log segments still needed.",
+        "Write-ahead log segments that are still needed.",
         engine.log_segments,
     );
     page.single(
         "ringwood_log_disk_bytes",
         "gauge",
-        "What log segments take on the disk, those kept for another use too.",
+        "Disk space used by write-ahead log segments, including those kept for reuse.",
         engine.log_disk_bytes,
     );
     for (name, help, value) in [
         (
             "ringwood_log_bytes_total",
-            "Written to the log, padding included.",
+            "Bytes written to the write-ahead log, including padding.",
             engine.log_bytes,
         ),
         (
             "ringwood_log_padding_bytes_total",
-            "Padding among it.",
+            "Bytes of padding written to the write-ahead log.",
             engine.log_padding_bytes,
         ),
         (
             "ringwood_log_syncs_total",
-            "Syncs of the log.",
+            "Syncs of the write-ahead log.",
             engine.log_syncs,
         ),
         (
             "ringwood_log_waits_total",
-            "Writes that waited for a log segment to be made.",
+            "Writes that waited for a new write-ahead log segment.",
             engine.log_waits,
         ),
         (
             "ringwood_write_stalls_total",
-            "Writes kept waiting or refused.",
+            "Writes delayed or rejected because flushes or compactions were behind.",
             engine.stalls,
         ),
     ] {
@@ -264,7 +277,7 @@ fn render_log(engine: &Statistics, page: &mut Page) {
     page.family(
         "ringwood_log_sync_duration_seconds",
         "histogram",
-        "Writing and syncing one group of writes.",
+        "Time to write and sync one group commit.",
     );
     render_latency(&engine.log_sync_latency, page);
 }
@@ -285,42 +298,42 @@ fn render_tables(engine: &Statistics, page: &mut Page) {
     let parts: [(&'static str, &str, Part); 8] = [
         (
             "ringwood_memtable_bytes",
-            "In the memtable that takes writes.",
+            "Size of the active memtable.",
             |part| part.memtable_bytes as u64,
         ),
         (
             "ringwood_memtable_entries",
-            "Entries in memtables, deletes included.",
+            "Entries in memtables, including deletes and overwritten entries.",
             |part| part.memtable_entries,
         ),
         (
             "ringwood_sealed_memtables",
-            "Memtables waiting to be written out.",
+            "Immutable memtables that are waiting to be flushed.",
             |part| part.sealed_memtables as u64,
         ),
         (
             "ringwood_l0_sublevels",
-            "What a read may have to look into in level 0.",
+            "Sublevels in level 0, which is the number of level 0 SSTables that a read may have to search.",
             |part| part.l0_sublevels as u64,
         ),
         (
             "ringwood_compaction_debt_bytes",
-            "To be rewritten before all levels are in shape.",
+            "Bytes that compactions must rewrite to bring all levels within their target sizes.",
             |part| part.compaction_debt,
         ),
         (
             "ringwood_table_entries",
-            "Entries in tables, deletes included.",
+            "Entries in SSTables, including deletes and overwritten entries.",
             |part| part.table_entries,
         ),
         (
             "ringwood_value_log_bytes",
-            "Of the files in which long values stand apart from their keys.",
+            "Size of the value log files, which store large values separately from their keys.",
             |part| part.value_log_bytes,
         ),
         (
             "ringwood_value_log_garbage_bytes",
-            "Of those, overwritten or deleted, and not collected yet.",
+            "Bytes of overwritten or deleted values in value log files that have not been reclaimed yet.",
             |part| part.value_log_garbage_bytes,
         ),
     ];
@@ -337,17 +350,17 @@ fn render_tables(engine: &Statistics, page: &mut Page) {
     page.single(
         "ringwood_damaged_tables",
         "gauge",
-        "Files in which compactions or verify met damage.",
+        "Files in use in which a compaction or the last verification found corruption.",
         engine.damaged_tables.len(),
     );
-    page.family("ringwood_tables", "gauge", "Tables, by level.");
+    page.family("ringwood_tables", "gauge", "Number of SSTables.");
     for_levels(engine, |labels, level| {
         page.sample("", labels, level.tables)
     });
     page.family(
         "ringwood_table_bytes",
         "gauge",
-        "Bytes of tables and of the values they point to, by level.",
+        "Size of the SSTables, including the values that they point to in value logs.",
     );
     for_levels(engine, |labels, level| page.sample("", labels, level.bytes));
 }
@@ -367,42 +380,42 @@ fn render_background(engine: &Statistics, page: &mut Page) {
     for (name, help, value) in [
         (
             "ringwood_engine_gets_total",
-            "Keys looked up in the engine.",
+            "Point lookups in the storage engine.",
             engine.gets,
         ),
         (
             "ringwood_engine_gets_from_memtable_total",
-            "Of these, found in a memtable.",
+            "Point lookups answered from a memtable.",
             engine.gets_from_memtable,
         ),
         (
             "ringwood_flushes_total",
-            "Memtables written out.",
+            "Memtable flushes.",
             engine.flushes,
         ),
         (
             "ringwood_flush_bytes_total",
-            "Bytes written by that.",
+            "Bytes written by memtable flushes.",
             engine.flush_bytes,
         ),
         (
             "ringwood_compactions_total",
-            "Compactions, moves included.",
+            "Compactions, including those that only move a file to another level.",
             engine.compactions,
         ),
         (
             "ringwood_compaction_read_bytes_total",
-            "Bytes that compactions read.",
+            "Bytes read by compactions.",
             engine.compaction_read_bytes,
         ),
         (
             "ringwood_compaction_written_bytes_total",
-            "Bytes that compactions wrote.",
+            "Bytes written by compactions.",
             engine.compaction_written_bytes,
         ),
         (
             "ringwood_job_failures_total",
-            "Background work that failed and is tried again.",
+            "Background jobs of the storage engine that failed. Failed jobs are retried.",
             engine.job_failures,
         ),
     ] {
@@ -410,7 +423,7 @@ fn render_background(engine: &Statistics, page: &mut Page) {
     }
 }
 
-/// `hits` among all, with four digits.
+/// Formats the hit ratio with four decimal places.
 fn ratio(hits: u64, misses: u64) -> String {
     let all = u128::from(hits) + u128::from(misses);
     let parts = (u128::from(hits) * 10_000).checked_div(all).unwrap_or(0);

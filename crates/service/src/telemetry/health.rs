@@ -1,12 +1,14 @@
-//! How the server is, and since when: what `/readyz` and the page of the node tell.
+//! Tracks how long the node has been in its current health state, for `/readyz` and the node
+//! status.
 
 use std::sync::{Mutex, PoisonError};
 
 use ringwood_api::json::NodeState;
 use ringwood_env::UnixMillis;
 
-/// Remembers since when the state is what it is. It changes unseen, and is found out by whoever looks;
-/// the server looks once a second.
+/// The last observed state and the time at which it was first observed.
+///
+/// State changes are not signalled. The server polls the state once a second.
 #[derive(Debug)]
 pub struct Health {
     started_at: UnixMillis,
@@ -22,14 +24,15 @@ impl Health {
         }
     }
 
-    /// When the server began to serve.
+    /// Returns the time at which the server started serving.
     pub fn started_at(&self) -> UnixMillis {
         self.started_at
     }
 
-    /// Since when it is like this.
+    /// Records that the node is in `state` at `now`, and returns the time at which it entered that
+    /// state.
     pub fn since(&self, state: NodeState, now: UnixMillis) -> UnixMillis {
-        // Two numbers are as good after a panic as before.
+        // Poisoning is harmless, because the pair is replaced in one assignment.
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         if seen.0 != state {
             *seen = (state, now);

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use super::page::{Page, seconds};
 
-/// Bucket `i` holds what took at most 2^(i + FIRST) microseconds; the last one the rest.
+/// Bucket `i` counts durations up to 2^(i + `FIRST_BUCKET_LOG2_US`) microseconds. The last bucket
+/// has no upper bound.
 const BUCKETS: usize = 22;
 const FIRST_BUCKET_LOG2_US: u32 = 3;
 
-/// How long things took.
+/// A distribution of durations.
 #[derive(Debug, Default)]
 pub struct Histogram {
     buckets: [AtomicU64; BUCKETS],
@@ -24,7 +25,8 @@ impl Histogram {
         self.us.fetch_add(us, Relaxed);
     }
 
-    /// Writes the sum of `parts` as samples of the metric begun last, unless nothing was counted.
+    /// Writes the sum of `parts` as samples of the current metric family. Writes nothing if all are
+    /// empty.
     pub fn render(parts: &[&Self], labels: &str, page: &mut Page) {
         let mut total = 0;
         let counts: Vec<u64> = (0..BUCKETS)
@@ -52,7 +54,7 @@ fn bound_us(bucket: usize) -> u64 {
     1 << (bucket + FIRST_BUCKET_LOG2_US as usize)
 }
 
-/// The first bucket whose bound is not below `us`.
+/// Returns the first bucket whose bound is at least `us`.
 fn bucket(us: u64) -> usize {
     let log2_up = u64::BITS - us.saturating_sub(1).leading_zeros();
     (log2_up.saturating_sub(FIRST_BUCKET_LOG2_US) as usize).min(BUCKETS - 1)
@@ -63,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_hold_what_their_bounds_say() {
+    fn durations_fall_within_their_bucket_bounds() {
         for us in [
             0,
             1,

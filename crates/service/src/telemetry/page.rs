@@ -2,12 +2,12 @@
 
 use std::fmt::{Display, Write};
 
-/// Microseconds, as Prometheus wants them.
+/// Formats microseconds as decimal seconds, the unit that Prometheus expects.
 pub(crate) fn seconds(us: u64) -> String {
     format!("{}.{:06}", us / 1_000_000, us % 1_000_000)
 }
 
-/// A page of metrics in Prometheus' text format.
+/// The body of a `/metrics` response.
 #[derive(Debug, Default)]
 pub struct Page {
     text: String,
@@ -15,13 +15,13 @@ pub struct Page {
 }
 
 impl Page {
-    /// Begins a metric; its samples follow.
+    /// Starts a metric family. Its samples must follow.
     pub fn family(&mut self, name: &'static str, kind: &str, help: &str) {
         self.name = name;
         self.line(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}"));
     }
 
-    /// Adds a sample of the metric begun last; `labels` are written out already.
+    /// Adds a sample to the current family. `labels` is already formatted, without braces.
     pub fn sample(&mut self, suffix: &str, labels: &str, value: impl Display) {
         let name = self.name;
         if labels.is_empty() {
@@ -31,7 +31,7 @@ impl Page {
         }
     }
 
-    /// A metric of one sample.
+    /// Writes a metric family that has one sample and no labels.
     pub fn single(&mut self, name: &'static str, kind: &str, help: &str, value: impl Display) {
         self.family(name, kind, help);
         self.sample("", "", value);

@@ -1,4 +1,4 @@
-//! Messages of all kinds, and sides that do not keep to the rules.
+//! Tests of one-way messages, join requests and protocol violations.
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
@@ -9,15 +9,15 @@ use ringwood_wire::{Question, Reader, Writer};
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::peer::stream::{self, Standing};
-use crate::peer::{Broken, join_call};
+use crate::peer::connection::{self, Connection};
+use crate::peer::{ConnectionError, join_call};
 
 type Told = (NodeId, Kind, Vec<u8>);
 
-/// Keeps what it is told, and lets everybody join.
+/// Records one-way messages and accepts every join request.
 struct Ear {
     told: mpsc::UnboundedSender<Told>,
-    /// What is told of class bulk waits while this is so.
+    /// Blocks messages of the bulk class while it is set.
     is_jammed: AtomicBool,
 }
 
@@ -56,7 +56,7 @@ impl Owner for Ear {
     }
 }
 
-/// What a newcomer asks here.
+/// The join request of these tests.
 struct Wish(String);
 
 impl Encoded for Wish {
@@ -81,10 +81,13 @@ pub(super) fn newcomer() -> PeerConfig {
     config
 }
 
-/// A connection that stands, whose dialling side a test plays itself.
-pub(super) async fn shaken(config: &PeerConfig, address: SocketAddr) -> Result<Standing, Broken> {
-    let (machine, hello) = Handshake::dial(config.local.clone(), None, config.challenge());
-    stream::dial(&address.to_string(), machine, hello).await
+/// Establishes a connection whose connecting side the test controls.
+pub(super) async fn established(
+    config: &PeerConfig,
+    address: SocketAddr,
+) -> Result<Connection, ConnectionError> {
+    let (handshake, hello) = Handshake::dial(config.local.clone(), None, config.challenge());
+    connection::dial(&address.to_string(), handshake, hello).await
 }
 
 pub(super) fn question(number: u64) -> Vec<u8> {
@@ -95,7 +98,7 @@ pub(super) fn question(number: u64) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn what_is_told_arrives_in_its_order() {
+async fn one_way_messages_arrive_in_order() {
     let (ear, mut heard) = Ear::new();
     let (address, _serving) = listen("127.0.0.1:0", &ear).await;
     let peers = Peers::new(config(1, 7, None));
@@ -111,13 +114,13 @@ async fn what_is_told_arrives_in_its_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn peers_4_bulk_that_is_not_taken_delays_no_request() {
+async fn peers_4_blocked_bulk_messages_delay_no_request() {
     let (ear, mut heard) = Ear::new();
     ear.is_jammed.store(true, SeqCst);
     let (address, _serving) = listen("127.0.0.1:0", &ear).await;
     let peers = peers_of(config(1, 7, None), address);
     until_answered(&peers).await;
-    // More than all buffers on the way and all room here: what is too much is dropped.
+    // Send more than the socket buffers and the queue can hold. The excess is dropped.
     for _ in 0..100 {
         peers.tell(SERVER, Kind::ConsensusSnapshot, vec![0; 1 << 20]);
     }
@@ -145,18 +148,29 @@ async fn peers_2_a_newcomer_asks_to_join_and_nothing_else() {
     let joined = join_call(&address, &newcomer(), &wish, within(5)).await;
     assert_eq!(joined.unwrap(), "n1: let me in");
     let told = join_call(&address, &newcomer(), &read("k"), within(5)).await;
-    assert!(matches!(told, Err(Broken::Closed | Broken::Io(_))));
+    assert!(matches!(
+        told,
+        Err(ConnectionError::Closed | ConnectionError::Io(_))
+    ));
     let long = Wish("x".repeat(20 << 10));
     let told = join_call(&address, &newcomer(), &long, within(5)).await;
-    assert!(matches!(told, Err(Broken::Closed | Broken::Io(_))));
+    assert!(matches!(
+        told,
+        Err(ConnectionError::Closed | ConnectionError::Io(_))
+    ));
 
-    let mut standing = shaken(&newcomer(), address.parse().unwrap()).await.unwrap();
-    let mut bytes = Vec::new();
-    Kind::Membership.head(0, false).write(&[], &mut bytes);
-    stream::write(&mut standing.write, &mut bytes)
+    let mut connection = established(&newcomer(), address.parse().unwrap())
         .await
         .unwrap();
-    assert!(matches!(standing.incoming.next().await, Ok(None) | Err(_)));
+    let mut bytes = Vec::new();
+    Kind::Membership.head(0, false).write(&[], &mut bytes);
+    connection::write(&mut connection.write, &mut bytes)
+        .await
+        .unwrap();
+    assert!(matches!(
+        connection.incoming.next().await,
+        Ok(None) | Err(_)
+    ));
     assert!(heard.try_recv().is_err());
 }
 
@@ -170,7 +184,7 @@ async fn peers_5_the_older_of_two_processes_with_one_id_is_refused() {
     let older = peers_of(config(1, 7, None), address);
     until_answered(&older).await;
     until_answered(&peers).await;
-    // Also where it has come before.
+    // The older process is refused even on a connection that it opened earlier.
     let generation = timeout(Duration::from_secs(10), async {
         loop {
             let _ = older.ask(SERVER, &read("k"), within(1)).await;
@@ -180,7 +194,7 @@ async fn peers_5_the_older_of_two_processes_with_one_id_is_refused() {
         }
     });
     assert_eq!(generation.await, Ok(5));
-    // And where it comes later, with nothing to ask.
+    // It is also refused on a later connection that carries no request.
     let late = peers_of(config(1, 7, None), address);
     late.tell(SERVER, Kind::Membership, Vec::new());
     let generation = timeout(Duration::from_secs(10), late.replaced());
@@ -189,7 +203,7 @@ async fn peers_5_the_older_of_two_processes_with_one_id_is_refused() {
 }
 
 #[tokio::test]
-async fn peers_3_what_breaks_the_rules_ends_its_connection() {
+async fn peers_3_protocol_violation_closes_the_connection() {
     let (ear, mut heard) = Ear::new();
     let (address, _serving) = listen("127.0.0.1:0", &ear).await;
     let frame = |kind: Kind, number, is_answer| {
@@ -219,31 +233,34 @@ async fn peers_3_what_breaks_the_rules_ends_its_connection() {
             frame(Kind::Membership, 2, false),
         ),
     ] {
-        let mut standing = shaken(&config(1, 7, None), address).await.unwrap();
+        let mut connection = established(&config(1, 7, None), address).await.unwrap();
         let mut bytes = [question(1), bytes].concat();
-        stream::write(&mut standing.write, &mut bytes)
+        connection::write(&mut connection.write, &mut bytes)
             .await
             .unwrap();
-        let ends = async { while let Ok(Some(_)) = standing.incoming.next().await {} };
+        let ends = async { while let Ok(Some(_)) = connection.incoming.next().await {} };
         let ends = timeout(Duration::from_secs(5), ends).await;
         assert!(ends.is_ok(), "{what}");
     }
-    // One that ends in the middle is no question.
-    let mut standing = shaken(&config(1, 7, None), address).await.unwrap();
+    // A truncated frame is not executed as a request.
+    let mut connection = established(&config(1, 7, None), address).await.unwrap();
     let mut bytes = question(1)[..30].to_vec();
-    stream::write(&mut standing.write, &mut bytes)
+    connection::write(&mut connection.write, &mut bytes)
         .await
         .unwrap();
-    standing.write.shutdown().await.unwrap();
-    assert!(matches!(standing.incoming.next().await, Ok(None) | Err(_)));
+    connection.write.shutdown().await.unwrap();
+    assert!(matches!(
+        connection.incoming.next().await,
+        Ok(None) | Err(_)
+    ));
     assert!(heard.try_recv().is_err());
 }
 
 #[tokio::test]
-async fn peers_3_what_cannot_be_read_is_refused_and_the_connection_goes_on() {
+async fn peers_3_undecodable_request_is_refused_and_the_connection_stays_open() {
     let (ear, _heard) = Ear::new();
     let (address, _serving) = listen("127.0.0.1:0", &ear).await;
-    let mut standing = shaken(&config(1, 7, None), address).await.unwrap();
+    let mut connection = established(&config(1, 7, None), address).await.unwrap();
     let mut bytes = Vec::new();
     Kind::Replica.head(1, false).write(&[7; 9], &mut bytes);
     Kind::Propose.head(2, false).write(&[], &mut bytes);
@@ -251,12 +268,12 @@ async fn peers_3_what_cannot_be_read_is_refused_and_the_connection_goes_on() {
     (newer.kind, newer.since) = (999, 9);
     newer.write(&[], &mut bytes);
     bytes.extend(question(4));
-    stream::write(&mut standing.write, &mut bytes)
+    connection::write(&mut connection.write, &mut bytes)
         .await
         .unwrap();
     let mut answers = HashMap::new();
     while answers.len() < 4 {
-        let Frame { head, .. } = standing.incoming.next().await.unwrap().unwrap();
+        let Frame { head, .. } = connection.incoming.next().await.unwrap().unwrap();
         answers.insert(head.request, Kind::of(&head, 1).unwrap());
     }
     let not = Kind::NotUnderstood;
@@ -264,7 +281,7 @@ async fn peers_3_what_cannot_be_read_is_refused_and_the_connection_goes_on() {
     assert_eq!(answers, HashMap::from(expected));
 }
 
-/// A node that answers its first question with these bytes.
+/// Starts a node that responds to its first request with the given bytes.
 async fn liar(answer: impl Fn(u64) -> Vec<u8> + Send + 'static) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -272,14 +289,16 @@ async fn liar(answer: impl Fn(u64) -> Vec<u8> + Send + 'static) -> SocketAddr {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
             let config = config(2, 7, None);
-            let machine = Handshake::accept(config.local.clone(), config.challenge());
-            let Ok(mut standing) = stream::shake(stream, machine, None, &|_| Ok(())).await else {
+            let handshake = Handshake::accept(config.local.clone(), config.challenge());
+            let Ok(mut connection) =
+                connection::perform_handshake(stream, handshake, None, &|_| Ok(())).await
+            else {
                 continue;
             };
-            while let Ok(Some(frame)) = standing.incoming.next().await {
+            while let Ok(Some(frame)) = connection.incoming.next().await {
                 if frame.head.kind == Kind::Replica.number() {
                     let mut bytes = answer(frame.head.request);
-                    let _ = stream::write(&mut standing.write, &mut bytes).await;
+                    let _ = connection::write(&mut connection.write, &mut bytes).await;
                 }
             }
         }
@@ -288,7 +307,7 @@ async fn liar(answer: impl Fn(u64) -> Vec<u8> + Send + 'static) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn peers_3_answers_that_were_not_asked_for_are_none() {
+async fn peers_3_unsolicited_responses_are_rejected() {
     let reply = |kind: Kind, number, payload: &[u8]| {
         let mut bytes = Vec::new();
         kind.head(number, true).write(payload, &mut bytes);

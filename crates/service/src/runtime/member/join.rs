@@ -1,4 +1,9 @@
-//! The way into a cluster: listen, ask a member where there is one to join, and open the node.
+//! Start-up of a cluster member: binds the peer port, joins through seed nodes, and starts the
+//! background tasks.
+//!
+//! Start-up has two steps because a new node needs the cluster's parameters before it can create
+//! its store. [`Joining::begin`] obtains them, the caller opens the node, and [`Joining::member`]
+//! starts the tasks.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,47 +24,51 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Member;
-use super::host::{Host, Learner, Mail, Waiting};
-use super::owner::Asked;
+use super::cluster_task::{ClusterCommand, ClusterTask, PendingReplies};
+use super::rpc_handler::MemberRpcHandler;
+use super::topology_applier::TopologyApplier;
 use crate::auth::OpenPort;
-use crate::peer::{Broken, PeerConfig, PeerListener, Peers, join_call, node_at};
+use crate::peer::{ConnectionError, PeerConfig, PeerListener, Peers, join_call, node_at};
 use crate::runtime::replication::Ring;
 
-/// How long members are asked, while none of them can say yes or no.
-const ASK_FOR: Duration = Duration::from_secs(60);
-/// How long one of them has.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(200);
-const KNOCK_EVERY: Duration = Duration::from_secs(1);
-/// How long a node has to say that it runs.
-const LIVES_WITHIN: Duration = Duration::from_secs(2);
+/// How long a new node retries its join request while no member accepts or rejects it.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout of one join request.
+const RPC_TIMEOUT: Duration = Duration::from_secs(10);
+const JOIN_RETRY_PAUSE: Duration = Duration::from_millis(200);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
+/// Timeout of the check whether the original of a copied data directory is still running.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How a node is to be a member of a cluster.
+/// The settings of a cluster member.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
-    /// Where it listens to other nodes.
+    /// The address on which to listen for other nodes.
     pub listen: SocketAddr,
-    /// Where others reach that, if not there.
+    /// The `host:port` at which other nodes reach this one, if it differs from `listen`.
     pub advertise: Option<String>,
-    /// Members that may be asked to join, `host:port` each. Once it has, it looks for its cluster there too.
+    /// Seed nodes, each as `host:port`. A new node sends its join request to them, and a restarted
+    /// member announces its address to them.
     pub join: Vec<String>,
-    /// What people call it: 1 to 63 of `a`–`z`, `0`–`9`, `.`, `_` and `-`. `None`: made up from its id.
+    /// The node's name: 1 to 63 characters from `a`–`z`, `0`–`9`, `.`, `_` and `-`. `None` derives
+    /// a name from the node id.
     pub name: Option<String>,
-    /// What fails together with it; empty for none.
+    /// The node's failure domain, or an empty string for none.
     pub zone: String,
-    /// Its part of everything, relative to the others'; 100 is usual.
+    /// The node's share of the data relative to other nodes. The usual value is 100.
     pub weight: u32,
-    /// What all nodes of the cluster must know. None: everybody who reaches this node may join, and do everything.
+    /// The secret shared by all nodes. Without one, any process that can reach the peer port has
+    /// full access to the cluster.
     pub secret: Option<Secret>,
-    /// Whether that may be so from other machines.
+    /// Allows a peer port without a secret on an address other than loopback.
     pub insecure: bool,
 }
 
 impl MemberConfig {
-    /// Checks what [`Joining::begin`] refuses whatever the system says.
+    /// Runs the checks of [`Joining::begin`] that need no I/O.
     ///
     /// # Errors
-    /// [`JoinError::OpenPort`], [`JoinError::Everywhere`].
+    /// [`JoinError::OpenPort`] or [`JoinError::UnspecifiedAddress`].
     pub fn check(&self) -> Result<(), JoinError> {
         OpenPort::Peers(self.listen).check(self.secret.is_some(), self.insecure)?;
         match self.listen.ip().is_unspecified() && self.advertise.is_none() {
@@ -69,67 +78,76 @@ impl MemberConfig {
     }
 }
 
-/// Why a node is no member. Nothing was changed, but where a member was asked: it may count this node in.
+/// The reason why a node could not become a member.
+///
+/// Nothing was changed locally. If a join request was sent, the cluster may have admitted the node.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum JoinError {
-    /// Everybody who reaches the address could do everything.
+    /// The peer port would be reachable from other machines without a secret.
     #[error(transparent)]
     OpenPort(#[from] OpenPort),
-    /// Other nodes would not know where to reach it.
+    /// The listen address is a wildcard, and no address is advertised.
     #[error(
-        "{0} stands for all addresses of this machine, and is none that other nodes could reach: say which they are to \
-         use with --peer-advertise HOST:PORT"
+        "the peer address {0} is a wildcard that other nodes cannot connect to; set a reachable \
+         address with --peer-advertise HOST:PORT"
     )]
+    // rename: UnspecifiedAddress
     Everywhere(SocketAddr),
-    /// The system does not give the address.
-    #[error("cannot listen to other nodes on {address}: {source}")]
+    /// The peer port could not be bound.
+    #[error("cannot listen for other nodes on {address}")]
     Listen {
-        /// Where.
+        /// The listen address.
         address: SocketAddr,
-        /// The system's answer.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The cluster does not take it.
-    #[error("the cluster refuses this node: {0}")]
+    /// The cluster rejected the join request.
+    #[error("the cluster rejected the join request: {0}")]
     Refused(Refused),
-    /// There is such a node, and it lives.
+    /// A running member already has this name and peer address.
     #[error(
-        "a member has this name and peer address, and answers there (node {0}): give this one others, or stop that one"
+        "running node {0} already has this name and peer address; choose a different name and \
+         address, or stop that node"
     )]
+    // rename: AlreadyRunning
     Lives(NodeId),
-    /// Its directory is a copy of that of a node which runs.
+    /// The data directory is a copy of that of a running node, whose address is given.
     #[error(
-        "this data directory is a copy of that of a node which runs, and answers at {0}: to start another node, give it an \
-         empty one; to move that one here, stop it first, and copy its directory then"
+        "this data directory is a copy from the node running at {0}; to add a node, use an empty \
+         directory; to move that node here, stop it first and copy its directory again"
     )]
     Copied(String),
-    /// A member does not speak to it, and will not later either.
-    #[error("{address} does not take this node for one of its own: {source}")]
+    /// The handshake with a member failed, and a retry would fail too.
+    #[error("the handshake with {address} failed")]
+    // rename: Handshake
     Stranger {
-        /// Which.
+        /// The member's address.
         address: String,
-        /// Why.
-        source: Broken,
+        /// The handshake error.
+        source: ConnectionError,
     },
-    /// Nobody could say yes or no.
-    #[error("no member could be asked to join in {} s; the last answer: {last}", ASK_FOR.as_secs())]
+    /// No member accepted or rejected the request in time.
+    #[error("could not join the cluster within {} s; last result: {last}", JOIN_TIMEOUT.as_secs())]
+    // rename: TimedOut
     Nobody {
-        /// What was heard last.
+        /// The result of the last attempt.
         last: String,
     },
-    /// The node's own store cannot be read or written.
+    /// The node's store could not be read or written.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// It was to join a cluster, and its store is one of its own.
+    /// Seed nodes were given, but the data directory belongs to a standalone node.
     #[error(
-        "this data directory holds data of a node of its own, which cannot be brought into another cluster: join with an \
-         empty directory, or leave out --join to make this node the first of a new cluster"
+        "this data directory holds the data of a standalone node, which cannot be merged into \
+         another cluster; join with an empty directory, or omit --join to start a new cluster"
     )]
+    // rename: StandaloneData
     OwnData,
 }
 
-/// Where clients on other machines find a node: where other nodes do, if it serves clients on all its addresses.
+/// Returns the client address to advertise. A wildcard address is replaced by the host of the peer
+/// address.
 fn client_address(clients: SocketAddr, peer_address: &str) -> String {
     match peer_address.rsplit_once(':') {
         Some((host, _)) if clients.ip().is_unspecified() => format!("{host}:{}", clients.port()),
@@ -137,34 +155,39 @@ fn client_address(clients: SocketAddr, peer_address: &str) -> String {
     }
 }
 
-/// Says where this node is to whoever listens at an address, for as long as it has not heard from its cluster: both may have
-/// moved, and look for each other where they were.
-async fn knock(address: String, config: PeerConfig, mut knows: watch::Receiver<bool>) {
-    while timeout(KNOCK_EVERY, knows.wait_for(|knows| *knows))
-        .await
-        .is_err()
+/// Announces this node's address to a seed node, by repeated handshakes, until the node has a
+/// topology. Without this, two nodes that have both changed address would never find each other.
+async fn announce_address(
+    address: String,
+    config: PeerConfig,
+    mut has_topology: watch::Receiver<bool>,
+) {
+    while timeout(
+        ANNOUNCE_INTERVAL,
+        has_topology.wait_for(|has_topology| *has_topology),
+    )
+    .await
+    .is_err()
     {
         node_at(&address, &config).await;
     }
 }
 
-/// A node on its way into its cluster.
+/// A node that has bound its peer port but has not started its cluster tasks yet.
 pub struct Joining {
     listener: PeerListener,
     site: Site,
     secret: Option<Secret>,
-    /// Whom it was told to join.
+    /// The seed nodes.
     members: Vec<String>,
-    /// Whether there is no store yet.
+    /// Whether the node has no store yet.
     is_new: bool,
     fixed: Option<Fixed>,
 }
 
 impl Joining {
-    /// Listens, and where there is no store yet (`is_new`) asks members to join. `clients`: where it serves those.
-    ///
-    /// # Errors
-    /// [`JoinError`].
+    /// Binds the peer port. If the node has no store yet (`is_new`), also joins through the seed
+    /// nodes. `clients` is the address on which the node serves clients.
     pub async fn begin(
         config: MemberConfig,
         clients: SocketAddr,
@@ -195,34 +218,46 @@ impl Joining {
         };
         if is_new && !config.join.is_empty() {
             let start = SystemRandom.next_u64();
-            let welcome = joining.ask(&config.join, id, start).await?;
+            let welcome = joining.request_join(&config.join, id, start).await?;
             joining.fixed = Some(Fixed::of(welcome, start));
         }
         Ok(joining)
     }
 
-    /// What the node's store is to be made with: [`NodeConfig::joins`](ringwood_node::NodeConfig::joins).
+    /// Returns the cluster parameters for a new store:
+    /// [`NodeConfig::joins`](ringwood_node::NodeConfig::joins).
     #[must_use]
+    // rename: cluster_params
     pub fn fixed(&self) -> Option<Fixed> {
         self.fixed.clone()
     }
 
-    /// Where others can join the cluster that this node is the first of, when it has none yet and joins nobody.
+    /// Returns the peer address if this node bootstraps a new cluster, which other nodes can then
+    /// join.
     #[must_use]
+    // rename: bootstrap_address
     pub fn founds(&self) -> Option<String> {
         let founds = self.is_new && self.members.is_empty();
         founds.then(|| self.site.peer_address.clone())
     }
 
-    async fn ask(&self, members: &[String], id: NodeId, start: u64) -> Result<Welcome, JoinError> {
+    async fn request_join(
+        &self,
+        members: &[String],
+        id: NodeId,
+        start: u64,
+    ) -> Result<Welcome, JoinError> {
         let join = Join(self.site.as_new(id, start));
         let config = self.peer_config(None, None, 1);
-        let until = Instant::now() + ASK_FOR;
+        let until = Instant::now() + JOIN_TIMEOUT;
         let mut last = String::from("none");
         let mut turns = members.iter().cycle();
-        let mut address = turns.next().expect("there are some").clone();
+        let mut address = turns
+            .next()
+            .expect("there is at least one seed node")
+            .clone();
         while Instant::now() < until {
-            let deadline = Instant::now() + ANSWER_WITHIN;
+            let deadline = Instant::now() + RPC_TIMEOUT;
             match join_call(&address, &config, &join, deadline).await {
                 Ok(Joined::Welcome(welcome)) => return Ok(*welcome),
                 Ok(Joined::Refused(refused)) => return Err(JoinError::Refused(refused)),
@@ -232,16 +267,16 @@ impl Joining {
                     continue;
                 }
                 Ok(Joined::NotNow | Joined::Ask(..)) => {
-                    last = format!("{address} cannot decide it now");
+                    last = format!("{address} cannot process join requests at the moment");
                 }
-                Err(source @ Broken::Handshake(_)) => {
+                Err(source @ ConnectionError::Handshake(_)) => {
                     return Err(JoinError::Stranger { address, source });
                 }
                 Err(why) => last = format!("{address}: {why}"),
             }
-            address.clone_from(turns.next().expect("it has no end"));
-            tracing::info!(%last, "asking again to join");
-            sleep(PAUSE).await;
+            address.clone_from(turns.next().expect("the cycle is endless"));
+            tracing::info!(%last, "retrying the join request");
+            sleep(JOIN_RETRY_PAUSE).await;
         }
         Err(JoinError::Nobody { last })
     }
@@ -268,26 +303,28 @@ impl Joining {
         }
     }
 
-    /// Makes an open node a member, from now on until the program ends. It serves data once it [knows its
-    /// cluster](Member::has_heard).
+    /// Starts the cluster tasks of an open node. They run until the program ends. The node serves
+    /// data once it [has a topology](Member::wait_for_topology).
     ///
     /// # Errors
     /// [`JoinError`].
     ///
     /// # Panics
     /// Outside of a tokio runtime.
-    pub async fn member(self, node: &Node, ring: &Arc<Ring>) -> Result<Member, JoinError> {
+    pub async fn member(self, node: &Node, driver: &Arc<Ring>) -> Result<Member, JoinError> {
         if !self.members.is_empty() && !Cluster::is_member(node)? {
             return Err(JoinError::OwnData);
         }
         let (opened, site) = (node.clone(), self.site.clone());
         let open = move || Cluster::open(&opened, site, Time::ZERO);
-        let began = Instant::now();
-        let cluster = spawn_blocking(open).await.expect("it does not panic")?;
+        let started = Instant::now();
+        let cluster = spawn_blocking(open)
+            .await
+            .expect("opening the cluster does not panic")?;
         // INVARIANT cluster-3
         if let Some(address) = cluster.original() {
             let config = self.peer_config(None, None, 1);
-            let found = timeout(LIVES_WITHIN, node_at(&address, &config)).await;
+            let found = timeout(PROBE_TIMEOUT, node_at(&address, &config)).await;
             if found.ok().flatten() == Some(cluster.id()) {
                 return Err(JoinError::Copied(address));
             }
@@ -301,52 +338,56 @@ impl Joining {
         for (node, address) in cluster.addresses() {
             peers.set(node, &address);
         }
-        ring.connect(Arc::clone(&peers));
-        let (sender, mail) = mpsc::unbounded_channel();
+        driver.connect(Arc::clone(&peers));
+        let (sender, commands) = mpsc::unbounded_channel();
         let (stopping, stopped) = watch::channel(None);
-        let learner = Arc::new(Learner::new(node.clone()));
-        let asked = Asked {
+        let applier = Arc::new(TopologyApplier::new(node.clone()));
+        let handler = MemberRpcHandler {
             node: node.clone(),
-            ring: Arc::clone(ring),
-            mail: sender.clone(),
+            driver: Arc::clone(driver),
+            commands: sender.clone(),
         };
-        let host = Host {
+        let task = ClusterTask {
             cluster,
             peers: Arc::clone(&peers),
-            mail,
+            commands,
             sender: sender.clone(),
-            learner: Arc::clone(&learner),
+            applier: Arc::clone(&applier),
             stopped: stopping,
-            began,
-            waiting: Waiting::default(),
+            started,
+            waiting: PendingReplies::default(),
         };
         for address in self.members {
-            tokio::spawn(knock(address, config.clone(), learner.knows()));
+            tokio::spawn(announce_address(
+                address,
+                config.clone(),
+                applier.has_topology(),
+            ));
         }
-        tokio::spawn(self.listener.serve(config, Arc::new(asked)));
-        tokio::spawn(Arc::clone(&learner).run());
-        let stops = host.stopped.clone();
+        tokio::spawn(self.listener.serve(config, Arc::new(handler)));
+        tokio::spawn(Arc::clone(&applier).run());
+        let stops = task.stopped.clone();
         tokio::spawn(async move {
-            // Whoever has no part in the cluster any more must not answer for it.
-            if tokio::spawn(host.run())
+            // A node whose cluster task has panicked must stop serving.
+            if tokio::spawn(task.run())
                 .await
                 .is_err_and(|ended| ended.is_panic())
             {
                 stops.send_replace(Some(Stopped::Broken));
             }
         });
-        let (peers_told, replaced) = (Arc::clone(&peers), sender.clone());
+        let (watched_peers, replaced) = (Arc::clone(&peers), sender.clone());
         tokio::spawn(async move {
-            let generation = peers_told.replaced().await;
-            let _ = replaced.send(Mail::Input(Input::Superseded { generation }));
+            let generation = watched_peers.replaced().await;
+            let _ = replaced.send(ClusterCommand::Input(Input::Superseded { generation }));
         });
         Ok(Member {
             node: node.clone(),
-            mail: sender,
+            commands: sender,
             peers,
             stopped,
-            knows: learner.knows(),
-            began,
+            has_topology: applier.has_topology(),
+            started,
         })
     }
 }
@@ -356,7 +397,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_are_told_an_address_that_is_one() {
+    fn wildcard_client_address_takes_the_peer_host() {
         for (clients, peers, told) in [
             ("0.0.0.0:7400", "n1.example:7410", "n1.example:7400"),
             ("[::]:7400", "[2001:db8::1]:7410", "[2001:db8::1]:7400"),

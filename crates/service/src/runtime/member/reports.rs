@@ -1,4 +1,5 @@
-//! Asks nodes how they are: for a person who wants to know, and all the time while any namespace has a quota.
+//! Polls other nodes for their reports: on demand for status requests, and continuously for
+//! cluster-wide quotas (decision 51).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,15 +11,16 @@ use tokio::time::{Instant, sleep};
 
 use super::Member;
 
-const REPORT_WITHIN: Duration = Duration::from_millis(500);
-/// So many nodes are asked what tenants take of them, so often: in turns, where there are more.
-const ASKED_AT_ONCE: usize = 32;
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum nodes polled for quota usage per interval. Larger clusters are polled in rotation.
+const NODES_PER_POLL: usize = 32;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Member {
-    /// The reports of those of `nodes` that answer soon. This one may be among them.
+    /// Returns the reports of the `nodes` that respond within 500 ms. `nodes` may include this
+    /// node.
     pub async fn reports(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, Report> {
-        let (until, now) = (Instant::now() + REPORT_WITHIN, self.time());
+        let (until, now) = (Instant::now() + REPORT_TIMEOUT, self.time());
         let mut asking = JoinSet::new();
         for &node in nodes {
             let member = self.clone();
@@ -33,25 +35,26 @@ impl Member {
         asking.join_all().await.into_iter().flatten().collect()
     }
 
-    /// Tells the node what namespaces take of the others, for ever.
+    /// Polls the peers' quota usage and passes it to the node. Never returns, and sends no requests
+    /// while no namespace has a quota.
     pub async fn share_quotas(&self) {
-        let (mut heard, mut turn) = (BTreeMap::new(), Vec::new());
+        let (mut usage_by_node, mut turn) = (BTreeMap::new(), Vec::new());
         loop {
-            sleep(ASK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             let Some(view) = self.node.view().filter(|_| !self.node.usage().is_empty()) else {
                 continue;
             };
-            let living = view.nodes().iter().filter(|node| node.state.lives());
-            let mut others: BTreeSet<_> = living.map(|node| node.id).collect();
+            let active = view.nodes().iter().filter(|node| node.state.lives());
+            let mut others: BTreeSet<_> = active.map(|node| node.id).collect();
             others.remove(&self.node.identity().node);
             if turn.is_empty() {
                 turn.extend(&others);
             }
-            let asked = turn.split_off(turn.len().saturating_sub(ASKED_AT_ONCE));
-            heard.retain(|node, _| others.contains(node) && !asked.contains(node));
+            let asked = turn.split_off(turn.len().saturating_sub(NODES_PER_POLL));
+            usage_by_node.retain(|node, _| others.contains(node) && !asked.contains(node));
             let reports = self.reports(&asked).await.into_iter();
-            heard.extend(reports.map(|(node, report)| (node, report.usage)));
-            self.node.share_quotas(&heard);
+            usage_by_node.extend(reports.map(|(node, report)| (node, report.usage)));
+            self.node.share_quotas(&usage_by_node);
         }
     }
 }

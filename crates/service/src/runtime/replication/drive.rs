@@ -1,4 +1,8 @@
-//! Does what a coordinator wants, until its client is answered; and then the rest.
+//! The event loop of one quorum coordinator.
+//!
+//! The loop runs on the request's task until the client has its response. Remaining work, such as
+//! writes to slow replicas and read repair, then moves to a background task if the budget allows
+//! it.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -7,111 +11,113 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ringwood_node::{Coordinate, Effect, PeerReply, PeerRequest, Serving, Tag, Work};
-use ringwood_protocol::coordinator::Standing;
+use ringwood_protocol::quorum::Standing;
 use ringwood_types::{Epoch, NodeId, PartitionId};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::Ring;
 
-/// What a coordinator takes beside the values that it holds, about.
-const COORDINATOR_LEN: usize = 4 << 10;
-/// How often a node that is behind looks whether it has caught up.
-const LOOK: Duration = Duration::from_millis(5);
+/// Estimated memory of a coordinator in bytes, excluding the values that it holds.
+const COORDINATOR_OVERHEAD: usize = 4 << 10;
+/// Interval at which a coordinator checks whether this node has applied a newer epoch.
+const EPOCH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Ring {
-    /// Does what `coordinator` wants, and gives its answer. What is left to be done then (late replicas, repairs)
-    /// goes on behind it, until `until` at the latest; also where this future is dropped, because the client is
-    /// gone.
+    /// Runs `coordinator` and returns its outcome.
+    ///
+    /// Writes to slow replicas and read repair continue in the background until `until` at the
+    /// latest. They also continue if this future is dropped because the client has disconnected.
     ///
     /// # Panics
-    /// If it is over without an answer: none is.
+    /// If the coordinator finishes without an outcome, which is a bug.
     pub async fn drive<C>(self: &Arc<Self>, coordinator: C, until: Instant) -> C::Outcome
     where
         C: Coordinate + Send + 'static,
     {
-        let mut client = Client(Some(Driving {
-            ring: Arc::clone(self),
+        let mut guard = DetachOnDrop(Some(Running {
+            driver: Arc::clone(self),
             coordinator,
             until,
             is_answered: false,
-            asked: Vec::new(),
-            alarm: None,
+            pending: Vec::new(),
+            timer: None,
         }));
-        let driving = client.0.as_mut().expect("taken when it is dropped");
-        let outcome = driving.next_outcome().await;
+        let running = guard.0.as_mut().expect("taken when it is dropped");
+        let outcome = running.next_outcome().await;
         outcome.expect("a coordinator answers before it is over")
     }
 }
 
-/// Whoever waits for the answer.
-struct Client<C: Coordinate + Send + 'static>(Option<Driving<C>>);
+/// Moves the coordinator to the background when the request's future completes or is dropped.
+struct DetachOnDrop<C: Coordinate + Send + 'static>(Option<Running<C>>);
 
-impl<C: Coordinate + Send + 'static> Drop for Client<C> {
+impl<C: Coordinate + Send + 'static> Drop for DetachOnDrop<C> {
     fn drop(&mut self) {
-        // Whoever panics goes no further: a second time would end the process.
-        if let Some(driving) = self.0.take().filter(|_| !std::thread::panicking()) {
-            driving.go_on_alone();
+        // Do nothing while unwinding, because a second panic would abort the process.
+        if let Some(running) = self.0.take().filter(|_| !std::thread::panicking()) {
+            running.detach();
         }
     }
 }
 
-/// A coordinator and what it has asked for.
-struct Driving<C> {
-    ring: Arc<Ring>,
+/// A running coordinator with its outstanding requests and timer.
+struct Running<C> {
+    driver: Arc<Ring>,
     coordinator: C,
-    /// When everything ends.
+    /// The deadline of all work, including background work.
     until: Instant,
     is_answered: bool,
-    /// Few: each is looked at whenever one of them moves.
-    asked: Vec<Asked>,
-    /// Goes off when the coordinator has something to do, or earlier.
-    alarm: Option<(Instant, Pin<Box<Sleep>>)>,
+    /// There are only a few, so all are polled on every wake-up.
+    pending: Vec<Pending>,
+    /// Fires at or before the coordinator's next deadline.
+    timer: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
-/// What has been asked, and not answered.
-struct Asked {
-    /// A replica, and for what.
-    question: Option<(NodeId, Work)>,
-    /// The coordinator has waited for it in vain, as long as it waits for anybody.
+/// An outstanding replica request or wait for an epoch.
+struct Pending {
+    /// The replica and the class of the operation. `None` for a wait for an epoch.
+    replica: Option<(NodeId, Work)>,
+    /// Whether a deadline of the coordinator has passed without this reply.
     is_overdue: bool,
-    answer: Pin<Box<dyn Future<Output = Came> + Send>>,
+    answer: Pin<Box<dyn Future<Output = Event> + Send>>,
 }
 
-/// What a coordinator waited for.
-enum Came {
+/// The completion of a [`Pending`] operation.
+enum Event {
     Reply(Tag, PeerReply),
     Renewed(PartitionId, Standing),
 }
 
-impl<C: Coordinate + Send + 'static> Driving<C> {
-    /// Goes on until there is an answer; `None`: until nothing is left to do, or its time is over.
+impl<C: Coordinate + Send + 'static> Running<C> {
+    /// Runs until the coordinator produces an outcome. Returns `None` if it has finished or timed
+    /// out.
     async fn next_outcome(&mut self) -> Option<C::Outcome> {
         loop {
-            if let Some(outcome) = self.do_what_it_wants() {
+            if let Some(outcome) = self.execute_effects() {
                 return Some(outcome);
             }
             let deadline = match self.coordinator.next_deadline() {
-                Some(time) => self.ring.instant(time),
-                None if self.is_over() => return None,
+                Some(time) => self.driver.instant(time),
+                None if self.is_finished() => return None,
                 None => self.until,
             };
-            let came = poll_fn(|context| self.poll_next(context, deadline)).await;
-            let now = self.ring.time(Instant::now());
-            match came {
-                Some(Came::Reply(tag, reply)) => self.coordinator.told(now, tag, reply),
-                Some(Came::Renewed(partition, standing)) => {
+            let event = poll_fn(|context| self.poll_next(context, deadline)).await;
+            let now = self.driver.time(Instant::now());
+            match event {
+                Some(Event::Reply(tag, reply)) => self.coordinator.told(now, tag, reply),
+                Some(Event::Renewed(partition, standing)) => {
                     self.coordinator.renewed(now, partition, standing);
                 }
                 None => {
-                    self.note_overdue();
+                    self.mark_overdue();
                     self.coordinator.wake(now);
                 }
             }
         }
     }
 
-    fn do_what_it_wants(&mut self) -> Option<C::Outcome> {
+    fn execute_effects(&mut self) -> Option<C::Outcome> {
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
                 Effect::Ask { to, tag, request } => self.ask(to, tag, request),
@@ -125,116 +131,120 @@ impl<C: Coordinate + Send + 'static> Driving<C> {
         None
     }
 
-    /// Whether nothing is left to do, for a coordinator that waits for nothing.
-    fn is_over(&self) -> bool {
-        self.asked.is_empty() || Instant::now() >= self.until
+    /// Returns whether a coordinator without a deadline has finished.
+    fn is_finished(&self) -> bool {
+        self.pending.is_empty() || Instant::now() >= self.until
     }
 
-    /// What came, or `None` at the deadline.
-    fn poll_next(&mut self, context: &mut Context<'_>, deadline: Instant) -> Poll<Option<Came>> {
-        for place in 0..self.asked.len() {
-            if let Poll::Ready(came) = self.asked[place].answer.as_mut().poll(context) {
-                let asked = self.asked.swap_remove(place);
-                if let Some((node, work)) = asked.question.filter(|_| !asked.is_overdue) {
-                    self.ring.node.set_slow(node, work, false);
+    /// Polls for the next event. Yields `None` at the deadline.
+    fn poll_next(&mut self, context: &mut Context<'_>, deadline: Instant) -> Poll<Option<Event>> {
+        for index in 0..self.pending.len() {
+            if let Poll::Ready(event) = self.pending[index].answer.as_mut().poll(context) {
+                let pending = self.pending.swap_remove(index);
+                if let Some((node, work)) = pending.replica.filter(|_| !pending.is_overdue) {
+                    self.driver.node.set_slow(node, work, false);
                 }
-                return Poll::Ready(Some(came));
+                return Poll::Ready(Some(event));
             }
         }
-        // Deadlines move on with every answer: the alarm is set again only where it would be late.
+        // Each reply moves the deadline. To save timer operations, reset the timer only if it would
+        // fire too late.
         loop {
-            if self.alarm.as_ref().is_none_or(|(at, _)| *at > deadline) {
-                self.alarm = Some((deadline, Box::pin(sleep_until(deadline))));
+            if self.timer.as_ref().is_none_or(|(at, _)| *at > deadline) {
+                self.timer = Some((deadline, Box::pin(sleep_until(deadline))));
             }
-            let (_, alarm) = self.alarm.as_mut().expect("it was set just now");
-            if alarm.as_mut().poll(context).is_pending() {
+            let (_, timer) = self.timer.as_mut().expect("it was set just now");
+            if timer.as_mut().poll(context).is_pending() {
                 return Poll::Pending;
             }
-            self.alarm = None;
+            self.timer = None;
             if Instant::now() >= deadline {
                 return Poll::Ready(None);
             }
         }
     }
 
-    /// Whoever owes an answer by now lets requests wait.
-    fn note_overdue(&mut self) {
-        for asked in &mut self.asked {
-            asked.is_overdue = true;
-            if let Some((node, work)) = asked.question {
-                self.ring.is_slow(node, work);
+    /// Marks every replica that has not replied yet as slow.
+    fn mark_overdue(&mut self) {
+        for pending in &mut self.pending {
+            pending.is_overdue = true;
+            if let Some((node, work)) = pending.replica {
+                self.driver.mark_slow(node, work);
             }
         }
     }
 
     fn ask(&mut self, to: NodeId, tag: Tag, request: PeerRequest) {
-        let (ring, until) = (Arc::clone(&self.ring), self.until);
-        let question = Some((to, tag.work()));
-        if to != ring.node.identity().node {
-            self.wait_for(question, async move {
-                Came::Reply(tag, ring.ask(to, &request, until).await)
+        let (driver, until) = (Arc::clone(&self.driver), self.until);
+        let replica = Some((to, tag.work()));
+        if to != driver.node.identity().node {
+            self.wait_for(replica, async move {
+                Event::Reply(tag, driver.ask(to, &request, until).await)
             });
             return;
         }
-        match ring.node.serve(ring.node.now(), request) {
+        match driver.node.serve(driver.node.now(), request) {
             Serving::Reply(reply) => {
-                let now = ring.time(Instant::now());
+                let now = driver.time(Instant::now());
                 self.coordinator.told(now, tag, reply);
             }
-            serving => self.wait_for(question, async move {
-                Came::Reply(tag, ring.settle(serving, until).await)
+            serving => self.wait_for(replica, async move {
+                Event::Reply(tag, driver.await_reply(serving, until).await)
             }),
         }
     }
 
     fn wait_for(
         &mut self,
-        question: Option<(NodeId, Work)>,
-        answer: impl Future<Output = Came> + Send + 'static,
+        replica: Option<(NodeId, Work)>,
+        answer: impl Future<Output = Event> + Send + 'static,
     ) {
-        self.asked.push(Asked {
-            question,
+        self.pending.push(Pending {
+            replica,
             is_overdue: false,
             answer: Box::pin(answer),
         });
     }
 
-    /// Waits until this node knows of an epoch that another has told of.
+    /// Waits until this node has applied `epoch`, which a replica has reported.
     fn renew(&mut self, partition: PartitionId, epoch: Epoch) {
-        let node = self.ring.node.clone();
+        let node = self.driver.node.clone();
         self.wait_for(None, async move {
             loop {
                 match node.standing(partition) {
                     Some(standing) if standing.replicas().epoch() >= epoch => {
-                        return Came::Renewed(partition, standing);
+                        return Event::Renewed(partition, standing);
                     }
-                    _ => sleep(LOOK).await,
+                    _ => sleep(EPOCH_POLL_INTERVAL).await,
                 }
             }
         });
     }
 
-    /// Does what is left on a task of its own, if there is room for that (`ring-3`).
-    fn go_on_alone(mut self) {
+    /// Finishes the remaining work on a background task, if the budget allows it (`ring-3`).
+    fn detach(mut self) {
         if !self.is_answered {
-            let now = self.ring.time(Instant::now());
+            let now = self.driver.time(Instant::now());
             self.coordinator.abandoned(now);
         }
-        self.do_what_it_wants();
-        if self.coordinator.next_deadline().is_none() && self.is_over() {
+        self.execute_effects();
+        if self.coordinator.next_deadline().is_none() && self.is_finished() {
             return;
         }
-        let len = COORDINATOR_LEN + self.coordinator.bytes_held();
-        // Outside of a runtime the server is gone, and nobody can be asked any more.
-        if let (Some(room), Ok(runtime)) = (self.ring.behind.try_take(len), Handle::try_current()) {
+        let len = COORDINATOR_OVERHEAD + self.coordinator.bytes_held();
+        // Without a runtime the server has shut down, and no request can be sent.
+        if let (Some(permit), Ok(runtime)) =
+            (self.driver.background.try_take(len), Handle::try_current())
+        {
             runtime.spawn(async move {
-                let _room = room;
+                let _permit = permit;
                 while self.next_outcome().await.is_some() {}
             });
             return;
         }
-        // Nobody is waited for any more: what replicas have not said that they have is kept for them.
-        self.coordinator.wake(self.ring.time(self.until));
-        self.do_what_it_wants();
+        // Time the coordinator out at once, so that it stores hints for replicas that have not
+        // acknowledged.
+        self.coordinator.wake(self.driver.time(self.until));
+        self.execute_effects();
     }
 }

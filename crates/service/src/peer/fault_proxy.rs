@@ -1,18 +1,18 @@
-//! What can stand between nodes, for demonstrations and tests: a way to a node's peer address that can be cut,
-//! each direction for itself.
+//! A TCP proxy that simulates network partitions between nodes, for demonstrations and tests.
 //!
-//! How to read it: each node is reached through a [`Between`] of its own, which it advertises in place of its
-//! address; all of them share one [`Cuts`], which says between whom nothing passes. Who dials is known by the
-//! name in the first message of the handshake, so nodes need to know nothing of it.
+//! Each node advertises the address of its own [`FaultProxy`] instead of its peer address. All
+//! proxies share one [`BlockedRoutes`], in which each direction can be blocked separately. A proxy
+//! identifies the connecting node by the name in its handshake, so nodes need no support for it.
 //!
-//! A cut is what it is in a network that loses every packet: connections stand, and what is sent waits. Once it is
-//! healed, all of it arrives, in order.
+//! A blocked route behaves like a network that drops every packet: connections stay open and data
+//! waits. When the route is unblocked, all data arrives in order.
 //!
 //! # Invariants
-//! - `between-1`: from the moment [`Cuts::set`] returns, nothing that comes then passes a way that is cut, until
-//!   it is healed.
-//! - `between-2`: whatever is cut and healed, a connection's bytes arrive as they were sent, each once.
-//! - `between-3`: what waits takes bounded memory: a chunk for each direction of each connection.
+//! - `between-1`: after [`BlockedRoutes::set`] returns, no newly received byte passes a blocked
+//!   route until it is unblocked.
+//! - `between-2`: whichever routes are blocked and unblocked, the bytes of a connection arrive once
+//!   and in order.
+//! - `between-3`: waiting data uses bounded memory: one chunk per direction of each connection.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -29,20 +29,22 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Waits of a direction, at most.
+/// Maximum bytes buffered per direction.
 const CHUNK_LEN: usize = 64 << 10;
 
-/// From one node to another, by their names.
+/// The direction from one node to another, by node name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+// rename: Route
 pub struct Way {
-    /// Whose messages do not arrive.
+    /// The sending node.
     pub from: String,
-    /// At whom.
+    /// The receiving node.
     pub to: String,
 }
 
-/// Which ways are cut. Clones are one and the same.
+/// The set of blocked routes. Clones share the set.
 #[derive(Clone, Debug)]
+// rename: BlockedRoutes
 pub struct Cuts(watch::Sender<Arc<BTreeSet<Way>>>);
 
 impl Default for Cuts {
@@ -52,12 +54,12 @@ impl Default for Cuts {
 }
 
 impl Cuts {
-    /// These are cut from now on, and all others are whole.
+    /// Blocks exactly these routes and unblocks all others.
     pub fn set(&self, ways: impl IntoIterator<Item = Way>) {
         self.0.send_replace(Arc::new(ways.into_iter().collect()));
     }
 
-    /// Those that are cut.
+    /// Returns the blocked routes.
     #[must_use]
     pub fn get(&self) -> Arc<BTreeSet<Way>> {
         Arc::clone(&self.0.borrow())
@@ -69,29 +71,30 @@ impl Cuts {
     }
 }
 
-/// One direction of a connection.
+/// Holds back one direction of a connection while its route is blocked.
 struct Gate {
     cuts: watch::Receiver<Arc<BTreeSet<Way>>>,
     way: Way,
 }
 
 impl Gate {
-    /// Returns once the way is whole.
+    /// Waits until the route is not blocked.
     async fn open(&mut self) {
         let way = &self.way;
         let is_lost = {
-            let whole = self.cuts.wait_for(|cuts| !cuts.contains(way)).await;
-            whole.is_err()
+            let unblocked = self.cuts.wait_for(|cuts| !cuts.contains(way)).await;
+            unblocked.is_err()
         };
         if is_lost {
-            // Nobody is left who could heal it.
+            // The set has been dropped, so the route can never be unblocked.
             std::future::pending().await
         }
     }
 }
 
-/// The way in to one node.
+/// The proxy in front of one node's peer port.
 #[derive(Debug)]
+// rename: FaultProxy
 pub struct Between {
     listener: TcpListener,
     name: String,
@@ -100,10 +103,10 @@ pub struct Between {
 }
 
 impl Between {
-    /// Listens on `address` for whoever wants to reach the node of this name, which listens on `node`.
+    /// Binds `address` as the proxy for the node called `name`, which listens on `node`.
     ///
     /// # Errors
-    /// When the address cannot be listened on.
+    /// Fails if the address cannot be bound.
     pub async fn bind(
         address: SocketAddr,
         name: impl Into<String>,
@@ -118,15 +121,15 @@ impl Between {
         })
     }
 
-    /// Where it listens: what the node behind it advertises.
+    /// Returns the proxy's address, which the node should advertise.
     ///
     /// # Errors
-    /// When the system does not say.
+    /// Fails if the operating system cannot report it.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
 
-    /// Lets connections through, until it is dropped; then they all end.
+    /// Forwards connections. Dropping the future closes all of them.
     pub async fn serve(self) {
         let mut connections = JoinSet::new();
         loop {
@@ -134,9 +137,9 @@ impl Between {
                 dialled = self.listener.accept() => match dialled {
                     Ok((stream, _)) => {
                         let (name, cuts) = (self.name.clone(), self.cuts.clone());
-                        connections.spawn(pass(stream, name, self.node, cuts));
+                        connections.spawn(proxy_connection(stream, name, self.node, cuts));
                     }
-                    // Too many open files, or the like: others may end soon.
+                    // Probably too many open files. Other connections may close soon.
                     Err(_) => tokio::time::sleep(std::time::Duration::from_millis(50)).await,
                 },
                 Some(_) = connections.join_next() => {}
@@ -145,11 +148,11 @@ impl Between {
     }
 }
 
-/// One connection, until either side ends it. Who closes one of its directions closes both: so do nodes.
-async fn pass(dials: TcpStream, to: String, node: SocketAddr, cuts: Cuts) {
+/// Forwards one connection. When either direction ends, both are closed, as nodes do.
+async fn proxy_connection(dials: TcpStream, to: String, node: SocketAddr, cuts: Cuts) {
     let (mut from_dialler, to_dialler) = split(dials);
-    let greeting = timeout(handshake::TIMEOUT, greeting(&mut from_dialler)).await;
-    let Ok(Some((from, said))) = greeting else {
+    let hello = timeout(handshake::TIMEOUT, read_hello(&mut from_dialler)).await;
+    let Ok(Some((from, received))) = hello else {
         return;
     };
     let mut there = cuts.gate(Way {
@@ -163,39 +166,41 @@ async fn pass(dials: TcpStream, to: String, node: SocketAddr, cuts: Cuts) {
     };
     let (from_node, to_node) = split(stream);
     tokio::select! {
-        () = carry(said, from_dialler, to_node, there) => {}
-        () = carry(Vec::new(), from_node, to_dialler, back) => {}
+        () = forward(received, from_dialler, to_node, there) => {}
+        () = forward(Vec::new(), from_node, to_dialler, back) => {}
     }
 }
 
 fn split(stream: TcpStream) -> (OwnedReadHalf, OwnedWriteHalf) {
-    // Else what passes would wait for acknowledgements that the nodes do not wait for.
+    // Disable Nagle's algorithm, as the nodes do, so that the proxy adds no delay.
     let _ = stream.set_nodelay(true);
     stream.into_split()
 }
 
-/// The name that a dialler says, and all the bytes that were read to know it. `None` where it is no node.
-async fn greeting(from: &mut OwnedReadHalf) -> Option<(String, Vec<u8>)> {
+/// Reads the hello, and returns the node's name and all bytes read. Returns `None` if the client is
+/// not a node.
+async fn read_hello(from: &mut OwnedReadHalf) -> Option<(String, Vec<u8>)> {
     let mut decoder = Decoder::new(PAYLOAD_LEN_MAX);
-    let mut said = Vec::new();
+    let mut received = Vec::new();
     loop {
-        let begin = said.len();
-        if from.read_buf(&mut said).await.ok()? == 0 {
+        let begin = received.len();
+        if from.read_buf(&mut received).await.ok()? == 0 {
             return None;
         }
-        let Some(frame) = decoder.feed(&mut &said[begin..]).ok()? else {
+        let Some(frame) = decoder.feed(&mut &received[begin..]).ok()? else {
             continue;
         };
         let kind = Kind::of(&frame.head, Versions::OURS.newest()).ok()?;
         return match Message::read(kind, &frame.payload)? {
-            Message::Hello(hello) => Some((hello.identity.name, said)),
+            Message::Hello(hello) => Some((hello.identity.name, received)),
             _ => None,
         };
     }
 }
 
-/// One direction: `first`, then all that comes, as long as the way is whole.
-async fn carry(first: Vec<u8>, mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut gate: Gate) {
+/// Forwards `first` and then all further bytes of one direction, pausing while the route is
+/// blocked.
+async fn forward(first: Vec<u8>, mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut gate: Gate) {
     let mut chunk = first;
     chunk.reserve(CHUNK_LEN);
     loop {
@@ -205,7 +210,7 @@ async fn carry(first: Vec<u8>, mut from: OwnedReadHalf, mut to: OwnedWriteHalf, 
         }
         chunk.clear();
         if !matches!(from.read_buf(&mut chunk).await, Ok(1..)) {
-            // A connection's end does not pass a way that is cut either.
+            // The end of a connection does not pass a blocked route either.
             gate.open().await;
             return;
         }

@@ -1,12 +1,12 @@
-//! What somebody can do who has not shown that it is a member.
+//! Tests that an unauthenticated client cannot affect the members.
 
 use ringwood_wire::frame::FrameError;
 use ringwood_wire::handshake::{Handshake, Message, PAYLOAD_LEN_MAX, TIMEOUT};
 
-use super::messages::{question, shaken};
+use super::messages::{established, question};
 use super::*;
-use crate::peer::listen::STRANGERS_MAX;
-use crate::peer::{Broken, stream};
+use crate::peer::listener::UNAUTHENTICATED_MAX;
+use crate::peer::{ConnectionError, connection};
 
 fn framed(message: &Message) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -30,7 +30,7 @@ async fn peers_2_a_hello_that_was_recorded_gets_another_challenge() {
 }
 
 #[tokio::test]
-async fn peers_2_whom_the_owner_refuses_does_not_come_in() {
+async fn peers_2_handler_can_refuse_a_peer() {
     struct Closed;
 
     impl Owner for Closed {
@@ -44,8 +44,8 @@ async fn peers_2_whom_the_owner_refuses_does_not_come_in() {
     }
 
     let (address, _serving) = listen("127.0.0.1:0", &Arc::new(Closed)).await;
-    let refused = shaken(&config(1, 7, None), address).await;
-    assert!(matches!(refused, Err(Broken::Handshake(_))));
+    let refused = established(&config(1, 7, None), address).await;
+    assert!(matches!(refused, Err(ConnectionError::Handshake(_))));
 }
 
 #[tokio::test]
@@ -53,13 +53,16 @@ async fn peers_2_an_id_without_a_cluster_makes_no_member() {
     let (address, _serving) = listen("127.0.0.1:0", &Arc::new(Echoing::default())).await;
     let mut nobody = config(1, 7, None);
     nobody.local.identity.cluster = None;
-    let mut standing = shaken(&nobody, address).await.unwrap();
-    standing.write.write_all(&question(1)).await.unwrap();
-    assert!(matches!(standing.incoming.next().await, Ok(None) | Err(_)));
+    let mut connection = established(&nobody, address).await.unwrap();
+    connection.write.write_all(&question(1)).await.unwrap();
+    assert!(matches!(
+        connection.incoming.next().await,
+        Ok(None) | Err(_)
+    ));
 }
 
 #[tokio::test]
-async fn peers_3_a_stranger_s_long_message_is_not_taken() {
+async fn peers_3_large_message_before_the_handshake_is_rejected() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let mut stranger = TcpStream::connect(address).await.unwrap();
@@ -67,16 +70,16 @@ async fn peers_3_a_stranger_s_long_message_is_not_taken() {
     stranger.write_all(&head).await.unwrap();
     let (stream, _) = listener.accept().await.unwrap();
     let config = config(2, 7, None);
-    let machine = Handshake::accept(config.local.clone(), config.challenge());
-    let why = stream::shake(stream, machine, None, &|_| Ok(())).await;
+    let handshake = Handshake::accept(config.local.clone(), config.challenge());
+    let why = connection::perform_handshake(stream, handshake, None, &|_| Ok(())).await;
     assert!(matches!(
         why,
-        Err(Broken::Frame(FrameError::TooLong { .. }))
+        Err(ConnectionError::Frame(FrameError::TooLong { .. }))
     ));
 }
 
 #[tokio::test]
-async fn peers_5_a_stranger_at_a_member_s_address_stops_nobody() {
+async fn peers_5_unauthenticated_refusal_does_not_stop_the_node() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -94,20 +97,20 @@ async fn peers_5_a_stranger_at_a_member_s_address_stops_nobody() {
 }
 
 #[tokio::test]
-async fn peers_5_who_is_of_no_cluster_takes_no_member_s_place() {
+async fn peers_5_non_member_cannot_supersede_a_member() {
     let (address, _serving) = listen("127.0.0.1:0", &Arc::new(Echoing::default())).await;
     let mut nobody = config(1, 7, None);
     nobody.local.identity.cluster = None;
     nobody.local.identity.generation = 5;
-    shaken(&nobody, address).await.unwrap();
+    established(&nobody, address).await.unwrap();
     let peers = peers_of(config(1, 7, None), address);
     let reply = peers.ask(SERVER, &read("k"), within(20)).await;
     assert_eq!(reply, Ok(echo("k".into())));
 }
 
 #[tokio::test(start_paused = true)]
-async fn peers_3_strangers_who_say_nothing_keep_no_member_out() {
-    // While a thread is at work the clock stands, and nobody's time is over.
+async fn peers_3_idle_unauthenticated_clients_do_not_lock_members_out() {
+    // The paused clock does not advance while a blocking thread runs, so no handshake times out.
     let (_standing_still, until) = std::sync::mpsc::channel::<()>();
     tokio::task::spawn_blocking(move || until.recv_timeout(Duration::from_secs(20)));
     let began = Instant::now();
@@ -115,7 +118,7 @@ async fn peers_3_strangers_who_say_nothing_keep_no_member_out() {
     let before = peers_of(config(1, 7, None), address);
     until_answered(&before).await;
     let mut strangers = Vec::new();
-    for _ in 0..=STRANGERS_MAX {
+    for _ in 0..=UNAUTHENTICATED_MAX {
         strangers.push(TcpStream::connect(address).await.unwrap());
     }
     for peers in [before, peers_of(config(3, 7, None), address)] {

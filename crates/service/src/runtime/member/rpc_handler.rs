@@ -1,4 +1,4 @@
-//! Answers what other nodes ask, and takes what they tell.
+//! Dispatches incoming peer RPCs to the replica, the cluster task or a blocking thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,36 +14,42 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use super::host::{Mail, take_over};
+use super::anti_entropy::apply_hints;
+use super::cluster_task::ClusterCommand;
 use crate::peer::Owner;
 use crate::runtime::replication::Ring;
 
-/// How long a question is worked on: by then whoever asked has given up.
-const WORK_WITHIN: Duration = Duration::from_secs(10);
+/// Deadline for serving a replica request. The coordinator has timed out by then.
+const REPLICA_DEADLINE: Duration = Duration::from_secs(10);
 
-/// This node, as others speak to it.
-pub(super) struct Asked {
+/// The [`RpcHandler`] of a cluster member.
+pub(super) struct MemberRpcHandler {
     pub(super) node: Node,
-    pub(super) ring: Arc<Ring>,
-    pub(super) mail: mpsc::UnboundedSender<Mail>,
+    pub(super) driver: Arc<Ring>,
+    pub(super) commands: mpsc::UnboundedSender<ClusterCommand>,
 }
 
-impl Asked {
-    async fn by_host<T>(&self, mail: impl FnOnce(oneshot::Sender<T>) -> Mail) -> Option<T> {
+impl MemberRpcHandler {
+    async fn call_cluster_task<T>(
+        &self,
+        command: impl FnOnce(oneshot::Sender<T>) -> ClusterCommand,
+    ) -> Option<T> {
         let (answer, answered) = oneshot::channel();
-        self.mail.send(mail(answer)).ok()?;
+        self.commands.send(command(answer)).ok()?;
         answered.await.ok()
     }
 }
 
-impl Owner for Asked {
-    /// Whoever has shown that it belongs here may speak: what a removed node or one of an earlier epoch asks for is
-    /// refused where it matters, with the reason.
+impl Owner for MemberRpcHandler {
+    /// Admits every authenticated peer. Requests from a removed node or an earlier epoch are
+    /// rejected individually, with a specific reason.
     fn admit(&self, peer: &Identity) -> Result<(), Refusal> {
         if let Some(node) = peer.node.filter(|_| !peer.address.is_empty()) {
             let address = peer.address.clone();
-            // Where the host is gone, the program ends.
-            let _ = self.mail.send(Mail::Input(Input::Met { node, address }));
+            // If the cluster task has ended, the program is shutting down.
+            let _ = self
+                .commands
+                .send(ClusterCommand::Input(Input::Met { node, address }));
         }
         Ok(())
     }
@@ -52,20 +58,21 @@ impl Owner for Asked {
         match kind {
             Kind::Replica => {
                 let request = PeerRequest::decode(&payload).ok()?;
-                let until = Instant::now() + WORK_WITHIN;
-                let reply = self.ring.serve(request, until).await;
+                let until = Instant::now() + REPLICA_DEADLINE;
+                let reply = self.driver.serve(request, until).await;
                 Some(self.node.mark(reply).to_vec())
             }
             Kind::Propose => {
                 let propose = Propose::decode(&payload).ok()?;
-                let mail = |answer| Mail::AskedToPropose(from, propose, answer);
-                Some(self.by_host(mail).await?.to_vec())
+                let command = |answer| ClusterCommand::ForwardedProposal(from, propose, answer);
+                Some(self.call_cluster_task(command).await?.to_vec())
             }
-            // Of a member: whether this node lives, whose place somebody wants to take.
+            // A member forwards a join request to check whether the node being replaced is still
+            // running.
             Kind::Join => {
                 let join = Join::decode(&payload).ok()?;
                 Some(
-                    self.by_host(|answer| Mail::AskedToJoin(join, answer))
+                    self.call_cluster_task(|answer| ClusterCommand::JoinRequest(join, answer))
                         .await?
                         .to_vec(),
                 )
@@ -84,11 +91,19 @@ impl Owner for Asked {
             }
             Kind::HandOver => {
                 let hints = HandOver::decode(&payload).ok()?;
-                Some(take_over(&self.node, &self.mail, hints).await?.to_vec())
+                Some(
+                    apply_hints(&self.node, &self.commands, hints)
+                        .await?
+                        .to_vec(),
+                )
             }
             Kind::AskReport => {
                 AskReport::decode(&payload).ok()?;
-                Some(self.by_host(Mail::AskedToReport).await?.to_vec())
+                Some(
+                    self.call_cluster_task(ClusterCommand::ReportRequest)
+                        .await?
+                        .to_vec(),
+                )
             }
             Kind::Word => {
                 let ask = AskWords::decode(&payload).ok()?;
@@ -109,10 +124,13 @@ impl Owner for Asked {
             _ => return,
         };
         match message {
-            // Where the host is gone, the program ends.
-            Ok(message) => drop(self.mail.send(Mail::Input(Input::Told { from, message }))),
+            // If the cluster task has ended, the program is shutting down.
+            Ok(message) => drop(
+                self.commands
+                    .send(ClusterCommand::Input(Input::Told { from, message })),
+            ),
             Err(cause) => {
-                tracing::warn!(%from, %kind, %cause, "a message of another node is dropped")
+                tracing::warn!(%from, %kind, %cause, "dropping a malformed peer message")
             }
         }
     }
@@ -120,7 +138,7 @@ impl Owner for Asked {
     async fn join(&self, _: &Identity, payload: Vec<u8>) -> Option<Vec<u8>> {
         let join = Join::decode(&payload).ok()?;
         Some(
-            self.by_host(|answer| Mail::AskedToJoin(join, answer))
+            self.call_cluster_task(|answer| ClusterCommand::JoinRequest(join, answer))
                 .await?
                 .to_vec(),
         )

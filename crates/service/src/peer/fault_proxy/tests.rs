@@ -1,3 +1,5 @@
+//! Tests of the fault proxy over loopback.
+
 use std::time::Duration;
 
 use ringwood_wire::handshake::{Challenge, Handshake, Identity, Local};
@@ -5,7 +7,7 @@ use tokio::task::JoinHandle;
 
 use super::*;
 
-/// Longer than anything here takes.
+/// Longer than any step of these tests.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 fn way(from: &str, to: &str) -> Way {
@@ -31,7 +33,7 @@ fn hello(name: &str) -> Vec<u8> {
     bytes
 }
 
-/// A node called `b`, which a test plays itself, behind the way in to it.
+/// A proxy for a node called `b`, whose side the test controls.
 struct Net {
     node: TcpListener,
     way_in: SocketAddr,
@@ -57,7 +59,7 @@ impl Net {
         }
     }
 
-    /// Both ends of a connection from a node of this name.
+    /// Returns both ends of a connection from the node `name`.
     async fn connect(&self, name: &str) -> (TcpStream, TcpStream) {
         let dialler = self.dial(name).await;
         (dialler, self.accept(name).await)
@@ -95,7 +97,7 @@ fn hears_nothing(stream: &TcpStream) {
 }
 
 #[tokio::test]
-async fn between_2_all_that_is_said_arrives_both_ways() {
+async fn between_2_bytes_are_forwarded_in_both_directions() {
     let net = Net::new().await;
     let (mut dialler, mut node) = net.connect("a").await;
     says(&mut dialler, &mut node, b"there").await;
@@ -106,13 +108,13 @@ async fn between_2_all_that_is_said_arrives_both_ways() {
 }
 
 #[tokio::test]
-async fn between_1_a_way_is_cut_for_itself_and_what_was_said_comes_when_it_is_healed() {
+async fn between_1_blocked_route_delivers_after_it_is_unblocked() {
     let net = Net::new().await;
     let (mut dialler, mut node) = net.connect("a").await;
     let (mut other, mut others) = net.connect("c").await;
     net.cuts.set([way("a", "b")]);
     dialler.write_all(b"held ").await.unwrap();
-    // Behind it, on another way: what could pass would have.
+    // Send on another route afterwards. Once that arrives, unblocked data would have arrived too.
     for _ in 0..20 {
         says(&mut other, &mut others, b"passes").await;
         says(&mut node, &mut dialler, b"the other direction passes").await;
@@ -124,7 +126,7 @@ async fn between_1_a_way_is_cut_for_itself_and_what_was_said_comes_when_it_is_he
 }
 
 #[tokio::test]
-async fn between_1_the_way_back_is_cut_for_itself_too() {
+async fn between_1_reverse_route_is_blocked_independently() {
     let net = Net::new().await;
     let (mut dialler, mut node) = net.connect("a").await;
     net.cuts.set([way("b", "a")]);
@@ -138,7 +140,7 @@ async fn between_1_the_way_back_is_cut_for_itself_too() {
 }
 
 #[tokio::test]
-async fn between_1_nobody_comes_in_over_a_way_that_is_cut() {
+async fn between_1_no_connection_is_opened_over_a_blocked_route() {
     let net = Net::new().await;
     net.cuts.set([way("a", "b")]);
     let mut cut_off = net.dial("a").await;
@@ -149,7 +151,7 @@ async fn between_1_nobody_comes_in_over_a_way_that_is_cut() {
 }
 
 #[tokio::test]
-async fn an_end_passes_as_words_do() {
+async fn connection_close_is_forwarded_like_data() {
     let net = Net::new().await;
     let (dialler, mut node) = net.connect("a").await;
     net.cuts.set([way("a", "b")]);
@@ -163,7 +165,7 @@ async fn an_end_passes_as_words_do() {
 }
 
 #[tokio::test]
-async fn who_is_no_node_and_who_says_nothing_does_not_come_in() {
+async fn silent_and_non_node_clients_are_disconnected() {
     let net = Net::new().await;
     let mut stranger = TcpStream::connect(net.way_in).await.unwrap();
     stranger.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();

@@ -1,9 +1,9 @@
-//! Asking and telling other nodes.
+//! The RPC client: sends requests and one-way messages to other nodes by node id.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use ringwood_protocol::coordinator::Failure;
+use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::View;
 use ringwood_types::NodeId;
 use ringwood_wire::frame::Class;
@@ -15,32 +15,33 @@ use super::PeerConfig;
 use super::link::Link;
 use crate::telemetry::{Histogram, Page};
 
-/// The other nodes, as this one asks them.
+/// The addresses of the other nodes and the outgoing connections to them.
 #[derive(Debug)]
 pub struct Peers {
     config: PeerConfig,
-    /// The start of this node that others have heard later than this one.
+    /// Set when a peer reports a later generation of this node.
     replaced: watch::Sender<Option<u64>>,
-    nodes: RwLock<BTreeMap<NodeId, Arc<Node>>>,
+    nodes: RwLock<BTreeMap<NodeId, Arc<PeerLinks>>>,
 }
 
-/// Another node: a connection for each class of messages, so that none waits behind a less urgent one.
+/// The connections to one node: one per message class, so that no message waits behind a less
+/// urgent one (`peers-4`).
 #[derive(Debug)]
-struct Node {
+struct PeerLinks {
     address: Arc<str>,
     links: [Link; Class::ALL.len()],
-    /// Of what it was asked as a replica.
+    /// Latency of replica requests to this node.
     latency: Histogram,
 }
 
-impl Node {
+impl PeerLinks {
     fn link(&self, kind: Kind) -> &Link {
         &self.links[kind.class() as usize]
     }
 }
 
 impl Peers {
-    /// Nobody yet.
+    /// Creates a client that knows no nodes.
     #[must_use]
     pub fn new(config: PeerConfig) -> Self {
         Self {
@@ -50,11 +51,12 @@ impl Peers {
         }
     }
 
-    /// Says where a node listens: a host's name or address, and a port. The name is looked up each time that the
-    /// node is dialled, which it is when somebody has something for it.
+    /// Sets the address (`host:port`) of a node. Connections are opened on demand, and the host
+    /// name is resolved for each attempt.
     ///
     /// # Panics
     /// Outside of a tokio runtime.
+    // rename: set_address
     pub fn set(&self, node: NodeId, address: &str) {
         let mut nodes = self.nodes.write().unwrap_or_else(PoisonError::into_inner);
         if nodes
@@ -72,10 +74,10 @@ impl Peers {
                 self.replaced.clone(),
             )
         });
-        // Connections to where it was end here.
+        // Replacing the entry closes the connections to the old address.
         nodes.insert(
             node,
-            Arc::new(Node {
+            Arc::new(PeerLinks {
                 address,
                 links,
                 latency: Histogram::default(),
@@ -83,7 +85,8 @@ impl Peers {
         );
     }
 
-    /// Waits until another node says that a later process runs as this one, and gives that one's generation.
+    /// Waits until a peer reports that a later process runs with this node's id, and returns that
+    /// process's generation.
     pub async fn replaced(&self) -> u64 {
         let mut replaced = self.replaced.subscribe();
         let told = replaced.wait_for(Option::is_some).await;
@@ -93,17 +96,18 @@ impl Peers {
         }
     }
 
-    /// Forgets a node. Who waits for its answers hears that none will come.
+    /// Removes a node and fails its outstanding requests.
     pub fn remove(&self, node: NodeId) {
         let mut nodes = self.nodes.write().unwrap_or_else(PoisonError::into_inner);
         nodes.remove(&node);
     }
 
-    /// Asks a node, and waits for its answer until `deadline`. A question that is dropped before it was sent will
-    /// not be.
+    /// Sends a request and waits for the response until `deadline`. Dropping the future cancels the
+    /// request if it has not been sent.
     ///
     /// # Errors
-    /// [`Failure`], which says whether the node may have been asked.
+    /// [`Failure`], which tells whether the node may have received the request.
+    // rename: call
     pub async fn ask<Q: Question>(
         &self,
         to: NodeId,
@@ -113,37 +117,38 @@ impl Peers {
         const {
             assert!(
                 is_answered_by(Q::KIND, Q::ANSWER),
-                "as the table of kinds has it"
+                "the response kind must match the table of kinds"
             )
         }
         let node = self.node(to).ok_or(Failure::Unreachable)?;
         let link = node.link(Q::KIND);
         let began = Instant::now();
-        let answer = link.ask(Q::KIND, question.to_vec(), deadline).await;
+        let answer = link.call(Q::KIND, question.to_vec(), deadline).await;
         if Q::KIND == Kind::Replica && matches!(answer, Ok(_) | Err(Failure::Silent)) {
             node.latency.add(began.elapsed());
         }
         Q::Answer::decode(&answer?).map_err(|cause| {
-            tracing::warn!(node = %to, kind = %Q::ANSWER, %cause, "an answer cannot be read");
-            // What it means is not known; that the question was taken is.
+            tracing::warn!(node = %to, kind = %Q::ANSWER, %cause, "cannot decode a response from a peer");
+            // The node received the request, but its outcome is unknown.
             Failure::Silent
         })
     }
 
-    /// Tells a node something that is not answered. It never waits: where there is no connection, or no room, nothing
-    /// is sent, and nobody hears of it.
+    /// Sends a one-way message without waiting. The message is silently dropped if there is no
+    /// connection or the queue is full.
+    // rename: send
     pub fn tell(&self, to: NodeId, kind: Kind, payload: Vec<u8>) {
         if let Some(node) = self.node(to) {
-            node.link(kind).tell(kind, payload);
+            node.link(kind).send_one_way(kind, payload);
         }
     }
 
-    /// Writes how long the members of `view` take to answer.
+    /// Writes the latency histogram of each active member of `view`.
     pub(crate) fn render(&self, view: &View, page: &mut Page) {
         page.family(
             "ringwood_peer_request_duration_seconds",
             "histogram",
-            "From a question to another replica to its answer, or until none can come, by node.",
+            "Latency of replica requests to other nodes, including requests that timed out.",
         );
         for member in view.nodes().iter().filter(|one| one.state.lives()) {
             if let Some(node) = self.node(member.id) {
@@ -152,7 +157,7 @@ impl Peers {
         }
     }
 
-    fn node(&self, node: NodeId) -> Option<Arc<Node>> {
+    fn node(&self, node: NodeId) -> Option<Arc<PeerLinks>> {
         let nodes = self.nodes.read().unwrap_or_else(PoisonError::into_inner);
         nodes.get(&node).cloned()
     }

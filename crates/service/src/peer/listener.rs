@@ -1,0 +1,405 @@
+//! The RPC server: accepts connections from other nodes and passes their messages to an
+//! [`RpcHandler`].
+//!
+//! Each request runs on its own task, so a slow one does not delay the others. The number of
+//! connections and the memory per connection are bounded (`peers-3`). A request that exceeds the
+//! budget gets an `Overloaded` response.
+
+use std::collections::VecDeque;
+use std::future::{Future, ready};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use ringwood_types::NodeId;
+use ringwood_wire::frame::{Frame, Head};
+use ringwood_wire::handshake::{Handshake, Identity, Peer, Refusal, TIMEOUT};
+use ringwood_wire::kind::NotUnderstood;
+use ringwood_wire::{Encoded, Kind};
+use tokio::net::tcp::OwnedWriteHalf;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::connection::{self, Connection, ConnectionError, Incoming};
+use super::generations::Generations;
+use super::{BYTES_MAX, CALL_OVERHEAD, IDLE_TIMEOUT, PeerConfig, WRITE_LEN, cost};
+
+/// Maximum open connections, including unauthenticated ones.
+const CONNECTIONS_MAX: usize = 4096;
+/// Maximum connections that have not completed the handshake. The oldest is closed to admit a new
+/// one, so that unauthenticated clients cannot lock members out.
+pub(super) const UNAUTHENTICATED_MAX: usize = 256;
+/// The pause after a failed `accept`, which usually means a lack of file descriptors or memory.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Maximum size of a join request in bytes.
+const JOIN_REQUEST_LEN_MAX: usize = 16 << 10;
+/// Maximum responses that wait to be written on one connection.
+const PENDING_RESPONSES_MAX: usize = 1024;
+
+/// Handles the messages that a [`PeerListener`] receives.
+// rename: RpcHandler
+pub trait Owner: Send + Sync + 'static {
+    /// Decides whether to accept an authenticated peer. A peer without a node id or cluster id is a
+    /// new node, which may only send one join request.
+    ///
+    /// # Errors
+    /// The reason for the refusal, which is sent to the peer.
+    fn admit(&self, peer: &Identity) -> Result<(), Refusal>;
+
+    /// Handles a request and returns the payload of its response. Returns `None`, without having
+    /// done anything, if the kind is unsupported or the payload is malformed. The future runs to
+    /// completion even if the connection breaks.
+    ///
+    /// A response larger than a few KiB is dropped if the peer reads too slowly, and the peer is
+    /// notified. Only read-only requests should have responses of that size.
+    // rename: handle_request
+    fn answer(
+        &self,
+        from: NodeId,
+        kind: Kind,
+        payload: Vec<u8>,
+    ) -> impl Future<Output = Option<Vec<u8>>> + Send;
+
+    /// Handles a one-way message, and ignores kinds that it does not use. Must not block, because
+    /// the connection reads nothing else meanwhile.
+    // rename: handle_message
+    fn hear(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
+        let _ = (from, kind, payload);
+    }
+
+    /// Like [`Self::handle_request`], for the [`Kind::Join`] request of a new node.
+    // rename: handle_join
+    fn join(
+        &self,
+        newcomer: &Identity,
+        payload: Vec<u8>,
+    ) -> impl Future<Output = Option<Vec<u8>>> + Send {
+        let _ = (newcomer, payload);
+        ready(None)
+    }
+}
+
+/// The bound peer port.
+#[derive(Debug)]
+pub struct PeerListener {
+    listener: TcpListener,
+}
+
+/// A response that waits to be written.
+struct PendingResponse {
+    frame: Frame,
+    /// Its share of the connection's memory budget. `None` for responses that are generated
+    /// immediately.
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl PeerListener {
+    /// Binds the address. Connections wait in the kernel's backlog until [`PeerListener::serve`]
+    /// runs.
+    ///
+    /// # Errors
+    /// Fails if the address cannot be bound.
+    pub async fn bind(address: SocketAddr) -> io::Result<Self> {
+        let listener = TcpListener::bind(address).await?;
+        Ok(Self { listener })
+    }
+
+    /// Returns the local address.
+    ///
+    /// # Errors
+    /// Fails if the operating system cannot report it.
+    pub fn address(&self) -> io::Result<SocketAddr> {
+        self.listener.local_addr()
+    }
+
+    /// Accepts connections and passes their messages to `handler`. Dropping the future closes all
+    /// connections.
+    pub async fn serve<O: Owner>(self, config: PeerConfig, handler: Arc<O>) {
+        let mut connections = JoinSet::new();
+        let generations = Arc::new(Generations::default());
+        let mut unauthenticated = VecDeque::<oneshot::Sender<()>>::new();
+        loop {
+            while connections.try_join_next().is_some() {}
+            let (stream, from) = match self.listener.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a peer connection");
+                    sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            };
+            if connections.len() >= CONNECTIONS_MAX {
+                tracing::warn!(%from, "too many peer connections; closing the new one");
+                continue;
+            }
+            unauthenticated.retain(|evict| !evict.is_closed());
+            if unauthenticated.len() >= UNAUTHENTICATED_MAX {
+                unauthenticated.pop_front();
+            }
+            let (evict, evicted) = oneshot::channel();
+            unauthenticated.push_back(evict);
+            let (config, handler) = (config.clone(), Arc::clone(&handler));
+            let generations = Arc::clone(&generations);
+            connections.spawn(async move {
+                match serve_connection(stream, evicted, &config, &handler, &generations).await {
+                    // These endings are routine, and membership changes are logged elsewhere.
+                    why @ (ConnectionError::Closed
+                    | ConnectionError::Dropped
+                    | ConnectionError::Idle) => {
+                        tracing::debug!(%from, %why, "peer connection closed");
+                    }
+                    why => tracing::info!(%from, %why, "peer connection failed"),
+                }
+            });
+        }
+    }
+}
+
+/// Serves one connection from the handshake to its end, and returns the reason for the end.
+async fn serve_connection<O: Owner>(
+    stream: TcpStream,
+    evicted: oneshot::Receiver<()>,
+    config: &PeerConfig,
+    handler: &Arc<O>,
+    generations: &Generations,
+) -> ConnectionError {
+    let handshake = Handshake::accept(config.local.clone(), config.challenge());
+    let admit = |peer: &Identity| {
+        if let Some(node) = member(peer) {
+            generations.record(node, peer.generation);
+            // Complete the handshake with a superseded process without involving the handler. It is
+            // notified afterwards, over the authenticated connection.
+            if generations.check(node, peer.generation).is_err() {
+                return Ok(());
+            }
+        }
+        handler.admit(peer)
+    };
+    let established = tokio::select! {
+        established = connection::perform_handshake(stream, handshake, None, &admit) => established,
+        _ = evicted => Err(ConnectionError::Dropped),
+    };
+    let connection = match established {
+        Ok(connection) => connection,
+        Err(why) => return why,
+    };
+    let Some(node) = member(&connection.peer.identity) else {
+        return serve_join(connection, &**handler)
+            .await
+            .unwrap_or_else(|why| why);
+    };
+    let Connection {
+        mut incoming,
+        mut write,
+        peer,
+    } = connection;
+    let received = Arc::clone(&incoming.received);
+    // Memory is bounded by the permits that responses hold, and by the channel's capacity for those
+    // without one.
+    let (responses, pending) = mpsc::channel(PENDING_RESPONSES_MAX);
+    tokio::select! {
+        why = receive(&mut incoming, (node, &peer), (handler, generations), &responses) => why,
+        why = send_responses(&mut write, pending) => why,
+        why = watch_idle(&received) => why,
+    }
+}
+
+/// Returns the node id of a cluster member, or `None` for a new node.
+fn member(peer: &Identity) -> Option<NodeId> {
+    peer.cluster.and(peer.node)
+}
+
+/// Serves the single join request of a new node.
+async fn serve_join<O: Owner>(
+    connection: Connection,
+    handler: &O,
+) -> Result<ConnectionError, ConnectionError> {
+    let Connection {
+        mut incoming,
+        mut write,
+        peer,
+    } = connection;
+    incoming.set_payload_len_max(JOIN_REQUEST_LEN_MAX);
+    let request = timeout(TIMEOUT, incoming.next()).await;
+    let request = request.map_err(|_| ConnectionError::HandshakeTimeout)??;
+    let Frame { head, payload } = request.ok_or(ConnectionError::Closed)?;
+    let kind = Kind::of(&head, peer.version)?;
+    if kind != Kind::Join || head.is_answer || head.request == 0 {
+        return Err(ConnectionError::Unexpected(kind));
+    }
+    let answer = handler.join(&peer.identity, payload).await;
+    let mut bytes = Vec::new();
+    response(head.request, kind, answer).write(&mut bytes);
+    connection::write(&mut write, &mut bytes).await?;
+    Ok(ConnectionError::Dropped)
+}
+
+/// Reads and dispatches messages until the connection ends.
+async fn receive<O: Owner>(
+    incoming: &mut Incoming,
+    (node, peer): (NodeId, &Peer),
+    (handler, generations): (&Arc<O>, &Generations),
+    responses: &mpsc::Sender<PendingResponse>,
+) -> ConnectionError {
+    let budget = Arc::new(Semaphore::new(BYTES_MAX));
+    let mut last = 0;
+    loop {
+        let Frame { head, payload } = match incoming.next().await {
+            Ok(Some(frame)) => frame,
+            Ok(None) => return ConnectionError::Closed,
+            Err(why) => return why,
+        };
+        let number = head.request;
+        // INVARIANT peers-6
+        let is_request = number != 0 && head.kind != Kind::Echo.number();
+        if is_request && std::mem::replace(&mut last, number) >= number {
+            return ConnectionError::Replayed;
+        }
+        let immediate = match Kind::of(&head, peer.version) {
+            // INVARIANT peers-5: let the peer close the connection. Closing it here could discard
+            // the refusal before the peer reads it.
+            _ if let Err(why) = generations.check(node, peer.identity.generation) => Frame {
+                head: Kind::Refused.head(number, true),
+                payload: why.to_vec(),
+            },
+            // A one-way message gets no error response.
+            Err(_) if number == 0 => continue,
+            Err(why) => not_understood(number, &why),
+            Ok(kind) if !is_valid_from_client(kind, &head) => {
+                return ConnectionError::Unexpected(kind);
+            }
+            Ok(kind) if number == 0 => {
+                handler.hear(node, kind, payload);
+                continue;
+            }
+            Ok(Kind::Echo) => response(number, Kind::Echo, Some(payload)),
+            Ok(kind) => match Arc::clone(&budget).try_acquire_many_owned(cost(payload.len())) {
+                Ok(permit) => {
+                    let (handler, responses) = (Arc::clone(handler), responses.clone());
+                    // The task continues if the connection breaks. The handler runs to completion,
+                    // and the caller treats the outcome as unknown.
+                    tokio::spawn(async move {
+                        let answer = handler.answer(node, kind, payload).await;
+                        let _ = responses
+                            .send(reserve_response(number, kind, answer, permit))
+                            .await;
+                    });
+                    continue;
+                }
+                Err(_) => empty_response(Kind::Overloaded, number),
+            },
+        };
+        let pending = PendingResponse {
+            frame: immediate,
+            _permit: None,
+        };
+        if responses.send(pending).await.is_err() {
+            return ConnectionError::Closed;
+        }
+    }
+}
+
+/// Returns whether a client may send this frame: a request with a number, or a one-way message
+/// without one.
+fn is_valid_from_client(kind: Kind, head: &Head) -> bool {
+    let is_request = kind.answer().is_some();
+    !head.is_answer && is_request == (head.request != 0) && (is_request || !kind.is_of_connection())
+}
+
+/// Builds a response and reserves its memory until it is written. If the budget is exhausted, the
+/// response is replaced by `AnswerDropped`.
+fn reserve_response(
+    number: u64,
+    kind: Kind,
+    answer: Option<Vec<u8>>,
+    mut permit: OwnedSemaphorePermit,
+) -> PendingResponse {
+    // A small response fits in the overhead that its request has already reserved.
+    let len = answer
+        .as_ref()
+        .map_or(0, Vec::len)
+        .saturating_sub(CALL_OVERHEAD);
+    let held = u32::try_from(permit.num_permits()).unwrap_or(u32::MAX);
+    let more = cost(len).saturating_sub(held);
+    let frame = match Arc::clone(permit.semaphore()).try_acquire_many_owned(more) {
+        Ok(more) => {
+            permit.merge(more);
+            response(number, kind, answer)
+        }
+        Err(_) => empty_response(Kind::AnswerDropped, number),
+    };
+    PendingResponse {
+        frame,
+        _permit: Some(permit),
+    }
+}
+
+fn response(number: u64, kind: Kind, answer: Option<Vec<u8>>) -> Frame {
+    match (kind.answer(), answer) {
+        (_, Some(payload)) if payload.len() > Frame::PAYLOAD_LEN_MAX => {
+            empty_response(Kind::AnswerDropped, number)
+        }
+        (Some(kind), Some(payload)) => Frame {
+            head: kind.head(number, true),
+            payload,
+        },
+        _ => {
+            let kind = kind.number();
+            not_understood(number, &NotUnderstood::NotAnswered { kind })
+        }
+    }
+}
+
+fn not_understood(number: u64, why: &NotUnderstood) -> Frame {
+    Frame {
+        head: Kind::NotUnderstood.head(number, true),
+        payload: why.to_vec(),
+    }
+}
+
+/// Builds a response without a payload.
+fn empty_response(kind: Kind, number: u64) -> Frame {
+    Frame {
+        head: kind.head(number, true),
+        payload: Vec::new(),
+    }
+}
+
+async fn send_responses(
+    write: &mut OwnedWriteHalf,
+    mut pending: mpsc::Receiver<PendingResponse>,
+) -> ConnectionError {
+    let mut bytes = Vec::new();
+    while let Some(first) = pending.recv().await {
+        first.frame.write(&mut bytes);
+        connection::yield_for_batching().await;
+        while bytes.len() < WRITE_LEN
+            && let Ok(next) = pending.try_recv()
+        {
+            next.frame.write(&mut bytes);
+        }
+        // The write times out, because a peer that does not read its responses holds memory here.
+        if let Err(why) = connection::write(write, &mut bytes).await {
+            return why;
+        }
+    }
+    ConnectionError::Closed
+}
+
+/// Completes when nothing has arrived for much longer than a client keeps an idle connection. The
+/// peer has then vanished without closing it.
+async fn watch_idle(received: &AtomicU64) -> ConnectionError {
+    let mut before = received.load(Relaxed);
+    loop {
+        sleep(5 * IDLE_TIMEOUT).await;
+        let now = received.load(Relaxed);
+        if now == before {
+            return ConnectionError::Idle;
+        }
+        before = now;
+    }
+}

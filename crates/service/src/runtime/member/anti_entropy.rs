@@ -1,0 +1,110 @@
+//! Runs one step of partition streaming, scrubbing or hinted handoff.
+//!
+//! Each step alternates between local work that blocks on the disk and an RPC to another replica.
+//! The cluster task spawns these functions and receives their results as inputs.
+
+use std::time::Duration;
+
+use ringwood_node::{AuditStep, Audited, ClusterInput as Input, HandOver, HandedOver, KeyAt, Node};
+use ringwood_protocol::causality::Path;
+use ringwood_protocol::handoff::{Handed, Pile};
+use ringwood_protocol::streaming::{Failure, Page, Source};
+use ringwood_types::PartitionId;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use super::cluster_task::ClusterCommand;
+use crate::peer::Peers;
+
+/// Target size of one page of a partition stream, in bytes.
+const PAGE_LEN: u32 = 1 << 20;
+/// Timeout of an RPC that transfers a page, a scrub step or a batch of hints.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Fetches the next page of a partition from `source` and applies it.
+pub(super) async fn next_page(
+    node: Node,
+    peers: &Peers,
+    partition: PartitionId,
+    source: Source,
+    path: Path,
+) -> Result<Page, Failure> {
+    let asking = node.clone();
+    let next = move || asking.next_page(partition, source.incarnation, path, PAGE_LEN);
+    let pull = spawn_blocking(next).await.map_err(|_| Failure::Void)??;
+    let deadline = Instant::now() + TRANSFER_TIMEOUT;
+    let pulled = peers.ask(source.node, &pull, deadline).await;
+    let pulled = pulled.map_err(|_| Failure::Unreachable)?;
+    let take = move || node.take(node.now(), &pull, &pulled);
+    spawn_blocking(take).await.map_err(|_| Failure::Void)?
+}
+
+/// Scrubs one span of a partition: compares Merkle trees with the other replicas, one request at a
+/// time.
+pub(super) async fn scrub(
+    node: Node,
+    peers: &Peers,
+    partition: PartitionId,
+    after: Option<KeyAt>,
+) -> Result<Audited, Failure> {
+    let here = node.clone();
+    let mut step = spawn_blocking(move || here.audit(here.now(), partition, after));
+    loop {
+        let (to, request, scrub) = match step.await.map_err(|_| Failure::Void)?? {
+            AuditStep::Ask(to, request, scrub) => (to, request, scrub),
+            AuditStep::Done(audited) => return Ok(audited),
+        };
+        let response = peers
+            .ask(to, &request, Instant::now() + TRANSFER_TIMEOUT)
+            .await;
+        let response = response.map_err(|_| Failure::Unreachable)?;
+        let here = node.clone();
+        step = spawn_blocking(move || scrub.hear(&here, here.now(), response));
+    }
+}
+
+/// Delivers the oldest hints of a queue, and deletes those that the target has accepted.
+pub(super) async fn deliver_hints(
+    node: Node,
+    peers: &Peers,
+    commands: &mpsc::UnboundedSender<ClusterCommand>,
+    pile: Pile,
+) -> Result<Handed, Handed> {
+    let from = node.clone();
+    let next = spawn_blocking(move || from.hand_over(from.now(), pile));
+    let handing = next.await.map_err(|_| Handed::NotNow)??;
+    let (to, question) = (handing.to(), handing.question());
+    let answer = match to == node.identity().node {
+        true => apply_hints(&node, commands, question).await,
+        false => {
+            let deadline = Instant::now() + TRANSFER_TIMEOUT;
+            peers.ask(to, &question, deadline).await.ok()
+        }
+    };
+    let answer = answer.ok_or(Handed::NotNow)?;
+    let handed = spawn_blocking(move || node.handed_over(&handing, answer));
+    handed.await.map_err(|_| Handed::NotNow)
+}
+
+/// Applies hints that were delivered to this node. Returns `None` after a panic, which has already
+/// been reported.
+pub(super) async fn apply_hints(
+    node: &Node,
+    commands: &mpsc::UnboundedSender<ClusterCommand>,
+    hints: HandOver,
+) -> Option<HandedOver> {
+    let (node, pace) = (node.clone(), node);
+    let taken = spawn_blocking(move || (node.take_over(node.now(), &hints), hints)).await;
+    let (taken, hints) = taken.ok()?;
+    if let Some(is_gap) = taken.is_gap(&hints) {
+        let partition = hints.partition;
+        let input = Input::TakenOver { partition, is_gap };
+        let _ = commands.send(ClusterCommand::Input(input));
+    }
+    // Backpressure: the sender waits for this response, so it cannot outpace the local disk.
+    if let Some(delay) = pace.write_delay() {
+        sleep(delay).await;
+    }
+    Some(taken)
+}

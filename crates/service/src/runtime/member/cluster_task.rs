@@ -1,0 +1,316 @@
+//! The cluster task: the single owner of the [`Cluster`] state machine.
+//!
+//! The task feeds commands, peer messages and timer events to the state machine and executes the
+//! effects that it returns. Effects that wait for the network or the disk run on other tasks, which
+//! send their results back as inputs.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringwood_node::{
+    AskWords, Cluster, ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, Joined,
+    KeyAt, Proposed, Report, Stable, Stopped,
+};
+use ringwood_protocol::Time;
+use ringwood_protocol::causality::Path;
+use ringwood_protocol::handoff::Pile;
+use ringwood_protocol::raft;
+use ringwood_protocol::streaming::Source;
+use ringwood_protocol::topology::{Command, Outcome};
+use ringwood_types::{NodeId, PartitionId};
+use ringwood_wire::{Encoded, Kind, Question};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep_until};
+
+use super::anti_entropy::{deliver_hints, next_page, scrub};
+use super::topology_applier::TopologyApplier;
+use crate::peer::Peers;
+
+/// Timeout of a control-plane RPC.
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A message to the cluster task.
+pub(super) enum ClusterCommand {
+    Input(Input),
+    ForwardedProposal(NodeId, ringwood_node::Propose, oneshot::Sender<Proposed>),
+    JoinRequest(ringwood_node::Join, oneshot::Sender<Joined>),
+    Propose {
+        command: Command,
+        within: Duration,
+        answer: oneshot::Sender<Option<Outcome>>,
+    },
+    ReportRequest(oneshot::Sender<Report>),
+    Inspect(Box<dyn FnOnce(&Cluster) + Send>),
+}
+
+/// The state of the cluster task.
+pub(super) struct ClusterTask {
+    pub(super) cluster: Cluster,
+    pub(super) peers: Arc<Peers>,
+    pub(super) commands: mpsc::UnboundedReceiver<ClusterCommand>,
+    /// Cloned into spawned tasks, so that they can send their results back.
+    pub(super) sender: mpsc::UnboundedSender<ClusterCommand>,
+    pub(super) applier: Arc<TopologyApplier>,
+    pub(super) stopped: watch::Sender<Option<Stopped>>,
+    /// The origin of the [`Time`] values that the state machine uses.
+    pub(super) started: Instant,
+    pub(super) waiting: PendingReplies,
+}
+
+/// Reply channels of the requests that the state machine has not answered yet, by request number.
+#[derive(Default)]
+pub(super) struct PendingReplies {
+    last: u64,
+    proposed: HashMap<u64, oneshot::Sender<Proposed>>,
+    joined: HashMap<u64, oneshot::Sender<Joined>>,
+    decided: HashMap<u64, oneshot::Sender<Option<Outcome>>>,
+}
+
+impl PendingReplies {
+    fn next(&mut self) -> u64 {
+        self.last += 1;
+        self.last
+    }
+}
+
+impl ClusterTask {
+    /// Runs until the command channel closes or the node must stop.
+    pub(super) async fn run(mut self) {
+        self.execute_effects();
+        while self.stopped.borrow().is_none() {
+            let deadline = self.cluster.next_deadline();
+            let due = deadline.map(|time| self.started + time.since(Time::ZERO));
+            let command = tokio::select! {
+                command = self.commands.recv() => command,
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
+                    Some(ClusterCommand::Input(Input::Wake))
+                }
+            };
+            let Some(command) = command else { return };
+            self.handle(command);
+            // Drain the queue before waiting again: several commands can often share one write.
+            while let Ok(command) = self.commands.try_recv() {
+                self.handle(command);
+            }
+        }
+    }
+
+    fn now(&self) -> Time {
+        Time::ZERO.after(self.started.elapsed())
+    }
+
+    fn handle(&mut self, command: ClusterCommand) {
+        let now = self.now();
+        let input = match command {
+            ClusterCommand::Input(input) => input,
+            ClusterCommand::ForwardedProposal(from, propose, answer) => {
+                let ask = self.waiting.next();
+                self.waiting.proposed.insert(ask, answer);
+                Input::AskedToPropose { ask, from, propose }
+            }
+            ClusterCommand::JoinRequest(join, answer) => {
+                let ask = self.waiting.next();
+                self.waiting.joined.insert(ask, answer);
+                Input::AskedToJoin { ask, join }
+            }
+            ClusterCommand::Propose {
+                command,
+                within,
+                answer,
+            } => {
+                let tag = self.waiting.next();
+                self.waiting.decided.insert(tag, answer);
+                let until = now.after(within);
+                Input::Propose {
+                    tag,
+                    command,
+                    until,
+                }
+            }
+            // The caller may have stopped waiting.
+            ClusterCommand::ReportRequest(answer) => {
+                return drop(answer.send(self.cluster.report(now)));
+            }
+            ClusterCommand::Inspect(look) => return look(&self.cluster),
+        };
+        self.cluster.handle(now, input);
+        self.execute_effects();
+    }
+
+    fn execute_effects(&mut self) {
+        while let Some(effect) = self.cluster.poll_effect() {
+            match effect {
+                Effect::Tell { to, message } => {
+                    let (kind, payload) = encode(&message);
+                    self.peers.tell(to, kind, payload);
+                }
+                Effect::Propose {
+                    to,
+                    number,
+                    propose,
+                } => self.spawn_call(to, propose, move |answer| Input::Proposed {
+                    number,
+                    answer,
+                }),
+                Effect::Join { to, number, join } => {
+                    self.spawn_call(to, join, move |answer| Input::Joined { number, answer });
+                }
+                // Send errors are ignored here and below: the caller may have stopped waiting.
+                Effect::AnswerProposed { ask, answer } => {
+                    let asked = self.waiting.proposed.remove(&ask);
+                    let _ = asked.map(|asked| asked.send(answer));
+                }
+                Effect::AnswerJoined { ask, answer } => {
+                    let asked = self.waiting.joined.remove(&ask);
+                    let _ = asked.map(|asked| asked.send(answer));
+                }
+                Effect::Decided { tag, outcome } => {
+                    let asked = self.waiting.decided.remove(&tag);
+                    let _ = asked.map(|asked| asked.send(outcome));
+                }
+                Effect::Page {
+                    partition,
+                    number,
+                    source,
+                    path,
+                } => self.page(partition, number, source, path),
+                Effect::AskWords { to, number, ask } => self.request_status(to, number, ask),
+                Effect::HandOver { number, pile } => self.hand_over(number, pile),
+                Effect::Audit { partition, after } => self.scrub(partition, after),
+                Effect::Purge {
+                    partition,
+                    stable,
+                    after,
+                } => self.purge(partition, stable, after),
+                Effect::LetGo { partition } => {
+                    let node = self.applier.node.clone();
+                    self.spawn_disk_work(move || {
+                        let epoch = node.view().map(|view| view.epoch());
+                        let gone = node.let_go(partition).unwrap_or_else(|error| {
+                            tracing::warn!(%partition, %error, "cannot delete the local data of a partition that has moved away");
+                            false
+                        });
+                        let applied = epoch.filter(|_| gone);
+                        Input::LetGone { partition, applied }
+                    });
+                }
+                Effect::Write { number, ticket } => {
+                    let sender = self.sender.clone();
+                    tokio::spawn(async move {
+                        let result = ticket.await.map(drop);
+                        let _ =
+                            sender.send(ClusterCommand::Input(Input::Written { number, result }));
+                    });
+                }
+                Effect::Addresses => self.update_addresses(),
+                Effect::View { view, namespaces } => self.applier.submit(view, namespaces),
+                Effect::Unwell(unwell) => self.applier.node.set_health(unwell),
+                Effect::Stopped(why) => {
+                    tracing::error!(%why, "stopping this node");
+                    self.stopped.send_replace(Some(why));
+                }
+            }
+        }
+    }
+
+    fn spawn_call<Q: Question + Send + Sync + 'static>(
+        &self,
+        to: NodeId,
+        question: Q,
+        input: impl FnOnce(Option<Q::Answer>) -> Input + Send + 'static,
+    ) where
+        Q::Answer: Send,
+    {
+        let (peers, sender) = (Arc::clone(&self.peers), self.sender.clone());
+        tokio::spawn(async move {
+            let deadline = Instant::now() + RPC_TIMEOUT;
+            let answer = peers.ask(to, &question, deadline).await;
+            let _ = sender.send(ClusterCommand::Input(input(answer.ok())));
+        });
+    }
+
+    /// Runs `work` on a blocking thread and feeds its result to the state machine.
+    fn spawn_disk_work(&self, work: impl FnOnce() -> Input + Send + 'static) {
+        let sender = self.sender.clone();
+        spawn_blocking(move || {
+            let _ = sender.send(ClusterCommand::Input(work()));
+        });
+    }
+
+    fn request_status(&self, to: NodeId, number: u64, ask: AskWords) {
+        if to != self.cluster.id() {
+            return self.spawn_call(to, ask, move |words| Input::Words { number, words });
+        }
+        let node = self.applier.node.clone();
+        self.spawn_disk_work(move || {
+            let words = node.words(&ask).ok();
+            Input::Words { number, words }
+        });
+    }
+
+    /// Fetches the next page of a partition from `source` and applies it.
+    fn page(&self, partition: PartitionId, number: u64, source: Source, path: Path) {
+        let (node, peers) = (self.applier.node.clone(), Arc::clone(&self.peers));
+        let sender = self.sender.clone();
+        tokio::spawn(async move {
+            let result = next_page(node, &peers, partition, source, path).await;
+            let _ = sender.send(ClusterCommand::Input(Input::Paged {
+                partition,
+                number,
+                result,
+            }));
+        });
+    }
+
+    fn hand_over(&self, number: u64, pile: Pile) {
+        let (node, peers) = (self.applier.node.clone(), Arc::clone(&self.peers));
+        let sender = self.sender.clone();
+        tokio::spawn(async move {
+            let handed = deliver_hints(node, &peers, &sender, pile).await;
+            let handed = handed.unwrap_or_else(|handed| handed);
+            let _ = sender.send(ClusterCommand::Input(Input::Handed { number, handed }));
+        });
+    }
+
+    fn scrub(&self, partition: PartitionId, after: Option<KeyAt>) {
+        let (node, peers) = (self.applier.node.clone(), Arc::clone(&self.peers));
+        let sender = self.sender.clone();
+        tokio::spawn(async move {
+            let result = scrub(node, &peers, partition, after).await;
+            let _ = sender.send(ClusterCommand::Input(Input::Audited(result)));
+        });
+    }
+
+    fn purge(&self, partition: PartitionId, stable: Stable, after: Option<KeyAt>) {
+        let node = self.applier.node.clone();
+        self.spawn_disk_work(move || {
+            let purged = node.purge(node.now(), partition, &stable, after.as_ref());
+            let purged = purged.inspect_err(|error| {
+                tracing::warn!(%partition, %error, "cannot purge tombstones");
+            });
+            Input::Purged(purged.unwrap_or_default())
+        });
+    }
+
+    /// Passes the members' current addresses to the RPC client.
+    fn update_addresses(&self) {
+        for (node, address) in self.cluster.addresses() {
+            self.peers.set(node, &address);
+        }
+    }
+}
+
+fn encode(message: &ClusterMessage) -> (Kind, Vec<u8>) {
+    match message {
+        ClusterMessage::Consensus(message) => {
+            let kind = match message.body {
+                raft::Body::Snapshot { .. } => Kind::ConsensusSnapshot,
+                _ => Kind::Consensus,
+            };
+            (kind, message.to_vec())
+        }
+        ClusterMessage::Membership(message) => (Kind::Membership, message.to_vec()),
+    }
+}
