@@ -19,3 +19,4 @@ mod siblings;
 mod support;
 mod terminal;
 mod tokens;
+mod upgrade;

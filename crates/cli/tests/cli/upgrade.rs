@@ -1,0 +1,105 @@
+//! The data directories of a cluster that an earlier release wrote open whole in this build.
+//!
+//! `fixtures/make-cluster.sh` wrote `cluster-0.2.0.tar.gz` with commit 5729277. Node `n3` stopped
+//! first and missed the last three writes, `n2` was killed, and `n1` stopped cleanly. The fixture
+//! therefore holds tables, value logs, an unflushed write-ahead log, hints and the metadata log.
+
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::cluster::{free_address, wait_until};
+use super::support::{Server, ringwood, run};
+
+const NODES: [&str; 3] = ["n1", "n2", "n3"];
+
+#[test]
+fn a_cluster_of_release_0_2_0_keeps_all_its_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let nodes = start_fixture("cluster-0.2.0.tar.gz", directory.path());
+    for node in &nodes {
+        assert_fixture_data(node);
+    }
+    // Hinted handoff or anti-entropy brings `n3` the write that it missed.
+    let path = "/v1/cluster/where?key=key/1&versions=true";
+    wait_until("all replicas of key/1 are equal", || {
+        let found = get_json(&nodes[0], path);
+        let replicas = found["replicas"].as_array().unwrap();
+        let latest = &replicas[0]["version"];
+        assert_eq!(replicas.len(), 3);
+        latest.is_string() && replicas.iter().all(|one| one["version"] == *latest)
+    });
+    // New versions replace old ones, and the metadata group still commits.
+    stdout(&nodes[2], &["put", "key/3", "new"]);
+    assert_eq!(stdout(&nodes[0], &["get", "key/3"]), "new");
+    assert_eq!(stdout(&nodes[1], &["counter", "add", "visits"]), "13\n");
+    stdout(&nodes[1], &["namespace", "create", "fresh"]);
+}
+
+/// Unpacks a fixture, and starts its nodes on new addresses.
+fn start_fixture(name: &str, directory: &Path) -> Vec<Server> {
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf").arg(fixtures.join(name));
+    assert_eq!(run(tar.current_dir(directory)).code, 0);
+
+    let peers = NODES.map(|_| free_address());
+    let join = peers.join(",");
+    let start = |(name, peer): (&&str, &String)| {
+        let data = directory.join(name);
+        // An unpacked directory is a copy, which serves only once it is known to be up to date.
+        let vouched = run(ringwood(&["vouch"]).arg(&data));
+        assert_eq!(vouched.code, 0, "{vouched:?}");
+        let arguments = ["--name", name, "--peer-listen", peer, "--join", &join];
+        Server::begin_at(&data, &free_address(), &arguments)
+    };
+    let nodes: Vec<_> = NODES.iter().zip(&peers).map(start).collect();
+    wait_until("all nodes serve", || {
+        let serves = |node: &Server| node.run(&["scan", "--limit", "1"]).code == 0;
+        nodes.iter().all(serves)
+    });
+    nodes
+}
+
+fn assert_fixture_data(node: &Server) {
+    let mut expected = vec![("key/1".to_owned(), "overwritten".to_owned())];
+    expected.extend((3..40).map(|number| (format!("key/{number}"), format!("value {number}"))));
+    expected.sort();
+    let page = get_json(node, "/v1/kv?prefix=key/&encoding=utf8");
+    let text = |item: &Value, field: &str| item[field].as_str().unwrap().to_owned();
+    let items = page["items"].as_array().unwrap().iter();
+    let found: Vec<_> = items
+        .map(|item| (text(item, "key"), text(item, "value")))
+        .collect();
+    assert_eq!(found, expected);
+
+    for deleted in ["key/0", "key/2", "expired"] {
+        assert_eq!(node.run(&["get", deleted]).code, 3, "{deleted}");
+    }
+    for number in 0..40 {
+        let large = get_json(node, &format!("/v1/kv/large/{number}?encoding=utf8"));
+        assert!(large["value"] == "x".repeat(100_000), "large/{number}");
+    }
+    assert_eq!(get_json(node, "/v1/kv/page")["content_type"], "text/html");
+    let session = get_json(node, "/v1/namespaces/sessions/kv/ada?encoding=utf8");
+    assert!(session["value"] == "token" && !session["expires_at"].is_null());
+    let cart = get_json(node, "/v1/namespaces/carts/kv/ada?encoding=utf8");
+    let siblings = cart["values"].as_array().unwrap().iter();
+    let siblings: Vec<_> = siblings.map(|sibling| &sibling["value"]).collect();
+    assert_eq!(siblings, [&json!("bread"), &json!("milk")]);
+    assert_eq!(stdout(node, &["counter", "get", "visits"]), "12\n");
+    assert_eq!(stdout(node, &["set", "get", "tags"]), "blue\nred\n");
+}
+
+fn stdout(node: &Server, arguments: &[&str]) -> String {
+    let ran = node.run(arguments);
+    assert_eq!(ran.code, 0, "{arguments:?}: {ran:?}");
+    ran.out
+}
+
+fn get_json(node: &Server, path: &str) -> Value {
+    let request = ureq::get(format!("{}{path}", node.url));
+    let mut response = request.config().proxy(None).build().call().unwrap();
+    serde_json::from_str(&response.body_mut().read_to_string().unwrap()).unwrap()
+}
