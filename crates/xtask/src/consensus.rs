@@ -26,7 +26,8 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
             "--features",
             "plant",
             "--test",
-            "consensus*",
+            "protocol",
+            "raft::",
             "--",
             "--nocapture",
         ])

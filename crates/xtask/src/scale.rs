@@ -36,13 +36,14 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         "--package",
         "ringwood-protocol",
         "--test",
+        "protocol",
     ]);
     match arguments.part {
         Part::Membership { nodes } => command
-            .arg("membership_scale")
+            .arg("swim::scale::")
             .env("RINGWOOD_MEMBERSHIP_NODES", nodes.to_string()),
         Part::Plot => return plot::draw(&root.join("docs")),
-        Part::Topology => command.args(["topology_plan", "a_thousand_nodes"]),
+        Part::Topology => command.arg("topology::plan::a_thousand_nodes"),
     };
     let status = command
         .args(["--", "--nocapture", "--include-ignored", "--test-threads=1"])

@@ -1,0 +1,298 @@
+//! Random lives of a counter at three replicas, over the rules of causality: messages that are late or come again,
+//! exchanges, deletes, purges. And the shortcuts that CAUSALITY refutes, each of which is found.
+
+use ringwood_protocol::causality::{Clocks, Conflict, Views, Way, exchange};
+use ringwood_types::{Clock, Dot, Hlc, Incarnation, Kind, Object, Past, Sibling, Version, counter};
+
+const NODES: usize = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Shortcut {
+    None,
+    /// Row 43: a delete says which versions it takes, and not what they had counted.
+    DeletesTakeVersions,
+    /// Row 44: a delete takes all that is ever counted in the sums that it has read.
+    BirthsKilled,
+    /// Row 45: a delete counts down by what was read.
+    DeletesCountDown,
+    /// Row 46: a delete is taken off a sum that has not counted that far.
+    TakenFromOlderSums,
+    /// Row 47: a delete is forgotten though a sum still has what it has taken.
+    TakenForgotten,
+    /// Row 48: a delete is forgotten once everybody has seen it.
+    StableIsEnough,
+    /// Row 49: whoever counts again after a delete goes on with the old sum.
+    NoNewBirth,
+    /// Row 50: a delete takes what its minter has.
+    MinterIsAsked,
+}
+
+struct Node {
+    clocks: Clocks,
+    last: u64,
+    held: Object,
+    views: Views,
+}
+
+struct World {
+    shortcut: Shortcut,
+    nodes: Vec<Node>,
+    sent: Vec<Object>,
+    /// What each increment was worth, and whether a delete has taken it.
+    counted: Vec<(Dot, i64, bool)>,
+}
+
+/// SplitMix64.
+struct Chance(u64);
+
+impl Chance {
+    fn below(&mut self, limit: usize) -> usize {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut mixed = self.0;
+        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        usize::try_from((mixed ^ (mixed >> 31)) % limit as u64).unwrap()
+    }
+}
+
+impl World {
+    fn new(shortcut: Shortcut) -> Self {
+        let node = |n| Node {
+            clocks: Clocks::new(Incarnation::new(n), Clock::new(), Clock::new()),
+            last: 0,
+            held: Object::new(),
+            views: Views::default(),
+        };
+        Self {
+            shortcut,
+            nodes: (1..=NODES as u64).map(node).collect(),
+            sent: Vec::new(),
+            counted: Vec::new(),
+        }
+    }
+
+    fn mint(&mut self, at: usize, mut minted: Sibling) {
+        let node = &mut self.nodes[at];
+        minted.version.dot = Dot {
+            incarnation: node.clocks.incarnation(),
+            counter: node.last + 1,
+        };
+        node.last += 1;
+        node.held = node.clocks.minted(&node.held, minted.clone());
+        node.clocks.add(&[minted.dot()]);
+        self.sent.push(node.held.clone());
+    }
+
+    fn blank() -> Sibling {
+        let dot = Dot {
+            incarnation: Incarnation::new(0),
+            counter: 0,
+        };
+        Sibling::tombstone(
+            Version {
+                time: Hlc::ZERO,
+                dot,
+            },
+            Past::new(),
+        )
+    }
+
+    fn count(&mut self, at: usize, by: i64) {
+        let node = &self.nodes[at];
+        let (me, next) = (node.clocks.incarnation(), node.last + 1);
+        let mut object = node.held.clone();
+        if self.shortcut == Shortcut::NoNewBirth {
+            // As if no delete had ever taken its sum altogether.
+            let sums = self.sent.iter().rev().flat_map(Object::siblings);
+            let mine = |one: &&Sibling| one.kind == Kind::Counted && one.dot().incarnation == me;
+            object = sums
+                .clone()
+                .find(mine)
+                .cloned()
+                .map_or(object, Object::from);
+        }
+        let value = counter::count(&object, me, next, by).unwrap();
+        let mut sum = Self::blank();
+        (sum.kind, sum.value) = (Kind::Counted, value.into());
+        self.mint(at, sum);
+        let dot = Dot {
+            incarnation: me,
+            counter: next,
+        };
+        self.counted.push((dot, by, false));
+        // Acknowledged: a second replica has it.
+        self.deliver(self.sent.len() - 1, (at + 1) % NODES);
+    }
+
+    /// A client reads two replicas and deletes; with `is_twice` another does at the same time.
+    fn delete(&mut self, at: usize, with: usize, is_twice: bool) -> Result<(), String> {
+        let mut read = self.nodes[at].held.clone();
+        let others = self.nodes[with].held.clone();
+        if self.shortcut != Shortcut::MinterIsAsked {
+            read.join(&others);
+        }
+        let mut delete = Self::blank();
+        if self.shortcut != Shortcut::TakenFromOlderSums {
+            delete.past = read.context();
+        }
+        if self.shortcut != Shortcut::DeletesTakeVersions {
+            delete.value = counter::take(&read).into();
+        }
+        // What was acknowledged stands at two of three: one of the two that were read has it.
+        let mut all = self.nodes[at].held.clone();
+        all.join(&others);
+        let context = all.context();
+        for (dot, _, is_taken) in &mut self.counted {
+            *is_taken |= context.covers(*dot);
+        }
+        for (at, with) in [(at, with), (with, at)]
+            .into_iter()
+            .take(1 + usize::from(is_twice))
+        {
+            if self.shortcut == Shortcut::DeletesCountDown {
+                let says = counter::value(&read).unwrap_or(0);
+                self.count(at, -i64::try_from(says).unwrap());
+                self.counted.pop(); // no client's increment
+                continue;
+            }
+            self.mint(at, delete.clone());
+            if let Some(says) = counter::value(&self.nodes[at].held).filter(|&says| says != 0) {
+                return Err(format!("{at} says {says} behind its delete"));
+            }
+            self.deliver(self.sent.len() - 1, with);
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self, message: usize, to: usize) {
+        let message = self.sent[message].clone();
+        let node = &mut self.nodes[to];
+        let stored = node
+            .clocks
+            .store(&node.held, &message, Conflict::Siblings, Way::Message);
+        node.clocks.add(&stored.dots);
+        node.held = stored.object.unwrap_or_else(|| node.held.clone());
+        if self.shortcut == Shortcut::BirthsKilled {
+            let held = node.held.clone();
+            let takes_of = |sum: &Sibling, delete| counter::is_needed(&sum.clone().into(), delete);
+            node.held
+                .retain(|sum| !held.siblings().iter().any(|one| takes_of(sum, one)));
+        }
+    }
+
+    fn pull(&mut self, to: usize, from: usize) {
+        let source = &self.nodes[from];
+        let path = self.nodes[to].clocks.path(source.clocks.purged());
+        let me = self.nodes[to].clocks.incarnation();
+        let session = source.clocks.session(path, me, Hlc::ZERO);
+        let sent = exchange::sent(&source.held, path, self.nodes[to].clocks.seen());
+        let node = &mut self.nodes[to];
+        let received = sent.unwrap_or_default();
+        let stored = node
+            .clocks
+            .receive(&session, &node.held, &received, Conflict::Siblings);
+        node.clocks.add(&stored.dots);
+        node.held = stored.object.unwrap_or_else(|| node.held.clone());
+        assert!(node.clocks.finish(&session));
+    }
+
+    fn purge(&mut self, at: usize) {
+        let present: Vec<_> = self
+            .nodes
+            .iter()
+            .map(|node| node.clocks.incarnation())
+            .collect();
+        for from in 0..NODES {
+            let Node { clocks, last, .. } = &self.nodes[from];
+            let (who, seen, last) = (clocks.incarnation(), clocks.seen().clone(), *last);
+            self.nodes[at].views.heard(who, &seen, last, Hlc::at(1));
+        }
+        let node = &mut self.nodes[at];
+        let stable = node.views.stable(&present);
+        let settled = match self.shortcut {
+            Shortcut::StableIsEnough => stable,
+            _ => node.views.settled(&stable, &present),
+        };
+        let (mut rest, purged) = node.clocks.purge(&node.held, 0, &settled);
+        if self.shortcut == Shortcut::TakenForgotten {
+            let goes = |one: &Sibling| one.kind == Kind::Tombstone && settled.covers(one.dot());
+            rest.retain(|one| !goes(one));
+        }
+        if !purged.is_empty() || rest != node.held {
+            node.clocks.note_purged(&settled);
+        }
+        node.held = rest;
+    }
+
+    /// At rest everybody says the same: what was counted and not taken.
+    fn check(&mut self) -> Result<(), String> {
+        for _ in 0..3 {
+            for pair in 0..NODES * NODES {
+                self.pull(pair / NODES, pair % NODES);
+            }
+        }
+        for round in 0..3 {
+            let left = self.counted.iter().filter(|(_, _, is_taken)| !is_taken);
+            let expected: i64 = left.map(|(_, by, _)| by).sum();
+            for (at, node) in self.nodes.iter().enumerate() {
+                let says = counter::value(&node.held).unwrap_or(0);
+                if says != i128::from(expected) {
+                    return Err(format!("{at} says {says}, not {expected}, round {round}"));
+                }
+            }
+            (0..NODES).for_each(|at| self.purge(at));
+            for message in 0..self.sent.len() {
+                (0..NODES).for_each(|to| self.deliver(message, to));
+            }
+        }
+        let is_delete = |one: &Sibling| one.kind == Kind::Tombstone;
+        let mut held = self.nodes.iter().map(|node| &node.held);
+        let is_bare = |object: &Object| counter::value(object).is_none();
+        match held.any(|object| is_bare(object) && object.siblings().iter().any(is_delete)) {
+            true => Err("a tombstone is stuck".to_owned()),
+            false => Ok(()),
+        }
+    }
+}
+
+fn run(seed: u64, shortcut: Shortcut) -> Result<(), String> {
+    let mut chance = Chance(seed);
+    let mut world = World::new(shortcut);
+    for _ in 0..4 + chance.below(30) {
+        let (at, other) = (chance.below(NODES), chance.below(NODES - 1));
+        let other = (at + 1 + other) % NODES;
+        match chance.below(16) {
+            0..5 => world.count(at, i64::try_from(chance.below(9)).unwrap() - 3),
+            5..7 => world.delete(at, other, chance.below(4) == 0)?,
+            7..12 if !world.sent.is_empty() => world.deliver(chance.below(world.sent.len()), at),
+            12 | 13 => world.pull(at, other),
+            _ => world.purge(at),
+        }
+    }
+    world.check()
+}
+
+#[test]
+fn counter_1_and_2_whatever_is_late_or_comes_again() {
+    for seed in 0..5000 {
+        assert_eq!(run(seed, Shortcut::None), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn every_shortcut_is_found() {
+    for shortcut in [
+        Shortcut::DeletesTakeVersions,
+        Shortcut::BirthsKilled,
+        Shortcut::DeletesCountDown,
+        Shortcut::TakenFromOlderSums,
+        Shortcut::TakenForgotten,
+        Shortcut::StableIsEnough,
+        Shortcut::NoNewBirth,
+        Shortcut::MinterIsAsked,
+    ] {
+        let found = (0..20_000).find_map(|seed| Some((seed, run(seed, shortcut).err()?)));
+        let (seed, why) = found.unwrap_or_else(|| panic!("{shortcut:?} is not found"));
+        println!("{shortcut:?}: found after {}: {why}", seed + 1);
+    }
+}

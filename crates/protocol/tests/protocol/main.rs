@@ -1,0 +1,13 @@
+//! Integration tests of the protocol state machines, with one module per protocol.
+//!
+//! The tests form a single binary, so that each test harness is compiled once. An injected bug
+//! belongs to one instance of a state machine and cannot affect tests that run in parallel.
+#![allow(clippy::unwrap_used, missing_docs, unreachable_pub, dead_code)]
+
+mod causality;
+mod chance;
+mod quorum;
+mod raft;
+mod streaming;
+mod swim;
+mod topology;

@@ -1,0 +1,435 @@
+//! Up to three writes of one key at three replicas: every order in which messages arrive, up to a [`Bound`], with messages lost
+//! and replicas waited for in vain, for every order of clocks and every choice of coordinators.
+
+use std::collections::HashSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
+use std::rc::Rc;
+
+use ringwood_protocol::Time;
+#[cfg(feature = "plant")]
+use ringwood_protocol::quorum::injected_bugs::Plant;
+use ringwood_protocol::quorum::write::{Answer, Effect, Input, Outcome};
+use ringwood_protocol::quorum::{Attempt, Failure, Write};
+use ringwood_types::{Hlc, NodeId, Version};
+
+use super::driver;
+use super::world::{Kept, Replica};
+
+const WRITES_MAX: usize = 3;
+
+/// A message under way.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Message {
+    Mint(u64, usize, Attempt, Hlc, Hlc),
+    Store(u64, usize, Attempt, Version),
+    Minted(usize, Attempt, Version),
+    Held(usize, u64, Attempt),
+    Older(usize, u64, Attempt, Hlc),
+    AboveLimit(usize, u64, Attempt, Hlc),
+}
+
+#[derive(Clone, Debug, Hash)]
+struct State {
+    replicas: Vec<Shared<Replica>>,
+    writes: Vec<Asked>,
+    /// The oldest first; sorted where any may be the next.
+    messages: Vec<Message>,
+    left: Bound,
+    now: Time,
+}
+
+/// A client's write.
+#[derive(Clone, Debug, Hash)]
+struct Asked {
+    /// Until it is over: states that differ only in how it got there are one.
+    coordinator: Option<Shared<Write>>,
+    is_answered: bool,
+    acknowledged: Option<Version>,
+    /// Which writes were acknowledged when it began.
+    behind: [bool; WRITES_MAX],
+}
+
+/// A part that most steps leave alone: it is neither copied nor hashed again.
+#[derive(Clone, Debug)]
+struct Shared<T>(Rc<T>, u64);
+
+impl<T: Clone + Hash> Shared<T> {
+    fn new(part: T) -> Self {
+        let print = fingerprint(&part);
+        Self(Rc::new(part), print)
+    }
+
+    fn change<R>(&mut self, change: impl FnOnce(&mut T) -> R) -> R {
+        let result = change(Rc::make_mut(&mut self.0));
+        self.1 = fingerprint(&self.0);
+        result
+    }
+}
+
+impl<T> Hash for Shared<T> {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.1.hash(hasher);
+    }
+}
+
+fn fingerprint(of: &impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(of)
+}
+
+/// How much may happen in one history, each at any moment.
+#[derive(Clone, Copy, Debug, Hash)]
+struct Bound {
+    writes: usize,
+    /// A message is lost, or a coordinator's time is up while messages are under way.
+    faults: u8,
+    /// A message arrives before older ones, however many. `None`: as often as can be.
+    overtakings: Option<u8>,
+}
+
+/// Where clocks stand, and how much happens.
+#[derive(Clone, Copy, Debug)]
+struct Scope {
+    skews: [i64; 3],
+    bound: Bound,
+    #[cfg(feature = "plant")]
+    plant: Option<Plant>,
+}
+
+impl Scope {
+    fn all(writes: usize, faults: u8, overtakings: Option<u8>) -> [Self; 6] {
+        let orders = [
+            [0, 100, 200],
+            [0, 200, 100],
+            [100, 0, 200],
+            [100, 200, 0],
+            [200, 0, 100],
+            [200, 100, 0],
+        ];
+        orders.map(|skews| Self {
+            skews,
+            bound: Bound {
+                writes,
+                faults,
+                overtakings,
+            },
+            #[cfg(feature = "plant")]
+            plant: None,
+        })
+    }
+
+    fn begin(&self, state: &mut State, coordinator: u64) {
+        let plan = driver::Plan::new(coordinator, driver::settled(1, &[1, 2, 3]));
+        let mut request = plan.request();
+        let me = usize::try_from(coordinator).unwrap();
+        request.hybrid = state.replicas[me].0.time(state.now.micros());
+        request.deadline = state.now.after(std::time::Duration::from_secs(1));
+        let acknowledged = |number| {
+            state
+                .writes
+                .get(number)
+                .and_then(|one: &Asked| one.acknowledged)
+        };
+        let behind = std::array::from_fn(|number| acknowledged(number).is_some());
+        state.left.writes -= 1;
+        state.writes.push(Asked {
+            coordinator: None,
+            is_answered: false,
+            acknowledged: None,
+            behind,
+        });
+        state.pump(state.writes.len() - 1, self.write(request, state.now));
+    }
+
+    fn write(&self, request: ringwood_protocol::quorum::write::Request, now: Time) -> Write {
+        #[cfg(feature = "plant")]
+        if let Some(plant) = self.plant {
+            return Write::with_plant(request, driver::tuning(), now, plant);
+        }
+        Write::new(request, driver::tuning(), now)
+    }
+
+    fn start(&self) -> State {
+        let replica = |node: u64| {
+            let skew = usize::try_from(node).unwrap().checked_sub(1);
+            Replica::new(node, skew.map_or(0, |place| self.skews[place]), None)
+        };
+        State {
+            replicas: (0..4).map(replica).map(Shared::new).collect(),
+            writes: Vec::new(),
+            messages: Vec::new(),
+            left: self.bound,
+            now: Time::ZERO,
+        }
+    }
+
+    /// Every state that can come next.
+    fn next(&self, state: &State) -> Vec<State> {
+        let (mut next, left) = (Vec::new(), state.left);
+        let mut go = |step: &dyn Fn(&mut State)| {
+            let mut then = state.clone();
+            step(&mut then);
+            then.tidy();
+            next.push(then);
+        };
+        for place in 0..state.messages.len() {
+            if place == 0 || left.overtakings != Some(0) {
+                go(&|then| {
+                    then.left.overtakings = left.overtakings.map(|left| left - u8::from(place > 0));
+                    let message = then.messages.remove(place);
+                    then.deliver(message);
+                });
+            }
+            // Nobody notices when a message is lost: so in its turn.
+            if left.faults > 0 && (place == 0 || left.overtakings.is_none()) {
+                go(&|then| {
+                    then.left.faults -= 1;
+                    then.messages.remove(place);
+                });
+            }
+        }
+        if left.writes > 0 {
+            (1..=3).for_each(|coordinator| go(&|then| self.begin(then, coordinator)));
+        }
+        let is_fault = u8::from(!state.messages.is_empty());
+        for (number, write) in state.writes.iter().enumerate() {
+            if let Some(due) = write
+                .coordinator
+                .as_ref()
+                .and_then(|one| one.0.next_deadline())
+                && left.faults >= is_fault
+            {
+                go(&|then| {
+                    then.left.faults -= is_fault;
+                    then.now = then.now.max(due);
+                    then.handle(number, Input::Wake);
+                });
+            }
+        }
+        next
+    }
+}
+
+impl State {
+    /// Leaves out what makes no difference: answers that nobody waits for, and an order that nothing keeps.
+    fn tidy(&mut self) {
+        self.messages.retain(|message| match *message {
+            Message::Mint(..) | Message::Store(..) => true,
+            Message::Minted(write, ..)
+            | Message::Held(write, ..)
+            | Message::Older(write, ..)
+            | Message::AboveLimit(write, ..) => self.writes[write].coordinator.is_some(),
+        });
+        if self.left.overtakings.is_none() {
+            self.messages.sort();
+        }
+    }
+
+    fn handle(&mut self, number: usize, input: Input) {
+        let mut write = Rc::unwrap_or_clone(self.writes[number].coordinator.take().unwrap().0);
+        write.handle(self.now, input);
+        self.pump(number, write);
+    }
+
+    fn pump(&mut self, number: usize, mut write: Write) {
+        let asked = &mut self.writes[number];
+        while let Some(effect) = write.poll_effect() {
+            match effect {
+                Effect::Mint {
+                    to,
+                    attempt,
+                    above,
+                    limit,
+                    ..
+                } => {
+                    let mint = Message::Mint(to.get(), number, attempt, above, limit);
+                    self.messages.push(mint);
+                }
+                Effect::Store {
+                    to,
+                    attempt,
+                    version,
+                    ..
+                } => {
+                    let store = Message::Store(to.get(), number, attempt, version);
+                    self.messages.push(store);
+                }
+                Effect::Reply(outcome) => {
+                    asked.is_answered = true;
+                    if let Outcome::Applied { version, .. } = outcome {
+                        asked.acknowledged = Some(version);
+                    }
+                }
+                Effect::Hint { .. } | Effect::Renew { .. } => {}
+            }
+        }
+        asked.coordinator = (!write.is_over()).then(|| Shared::new(write));
+    }
+
+    fn deliver(&mut self, message: Message) {
+        let now = self.now.micros();
+        let answer = match message {
+            Message::Mint(to, write, attempt, above, limit) => {
+                let replica = &mut self.replicas[usize::try_from(to).unwrap()];
+                match replica.change(|one| one.mint(now, (above, limit), write, false)) {
+                    Ok(version) => Message::Minted(write, attempt, version),
+                    Err(Failure::AboveLimit(time)) => Message::AboveLimit(write, to, attempt, time),
+                    Err(other) => panic!("{other:?}"),
+                }
+            }
+            Message::Store(to, write, attempt, version) => {
+                let kept = Kept {
+                    version,
+                    write,
+                    tombstone: false,
+                };
+                match self.replicas[usize::try_from(to).unwrap()].change(|one| one.store(kept)) {
+                    Answer::Held => Message::Held(write, to, attempt),
+                    Answer::Older(time) => Message::Older(write, to, attempt, time),
+                }
+            }
+            answer => return self.answer(answer),
+        };
+        self.messages.push(answer);
+    }
+
+    fn answer(&mut self, message: Message) {
+        let answered = |from: u64, attempt, answer| Input::Answered {
+            from: NodeId::new(from),
+            attempt,
+            answer,
+        };
+        let (write, input) = match message {
+            Message::Minted(write, attempt, version) => (write, Input::Minted { attempt, version }),
+            Message::Held(write, from, attempt) => (write, answered(from, attempt, Answer::Held)),
+            Message::Older(write, from, attempt, time) => {
+                (write, answered(from, attempt, Answer::Older(time)))
+            }
+            Message::AboveLimit(write, from, attempt, time) => {
+                let (from, failure) = (NodeId::new(from), Failure::AboveLimit(time));
+                (
+                    write,
+                    Input::Failed {
+                        from,
+                        attempt,
+                        failure,
+                    },
+                )
+            }
+            Message::Mint(..) | Message::Store(..) => unreachable!("for replicas"),
+        };
+        self.handle(write, input);
+    }
+
+    /// Invariant 28 and durability, for whatever two replicas show.
+    fn wrong(&self) -> Option<String> {
+        for (one, other) in [(1, 2), (1, 3), (2, 3)] {
+            let shown = [one, other].map(|node: usize| self.replicas[node].0.kept);
+            let shown = shown.into_iter().flatten().max_by_key(|kept| kept.version);
+            for (number, write) in self.writes.iter().enumerate() {
+                let Some(version) = write.acknowledged else {
+                    continue;
+                };
+                let Some(shown) = shown.filter(|kept| kept.version >= version) else {
+                    return Some(format!("w{number} is lost at n{one}, n{other}"));
+                };
+                if write.behind[shown.write] {
+                    return Some(format!(
+                        "w{} wins over w{number} at n{one}, n{other}",
+                        shown.write
+                    ));
+                }
+            }
+        }
+        None
+    }
+
+    /// Nothing is left to happen.
+    fn at_rest(&self) -> Option<String> {
+        let open = self.writes.iter().any(|one| !one.is_answered);
+        open.then(|| "a write was never answered".to_owned())
+    }
+}
+
+#[derive(Debug, Default)]
+struct Visited {
+    states: usize,
+    ends: usize,
+    minted_again: usize,
+}
+
+fn explore(scope: &Scope, all: &mut Visited) -> Option<String> {
+    let mut seen = HashSet::new();
+    let mut open = vec![scope.start()];
+    while let Some(state) = open.pop() {
+        if !seen.insert(fingerprint(&state)) {
+            continue;
+        }
+        if let Some(why) = state.wrong() {
+            return Some(why);
+        }
+        let mut coordinators = state.writes.iter().flat_map(|one| &one.coordinator);
+        all.minted_again += usize::from(coordinators.any(|one| one.0.mintings() > 1));
+        let next = scope.next(&state);
+        if next.is_empty() {
+            if let Some(why) = state.at_rest() {
+                return Some(why);
+            }
+            all.ends += 1;
+        }
+        open.extend(next);
+    }
+    all.states += seen.len();
+    None
+}
+
+/// Goes through all that a bound allows.
+fn exhaust(writes: usize, faults: u8, overtakings: Option<u8>) {
+    let mut all = Visited::default();
+    for scope in Scope::all(writes, faults, overtakings) {
+        assert_eq!(explore(&scope, &mut all), None, "{scope:?}");
+    }
+    println!("{writes} writes, {faults} faults, overtakings {overtakings:?}: {all:?}");
+    assert!(all.ends > 0 && all.minted_again > 0, "{all:?}");
+}
+
+#[test]
+fn two_writes_in_every_order_of_messages() {
+    exhaust(2, 0, None);
+}
+
+/// `RINGWOOD_COORDINATOR_BOUNDS` says how far, where there is more to spend: writes, faults and overtakings, as in `3,2,1 2,1,any`.
+#[test]
+fn writes_with_faults_in_every_order_up_to_a_bound() {
+    let bounds = std::env::var("RINGWOOD_COORDINATOR_BOUNDS");
+    for bound in bounds.as_deref().unwrap_or("2,1,1 3,0,0").split(' ') {
+        let [writes, faults, overtakings] = bound.split(',').collect::<Vec<_>>()[..] else {
+            panic!("{bound} is no bound");
+        };
+        let overtakings = (overtakings != "any").then(|| overtakings.parse().unwrap());
+        exhaust(
+            writes.parse().unwrap(),
+            faults.parse().unwrap(),
+            overtakings,
+        );
+    }
+}
+
+#[cfg(feature = "plant")]
+#[test]
+fn shortcuts_are_found_in_every_order_of_messages() {
+    for (plant, faults) in [
+        (Plant::OlderIgnored, 0),
+        (Plant::AnswersCarried, 0),
+        (Plant::AnyMintingAcknowledged, 1),
+        (Plant::NotAboveTheLimit, 1),
+    ] {
+        let found = Scope::all(2, faults, None)
+            .into_iter()
+            .find_map(|mut scope| {
+                scope.plant = Some(plant);
+                explore(&scope, &mut Visited::default())
+            });
+        println!("{plant:?}: {found:?}");
+        assert!(found.is_some(), "{plant:?}");
+    }
+}

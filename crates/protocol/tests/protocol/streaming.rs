@@ -1,0 +1,320 @@
+//! Transfers: whom they ask, when they have enough, and that the topology agrees.
+
+use std::time::Duration;
+
+use crate::topology::cluster::{Cluster, P0, new_node, node, start_of};
+use ringwood_protocol::Time;
+use ringwood_protocol::causality::Path;
+use ringwood_protocol::streaming::{
+    Effect, Failure, Input, Page, Source, Task, Throttle, Transfer,
+};
+use ringwood_protocol::topology::{Command, Witness};
+use ringwood_types::Epoch;
+
+struct Run {
+    done: Vec<Witness>,
+    asked: Vec<(u64, Path)>,
+    took: Duration,
+}
+
+/// Does a task, with answers that take a millisecond each.
+fn run(task: Task, mut answer: impl FnMut(Source, Path, u32) -> Result<Page, Failure>) -> Run {
+    let mut now = Time::from_micros(5);
+    let mut transfer = Transfer::new(now, task, 0);
+    let mut asked = Vec::new();
+    for count in 0..10_000 {
+        match transfer.poll_effect() {
+            Some(Effect::Ask {
+                number,
+                source,
+                path,
+            }) => {
+                asked.push((source.node.get(), path));
+                now = now.after(Duration::from_millis(1));
+                let result = answer(source, path, count);
+                transfer.handle(now, Input::Asked { number, result });
+            }
+            Some(Effect::Done(done)) => {
+                assert_eq!(transfer.next_deadline(), None);
+                let took = now.since(Time::from_micros(5));
+                return Run { done, asked, took };
+            }
+            None => {
+                now = now.max(transfer.ready_at().unwrap());
+                transfer.handle(now, Input::Turn);
+            }
+        }
+    }
+    panic!("it does not end: {transfer:?}");
+}
+
+/// Gives it a turn, as soon as it wants one.
+fn ask(transfer: &mut Transfer) -> (u64, Source) {
+    transfer.handle(transfer.ready_at().unwrap(), Input::Turn);
+    match transfer.poll_effect() {
+        Some(Effect::Ask { number, source, .. }) => (number, source),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn last_page(source: Source, applied: Epoch) -> Result<Page, Failure> {
+    let incarnation = source.incarnation;
+    Ok(Page {
+        keys: 10,
+        len: 1000,
+        cost: 1000,
+        left: Some(0),
+        rest: Duration::ZERO,
+        ended: Some(Witness {
+            incarnation,
+            applied,
+        }),
+    })
+}
+
+fn nodes(run: &Run) -> Vec<u64> {
+    let mut nodes: Vec<u64> = run.asked.iter().map(|one| one.0).collect();
+    nodes.dedup();
+    nodes
+}
+
+/// Three replicas, of which the second is to be replaced by a fourth.
+fn moving() -> Cluster {
+    let mut cluster = Cluster::of(3);
+    cluster.must(Command::AddNode { node: new_node(4) });
+    cluster.want(&[1, 3, 4]);
+    cluster.must(Command::Begin { partition: P0 });
+    cluster
+}
+
+#[test]
+fn transfer_1_a_joiner_takes_everything_from_the_leaver_or_from_enough_others() {
+    let mut cluster = moving();
+    let epoch = cluster.epoch();
+    assert_eq!(Task::of(&cluster.topology, P0, node(1)), None);
+    let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
+    let whole = run(task.clone(), |source, _, _| last_page(source, epoch));
+    assert_eq!(whole.asked, [(2, Path::Full)]);
+    let silent = run(task, |source, _, _| match source.node {
+        leaver if leaver == node(2) => Err(Failure::Unreachable),
+        _ => last_page(source, epoch),
+    });
+    assert_eq!(nodes(&silent), [2, 1, 3]);
+    assert!(silent.took < Duration::from_secs(40) && silent.asked.len() < 60);
+    for enough in [&whole.done, &silent.done] {
+        let mut cluster = moving();
+        cluster.must(cluster.streamed(enough.clone()));
+    }
+    // The leaver's disk is lost: it is no source any more.
+    let start = start_of(2);
+    cluster.must(Command::NewIncarnation {
+        node: node(2),
+        start,
+        partitions: None,
+    });
+    let epoch = cluster.epoch();
+    let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
+    let others = run(task, |source, _, _| last_page(source, epoch));
+    assert_eq!(nodes(&others), [1, 3]);
+    cluster.must(cluster.streamed(others.done));
+}
+
+#[test]
+fn transfer_1_who_had_not_applied_the_epoch_is_asked_again() {
+    let mut cluster = moving();
+    let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
+    let epoch = cluster.epoch();
+    let run = run(task, |source, _, count| {
+        last_page(source, if count < 3 { Epoch::new(1) } else { epoch })
+    });
+    assert!(run.asked.len() > 1);
+    cluster.must(cluster.streamed(run.done));
+}
+
+#[test]
+fn transfer_1_those_that_stay_take_what_the_leaver_has() {
+    let mut cluster = Cluster::of(3);
+    cluster.want(&[1, 2]);
+    cluster.must(Command::Begin { partition: P0 });
+    let epoch = cluster.epoch();
+    for stays in [1, 2] {
+        let task = Task::of(&cluster.topology, P0, node(stays)).unwrap();
+        let run = run(task, |source, _, _| last_page(source, epoch));
+        assert_eq!(run.asked, [(3, Path::Fast)]);
+    }
+    assert_eq!(Task::of(&cluster.topology, P0, node(3)), None);
+}
+
+#[test]
+fn transfer_1_a_rebuilding_replica_takes_everything_from_enough_whole_ones() {
+    let mut cluster = Cluster::of(3);
+    let start = start_of(2);
+    cluster.must(Command::NewIncarnation {
+        node: node(2),
+        start,
+        partitions: None,
+    });
+    let epoch = cluster.epoch();
+    let task = Task::of(&cluster.topology, P0, node(2)).unwrap();
+    let run = run(task, |source, _, _| last_page(source, epoch));
+    assert_eq!(run.asked, [(1, Path::Full), (3, Path::Full)]);
+    let fence = cluster.word(&[1, 3]);
+    cluster.must(Command::Rebuilt {
+        partition: P0,
+        incarnation: cluster.on(2).incarnation,
+        compared: run.done,
+        fence,
+    });
+    assert_eq!(Task::of(&cluster.topology, P0, node(2)), None);
+}
+
+/// What it was to rebuild from leaves its partition before it is done.
+#[test]
+fn transfer_1_a_rebuilding_replica_goes_on_with_whoever_is_there() {
+    let mut cluster = Cluster::of(3);
+    cluster.must(Command::AddNode { node: new_node(4) });
+    cluster.must(Command::NewIncarnation {
+        node: node(2),
+        start: start_of(2),
+        partitions: None,
+    });
+    let task = |cluster: &Cluster| Task::of(&cluster.topology, P0, node(2)).unwrap();
+    let now = Time::ZERO;
+    let mut transfer = Transfer::new(now, task(&cluster), 0);
+    let (number, source) = ask(&mut transfer);
+    assert_eq!(source.node, node(1));
+    let result = last_page(source, cluster.epoch());
+    transfer.handle(now, Input::Asked { number, result });
+    assert_eq!(ask(&mut transfer).1.node, node(3));
+    assert!(!transfer.turn_to(&task(&cluster)), "nothing is new");
+    cluster.want(&[1, 2, 4]);
+    cluster.must(Command::Begin { partition: P0 });
+    cluster.finish();
+    assert!(transfer.turn_to(&task(&cluster)));
+    let (number, source) = ask(&mut transfer);
+    assert_eq!(source.node, node(4));
+    let result = last_page(source, cluster.epoch());
+    transfer.handle(now, Input::Asked { number, result });
+    let Some(Effect::Done(compared)) = transfer.poll_effect() else {
+        panic!("it has asked enough");
+    };
+    let fence = cluster.word(&[1, 4]);
+    cluster.must(Command::Rebuilt {
+        partition: P0,
+        incarnation: cluster.on(2).incarnation,
+        compared,
+        fence,
+    });
+}
+
+#[test]
+fn a_repair_asks_everybody_once_and_leaves_out_who_is_silent() {
+    let cluster = Cluster::of(3);
+    let task = Task::repair(&cluster.topology, P0, node(2), &[]).unwrap();
+    let run = run(task, |source, path, _| match path {
+        _ if source.node == node(1) => Err(Failure::Unreachable),
+        Path::Fast => Err(Failure::Purged),
+        Path::Full => last_page(source, Epoch::new(1)),
+    });
+    assert_eq!(nodes(&run), [1, 3]);
+    assert_eq!(
+        run.asked[run.asked.len() - 2..],
+        [(3, Path::Fast), (3, Path::Full)]
+    );
+    assert_eq!(run.done.len(), 1);
+    assert_eq!(Task::repair(&cluster.topology, P0, node(9), &[]), None);
+    assert_eq!(
+        Task::repair(&Cluster::new(1).topology, P0, node(1), &[]),
+        None
+    );
+}
+
+#[test]
+fn a_full_disk_of_its_own_is_no_reason_to_ask_somebody_else() {
+    let cluster = moving();
+    let epoch = cluster.epoch();
+    let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
+    let run = run(task, |source, _, count| match count {
+        0..100 => Err(Failure::Destination),
+        _ => last_page(source, epoch),
+    });
+    assert_eq!(nodes(&run), [2]);
+    assert!(run.took > Duration::from_secs(60), "it waits");
+}
+
+/// An answer that comes when it was given up belongs to nothing.
+#[test]
+fn late_answers_are_ignored() {
+    let cluster = moving();
+    let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
+    let mut transfer = Transfer::new(Time::ZERO, task, 0);
+    let (first, source) = ask(&mut transfer);
+    let mut now = transfer.next_deadline().unwrap();
+    transfer.handle(now, Input::Wake);
+    now = transfer.ready_at().unwrap();
+    let (second, _) = ask(&mut transfer);
+    assert_ne!(first, second);
+    let result = last_page(source, cluster.epoch());
+    let late = Input::Asked {
+        number: first,
+        result,
+    };
+    transfer.handle(now, late);
+    assert_eq!(transfer.poll_effect(), None);
+    assert_eq!(transfer.progress().keys, 0);
+    let number = second;
+    transfer.handle(now, Input::Asked { number, result });
+    assert!(matches!(transfer.poll_effect(), Some(Effect::Done(_))));
+    assert_eq!(transfer.progress().keys, 10);
+}
+
+#[test]
+fn a_repair_does_not_ask_whom_it_spares() {
+    let cluster = Cluster::of(3);
+    let task = Task::repair(&cluster.topology, P0, node(1), &cluster.word(&[2])).unwrap();
+    let run = run(task, |source, _, _| last_page(source, cluster.epoch()));
+    assert_eq!((nodes(&run), run.done.len()), (vec![3], 2));
+}
+
+/// Milliseconds until 100 partitions of one page each have come at 100 pages a second, but for the first, whose source
+/// is `silent`. Behind each page the disk wants a `rest`.
+fn throttled(silent: usize, rest: Duration, requests_wait: bool) -> u64 {
+    let cluster = moving();
+    let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
+    let mut transfers = vec![Transfer::new(Time::ZERO, task, 0); 100];
+    let other = Task::repair(&cluster.topology, P0, node(4), &[]).unwrap();
+    transfers[..silent].fill(Transfer::new(Time::ZERO, other, 0));
+    let mut throttle = Throttle::new(Time::ZERO, 100_000);
+    let ends = |millis: &u64| {
+        let (now, mut asked) = (Time::from_micros(millis * 1000), Vec::new());
+        while let Some(at) = throttle.next(now, transfers.iter().enumerate()) {
+            transfers[at].handle(now, Input::Turn);
+            asked.push(at);
+        }
+        assert!(asked.len() <= 4);
+        for at in asked.into_iter().filter(|&at| at >= silent) {
+            let Some(Effect::Ask { number, source, .. }) = transfers[at].poll_effect() else {
+                panic!("it was its turn");
+            };
+            let result = last_page(source, cluster.epoch()).map(|page| Page { rest, ..page });
+            throttle.pay(now, result, requests_wait);
+            transfers[at].handle(now, Input::Asked { number, result });
+        }
+        transfers[silent..]
+            .iter()
+            .all(|one| one.ready_at().is_none())
+    };
+    (0..60_000).find(ends).unwrap()
+}
+
+#[test]
+fn throttle_1_small_partitions_take_as_long_as_the_throughput_says_or_the_disk() {
+    assert_eq!(throttled(0, Duration::ZERO, false), 960);
+    assert_eq!(throttled(0, Duration::ZERO, true), 4 * 960);
+    assert_eq!(throttled(0, Duration::from_millis(100), false), 2400);
+}
+
+#[test]
+fn throttle_2_silent_sources_lose_their_places() {
+    assert!((1000..2000).contains(&throttled(20, Duration::ZERO, false)));
+}
