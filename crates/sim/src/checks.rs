@@ -1,4 +1,4 @@
-//! What must not be, by the numbers of the design.
+//! Checks the responses that clients received against the invariants of `docs/internals/invariants.md`.
 
 use std::collections::BTreeMap;
 use std::fmt;
