@@ -1,16 +1,17 @@
-//! The HTTP client: requests of one server, or of the nodes of a cluster, and what their answers mean.
+//! A blocking HTTP client for the Ringwood API, with failover between the nodes of a cluster.
 //!
-//! `target` says which servers, `servers` which of them is asked, `shapes` what goes there and back, `batch` how much of it at once,
-//! `problem` why something does not.
+//! The client keeps a pool of keep-alive connections and can be shared between threads. It never
+//! retries a request on the same server, because only the caller knows whether that is safe. If a
+//! server is down and another one is configured, the client fails over: always for a read, and for
+//! a write only if the write is known not to have been applied.
 //!
-//! Blocking, with a pool of kept-alive connections, so threads may share one client. It does not
-//! retry; who may repeat a request is the caller's knowledge. But where a server is down, and there is another, that one
-//! is asked: with what the first has not got, and with reads.
+//! `servers` tracks the current server, `types` holds the request and result types, `batch` handles
+//! batch size limits, and `error` classifies failures.
 
 mod batch;
-mod problem;
+mod error;
 mod servers;
-mod shapes;
+mod types;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -25,41 +26,42 @@ use ureq::middleware::MiddlewareNext;
 use ureq::{Agent, Body, SendBody};
 
 pub(crate) use batch::len_in_batch;
-pub(crate) use problem::ClientError;
-pub(crate) use shapes::{Item, Limits, Page, PutOptions, Range, Siblings, Value};
+pub(crate) use error::ClientError;
+pub(crate) use types::{Item, Limits, Page, PutOptions, Range, Siblings, Value};
 
 use servers::Servers;
 
-/// What may stand in a path as it is. A dot may not: some would tidy `a/../b` away.
+/// Characters to escape in a path. Dots are escaped so that nothing normalizes `a/../b`.
 const PATH: &percent_encoding::AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'-')
     .remove(b'_')
     .remove(b'~');
-/// Connecting on loopback or in one network takes no longer.
+/// Generous for loopback and local networks.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Where there is another server to be asked: none works longer on a request.
-const TURN_TIMEOUT: Duration = Duration::from_secs(15);
-/// Longer answers are not ours.
-const ANSWER_LEN_MAX: u64 = 1 << 30;
-/// Longer values are sent when the server has agreed to take them.
-const ASK_FIRST_LEN: usize = 256 << 10;
-/// Namespaces of a page.
+/// Request timeout when there is another server to fail over to. It exceeds the server's default
+/// request timeout.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
+/// Largest response body that the client reads, in bytes.
+const RESPONSE_LEN_MAX: u64 = 1 << 30;
+/// Values larger than this are sent with `Expect: 100-continue`.
+const EXPECT_CONTINUE_LEN: usize = 256 << 10;
+/// Page size for listing namespaces.
 const NAMESPACES_PAGE: usize = 1000;
-/// What was read of a key, in headers.
+/// The header that carries the causal context.
 const CONTEXT: &str = "Ringwood-Context";
 const ERROR_LEN_MAX: u64 = 1 << 20;
 
-/// Requests of one namespace.
+/// A client for one namespace. Clones share connections and failover state.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     agent: Agent,
     servers: Arc<Servers>,
-    /// What lets it in, where the servers want a token.
+    /// The `Authorization` header, if a token is configured.
     authorization: Option<HeaderValue>,
     namespace: String,
-    /// Asked for once.
+    /// The server's limits, fetched on first use.
     limits: Arc<OnceLock<Limits>>,
 }
 
@@ -67,15 +69,16 @@ pub(crate) type Result<T> = std::result::Result<T, ClientError>;
 
 type Sent = std::result::Result<Response<Body>, ureq::Error>;
 
-/// When a request goes to another server.
+/// The condition under which a failed request is sent to the next server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
-    /// Whatever the first one has done: it reads.
+enum Failover {
+    /// The request is a read, so repeating it is harmless.
     Always,
-    IfNothingWasDone,
+    IfNotApplied,
 }
 
-/// It takes the authorization to no other place that a server may name: that is how `ureq` follows redirects.
+/// Builds the connection pool. `ureq` drops the `Authorization` header when it follows a redirect,
+/// so the token never reaches another host.
 fn agent(timeout: Option<Duration>, authorization: Option<&HeaderValue>) -> Agent {
     let authorization = authorization.cloned();
     let authorize = move |mut request: Request<SendBody<'_>>, next: MiddlewareNext<'_>| {
@@ -97,12 +100,12 @@ fn agent(timeout: Option<Duration>, authorization: Option<&HeaderValue>) -> Agen
 }
 
 impl Client {
-    /// Of the default namespace of the server at `base`, `http://host:port`, which wants no token.
-    pub(crate) fn of(base: String) -> Self {
+    /// Creates a client for the default namespace of `base` (`http://host:port`), without a token.
+    pub(crate) fn for_server(base: String) -> Self {
         Self::new(vec![base], None, DEFAULT_NAMESPACE.to_owned())
     }
 
-    /// Of servers, `http://host:port` each. Connects when it has to.
+    /// Creates a client for `servers`, each given as `http://host:port`. It connects on first use.
     pub(crate) fn new(
         servers: Vec<String>,
         authorization: Option<HeaderValue>,
@@ -110,7 +113,7 @@ impl Client {
     ) -> Self {
         let timeout = match servers.len() {
             1 => REQUEST_TIMEOUT,
-            _ => TURN_TIMEOUT,
+            _ => FAILOVER_TIMEOUT,
         };
         Self {
             agent: agent(Some(timeout), authorization.as_ref()),
@@ -121,10 +124,7 @@ impl Client {
         }
     }
 
-    /// What the server holds requests to.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Returns the server's request limits, fetching them on the first call.
     pub(crate) fn limits(&self) -> Result<Limits> {
         #[derive(Deserialize)]
         struct Node {
@@ -138,53 +138,53 @@ impl Client {
         Ok(*self.limits.get_or_init(|| limits))
     }
 
-    /// The namespace that its requests are about.
+    /// Returns the namespace that this client addresses.
     pub(crate) fn namespace(&self) -> &str {
         &self.namespace
     }
 
-    /// The same for requests that take as long as they take.
-    pub(crate) fn patient(self) -> Self {
+    /// Returns a client whose requests never time out.
+    pub(crate) fn without_timeout(self) -> Self {
         Self {
             agent: agent(None, self.authorization.as_ref()),
             ..self
         }
     }
 
-    /// The same for requests that are given up after `time`, with connections of its own.
-    pub(crate) fn within(self, time: Duration) -> Self {
+    /// Returns a client with the given request timeout and its own connection pool.
+    pub(crate) fn with_timeout(self, time: Duration) -> Self {
         Self {
             agent: agent(Some(time), self.authorization.as_ref()),
             ..self
         }
     }
 
-    /// The address of the server that is asked now, `http://host:port`.
+    /// Returns the URL of the current server, as `http://host:port`.
     pub(crate) fn base(&self) -> &str {
         self.servers.current()
     }
 
-    /// Those of all servers.
+    /// Returns the URLs of all configured servers.
     pub(crate) fn bases(&self) -> &[String] {
         self.servers.all()
     }
 
-    /// A client for each server.
+    /// Returns one client for each configured server.
     pub(crate) fn each(&self) -> impl Iterator<Item = Self> {
         let bases = self.bases().iter();
-        let of = |base: &String| {
+        let for_server = |base: &String| {
             let (authorization, namespace) = (self.authorization.clone(), self.namespace.clone());
             Self::new(vec![base.clone()], authorization, namespace)
         };
-        bases.map(of)
+        bases.map(for_server)
     }
 
-    /// What lets requests in that somebody else sends.
+    /// Returns the `Authorization` header, for callers that send their own requests.
     pub(crate) fn authorization(&self) -> Option<&HeaderValue> {
         self.authorization.as_ref()
     }
 
-    /// The path and query of a raw key.
+    /// Returns the path of a key in the raw API.
     pub(crate) fn raw_path(&self, key: &[u8]) -> String {
         let key = percent_encode(key, PATH);
         match self.namespace.as_str() {
@@ -196,18 +196,18 @@ impl Client {
         }
     }
 
-    /// The path and query of so many keys from one on.
+    /// Returns the path and query of a scan of `limit` keys from `start`.
     pub(crate) fn range_path(&self, start: &[u8], limit: u64) -> String {
         let start = percent_encode(start, NON_ALPHANUMERIC);
         format!("{}?start={start}&limit={limit}", self.json_path("kv"))
     }
 
-    /// The path of a counter or a set.
+    /// Returns the JSON API path of a key. `kind` is `kv`, `counters` or `sets`.
     pub(crate) fn path_of(&self, kind: &str, key: &[u8]) -> String {
         self.json_path(&format!("{kind}/{}", percent_encode(key, PATH)))
     }
 
-    /// The path of the namespace's JSON API, with `rest` behind it.
+    /// Returns the path of `rest` in the JSON API of this namespace.
     fn json_path(&self, rest: &str) -> String {
         match self.namespace.as_str() {
             "default" => format!("/v1/{rest}"),
@@ -218,10 +218,10 @@ impl Client {
         }
     }
 
-    /// Sets a key; returns when the server has acknowledged it.
+    /// Stores a value and returns its version once the server has acknowledged the write.
     ///
     /// # Errors
-    /// [`ClientError`]; after `Lost` it may have been set.
+    /// [`ClientError`]. After `Lost`, the write may have been applied.
     pub(crate) fn put(
         &self,
         key: &[u8],
@@ -242,7 +242,7 @@ impl Client {
         if !query.is_empty() {
             path = format!("{path}?{}", query.join("&"));
         }
-        let response = self.ask(Turn::IfNothingWasDone, |server| {
+        let response = self.request(Failover::IfNotApplied, |server| {
             let mut request = self.agent.put(format!("{server}{path}"));
             if let Some(kind) = &options.content_type {
                 request = request.header("Content-Type", kind);
@@ -250,8 +250,9 @@ impl Client {
             if let Some(context) = &options.context {
                 request = request.header(CONTEXT, context);
             }
-            if value.len() > ASK_FIRST_LEN {
-                // So that a refusal arrives, and not a connection that breaks while we still send.
+            if value.len() > EXPECT_CONTINUE_LEN {
+                // If the server rejects the value, its error arrives before the upload starts.
+                // Otherwise the connection would break in mid-upload.
                 request = request.header("Expect", "100-continue");
             }
             request.send(value)
@@ -259,10 +260,10 @@ impl Client {
         Ok(version(&response))
     }
 
-    /// Reads a key.
+    /// Reads the value of a key.
     ///
     /// # Errors
-    /// [`ClientError`]; a missing key is refused with `KEY_NOT_FOUND`.
+    /// [`ClientError`]. A missing key yields the code `KEY_NOT_FOUND`.
     pub(crate) fn get(&self, key: &[u8]) -> Result<Value> {
         let mut response = self.read_from(&self.raw_path(key))?;
         let header = |name| response.headers().get(name)?.to_str().ok();
@@ -274,7 +275,7 @@ impl Client {
         let version = version(&response);
         let context = response.headers().get(CONTEXT);
         let context = context.and_then(|context| Some(context.to_str().ok()?.to_owned()));
-        let bytes = self.read(&mut response, ANSWER_LEN_MAX)?;
+        let bytes = self.read(&mut response, RESPONSE_LEN_MAX)?;
         Ok(Value {
             context,
             bytes,
@@ -284,21 +285,19 @@ impl Client {
         })
     }
 
-    /// Reads all values of a key that concurrent writes have left several.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Reads all siblings of a key and their causal context.
     pub(crate) fn siblings(&self, key: &[u8]) -> Result<Siblings> {
         self.get_json(&format!("{}?encoding=utf8", self.path_of("kv", key)))
     }
 
-    /// Removes a key, whether it is there or not; with a context, what was read with that.
+    /// Deletes a key; a missing key is not an error. With a causal context, deletes only the
+    /// versions that the context covers.
     ///
     /// # Errors
-    /// [`ClientError`]; after `Lost` it may have been removed.
+    /// [`ClientError`]. After `Lost`, the delete may have been applied.
     pub(crate) fn delete(&self, key: &[u8], context: Option<&str>) -> Result<()> {
         let path = self.raw_path(key);
-        self.ask(Turn::IfNothingWasDone, |server| {
+        self.request(Failover::IfNotApplied, |server| {
             let request = self.agent.delete(format!("{server}{path}"));
             match context {
                 Some(context) => request.header(CONTEXT, context).call(),
@@ -308,11 +307,8 @@ impl Client {
         Ok(())
     }
 
-    /// Reads the page of a range that begins at its start, or where `cursor` was given out; no longer than
-    /// the server allows.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Reads one page of a range, from its start or from `cursor`. The page size is capped at the
+    /// server's limit.
     pub(crate) fn page(&self, range: &Range, cursor: Option<&str>) -> Result<Page> {
         let limit = range.page.min(self.limits()?.page_items);
         let mut query = vec![format!("limit={limit}")];
@@ -343,11 +339,9 @@ impl Client {
         self.get_json(&format!("{}?{}", self.json_path("kv"), query.join("&")))
     }
 
-    /// The namespaces with their policies, by name: all, or as many pages as it takes to have `most`.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub(crate) fn namespaces(&self, most: usize) -> Result<Vec<serde_json::Value>> {
+    /// Lists namespaces with their policies, sorted by name. Stops after the page that reaches
+    /// `limit` entries.
+    pub(crate) fn namespaces(&self, wanted: usize) -> Result<Vec<serde_json::Value>> {
         #[derive(Deserialize)]
         struct List {
             namespaces: Vec<serde_json::Value>,
@@ -359,50 +353,38 @@ impl Client {
         loop {
             let page: List = self.get_json(&path)?;
             all.extend(page.namespaces);
-            let Some(cursor) = page.cursor.filter(|_| all.len() < most) else {
+            let Some(cursor) = page.cursor.filter(|_| all.len() < wanted) else {
                 return Ok(all);
             };
             path = format!("/v1/namespaces?limit={limit}&cursor={cursor}");
         }
     }
 
-    /// Reads JSON from a path.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Sends a `GET` request and decodes the JSON response.
     pub(crate) fn get_json<T: serde::de::DeserializeOwned>(&self, path: &str) -> Result<T> {
         let mut response = self.read_from(path)?;
         self.parse(&mut response)
     }
 
-    /// Reads text from a path.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Sends a `GET` request and returns the response as text.
     pub(crate) fn get_text(&self, path: &str) -> Result<String> {
         let mut response = self.read_from(path)?;
-        Ok(String::from_utf8_lossy(&self.read(&mut response, ANSWER_LEN_MAX)?).into_owned())
+        Ok(String::from_utf8_lossy(&self.read(&mut response, RESPONSE_LEN_MAX)?).into_owned())
     }
 
-    /// Sends JSON by `POST`, and reads JSON.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Sends a JSON body with `POST` and decodes the JSON response.
     pub(crate) fn post(&self, path: &str, body: &serde_json::Value) -> Result<serde_json::Value> {
         self.send_json("POST", path, body)
     }
 
-    /// Sends JSON by `POST` or `PUT`, and reads JSON.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Sends a JSON body with `POST` or `PUT` and decodes the JSON response.
     pub(crate) fn send_json(
         &self,
         method: &str,
         path: &str,
         body: &serde_json::Value,
     ) -> Result<serde_json::Value> {
-        let mut response = self.ask(Turn::IfNothingWasDone, |server| {
+        let mut response = self.request(Failover::IfNotApplied, |server| {
             let url = format!("{server}{path}");
             let request = if method == "PUT" {
                 self.agent.put(url)
@@ -415,84 +397,83 @@ impl Client {
         self.parse(&mut response)
     }
 
-    /// Deletes what a path names.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Sends a `DELETE` request.
     pub(crate) fn delete_path(&self, path: &str) -> Result<()> {
         let delete = |server: &str| self.agent.delete(format!("{server}{path}")).call();
-        self.ask(Turn::IfNothingWasDone, delete)?;
+        self.request(Failover::IfNotApplied, delete)?;
         Ok(())
     }
 
     fn read_from(&self, path: &str) -> Result<Response<Body>> {
         let get = |server: &str| self.agent.get(format!("{server}{path}")).call();
-        self.ask(Turn::Always, get)
+        self.request(Failover::Always, get)
     }
 
-    /// Sends a request to the server that answered last; where that is down, to the next one.
-    fn ask(&self, turn: Turn, send: impl Fn(&str) -> Sent) -> Result<Response<Body>> {
+    /// Sends a request to the current server, and fails over to the others as `failover` allows.
+    fn request(&self, failover: Failover, send: impl Fn(&str) -> Sent) -> Result<Response<Body>> {
         let mut left = self.bases().len();
         loop {
             let server = self.base();
-            let answer = self.check(send(server));
+            let result = self.check(send(server));
             left -= 1;
-            let Err(error) = &answer else { return answer };
-            if !error.is_of_server_that_is_down() {
-                return answer;
+            let Err(error) = &result else { return result };
+            if !error.is_server_down() {
+                return result;
             }
-            // Whatever comes of this request, the next one goes elsewhere.
-            self.servers.leave(server);
-            if left == 0 || (turn == Turn::IfNothingWasDone && !error.did_nothing()) {
-                return answer;
+            // Later requests use the next server, even if this one cannot be resent.
+            self.servers.skip(server);
+            if left == 0 || (failover == Failover::IfNotApplied && !error.had_no_effect()) {
+                return result;
             }
         }
     }
 
     fn check(&self, sent: Sent) -> Result<Response<Body>> {
-        let mut response = sent.map_err(|error| self.broken(&error))?;
+        let mut response = sent.map_err(|error| self.transport_error(&error))?;
         let status = response.status();
         if status.is_success() {
             return Ok(response);
         }
         let body = self.read(&mut response, ERROR_LEN_MAX)?;
         match serde_json::from_slice::<ProblemBody>(&body) {
-            Ok(problem) if !problem.code.is_empty() => Err(ClientError::Refused(Box::new(problem))),
-            _ => Err(self.foreign(status)),
+            Ok(problem) if !problem.code.is_empty() => {
+                Err(ClientError::Rejected(Box::new(problem)))
+            }
+            _ => Err(self.unexpected_response(status)),
         }
     }
 
-    fn foreign(&self, status: StatusCode) -> ClientError {
-        ClientError::Foreign {
+    fn unexpected_response(&self, status: StatusCode) -> ClientError {
+        ClientError::UnexpectedResponse {
             url: self.base().to_owned(),
-            what: format!("{status} without a problem description"),
+            response: format!("{status} without a problem description"),
         }
     }
 
     fn read(&self, response: &mut Response<Body>, limit: u64) -> Result<Vec<u8>> {
         let body = response.body_mut().with_config().limit(limit).read_to_vec();
-        body.map_err(|error| self.broken(&error))
+        body.map_err(|error| self.transport_error(&error))
     }
 
     fn parse<T: serde::de::DeserializeOwned>(&self, response: &mut Response<Body>) -> Result<T> {
-        let body = self.read(response, ANSWER_LEN_MAX)?;
-        let foreign = |error| ClientError::Foreign {
+        let body = self.read(response, RESPONSE_LEN_MAX)?;
+        let unexpected_response = |error| ClientError::UnexpectedResponse {
             url: self.base().to_owned(),
-            what: format!("unexpected JSON ({error})"),
+            response: format!("unexpected JSON ({error})"),
         };
-        serde_json::from_slice(&body).map_err(foreign)
+        serde_json::from_slice(&body).map_err(unexpected_response)
     }
 
-    fn broken(&self, error: &ureq::Error) -> ClientError {
+    fn transport_error(&self, error: &ureq::Error) -> ClientError {
         let (url, why) = (self.base().to_owned(), error.to_string());
         let refused = match error {
             ureq::Error::Io(error) => error.kind() == std::io::ErrorKind::ConnectionRefused,
             ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => true,
             ureq::Error::Timeout(ureq::Timeout::Connect | ureq::Timeout::Resolve) => true,
             ureq::Error::BadUri(_) => return ClientError::BadUrl { url, why },
-            // Its kind is not told otherwise; a test holds it to these words.
+            // `http` does not expose the kind of this error. A test pins the text.
             ureq::Error::Http(error) if error.to_string() == "uri too long" => {
-                return ClientError::Refused(Box::new(too_long_for_a_path()));
+                return ClientError::Rejected(Box::new(too_long_for_a_path()));
             }
             _ => false,
         };
@@ -504,22 +485,22 @@ impl Client {
     }
 }
 
-/// The protocol refuses these, on our side already.
+/// Builds the error for a key that exceeds the HTTP library's limit on URIs.
 fn too_long_for_a_path() -> ProblemBody {
     ProblemBody {
         status: StatusCode::URI_TOO_LONG.as_u16(),
         code: "KEY_TOO_LARGE".to_owned(),
-        title: "The key is too long".to_owned(),
+        title: "The key is too large".to_owned(),
         detail:
-            "it does not fit into the path of a request, which has 65534 bytes with all that must \
-                 be escaped; a batch takes keys of up to 65536 bytes"
+            "the escaped key does not fit in a request path of 65534 bytes; a batch accepts keys \
+             of up to 65536 bytes"
                 .to_owned(),
         outcome: Some("not_applied".to_owned()),
         ..ProblemBody::default()
     }
 }
 
-/// The version that an answer's `ETag` names.
+/// Extracts the version from the `ETag` header.
 fn version(response: &Response<Body>) -> Option<String> {
     let tag = response.headers().get("ETag")?.to_str().ok()?;
     Some(tag.trim_matches('"').to_owned())
@@ -538,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_any_bytes_stand_in_paths() {
+    fn binary_keys_are_escaped_in_paths() {
         assert_eq!(
             client("default").raw_path(b"a/b c\xff%.."),
             "/kv/a/b%20c%FF%25%2E%2E"

@@ -1,13 +1,18 @@
-//! Configuration: flag over environment (`RINGWOOD_…`) over file over default.
+//! The server configuration, and the options and units that client commands share with it.
 //!
-//! `raw` is what people write, `keys` how its keys are spelled, `sources` where it is taken from; [`Loaded`] knows where each value
-//! came from, and [`Loaded::check`] makes of it, once, what the node and the server take. An unknown key
-//! is an error with a suggestion (`mistake`), and `numbers` says what each number may be.
+//! [`Sources::load`] layers defaults, a TOML file, `RINGWOOD_*` variables and flags into a
+//! [`Loaded`], which remembers the origin of each value. [`Loaded::check`] validates it and builds
+//! the options of the node and the server. Every error names the key and its origin.
+//!
+//! `schema` defines the keys and their defaults, `ranges` their valid ranges, `keys` their
+//! spellings, and `error` the error messages. `target` holds the options of client commands.
 
 mod error;
 mod keys;
-mod numbers;
-mod raw;
+mod ranges;
+#[cfg(test)]
+mod reference;
+mod schema;
 mod sources;
 pub(crate) mod target;
 #[cfg(test)]
@@ -27,29 +32,31 @@ use tracing_subscriber::EnvFilter;
 
 pub(crate) use error::ConfigError;
 use keys::{ENVIRONMENT, flatten, origin_of, variable};
-use numbers::numbers;
-pub(crate) use raw::LogFormat;
+use ranges::numbers;
+pub(crate) use schema::LogFormat;
 pub(crate) use sources::{Loaded, Sources};
 
-/// Connections of `dev`.
+/// The default of `limits.connections` for `dev`.
 const DEV_CONNECTIONS: usize = 1000;
 
-/// A configuration that was checked.
+/// A validated configuration.
 #[derive(Debug)]
 pub(crate) struct Config {
     pub(crate) node: NodeConfig,
     pub(crate) server: ServerConfig,
-    /// None: the node is alone.
+    /// `None` for a standalone node.
     pub(crate) member: Option<MemberConfig>,
-    /// Where the server's tokens stand.
+    /// The file from which the server reloads its tokens.
     pub(crate) token_file: Option<PathBuf>,
-    /// Files with secrets that everybody on this machine can read.
-    pub(crate) open_secrets: Vec<PathBuf>,
+    /// Secret files that all users of this machine can read.
+    pub(crate) world_readable_secrets: Vec<PathBuf>,
+    /// One message for each value that was clamped to its range.
+    pub(crate) warnings: Vec<String>,
     pub(crate) log_filter: String,
     pub(crate) log_format: LogFormat,
 }
 
-/// One key, for people.
+/// One line of `config show`.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Setting {
     pub(crate) key: String,
@@ -59,9 +66,9 @@ pub(crate) struct Setting {
 }
 
 impl Loaded {
-    /// What suits one person at one machine, where nothing else was said: few connections, which any
-    /// machine allows, and a log of what matters.
-    pub(crate) fn prefer_modest(&mut self) {
+    /// Applies the defaults of `dev` to keys that are not set: a quieter log, and a connection limit
+    /// that fits the usual limit on open files.
+    pub(crate) fn apply_dev_defaults(&mut self) {
         if self.origin("log.filter") == "default" {
             self.raw.log.filter = "warn".into();
         }
@@ -70,11 +77,11 @@ impl Loaded {
         }
     }
 
-    /// Refuses addresses that other machines reach: for them there is `serve`.
+    /// Rejects listen addresses beyond loopback, as `dev` requires.
     ///
     /// # Errors
     /// [`ConfigError::BadValue`].
-    pub(crate) fn stay_on_loopback(&self) -> Result<(), ConfigError> {
+    pub(crate) fn require_loopback(&self) -> Result<(), ConfigError> {
         let peers = self.raw.cluster.peer_listen.0.as_deref();
         let peers = peers.and_then(|text| text.parse::<SocketAddr>().ok());
         for (key, address) in [
@@ -82,15 +89,23 @@ impl Loaded {
             ("cluster.peer_listen", peers),
         ] {
             if address.is_some_and(|address| !address.ip().is_loopback()) {
-                let why = "`dev` is for this machine alone, and takes loopback addresses only (127.0.0.1, [::1]); \
-                           `ringwood serve` listens beyond them";
-                return Err(self.wrong(key, why.into()));
+                let why = "`dev` accepts only loopback addresses (127.0.0.1, [::1]); use \
+                    `ringwood serve` to listen on others";
+                return Err(self.invalid(key, why.into()));
             }
         }
         Ok(())
     }
 
-    fn wrong(&self, key: &str, why: String) -> ConfigError {
+    /// Clamps the values that [`ranges`] tolerates, and records a warning for each.
+    fn clamp(&mut self) {
+        for (key, change) in ranges::clamp(&mut self.raw) {
+            let origin = self.origin(key);
+            self.warnings.push(format!("{key} in {origin}: {change}"));
+        }
+    }
+
+    fn invalid(&self, key: &str, why: String) -> ConfigError {
         ConfigError::BadValue {
             key: key.to_owned(),
             origin: self.origin(key),
@@ -106,14 +121,14 @@ impl Loaded {
         }
     }
 
-    /// Every key with its value, and where that came from.
+    /// Returns every key with its effective value and, optionally, its origin.
     pub(crate) fn settings(&self, with_origin: bool) -> Vec<Setting> {
-        let effective = Value::serialize(&self.raw).expect("our own shapes serialize");
+        let effective = Value::serialize(&self.raw).expect("the configuration is serializable");
         let mut settings = Vec::new();
         flatten("", &effective, &mut |key, value| {
             let value = match value {
                 Value::String(_, text) => text.clone(),
-                Value::Bool(_, is_so) => is_so.to_string(),
+                Value::Bool(_, flag) => flag.to_string(),
                 other => other.to_num().map_or_else(
                     || format!("{other:?}"),
                     |number| {
@@ -133,51 +148,45 @@ impl Loaded {
         settings
     }
 
-    /// Makes what the node and the server take, and has them check it: whatever passes here is not refused
-    /// by them later.
+    /// Builds the options of the node and the server and runs their own validation, so that neither
+    /// rejects a configuration that passed here.
     ///
     /// # Errors
     /// [`ConfigError::BadValue`].
     pub(crate) fn check(&self) -> Result<Config, ConfigError> {
         let config = self.convert()?;
-        let wrong = |key: &str, why: String| self.wrong(key, why);
+        let invalid = |key: &str, why: String| self.invalid(key, why);
         match config.node.validate() {
             Ok(()) => {}
             Err(
                 OpenError::InvalidOption { option, why }
                 | OpenError::Engine(lsm::Error::InvalidOption { option, why }),
-            ) => return Err(wrong(key_of(option), why.to_owned())),
-            Err(other) => return Err(wrong("storage", other.to_string())),
-        }
-        let greatest = config.node.value_len_greatest();
-        if config.node.value_len_max > greatest {
-            let why = format!(
-                "must be at most {greatest} bytes: with its key it takes half a log segment at most, and \
-                 storage.log_segment_len is {}",
-                self.raw.storage.log_segment_len
-            );
-            return Err(wrong("limits.value_len", why));
+            ) => return Err(invalid(key_of(option), why.to_owned())),
+            Err(other) => return Err(invalid("storage", other.to_string())),
         }
         match Server::check(&config.server) {
             Ok(()) => {}
             Err(error @ BindError::OpenPort(_)) => {
-                return Err(wrong("listen", error.to_string()));
+                return Err(invalid("listen", error.to_string()));
             }
             Err(error @ BindError::NothingAllowed(name)) => {
-                return Err(wrong(&format!("limits.{name}"), error.to_string()));
+                return Err(invalid(&format!("limits.{name}"), error.to_string()));
             }
-            Err(error) => return Err(wrong("http.allowed_hosts", error.to_string())),
+            Err(error) => return Err(invalid("http.allowed_hosts", error.to_string())),
         }
         if let Some(Err(error)) = config.member.as_ref().map(MemberConfig::check) {
-            return Err(wrong("cluster.peer_listen", error.to_string()));
+            return Err(invalid("cluster.peer_listen", error.to_string()));
         }
-        if let Some(number) = numbers(&self.raw).iter().find(|one| !one.is_possible()) {
-            return Err(wrong(number.key, format!("must be {number}")));
+        if let Some(number) = numbers(&mut self.raw.clone())
+            .iter()
+            .find(|one| !one.is_valid())
+        {
+            return Err(invalid(number.key, format!("must be {number}")));
         }
         EnvFilter::try_new(&config.log_filter).map_err(|error| {
-            wrong(
+            invalid(
                 "log.filter",
-                format!("{error}; write warn, or info,ringwood_lsm=debug"),
+                format!("{error}; use a filter such as warn or info,ringwood_lsm=debug"),
             )
         })?;
         Ok(config)
@@ -188,7 +197,9 @@ impl Loaded {
             parse_compression(text).ok_or_else(|| ConfigError::BadValue {
                 key: key.to_owned(),
                 origin: self.origin(key),
-                why: format!("{text:?} is no compression; write none, lz4, or zstd:1 to zstd:19"),
+                why: format!(
+                    "{text:?} is not a compression method; use none, lz4, or zstd:1 to zstd:19"
+                ),
             })
         };
         let storage = &self.raw.storage;
@@ -220,7 +231,7 @@ impl Loaded {
         let tokens = token_file.as_deref().map(token_file::read).transpose();
         let mut server = ServerConfig {
             listen: self.raw.listen,
-            tokens: tokens.map_err(|why| self.wrong("http.token_file", why))?,
+            tokens: tokens.map_err(|why| self.invalid("http.token_file", why))?,
             insecure: self.raw.insecure,
             allowed_hosts: self.raw.http.allowed_hosts.0.clone(),
             grace: self.raw.grace.into(),
@@ -238,16 +249,15 @@ impl Loaded {
             node,
             server,
             member: self.member()?,
-            open_secrets: self.open_secrets(),
+            world_readable_secrets: self.world_readable_secrets(),
+            warnings: self.warnings.clone(),
             token_file,
             log_filter: self.raw.log.filter.clone(),
             log_format: self.raw.log.format,
         })
     }
-}
 
-impl Loaded {
-    fn open_secrets(&self) -> Vec<PathBuf> {
+    fn world_readable_secrets(&self) -> Vec<PathBuf> {
         let files = [
             &self.raw.http.token_file,
             &self.raw.cluster.peer_secret_file,
@@ -255,25 +265,26 @@ impl Loaded {
         let files = files.into_iter().filter_map(|file| file.0.as_ref());
         files
             .map(PathBuf::from)
-            .filter(|file| token_file::is_open_to_all(file))
+            .filter(|file| token_file::is_world_readable(file))
             .collect()
     }
 
-    /// How the node is to be a member of a cluster; without an address for other nodes it is none.
+    /// Builds the cluster options. Returns `None` if no peer address is set.
     fn member(&self) -> Result<Option<MemberConfig>, ConfigError> {
         let cluster = &self.raw.cluster;
-        let wrong = |key: &str, why: String| self.wrong(key, why);
+        let invalid = |key: &str, why: String| self.invalid(key, why);
         let Some(listen) = &cluster.peer_listen.0 else {
             if cluster.join.0.is_empty() {
                 return Ok(None);
             }
-            let why = "a node that joins others must be reached by them: give cluster.peer_listen (--peer-listen), \
-                       such as 127.0.0.1:7410";
-            return Err(wrong("cluster.join", why.into()));
+            let why = "joining a cluster requires a peer address; set cluster.peer_listen \
+                (--peer-listen), for example to 127.0.0.1:7410";
+            return Err(invalid("cluster.join", why.into()));
         };
         let listen = listen.parse().map_err(|_| {
-            let why = format!("{listen:?} is no address; write one such as 127.0.0.1:7410");
-            wrong("cluster.peer_listen", why)
+            let why =
+                format!("{listen:?} is not a socket address; use a form such as 127.0.0.1:7410");
+            invalid("cluster.peer_listen", why)
         })?;
         let secret = cluster.peer_secret_file.0.as_ref().map(|path| {
             let secret = std::fs::read(path).map_err(|error| format!("{path}: {error}"))?;
@@ -288,13 +299,13 @@ impl Loaded {
             weight: cluster.weight,
             secret: secret
                 .transpose()
-                .map_err(|why| wrong("cluster.peer_secret_file", why))?,
+                .map_err(|why| invalid("cluster.peer_secret_file", why))?,
             insecure: self.raw.insecure,
         }))
     }
 }
 
-/// The key that sets an option of the node or the engine.
+/// Maps an option name of the node or the engine to its configuration key.
 fn key_of(option: &str) -> &str {
     match option {
         "value_len_max" => "limits.value_len",

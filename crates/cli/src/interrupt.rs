@@ -1,4 +1,4 @@
-//! Ctrl-C, SIGTERM and the terminal that closes, for commands that have something to put in order before they end.
+//! Signal handling (SIGINT, SIGTERM, SIGHUP) for commands that must clean up before they exit.
 
 use std::future::Future;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -8,12 +8,14 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Completes when the process is told to end. Asked for at once: no signal kills us from then on. A terminal
-/// that closes tells so too, unless whoever started us said that it does not, as `nohup` does.
+/// Returns a future that completes on SIGINT, SIGTERM or SIGHUP.
+///
+/// The handlers are installed before this function returns, so these signals cannot kill the
+/// process afterwards. SIGHUP stays ignored if the parent ignored it, as `nohup` does.
 ///
 /// # Errors
-/// When the system does not let us listen.
-pub(crate) fn told_to_stop() -> Result<impl Future<Output = ()>> {
+/// If a handler cannot be installed.
+pub(crate) fn shutdown_signal() -> Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = match ignores_hangups() {
@@ -35,7 +37,7 @@ pub(crate) fn told_to_stop() -> Result<impl Future<Output = ()>> {
     })
 }
 
-/// Whether SIGHUP is ignored, as the system says it; where it says nothing, it is not.
+/// Returns whether SIGHUP is ignored. Returns `false` if `/proc` is unavailable.
 fn ignores_hangups() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -43,46 +45,46 @@ fn ignores_hangups() -> bool {
     ignored.is_some_and(|mask| mask & 1 != 0)
 }
 
-/// From now on Ctrl-C does not end this process; those it starts it does.
+/// Makes this process survive Ctrl-C. Its child processes still terminate on it.
 ///
 /// # Errors
-/// When the system does not let us listen.
-pub(crate) fn survive() -> Result<()> {
+/// If the handler cannot be installed.
+pub(crate) fn survive_ctrl_c() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
     let _entered = runtime.enter();
-    // What listens once listens for ever; that nobody waits for it changes nothing.
-    let _listening = signal(SignalKind::interrupt()).context("cannot listen for signals")?;
+    // Tokio never removes a signal handler, even after the listener is dropped.
+    let _listening = signal(SignalKind::interrupt()).context("cannot install signal handlers")?;
     Ok(())
 }
 
-/// The same for threads that wait.
+/// A blocking interface to [`shutdown_signal`].
 pub(crate) struct Interrupts(Receiver<()>);
 
 impl Interrupts {
-    /// From now on a signal does not end the process, but a wait.
+    /// Installs the handlers. A signal then ends a [`wait`](Self::wait) instead of the process.
     ///
     /// # Errors
-    /// When the system does not let us listen.
+    /// If a handler cannot be installed.
     pub(crate) fn listen() -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let (told, heard) = mpsc::sync_channel(1);
+        let (sender, receiver) = mpsc::sync_channel(1);
         let listening = {
             let _entered = runtime.enter();
-            told_to_stop().context("cannot listen for signals")?
+            shutdown_signal().context("cannot install signal handlers")?
         };
         thread::spawn(move || {
             runtime.block_on(listening);
-            // Nobody may be waiting any more.
-            let _ = told.send(());
+            // The receiver may already be gone.
+            let _ = sender.send(());
         });
-        Ok(Self(heard))
+        Ok(Self(receiver))
     }
 
-    /// Waits for at most so long; whether the process was told to end.
+    /// Waits for at most `time`. Returns whether a shutdown signal has arrived.
     pub(crate) fn wait(&self, time: Duration) -> bool {
         match self.0.recv_timeout(time) {
             Ok(()) => true,

@@ -1,16 +1,15 @@
-//! `ringwood`: the server and everything that talks to it, in one program.
+//! The `ringwood` binary: the server, its command-line client and the maintenance tools.
 //!
-//! How to read it: this file says which commands there are; each command is a module with its own
-//! arguments. `serve` runs a node (`dev` is the same with defaults for one person at one machine), `demo` many,
-//! `kv`, `counters`, `transfer`, `status` and `bench` are clients over HTTP, `repl` is a prompt for all of them,
-//! `directory` looks after the files of a node. What they share lies below: `client`, `config`,
-//! `token_file`, `output`, `outcome`, `consent`, `units`, `human`, `terminal`, `interrupt`, and `help`, which lays
-//! `--help` out.
+//! This file parses the command line and dispatches to a module of `commands`. The commands share
+//! these layers:
 //!
-//! Values go to stdout, talk goes to stderr; `outcome` is the list of exit codes.
-// The seams of `env` are for what is stored. Files here are the user's own, and clocks time them.
+//! - `config`: the server configuration, the client's target, and units such as `512MiB`;
+//! - `ui`: results on stdout, diagnostics on stderr, and terminal layout;
+//! - `client`: a blocking HTTP client with failover;
+//! - `outcome`, `interrupt`, `memory`: exit codes, signal handling and the allocator hook.
+// `env::Disk` and `env::Clock` are for stored data. The CLI uses the user's files and real time.
 #![allow(clippy::disallowed_methods)]
-// These panic where nobody listens; `output` does not.
+// The print macros panic on a closed pipe. Use `ui::output` instead.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod client;
@@ -19,6 +18,8 @@ mod config;
 mod interrupt;
 mod memory;
 mod outcome;
+#[cfg(test)]
+mod reference;
 mod ui;
 
 use std::process::ExitCode;
@@ -37,13 +38,13 @@ use crate::ui::output::{self, Format};
 #[command(
     name = "ringwood",
     version,
-    about = "A key-value store: one program for the server and its clients"
+    about = "A distributed key-value store: server, client and maintenance tools"
 )]
 struct Arguments {
     #[command(flatten)]
     target: Target,
 
-    /// How results are printed.
+    /// Output format.
     #[arg(
         short,
         long,
@@ -55,7 +56,7 @@ struct Arguments {
     )]
     output: Format,
 
-    /// Say nothing on stderr but errors.
+    /// Print only errors to stderr.
     #[arg(
         short,
         long,
@@ -70,66 +71,44 @@ struct Arguments {
     command: Command,
 }
 
+// The help of each command is the doc comment of its argument type. A doc comment on a variant
+// would replace it, including its long form.
 #[derive(Subcommand)]
 enum Command {
-    /// Run one node on this machine, to try things out.
     Dev(commands::serve::Dev),
-    /// Run a node as its configuration says.
     Serve(commands::serve::Serve),
-    /// Run a whole cluster on this machine, and do to it what happens to clusters.
     Demo(commands::demo::Demo),
-    /// Set a key.
     Put(commands::kv::Put),
-    /// Print the value of a key.
     Get(commands::kv::Get),
-    /// Remove keys.
     Delete(commands::kv::Delete),
-    /// List a range of keys, in order.
     Scan(commands::kv::Scan),
-    /// Do many puts, gets and deletes, read as JSON.
     Batch(commands::kv::Batch),
-    /// Read counters, and count.
     #[command(subcommand)]
     Counter(commands::counters::Counter),
-    /// Read sets, and change what is in them.
     #[command(subcommand)]
     Set(commands::counters::Set),
-    /// List, make, change and drop namespaces.
     #[command(subcommand)]
     Namespace(commands::namespaces::Namespace),
-    /// Bring data in: a directory tree, or lines of JSON.
     #[command(subcommand)]
     Import(commands::import_export::Import),
-    /// Take data out: as a directory tree, or as lines of JSON.
     #[command(subcommand)]
     Export(commands::import_export::Export),
-    /// Show how a server is doing.
     Status(commands::status::Status),
-    /// Look at a cluster, and change it.
     #[command(subcommand)]
     Cluster(commands::cluster::Cluster),
-    /// Type commands at a prompt, with completion and history.
     Repl(commands::repl::Repl),
-    /// Check every checksum of a data directory.
     Verify(commands::offline::Verify),
-    /// Save what is intact in a damaged data directory, and list what is not.
     Repair(commands::offline::Repair),
-    /// Take the time of a data directory back, after a wrong clock was believed.
     ResetClock(commands::offline::ResetClock),
-    /// Make a node the first of a new cluster, where too many disks of the old one are lost.
     Recover(commands::offline::Recover),
-    /// Say that a copied data directory of a cluster's node has all that the node had.
     Vouch(commands::offline::Vouch),
-    /// Copy a data directory, by links, in no time.
     Checkpoint(commands::offline::Checkpoint),
-    /// Measure a server with one of the YCSB mixes.
     Bench(commands::bench::Bench),
-    /// Look at the configuration.
     #[command(subcommand)]
     Config(commands::config::Command),
     /// Print a completion script for a shell.
     Completions {
-        /// The shell.
+        /// Shell to generate the script for.
         shell: clap_complete::Shell,
     },
 }
@@ -140,10 +119,10 @@ fn main() -> ExitCode {
         .and_then(|matches| Arguments::from_arg_matches(&matches));
     let arguments = match parsed {
         Ok(arguments) => arguments,
-        Err(told) => {
-            output::usage(&told);
-            // Help is no error, but comes as one.
-            return if told.use_stderr() {
+        Err(error) => {
+            output::usage(&error);
+            // Clap reports `--help` and `--version` as error values.
+            return if error.use_stderr() {
                 Outcome::Usage
             } else {
                 Outcome::Done
@@ -153,10 +132,10 @@ fn main() -> ExitCode {
     };
     let format = arguments.output;
     if arguments.quiet {
-        output::be_quiet();
+        output::set_quiet();
     }
     let outcome = run(arguments).unwrap_or_else(|error| {
-        output::complain(format, &error);
+        output::error(format, &error);
         outcome_of(&error)
     });
     outcome.into()
@@ -196,7 +175,7 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Config(command) => command.run(output),
         Command::Completions { shell } => {
             let mut command = Arguments::command();
-            // Into memory first: the generator panics where stdout is closed early.
+            // Buffer the script, because the generator panics on a closed stdout.
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut command, "ringwood", &mut script);
             output::text(String::from_utf8_lossy(&script))?;
@@ -205,7 +184,7 @@ fn run(arguments: Arguments) -> Result<Outcome> {
     }
 }
 
-/// How a command ends that failed like this.
+/// Maps an error to its exit code.
 fn outcome_of(error: &anyhow::Error) -> Outcome {
     if is_closed_pipe(error) {
         return Outcome::ClosedPipe;
@@ -225,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn clap_definition_is_consistent() {
         Arguments::command().debug_assert();
     }
 }

@@ -1,13 +1,12 @@
-//! Memory that the engine and the allocator keep: handed back to the system when the node rests.
-//!
-//! See `docs/decisions/0007-the-systems-allocator.md`.
+//! Returns free memory of the engine and the allocator to the operating system when the node is
+//! idle (decision 7).
 #![allow(unsafe_code)]
 
-/// Hands back what is free. Takes some milliseconds, in which others wait for memory.
-pub(crate) fn give_back() {
+/// Releases free memory. Takes a few milliseconds, during which allocations may block.
+pub(crate) fn release() {
     ringwood_lsm::give_back_memory();
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    // SAFETY: takes a number, may be called at any time from any thread, and touches free memory only.
+    // SAFETY: `malloc_trim` takes no pointers, is thread-safe, and touches only free memory.
     unsafe {
         libc::malloc_trim(0);
     }
@@ -18,9 +17,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_held_stays_as_it_is() {
+    fn release_keeps_live_allocations() {
         let held: Vec<Vec<u8>> = (0..1000).map(|n| vec![7; n]).collect();
-        give_back();
+        release();
         assert!(held.iter().flatten().all(|byte| *byte == 7));
     }
 }

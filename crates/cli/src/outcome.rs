@@ -1,44 +1,49 @@
-//! How a command ends, as its exit code tells.
+//! Exit codes, and the errors that map to the usage code.
 
 use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// The exit codes; stable, for scripts.
+/// The exit code of a command. Scripts rely on these numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// All of it was done.
+    /// The command succeeded.
     Done = 0,
-    /// Something else went wrong.
+    /// An error that has no code of its own, or a declined confirmation.
     Error = 1,
-    /// The command, its input or the configuration is not what it should be.
+    /// The arguments, the input or the configuration are invalid.
     Usage = 2,
-    /// The key or the namespace is not there.
+    /// The key or the namespace does not exist.
     NotFound = 3,
-    /// A condition did not hold: something exists, or is protected.
+    /// A precondition failed: the target already exists or is protected.
     Precondition = 4,
-    /// The server cannot be reached, or cannot do it now; later it may.
+    /// The server is unreachable or temporarily unable to serve the request.
     Unavailable = 5,
-    /// Some was done, and what was not is listed.
+    /// The command succeeded in part and listed the failures.
     Partial = 6,
-    /// Whoever reads stdout closed it early, as `head` does: what a shell tells of a program that SIGPIPE
-    /// ended.
+    /// The reader closed stdout early, as `head` does. Shells report the same code for a process
+    /// killed by SIGPIPE.
     ClosedPipe = 141,
 }
 
 impl Outcome {
-    /// What the exit code of a command of ours means.
+    /// All exit codes, in ascending order.
+    pub(crate) const ALL: [Self; 8] = [
+        Self::Done,
+        Self::Error,
+        Self::Usage,
+        Self::NotFound,
+        Self::Precondition,
+        Self::Unavailable,
+        Self::Partial,
+        Self::ClosedPipe,
+    ];
+
+    /// Converts the exit code of a `ringwood` child process.
     pub(crate) fn of_code(code: i32) -> Self {
-        let all = [
-            Self::Done,
-            Self::Usage,
-            Self::NotFound,
-            Self::Precondition,
-            Self::Unavailable,
-            Self::Partial,
-            Self::ClosedPipe,
-        ];
-        let found = all.into_iter().find(|outcome| *outcome as i32 == code);
+        let found = Self::ALL
+            .into_iter()
+            .find(|outcome| *outcome as i32 == code);
         found.unwrap_or(Self::Error)
     }
 }
@@ -49,23 +54,23 @@ impl From<Outcome> for ExitCode {
     }
 }
 
-/// A mistake in how a command was given, which its arguments alone do not show.
+/// An invalid use of a command that clap cannot detect from the arguments alone.
 #[derive(Debug, thiserror::Error)]
-#[error("{what}")]
+#[error("{message}")]
 pub(crate) struct UsageError {
-    what: String,
+    message: String,
     help: Option<String>,
 }
 
 impl UsageError {
-    pub(crate) fn new(what: impl Into<String>) -> Self {
+    pub(crate) fn new(message: impl Into<String>) -> Self {
         Self {
-            what: what.into(),
+            message: message.into(),
             help: None,
         }
     }
 
-    /// Says what to do about it.
+    /// Adds a suggested next action.
     pub(crate) fn with_help(self, help: impl Into<String>) -> Self {
         Self {
             help: Some(help.into()),
@@ -73,25 +78,25 @@ impl UsageError {
         }
     }
 
-    /// What to do about it.
+    /// Returns the suggested next action.
     pub(crate) fn help(&self) -> Option<&str> {
         self.help.as_deref()
     }
 }
 
-/// What it means that a file or directory that a command names cannot be read: if it is not there, the
-/// command is wrong.
+/// Wraps an error from reading a path that the user gave. A missing path, or one of the wrong type,
+/// is a usage error.
 pub(crate) fn unreadable(path: &Path, error: io::Error) -> anyhow::Error {
-    let what = format!("cannot read {}", path.display());
+    let message = format!("cannot read {}", path.display());
     match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::IsADirectory | io::ErrorKind::NotADirectory => {
-            UsageError::new(format!("{what}: {error}")).into()
+            UsageError::new(format!("{message}: {error}")).into()
         }
-        _ => anyhow::Error::from(error).context(what),
+        _ => anyhow::Error::from(error).context(message),
     }
 }
 
-/// Whoever reads our output has had enough.
+/// Returns whether the error was caused by a closed output pipe.
 pub(crate) fn is_closed_pipe(error: &anyhow::Error) -> bool {
     let io = error
         .chain()

@@ -1,7 +1,8 @@
-//! What people see: commands on terminals of 80 and 120 columns, as text in `docs/screens`.
+//! Runs commands on terminals of 80 and 120 columns and saves the screens as text in
+//! `docs/screens`.
 //!
-//! To be looked at after every change of them. What must hold whatever they show is checked: nothing
-//! is left behind on the terminal, and no line is broken by its edge.
+//! Review the screens after changing the output of a command. The task also checks that each
+//! command restores the terminal and that no line is wrapped by the terminal's edge.
 
 use std::fs;
 use std::path::Path;
@@ -14,14 +15,14 @@ use crate::server::Server;
 use crate::terminal::Terminal;
 use crate::{binary, load};
 
-/// Columns of the terminals.
+/// The terminal widths.
 const COLUMNS: [u16; 2] = [80, 120];
-/// Files that are imported.
+/// Number of files to import.
 const FILES: usize = 2000;
-/// Bytes that the busy server holds before anybody looks.
+/// Bytes loaded into the server before its busy status is captured.
 const BYTES: u64 = 20_000_000;
 
-/// What to do.
+/// Options of `cargo xtask screens`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Arguments {
     /// The profile to build the binary with.
@@ -29,7 +30,7 @@ pub(crate) struct Arguments {
     profile: String,
 }
 
-/// Runs the commands, and writes what they showed.
+/// Runs the commands and writes their screens.
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let binary = binary::build(root, &arguments.profile)?;
     let screens = root.join("docs/screens");
@@ -58,7 +59,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Where commands are run.
+/// The server, directory and terminal width of one capture.
 struct Stage<'a> {
     binary: &'a Path,
     directory: &'a Path,
@@ -72,20 +73,20 @@ impl Stage<'_> {
         Terminal::start(self.binary, &all, self.columns, self.directory)
     }
 
-    /// A command to its end.
-    fn whole(&self, arguments: &[&str]) -> Result<String> {
+    /// Runs a command to completion and returns its screen.
+    fn capture(&self, arguments: &[&str]) -> Result<String> {
         let mut terminal = self.start(arguments)?;
         ensure!(
             terminal.wait()?,
             "{arguments:?} failed\n{}",
             terminal.text()
         );
-        ensure!(terminal.is_clean(), "{arguments:?} left something behind");
+        ensure!(terminal.is_clean(), "{arguments:?} did not restore the terminal");
         Ok(titled(arguments, &terminal.text()))
     }
 
-    /// A command as it runs, `after` it showed `text`, and at its end.
-    fn in_passing(&self, arguments: &[&str], text: &str, after: Duration) -> Result<String> {
+    /// Captures a command twice: `after` it has printed `text`, and when it has finished.
+    fn capture_twice(&self, arguments: &[&str], text: &str, after: Duration) -> Result<String> {
         let mut terminal = self.start(arguments)?;
         terminal.wait_for(text)?;
         thread::sleep(after);
@@ -95,16 +96,16 @@ impl Stage<'_> {
             "{arguments:?} failed\n{}",
             terminal.text()
         );
-        ensure!(terminal.is_clean(), "{arguments:?} left something behind");
+        ensure!(terminal.is_clean(), "{arguments:?} did not restore the terminal");
         let end = terminal.text();
         Ok(format!(
-            "{}\n\n(at the end:)\n\n{end}",
+            "{}\n\n(when finished:)\n\n{end}",
             titled(arguments, &passing)
         ))
     }
 
     fn status(&self) -> Result<String> {
-        self.whole(&["status"])
+        self.capture(&["status"])
     }
 
     fn import(&self) -> Result<String> {
@@ -118,8 +119,8 @@ impl Stage<'_> {
         }
         let tree = tree.to_string_lossy();
         let arguments = ["import", "tree", &tree, "--prefix", "photos/"];
-        self.in_passing(&arguments, " files, ", Duration::from_millis(300))
-            .or_else(|_| self.whole(&arguments))
+        self.capture_twice(&arguments, " files, ", Duration::from_millis(300))
+            .or_else(|_| self.capture(&arguments))
     }
 
     fn repl(&self) -> Result<String> {
@@ -148,35 +149,35 @@ impl Stage<'_> {
         let shown = terminal.text();
         terminal.type_in("\x04")?;
         ensure!(terminal.wait()?, "the prompt failed\n{}", terminal.text());
-        ensure!(terminal.is_clean(), "the prompt left something behind");
+        ensure!(terminal.is_clean(), "the prompt did not restore the terminal");
         Ok(titled(&["repl"], &shown))
     }
 
     fn bench(&self) -> Result<String> {
         let arguments = ["bench", "a", "--records", "5000", "--duration", "4s"];
-        self.in_passing(&arguments, "measuring", Duration::from_secs(2))
+        self.capture_twice(&arguments, "measuring", Duration::from_secs(2))
     }
 
-    /// Once, and in place, while requests come.
+    /// Captures `status` and `status --watch` under a write load.
     fn busy_status(&self) -> Result<String> {
         load::fill(self.binary, self.server.url(), BYTES, load::VALUE_LEN)?;
         let mut writer = load::keep_writing(self.binary, self.server.url(), BYTES)?;
         thread::sleep(Duration::from_secs(2));
-        let shown = self.both();
+        let shown = self.status_and_watch();
         writer.kill()?;
         writer.wait()?;
         shown
     }
 
-    fn both(&self) -> Result<String> {
-        let once = self.whole(&["status"])?;
+    fn status_and_watch(&self) -> Result<String> {
+        let once = self.capture(&["status"])?;
         let arguments = ["status", "--watch", "--every", "1s"];
         let mut terminal = self.start(&arguments)?;
         terminal.wait_for("over the last")?;
         let watched = titled(&arguments, &terminal.text());
         terminal.type_in("\x03")?;
         ensure!(terminal.wait()?, "status ended with an error");
-        ensure!(terminal.is_clean(), "status left something behind");
+        ensure!(terminal.is_clean(), "status did not restore the terminal");
         ensure!(
             terminal.text().starts_with("ready since"),
             "{}",
@@ -185,7 +186,7 @@ impl Stage<'_> {
         Ok(format!("{once}\n\n{watched}"))
     }
 
-    /// Without the places of this machine.
+    /// Replaces temporary paths with stable ones.
     fn without_paths(&self, text: &str) -> String {
         let place = self.directory.to_string_lossy();
         text.replace(&format!("{place}/data"), "/var/lib/ringwood")

@@ -1,4 +1,5 @@
-//! Items of a batch: how long they are in one, and what is too long for any and goes by itself.
+//! Batch requests: measures encoded items against the server's limit, and sends an oversized put as
+//! a raw request.
 
 use std::io::{self, Write};
 
@@ -7,10 +8,10 @@ use serde_json::{Value, json};
 
 use super::{Client, ClientError, Item, Limits, PutOptions, Result};
 
-/// What stands around the items of a batch.
+/// Size of the JSON that encloses the items.
 const FRAME_LEN: usize = r#"{"items":[]}"#.len();
 
-/// What a put in a batch may say.
+/// The fields that a put item may have.
 const PUT_FIELDS: [&str; 8] = [
     "op",
     "key",
@@ -23,23 +24,23 @@ const PUT_FIELDS: [&str; 8] = [
 ];
 
 impl Limits {
-    /// Most bytes of items in one batch, as [`len_in_batch`] counts them.
-    pub(crate) fn batch_room(&self) -> usize {
+    /// Returns the bytes available for items in one batch, as [`len_in_batch`] counts them.
+    pub(crate) fn batch_capacity(&self) -> usize {
         self.batch_len.saturating_sub(FRAME_LEN)
     }
 }
 
-/// The bytes that an item takes in a batch, the comma behind it too.
+/// Returns the encoded size of an item, including the comma after it.
 pub(crate) fn len_in_batch(item: &Value) -> usize {
-    let mut len = Len(1);
-    serde_json::to_writer(&mut len, item).expect("nothing here can fail");
+    let mut len = ByteCounter(1);
+    serde_json::to_writer(&mut len, item).expect("counting bytes cannot fail");
     len.0
 }
 
-/// Counts what is written.
-struct Len(usize);
+/// A writer that only counts bytes.
+struct ByteCounter(usize);
 
-impl Write for Len {
+impl Write for ByteCounter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0 += bytes.len();
         Ok(bytes.len())
@@ -51,25 +52,26 @@ impl Write for Len {
 }
 
 impl Client {
-    /// Sends a batch, and returns the server's report.
+    /// Sends a batch and returns the server's report.
     ///
-    /// A put alone may be longer than the server takes of a batch, up to the longest value that it takes: it is sent as
-    /// a raw value then, and reported alike.
+    /// A single put can exceed the batch size limit while its value is within the value size limit.
+    /// Such a put is sent through the raw API and reported in the batch format.
     ///
     /// # Errors
-    /// [`ClientError`]; after `Lost` any part may have been applied.
+    /// [`ClientError`]. After `Lost`, any subset of the items may have been applied.
     pub(crate) fn batch(&self, items: &[&Value]) -> Result<Value> {
         if let [item] = items
-            && len_in_batch(item) > self.limits()?.batch_room()
-            && let Some(report) = self.put_alone(item)
+            && len_in_batch(item) > self.limits()?.batch_capacity()
+            && let Some(report) = self.put_raw(item)
         {
             return report;
         }
         self.post(&self.json_path("batch"), &json!({ "items": items }))
     }
 
-    /// `None`: it is no put that could be sent so; the server says what is wrong with it.
-    fn put_alone(&self, put: &Value) -> Option<Result<Value>> {
+    /// Sends one item through the raw API. Returns `None` unless it is a well-formed put; the
+    /// caller then sends it as a batch and the server reports the problem.
+    fn put_raw(&self, put: &Value) -> Option<Result<Value>> {
         let is_known = |field: &String| PUT_FIELDS.contains(&&**field);
         if put["op"] != "put" || !put.as_object()?.keys().all(is_known) {
             return None;
@@ -93,7 +95,7 @@ impl Client {
                 (result["status"], result["version"]) = ("stored".into(), version.into());
                 (1, 0)
             }
-            Err(ClientError::Refused(problem)) if !is_about_all(problem.status) => {
+            Err(ClientError::Rejected(problem)) if !rejects_whole_batch(problem.status) => {
                 result["status"] = "failed".into();
                 result["code"] = problem.code.into();
                 result["detail"] = problem.detail.into();
@@ -109,8 +111,9 @@ impl Client {
     }
 }
 
-/// Whether a batch would have been refused too, and not only the item in it: who asks, or the namespace.
-const fn is_about_all(status: u16) -> bool {
+/// Returns whether a status rejects a whole batch and not just one item: failed authentication or a
+/// missing namespace.
+const fn rejects_whole_batch(status: u16) -> bool {
     matches!(status, 401 | 403 | 404)
 }
 
@@ -125,7 +128,7 @@ mod tests {
             json!({ "op": "get", "key": "b" }),
         ];
         let sum: usize = items.iter().map(len_in_batch).sum();
-        // The last has no comma behind it.
+        // The last item has no trailing comma.
         assert_eq!(
             sum - 1 + FRAME_LEN,
             json!({ "items": items }).to_string().len()

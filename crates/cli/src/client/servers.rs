@@ -1,37 +1,38 @@
-//! The servers that a client may ask: one at a time, and the next where that one is down.
+//! The client's failover list: one current server, and round-robin rotation when it is down.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Servers, as `http://host:port`; at least one.
+/// A non-empty list of server URLs.
 #[derive(Debug)]
 pub(super) struct Servers {
     all: Vec<String>,
-    /// Which of them is asked; counted on.
-    at: AtomicUsize,
+    /// Index of the current server, modulo the length of the list.
+    index: AtomicUsize,
 }
 
 impl Servers {
     pub(super) fn new(all: Vec<String>) -> Self {
-        let at = AtomicUsize::new(0);
-        Self { all, at }
+        let index = AtomicUsize::new(0);
+        Self { all, index }
     }
 
     pub(super) fn all(&self) -> &[String] {
         &self.all
     }
 
-    /// The one that is asked now.
+    /// Returns the server that receives requests.
     pub(super) fn current(&self) -> &str {
-        &self.all[self.at.load(Relaxed) % self.all.len()]
+        &self.all[self.index.load(Relaxed) % self.all.len()]
     }
 
-    /// Turns from a server that is down to the next one. Of many threads that notice, one turns.
-    pub(super) fn leave(&self, down: &str) {
-        let at = self.at.load(Relaxed);
-        if self.all[at % self.all.len()] == down {
+    /// Advances to the next server if `down` is the current one. When several threads report the
+    /// same failure, the list advances once.
+    pub(super) fn skip(&self, down: &str) {
+        let index = self.index.load(Relaxed);
+        if self.all[index % self.all.len()] == down {
             let _ = self
-                .at
-                .compare_exchange(at, at.wrapping_add(1), Relaxed, Relaxed);
+                .index
+                .compare_exchange(index, index.wrapping_add(1), Relaxed, Relaxed);
         }
     }
 }
@@ -41,13 +42,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_down_is_left_once() {
+    fn failed_server_is_skipped_once() {
         let servers = Servers::new(["a", "b"].map(str::to_owned).to_vec());
         assert_eq!(servers.current(), "a");
-        servers.leave("a");
-        servers.leave("a");
+        servers.skip("a");
+        servers.skip("a");
         assert_eq!(servers.current(), "b");
-        servers.leave("b");
+        servers.skip("b");
         assert_eq!(servers.current(), "a");
     }
 }

@@ -1,11 +1,12 @@
-//! `bench`: one of the YCSB mixes against a server, with honest latencies.
+//! The `bench` command, a load generator for the YCSB core workloads.
 //!
-//! Closed loop: each connection sends its next request when the last was answered. Open loop
-//! (`--rate`): requests have their times beforehand, and a latency counts from then, so that a
-//! server that stalls is charged for everybody who would have come meanwhile.
+//! By default it runs a closed loop: each connection sends its next request after the previous
+//! response. With `--rate` it runs an open loop and measures each latency from the request's
+//! scheduled time. That avoids coordinated omission: a stall counts against every request that was
+//! due during it.
 //!
-//! `keys` draws keys, `mix` says what is done with them, `driver` sends, `progress` shows how far it is,
-//! `cleanup` removes what was made, `report` sums up.
+//! `keys` chooses keys, `mix` chooses operations, `driver` sends requests, `progress` and `report`
+//! print the results, and `cleanup` deletes the records.
 
 mod cleanup;
 mod driver;
@@ -36,102 +37,101 @@ use mix::Mix;
 use progress::{Progress, Stop};
 use report::Report;
 
-/// How often a run was told to stop. The first time it ends early, and tidies up; the second time it
-/// stops tidying.
-type Told = Arc<AtomicU64>;
+/// The number of shutdown signals received. The first ends the run and starts the cleanup; the next
+/// aborts the cleanup.
+type SignalCount = Arc<AtomicU64>;
 
-/// Measure a server with one of the YCSB mixes.
+/// Benchmark a server with a YCSB workload.
 #[derive(Args, Debug)]
 pub(crate) struct Bench {
-    /// a: half reads, half updates; b: 95 % reads; c: reads only; d: reads of the latest, 5 %
-    /// inserts; e: scans, 5 % inserts; f: read, change, write.
+    /// YCSB workload to run.
     #[arg(value_enum, default_value_t = Mix::A, ignore_case = true)]
     workload: Mix,
-    /// Records to begin with.
+    /// Number of records to load.
     #[arg(long, default_value_t = 100_000)]
     records: u64,
-    /// Bytes of a value; half of them compress.
+    /// Size of each value. Half of its bytes are compressible.
     #[arg(long, default_value = "1000")]
     value_len: Bytes,
-    /// Connections, each with one request at a time.
+    /// Number of connections. Each has one request in flight.
     #[arg(long, default_value_t = 16)]
     connections: usize,
-    /// How long to measure.
+    /// Duration of the measurement.
     #[arg(long, value_name = "TIME", default_value = "10s")]
     duration: Span,
-    /// Measure so many operations instead.
+    /// Run this many operations instead of a fixed duration.
     #[arg(long, conflicts_with = "duration")]
     operations: Option<u64>,
-    /// Operations a second (open loop), such as 500 or 20k; without it, as fast as answers come.
+    /// Target operations per second (open loop), such as 500 or 20k. The default is a closed loop.
     #[arg(long)]
     rate: Option<Rate>,
-    /// Which keys are drawn; otherwise as the workload says.
+    /// Key distribution. The default depends on the workload.
     #[arg(long, value_enum)]
     distribution: Option<Distribution>,
-    /// Acknowledge writes when the system has them, not when they are on disk.
+    /// Acknowledge writes before they are synced to disk.
     #[arg(long)]
     buffered: bool,
-    /// The records are there from an earlier run, which kept them.
+    /// Reuse the records of an earlier run with --keep.
     #[arg(long)]
     skip_load: bool,
-    /// Leave the records there; otherwise all that were made are removed, also after Ctrl-C.
+    /// Keep the records. By default they are deleted at the end, even after Ctrl-C.
     #[arg(long)]
     keep: bool,
-    /// Measure nothing: remove the records of an earlier run that kept them, or was killed.
+    /// Only delete the records that an earlier run left behind.
     #[arg(long, conflicts_with_all = ["keep", "skip_load"])]
     clean: bool,
-    /// What every key begins with.
+    /// Prefix of all keys.
     #[arg(long, default_value = "bench/")]
     prefix: String,
-    /// Draws the same again.
+    /// Seed of the random generator.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
 
-/// What was measured, as far as it came.
+/// The reports of the phases that ran.
 struct Measured {
     load: Option<Report>,
     run: Option<Report>,
 }
 
 impl Bench {
-    /// Loads, measures, and removes what it loaded.
+    /// Loads the records, runs the workload and deletes the records.
     ///
     /// # Errors
-    /// When the server cannot be reached, or refuses.
+    /// If the server is unreachable or rejects a request during setup.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         ensure!(
             self.records > 0 && self.connections > 0,
             "--records and --connections must be at least 1"
         );
         ensure!(self.rate != Some(Rate(0)), "--rate must be at least 1");
-        // Whether anybody is there is better told before the first of many connections fails.
+        // Probe the server first, for a clearer error than a failed load connection gives.
         client.get_text("/readyz")?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .build()?;
-        let told = count_signals(&runtime)?;
+        let signals = count_signals(&runtime)?;
         if self.clean {
-            return self.clean(client, format, &told);
+            return self.clean(client, format, &signals);
         }
         if !self.keep && !self.skip_load && self.is_taken(client)? {
             let taken = anyhow!(
-                "there are keys that begin with {:?} already, and this run would remove its own at \
-                 the end; measure with them (--skip-load), write over them and leave all there \
-                 (--keep), remove those of an earlier run (--clean), or choose another --prefix",
+                "keys with the prefix {:?} already exist, and this run would delete its records \
+                 at the end; reuse the keys (--skip-load), overwrite and keep them (--keep), \
+                 delete the records of an earlier run (--clean), or choose another --prefix",
                 self.prefix
             );
-            output::complain(format, &taken);
+            output::error(format, &taken);
             return Ok(Outcome::Precondition);
         }
         let before = if self.skip_load { self.records } else { 0 };
         let records = Arc::new(AtomicU64::new(before));
-        let measured = self.measure(client, format, &runtime, &told, &records);
-        // Also when the run broke off: what it made is in nobody's way then.
+        let measured = self.measure(client, format, &runtime, &signals, &records);
+        // Clean up after a failed run too.
         let made = before..records.load(Ordering::Relaxed);
         let removed = match self.keep {
             true => Removal::default(),
-            false => self.remove(client, format, &told, made.clone()),
+            false => self.remove(client, format, &signals, made.clone()),
         };
         let Measured { load, run } = measured?;
         if format == Format::Json {
@@ -141,13 +141,13 @@ impl Bench {
         if self.keep && made.end > made.start {
             let made = human::count(made.end - made.start);
             let what = format!("kept {made} records under {:?}", self.prefix);
-            output::say(
+            output::info(
                 format,
                 format!("{what}; `ringwood bench --clean` removes them"),
             );
         }
         let errors = run.as_ref().map_or(0, Report::errors);
-        let whole = run.is_some() && told.load(Ordering::Relaxed) == 0;
+        let whole = run.is_some() && signals.load(Ordering::Relaxed) == 0;
         Ok(if whole && errors == 0 && removed.left == 0 {
             Outcome::Done
         } else {
@@ -160,7 +160,7 @@ impl Bench {
         client: &Client,
         format: Format,
         runtime: &Runtime,
-        told: &Told,
+        signals: &SignalCount,
         records: &Arc<AtomicU64>,
     ) -> Result<Measured> {
         let page_items = client.limits()?.page_items as u64;
@@ -179,25 +179,25 @@ impl Bench {
                 seed: self.seed,
                 records: Arc::clone(records),
                 done: AtomicU64::new(0),
-                told: Arc::clone(told),
+                signals: Arc::clone(signals),
             };
             runtime.block_on(driver::drive(
                 plan,
                 Progress::start(format, mix.title(), stop),
             ))
         };
-        let was_told = || told.load(Ordering::Relaxed) > 0;
+        let interrupted = || signals.load(Ordering::Relaxed) > 0;
         let mut measured = Measured {
             load: None,
             run: None,
         };
         if !self.skip_load {
             let load = drive(Mix::Load, Stop::After(self.records), None)?;
-            output::say(format, format!("loaded {}", load.in_short()));
+            output::info(format, format!("loaded {}", load.summary()));
             measured.load = Some(load);
         }
-        if was_told() {
-            output::say(format, "interrupted before anything was measured");
+        if interrupted() {
+            output::info(format, "interrupted before anything was measured");
             return Ok(measured);
         }
         let stop = self
@@ -207,17 +207,17 @@ impl Bench {
         if format == Format::Table {
             output::text(&run)?;
         }
-        if was_told() {
-            output::say(
+        if interrupted() {
+            output::info(
                 format,
-                "interrupted: the figures are of the part that was run",
+                "interrupted: the results cover only the completed part",
             );
         }
         measured.run = Some(run);
         Ok(measured)
     }
 
-    /// Whether something has the prefix already.
+    /// Returns whether any key has the prefix.
     fn is_taken(&self, client: &Client) -> Result<bool> {
         let one = Range {
             prefix: Some(self.prefix.clone().into_bytes()),
@@ -228,37 +228,37 @@ impl Bench {
         Ok(!client.page(&one, None)?.items.is_empty())
     }
 
-    /// Removes the records with these numbers; what that comes to is told, whatever it is.
+    /// Deletes the records with these numbers and reports the result.
     fn remove(
         &self,
         client: &Client,
         format: Format,
-        told: &Told,
+        signals: &SignalCount,
         numbers: std::ops::Range<u64>,
     ) -> Removal {
         let count = numbers.end - numbers.start;
         let names = numbers.map(|number| keys::name(&self.prefix, number));
         let mut progress = Progress::start(format, "removing", Stop::After(count));
-        // Whoever interrupts the run wants it tidied up; whoever does so again does not.
-        let calls = u64::from(told.load(Ordering::Relaxed) > 0);
+        // A signal that ended the run does not abort the cleanup, but a further signal does.
+        let calls = u64::from(signals.load(Ordering::Relaxed) > 0);
         let mut removal = cleanup::remove(client, names, &mut progress, || {
-            told.load(Ordering::Relaxed) > calls
+            signals.load(Ordering::Relaxed) > calls
         });
         removal.left = count - removal.removed;
-        self.tell(format, &removal);
+        self.report_removal(format, &removal);
         removal
     }
 
-    /// Removes every record of earlier runs under the prefix.
-    fn clean(&self, client: &Client, format: Format, told: &Told) -> Result<Outcome> {
+    /// Deletes the records of earlier runs under the prefix.
+    fn clean(&self, client: &Client, format: Format, signals: &SignalCount) -> Result<Outcome> {
         let names = cleanup::found(client, &self.prefix)?;
         let mut progress = Progress::start(format, "removing", Stop::After(names.len() as u64));
         let count = names.len() as u64;
         let mut removal = cleanup::remove(client, names.into_iter(), &mut progress, || {
-            told.load(Ordering::Relaxed) > 0
+            signals.load(Ordering::Relaxed) > 0
         });
         removal.left = count - removal.removed;
-        self.tell(format, &removal);
+        self.report_removal(format, &removal);
         if format == Format::Json {
             let removed = serde_json::json!({ "removed": removal.removed });
             output::json(&mut std::io::stdout(), &removed)?;
@@ -270,39 +270,39 @@ impl Bench {
         })
     }
 
-    fn tell(&self, format: Format, removal: &Removal) {
+    fn report_removal(&self, format: Format, removal: &Removal) {
         let removed = human::count(removal.removed);
-        output::say(
+        output::info(
             format,
             format!("removed {removed} records under {:?}", self.prefix),
         );
         if removal.left > 0 {
             let why = removal.why.as_deref().unwrap_or("interrupted");
             let left = human::count(removal.left);
-            output::tell(format_args!(
+            output::diagnostic(format_args!(
                 "{left} records are left ({why}); `ringwood bench --clean` removes them"
             ));
         }
     }
 }
 
-/// Counts how often the process is told to stop, instead of ending it.
-fn count_signals(runtime: &Runtime) -> Result<Told> {
-    let told = Told::default();
+/// Installs handlers that count shutdown signals instead of ending the process.
+fn count_signals(runtime: &Runtime) -> Result<SignalCount> {
+    let signals = SignalCount::default();
     let mut next = {
         let _entered = runtime.enter();
-        interrupt::told_to_stop()?
+        interrupt::shutdown_signal()?
     };
-    let count = Arc::clone(&told);
+    let count = Arc::clone(&signals);
     runtime.spawn(async move {
         loop {
             next.await;
             count.fetch_add(1, Ordering::Relaxed);
-            let Ok(another) = interrupt::told_to_stop() else {
+            let Ok(another) = interrupt::shutdown_signal() else {
                 return;
             };
             next = another;
         }
     });
-    Ok(told)
+    Ok(signals)
 }

@@ -1,6 +1,8 @@
-//! `cluster`: what would move, where a key is, nodes that go, and what is set for all of them.
+//! The `cluster` commands: rebalancing, decommissioning and replacing nodes, anti-entropy repair,
+//! and key lookup.
 //!
-//! `settings` has a command of its own; what a person reads of the others is laid out in `rows`.
+//! Each command calls the cluster API. With `--wait` it then polls until the partition moves have
+//! finished. `settings` implements `cluster settings`, and `rows` formats responses as text.
 
 mod rows;
 mod settings;
@@ -21,100 +23,100 @@ use crate::ui::output::{self, Format};
 
 use settings::Settings;
 
-/// Between two looks at what moves.
-const LOOK: Duration = Duration::from_millis(250);
+/// Polling interval of `--wait`.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Look at a cluster, and change it.
+/// Inspect and change a cluster.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Cluster {
-    /// Show what would move for every node to hold its share, and why.
+    /// Show the partition moves that would balance the cluster.
     Plan,
-    /// Do what `plan` has shown last. Refused when the ring has changed since.
+    /// Start the moves of the last `plan`. Fails if the ring has changed since then.
     Apply(Wait),
-    /// Have every node hold its share: `plan` and `apply` in one.
+    /// Balance the cluster: `plan` and `apply` in one step.
     Rebalance(Wait),
-    /// Call off what `apply` or `rebalance` began. What makes up for a missing replica, or a node that goes, goes on.
+    /// Cancel the partition moves started by `apply` or `rebalance`.
+    ///
+    /// A move continues if it restores a missing replica, drains a leaving node, or has already
+    /// switched reads to the new replica.
     Cancel(Wait),
-    /// Have a node that lives hand over what it holds, and go.
-    Leave(Goes),
-    /// Keep a node that was to leave, with what it still holds.
+    /// Decommission a running node: move its data to other nodes, then remove it.
+    Leave(Departure),
+    /// Cancel `leave`. The node stays in the cluster with the data that it still has.
     Stay {
-        /// Its name.
+        /// Name of the node.
         node: String,
     },
-    /// Remove a node that is down for good; its replicas are made anew elsewhere.
-    Remove(Goes),
-    /// Have a node that has joined take the place of another, dead or alive.
+    /// Remove a node that is permanently down, and rebuild its replicas on other nodes.
+    Remove(Departure),
+    /// Replace a running or failed node with a node that has already joined.
     Replace {
-        /// Who goes.
+        /// Name of the node to replace.
         old: String,
-        /// Who takes its place.
+        /// Name of the replacement node.
         new: String,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Go on with what is left, where partitions lost too many replicas to be made whole from the others.
+    /// Resume partitions that lost too many replicas to be rebuilt safely.
     ///
-    /// What only the lost disks had is gone then, acknowledged writes too. Start nodes first whose disks are still
-    /// there. Asks before it does, on a terminal; elsewhere it needs --yes.
+    /// Data that only the lost disks held is lost for good, including acknowledged writes. First
+    /// start every node whose disk still exists. The command asks for confirmation on a terminal
+    /// and requires --yes otherwise.
     AcceptLoss {
-        /// Do not ask.
+        /// Skip the confirmation prompt.
         #[arg(short, long)]
         yes: bool,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Have all replicas get what they lack from each other now. They do so by themselves too, every ten minutes.
+    /// Start anti-entropy repair on all replicas. It also runs automatically every ten minutes.
     Repair,
-    /// Show which nodes have a key, and what each of them holds of it.
+    /// Show the replicas of a key and the version that each one stores.
     Where {
-        /// The key.
+        /// Key to look up.
         key: String,
     },
-    /// Show or change what is set for the whole cluster, while it runs.
     Settings(Settings),
 }
 
-/// Whether to wait.
+/// The `--wait` flag.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Wait {
-    /// Return when all of it is done.
+    /// Wait until the change is complete.
     #[arg(short, long)]
     wait: bool,
 }
 
-/// A node that goes.
+/// Arguments of `leave` and `remove`.
 #[derive(Args, Debug)]
-pub(crate) struct Goes {
-    /// Its name.
+pub(crate) struct Departure {
+    /// Name of the node.
     node: String,
-    /// Also where partitions have fewer replicas afterwards than they should.
-    #[arg(long)]
+    /// Proceed even if partitions end up with fewer replicas than configured.
+    #[arg(long, visible_alias = "allow-under-replication")]
     fewer: bool,
     #[command(flatten)]
     wait: Wait,
 }
 
 impl Cluster {
-    /// Does it.
-    ///
-    /// # Errors
-    /// [`ClientError`](crate::client::ClientError).
+    /// Runs the subcommand.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         match self {
             Self::Plan => plan(client, format)?,
             Self::Apply(wait) => change(client, "apply", json!({}), wait, format)?,
             Self::Rebalance(wait) => change(client, "rebalance", json!({}), wait, format)?,
             Self::Cancel(wait) => change(client, "cancel", json!({}), wait, format)?,
-            Self::Leave(goes) => go(client, "leave", &goes, format)?,
+            Self::Leave(departing) => depart(client, "leave", &departing, format)?,
             Self::Stay { node } => {
                 let wait = Wait { wait: false };
                 change(client, "stay", json!({ "node": node }), wait, format)?;
             }
-            Self::Remove(goes) => go(client, "remove", &goes, format)?,
+            Self::Remove(departing) => depart(client, "remove", &departing, format)?,
             Self::Replace { old, new, wait } => {
                 if wait.wait {
-                    check_it_is_another(client, &old)?;
+                    ensure_not_connected_node(client, &old)?;
                 }
                 let body = json!({ "old": old, "new": new });
                 change(client, "replace", body, wait, format)?;
@@ -139,7 +141,7 @@ fn plan(client: &Client, format: Format) -> Result<()> {
     let plan = client.post("/v1/cluster/plan", &json!({}))?;
     output::show(format, &plan, rows::plan)?;
     for line in rows::about_plan(&plan) {
-        output::say(format, line);
+        output::info(format, line);
     }
     Ok(())
 }
@@ -154,21 +156,18 @@ fn repair(client: &Client, format: Format) -> Result<()> {
     let away: Vec<&str> = away.filter_map(Value::as_str).collect();
     let away = match &away[..] {
         [] => String::new(),
-        away => format!("; not reached: {}", away.join(", ")),
+        away => format!("; unreachable nodes: {}", away.join(", ")),
     };
-    output::note(
-        format,
-        format_args!("replicas get what they lack from each other now{away}"),
-    );
+    output::note(format, format_args!("started anti-entropy repair{away}"));
     Ok(())
 }
 
-fn go(client: &Client, how: &str, goes: &Goes, format: Format) -> Result<()> {
-    if goes.wait.wait && how == "leave" {
-        check_it_is_another(client, &goes.node)?;
+fn depart(client: &Client, action: &str, departing: &Departure, format: Format) -> Result<()> {
+    if departing.wait.wait && action == "leave" {
+        ensure_not_connected_node(client, &departing.node)?;
     }
-    let body = json!({ "node": goes.node, "fewer": goes.fewer });
-    change(client, how, body, goes.wait, format)
+    let body = json!({ "node": departing.node, "fewer": departing.fewer });
+    change(client, action, body, departing.wait, format)
 }
 
 fn accept_loss(client: &Client, yes: bool, wait: Wait, format: Format) -> Result<Outcome> {
@@ -176,13 +175,13 @@ fn accept_loss(client: &Client, yes: bool, wait: Wait, format: Format) -> Result
     let stuck = now["partitions_stuck"].as_u64().unwrap_or_default();
     if stuck > 0 && !yes {
         let lost = format!(
-            "{} lost more replicas than the others can make good; acknowledged writes that only the lost disks had \
-             are gone when the loss is accepted",
+            "{} lost too many replicas to be rebuilt safely; accepting the loss discards any \
+             acknowledged writes that only the lost disks held",
             rows::partitions(stuck)
         );
-        let question = format!("{lost}. Go on with what is left?");
-        if !confirm::is_meant(&question, &format!("{lost}; nothing was done"))? {
-            output::say(format, "nothing was done");
+        let question = format!("{lost}. Continue with the remaining data?");
+        if !confirm::ask(&question, &format!("{lost}; nothing was changed"))? {
+            output::info(format, "nothing was changed");
             return Ok(Outcome::Error);
         }
     }
@@ -190,30 +189,30 @@ fn accept_loss(client: &Client, yes: bool, wait: Wait, format: Format) -> Result
     Ok(Outcome::Done)
 }
 
-/// Has the cluster change, and says what that means.
-fn change(client: &Client, how: &str, body: Value, wait: Wait, format: Format) -> Result<()> {
-    let mut done = client.post(&format!("/v1/cluster/{how}"), &body)?;
+/// Requests a topology change, waits for it if asked to, and prints the result.
+fn change(client: &Client, action: &str, body: Value, wait: Wait, format: Format) -> Result<()> {
+    let mut done = client.post(&format!("/v1/cluster/{action}"), &body)?;
     let mut moves = done["moves"].as_u64().unwrap_or_default();
     while wait.wait && moves > 0 {
         output::note(format, format_args!("{} to move", rows::partitions(moves)));
-        moves = wait_for_less(client, moves)?;
+        moves = wait_for_progress(client, moves)?;
         done["moves"] = moves.into();
     }
-    let goes = match how {
+    let departing = match action {
         "leave" => body["node"].as_str(),
         "replace" => body["old"].as_str(),
         _ => None,
     };
-    if let Some(goes) = goes.filter(|_| wait.wait) {
-        wait_until_gone(client, goes, format)?;
+    if let Some(departing) = departing.filter(|_| wait.wait) {
+        wait_until_gone(client, departing, format)?;
     }
     match (format, moves) {
         (Format::Json, _) => output::json(&mut io::stdout(), &done)?,
-        (Format::Table, 0) => output::note(format, "done; nothing is left to move"),
+        (Format::Table, 0) => output::note(format, "done; no partitions are left to move"),
         (Format::Table, moves) => output::note(
             format,
             format_args!(
-                "decided; {} to move, which `ringwood status` shows",
+                "change committed; {} to move. Follow the progress with `ringwood status`",
                 rows::partitions(moves)
             ),
         ),
@@ -221,57 +220,60 @@ fn change(client: &Client, how: &str, body: Value, wait: Wait, format: Format) -
     Ok(())
 }
 
-/// A node that has left stops: nobody could ask it whether it has.
-fn check_it_is_another(client: &Client, name: &str) -> Result<()> {
+/// Fails if the only configured server is the departing node. That node stops once it has left, so
+/// it could never report completion.
+fn ensure_not_connected_node(client: &Client, name: &str) -> Result<()> {
     let own: Value = client.get_json("/v1/cluster/nodes/self")?;
     let now: Value = client.get_json("/v1/cluster/nodes")?;
     let nodes = || now["nodes"].as_array().into_iter().flatten();
-    let is_meant = |node: &&Value| node["name"] == name || node["id"] == name;
-    let leaver = nodes().find(is_meant);
+    let is_named = |node: &&Value| node["name"] == name || node["id"] == name;
+    let leaver = nodes().find(is_named);
     if client.bases().len() > 1 || leaver.is_none_or(|leaver| leaver["id"] != own["node"]) {
         return Ok(());
     }
-    let mut others = nodes().filter(|node| !is_meant(node) && node["state"] == "healthy");
+    let mut others = nodes().filter(|node| !is_named(node) && node["state"] == "healthy");
     let other = others.find_map(|node| node["client_address"].as_str());
     let error = UsageError::new(format!(
-        "{name} is the node that is asked, and stops once it has left: it cannot be waited for here; nothing was done"
+        "{name} is the server that this command is connected to, and it stops once it has left, \
+         so --wait cannot work; nothing was changed"
     ));
     Err(match other {
-        Some(other) => error.with_help(format!("ask another, with --url {other}")),
+        Some(other) => error.with_help(format!("connect to another node with --url {other}")),
         None => error,
     }
     .into())
 }
 
-/// A node that leaves also hands over what it keeps for others, as long as it lives, and its vote.
+/// Waits until a leaving node is removed or down. After its partitions, the node must also hand off
+/// its hints and its vote in the metadata group.
 fn wait_until_gone(client: &Client, name: &str, format: Format) -> Result<()> {
-    let mut said = "";
+    let mut last_reported = "";
     loop {
         let now: Value = client.get_json("/v1/cluster/nodes")?;
         let nodes = now["nodes"].as_array().into_iter().flatten();
-        let lives = |node: &&Value| node["state"] == "healthy" || node["state"] == "suspicious";
+        let is_up = |node: &&Value| node["state"] == "healthy" || node["state"] == "suspicious";
         let Some(node) = nodes
-            .filter(lives)
+            .filter(is_up)
             .find(|node| node["name"] == name || node["id"] == name)
         else {
             return Ok(());
         };
         ensure!(
             node["leaving"] == true,
-            "{name} has not left: somebody has had it stay, and it still holds data"
+            "{name} has not left: the decommission was cancelled, and the node still stores data"
         );
         let awaited = rows::awaited(node);
-        if awaited != said {
+        if awaited != last_reported {
             output::note(format, format_args!("waiting for {name} {awaited}"));
-            said = awaited;
+            last_reported = awaited;
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
-fn wait_for_less(client: &Client, moves: u64) -> Result<u64> {
+fn wait_for_progress(client: &Client, moves: u64) -> Result<u64> {
     loop {
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
         let now: Value = client.get_json("/v1/cluster")?;
         let left = now["moves"].as_u64().unwrap_or_default();
         if left != moves {

@@ -7,15 +7,15 @@ use crate::config::{Setting, Sources};
 use crate::outcome::Outcome;
 use crate::ui::output::{self, Format};
 
-/// Look at the configuration.
+/// Inspect the server configuration.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Print every key with its value.
+    /// Validate the configuration and print every key with its effective value.
     Show {
         #[command(flatten)]
         sources: Sources,
 
-        /// Say where each value came from.
+        /// Also print the source of each value.
         #[arg(long)]
         origin: bool,
     },
@@ -25,11 +25,13 @@ impl Command {
     /// Prints the configuration.
     ///
     /// # Errors
-    /// [`ConfigError`], or when stdout cannot be written.
+    /// [`ConfigError`], or if stdout cannot be written.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
         let Self::Show { sources, origin } = self;
         let loaded = sources.load()?;
-        loaded.check()?;
+        for warning in loaded.check()?.warnings {
+            output::warn(format, &warning);
+        }
         let settings = loaded.settings(origin);
         output::show(format, &settings, |settings| {
             let row = |setting: &Setting| {

@@ -1,4 +1,5 @@
-//! `counter` and `set`: what many change at once, and nobody has to resolve.
+//! The `counter` and `set` commands, for CRDT counters and sets whose concurrent updates merge
+//! without conflicts.
 
 use std::io;
 
@@ -11,63 +12,64 @@ use crate::client::Client;
 use crate::outcome::Outcome;
 use crate::ui::output::{self, Format};
 
-/// Read counters, and count.
+/// Read and increment counters.
 ///
-/// Without a namespace they are in one that is made for them, called counters.
+/// Without --namespace, counters are stored in the namespace `counters`, which is created on first
+/// use.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Counter {
-    /// Print what it says.
+    /// Print the value of a counter.
     Get {
-        /// The counter.
+        /// Key of the counter.
         key: String,
     },
-    /// Count more, and print what it says then.
+    /// Increment a counter and print its new value.
     Add {
-        /// The counter.
+        /// Key of the counter.
         key: String,
-        /// How much; less than nothing counts down.
+        /// Amount to add. A negative amount decrements the counter.
         #[arg(default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
     },
-    /// Remove it.
+    /// Delete a counter.
     Delete {
-        /// The counter.
+        /// Key of the counter.
         key: String,
     },
 }
 
-/// Read sets, and change what is in them.
+/// Read and change sets.
 ///
-/// Without a namespace they are in one that is made for them, called sets.
+/// Without --namespace, sets are stored in the namespace `sets`, which is created on first use.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Set {
-    /// Print its elements, one on a line.
+    /// Print the elements of a set, one per line.
     Get {
-        /// The set.
+        /// Key of the set.
         key: String,
     },
-    /// Add elements.
+    /// Add elements to a set.
     Add {
-        /// The set.
+        /// Key of the set.
         key: String,
-        /// What it is to have.
+        /// Elements to add.
         #[arg(required = true)]
         elements: Vec<String>,
     },
-    /// Remove elements.
+    /// Remove elements from a set.
     Remove {
-        /// The set.
+        /// Key of the set.
         key: String,
-        /// What it is not to have any more.
+        /// Elements to remove.
         #[arg(required = true)]
         elements: Vec<String>,
-        /// As it was read: what somebody has added since stays. `set get -o json` tells it.
+        /// Causal context from `set get -o json`. Elements added again after that read are kept.
         #[arg(long)]
         context: Option<String>,
     },
 }
 
-/// What a set has.
+/// One page of a set.
 #[derive(Deserialize, Serialize)]
 struct Elements {
     elements: Vec<String>,
@@ -77,10 +79,11 @@ struct Elements {
 }
 
 impl Counter {
-    /// Does it.
+    /// Runs the subcommand.
     ///
     /// # Errors
-    /// [`ClientError`](crate::client::ClientError); after `Lost` it may have been counted.
+    /// [`ClientError`](crate::client::ClientError). After `Lost`, an increment may have been
+    /// applied.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let path = |key: &String| client.path_of("counters", key.as_bytes());
         let reply = match &self {
@@ -101,10 +104,10 @@ impl Counter {
 }
 
 impl Set {
-    /// Does it.
+    /// Runs the subcommand.
     ///
     /// # Errors
-    /// [`ClientError`](crate::client::ClientError); what was not done may be sent again.
+    /// [`ClientError`](crate::client::ClientError). A failed change is safe to repeat.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let path = |key: &String| client.path_of("sets", key.as_bytes());
         let change = match &self {
@@ -118,13 +121,13 @@ impl Set {
         let reply = client.post(&path(key), &change)?;
         match format {
             Format::Json => output::json(&mut io::stdout(), &reply)?,
-            Format::Table => output::note(format, "changed the set"),
+            Format::Table => output::note(format, "updated the set"),
         }
         Ok(Outcome::Done)
     }
 }
 
-/// A long set comes in parts, each with a context of its own.
+/// Prints a set page by page. Each page has its own causal context.
 fn show(client: &Client, path: &str, format: Format) -> Result<Outcome> {
     let mut next = path.to_owned();
     loop {
@@ -133,7 +136,7 @@ fn show(client: &Client, path: &str, format: Format) -> Result<Outcome> {
             Format::Json => output::json(&mut io::stdout(), &part)?,
             Format::Table => {
                 let lines = part.elements.iter();
-                let lines: String = lines.map(|one| output::plain(one) + "\n").collect();
+                let lines: String = lines.map(|one| output::sanitize(one) + "\n").collect();
                 output::text(lines)?;
             }
         }

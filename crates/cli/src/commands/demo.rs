@@ -1,11 +1,13 @@
-//! `demo`: a whole cluster on this machine, to be killed, paused, cut apart and healed from another terminal.
+//! The `demo` command: a cluster of local processes for trying out crashes, pauses and network
+//! partitions.
 //!
-//! How to read it: the command in the foreground owns a [`Cluster`] (in `cluster`): a `serve` process for each
-//! node (`process`), and before each node's peer address a way in that can be cut. Other commands reach it through
-//! a socket (`control`). `groups` reads who is cut from whom, `table` lays out what people see.
+//! The foreground command owns a [`Cluster`], which runs one `serve` process per node (`process`)
+//! and puts a fault-injecting proxy in front of each peer port. Subcommands run in another terminal
+//! and reach it through a Unix socket (`control`). `groups` parses partitions, and `table` lays out
+//! the display.
 //!
-//! Node `nK` answers clients on port `BASE + K` and peers on `BASE + 200 + K`, and is reached by its peers through
-//! `BASE + 100 + K`.
+//! Node `nK` serves clients on port `BASE + K` and peers on `BASE + 200 + K`. Its peers connect
+//! through the proxy on `BASE + 100 + K`.
 
 mod cluster;
 mod control;
@@ -29,104 +31,105 @@ use crate::ui::terminal::{self, Line, Screen};
 use cluster::Cluster;
 use control::{Control, Reply};
 
-/// Nodes of a demonstration, at most: they share one machine.
+/// Maximum number of nodes. The port ranges are 100 apart.
 const NODES_MAX: u16 = 99;
-/// How often the table is drawn anew.
+/// Refresh interval of the table.
 const TICK: Duration = Duration::from_millis(500);
 
-/// Run a whole cluster on this machine, and do to it what happens to clusters.
+/// Run a local cluster and inject failures into it.
 ///
-/// Without a command it runs in the foreground, with a table of its nodes, until Ctrl-C. The commands are for
-/// another terminal.
+/// Without a subcommand, runs the cluster in the foreground and shows a table of its nodes until
+/// Ctrl-C. Run the subcommands in another terminal.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   ringwood demo --nodes 5
   ringwood demo kill n3
   ringwood demo partition \"n1,n2 | n3,n4,n5\"
-  ringwood demo partition \"n1 > n2\"        only what n1 sends to n2 is lost
+  ringwood demo partition \"n1 > n2\"        drop only the traffic from n1 to n2
   ringwood demo heal")]
 pub(crate) struct Demo {
-    /// How many nodes.
+    /// Number of nodes.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     nodes: u16,
-    /// Where their data goes, and stays. Without one it goes away at the end.
+    /// Keep the nodes' data in this directory. By default it is deleted on exit.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Node nK answers on this port + K; which demonstration a command means.
+    /// Node nK serves clients on this port plus K. The port also identifies the demo cluster.
     #[arg(long, global = true, default_value_t = 7500, value_parser = clap::value_parser!(u16).range(1024..=65000))]
     base_port: u16,
     #[command(subcommand)]
-    order: Option<Order>,
+    action: Option<Action>,
 }
 
-/// What is done to a demonstration.
+/// An action on a running demo cluster.
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Order {
-    /// End nodes at once, as a power cut would (SIGKILL).
+pub(crate) enum Action {
+    /// Kill nodes immediately (SIGKILL).
     Kill {
-        /// Which.
+        /// Nodes to kill.
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Stop nodes where they stand: they answer nothing, and do not know (SIGSTOP).
+    /// Freeze nodes, so that they stop responding (SIGSTOP).
     Pause {
-        /// Which.
+        /// Nodes to pause.
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Let paused nodes go on.
+    /// Resume paused nodes.
     Resume {
-        /// Which.
+        /// Nodes to resume.
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Start nodes again, with what their disks have.
+    /// Restart nodes with their existing data.
     Restart {
-        /// Which.
+        /// Nodes to restart.
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// End a node at once, and start it again with an empty disk.
+    /// Kill a node and restart it with an empty data directory.
     Wipe {
-        /// Which.
+        /// Node to wipe.
         node: String,
     },
-    /// Cut nodes off from each other: "n1,n2 | n3,n4,n5", or one way: "n1 > n2,n3".
+    /// Partition the network: `"n1,n2 | n3,n4,n5"`, or in one direction: `"n1 > n2,n3"`.
     Partition {
-        /// Who is on which side.
+        /// The nodes on each side.
         #[arg(required = true)]
         groups: Vec<String>,
     },
-    /// Let all nodes reach each other again.
+    /// End all network partitions.
     Heal,
-    /// Start one more node, which joins.
+    /// Start a new node and add it to the cluster.
     Add,
-    /// Take a node out of the cluster, and end it.
+    /// Remove a node from the cluster and stop it.
     Remove {
-        /// Which.
+        /// Node to remove.
         node: String,
     },
-    /// Start one more node, which takes the place of another; that one is ended.
+    /// Replace a node with a new one.
     Replace {
-        /// Whose.
+        /// Node to replace.
         node: String,
     },
 }
 
 impl Demo {
-    /// Runs a cluster until it is told to stop, or tells a running one what to do.
+    /// Runs a cluster until a shutdown signal arrives, or sends an action to a running one.
     ///
     /// # Errors
-    /// [`UsageError`] for what does not fit; where nodes do not come up, the last that they said.
+    /// [`UsageError`] for an invalid action. If a node fails to start, the error includes the end
+    /// of its log.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
             .build()?;
-        let outcome = match &self.order {
-            Some(order) => runtime.block_on(tell(self.base_port, order, format)),
+        let outcome = match &self.action {
+            Some(action) => runtime.block_on(send_action(self.base_port, action, format)),
             None => runtime.block_on(self.show(format)),
         };
         runtime.shutdown_timeout(Duration::from_secs(1));
@@ -134,7 +137,7 @@ impl Demo {
     }
 
     async fn show(&self, format: Format) -> Result<Outcome> {
-        let stop = interrupt::told_to_stop()?;
+        let stop = interrupt::shutdown_signal()?;
         tokio::pin!(stop);
         let begun = Instant::now();
         let control = Control::bind(self.base_port)?;
@@ -148,9 +151,9 @@ impl Demo {
             Some(Err(error)) => Err(error),
             Some(Ok(())) => {
                 let took = begun.elapsed();
-                output::say(
+                output::info(
                     format,
-                    format_args!("{} nodes after {took:.1?}", self.nodes),
+                    format_args!("started {} nodes in {took:.1?}", self.nodes),
                 );
                 watch(&mut cluster, &control, stop, format).await
             }
@@ -161,7 +164,7 @@ impl Demo {
     }
 }
 
-/// Shows how it is and does what it is told, until it is told to stop.
+/// Refreshes the table and executes actions until `stop` completes.
 async fn watch(
     cluster: &mut Cluster,
     control: &Control,
@@ -178,11 +181,11 @@ async fn watch(
         tokio::select! {
             () = &mut stop => return Ok(()),
             _ = tick.tick() => {}
-            asker = control.next() => {
-                let mut asker = asker?;
-                if let Some(order) = asker.order().await {
-                    let done = cluster.obey(&order).await;
-                    asker.answer(&Reply::of(done)).await;
+            connection = control.next() => {
+                let mut connection = connection?;
+                if let Some(action) = connection.action().await {
+                    let done = cluster.execute(&action).await;
+                    connection.answer(&Reply::of(done)).await;
                 }
             }
         }
@@ -196,7 +199,7 @@ async fn watch(
     }
 }
 
-/// On a terminal in place; else each table that differs from the last.
+/// Redraws the table on a terminal. Otherwise prints it whenever it changes.
 fn draw(
     screen: Option<&Screen>,
     lines: &[Line],
@@ -209,16 +212,16 @@ fn draw(
     }
     let plain: Vec<String> = lines.iter().map(|line| line.render(false)).collect();
     if plain != *shown {
-        output::say(format, plain.join("\n"));
+        output::info(format, plain.join("\n"));
         *shown = plain;
     }
     Ok(())
 }
 
-async fn tell(base_port: u16, order: &Order, format: Format) -> Result<Outcome> {
-    match control::ask(base_port, order).await? {
+async fn send_action(base_port: u16, action: &Action, format: Format) -> Result<Outcome> {
+    match control::ask(base_port, action).await? {
         Reply::Done(done) => {
-            output::say(format, done);
+            output::info(format, done);
             Ok(Outcome::Done)
         }
         Reply::Refused { what, help } => {
@@ -229,6 +232,6 @@ async fn tell(base_port: u16, order: &Order, format: Format) -> Result<Outcome> 
             }
             .into())
         }
-        Reply::Failed(why) => Err(anyhow::anyhow!(why)).context("the demonstration could not"),
+        Reply::Failed(why) => Err(anyhow::anyhow!(why)).context("the demo action failed"),
     }
 }

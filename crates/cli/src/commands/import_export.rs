@@ -1,10 +1,12 @@
-//! `import` and `export`: whole directory trees and lines of JSON, in and out.
+//! The `import` and `export` commands, for directory trees and newline-delimited JSON (NDJSON).
 //!
-//! Both survive the server's restarts (they repeat what was not acknowledged) and their own (a
-//! journal says how far they came). Writes are repeatable: the same key gets the same value.
+//! A transfer survives server restarts by retrying unacknowledged requests. Retries are safe
+//! because they write the same value to the same key. With a journal, a transfer also resumes after
+//! its own process was interrupted.
 //!
-//! `tree` and `ndjson` are the two shapes, `line` is what stands on a line that comes in; `patience` repeats, `journal` remembers, `pump` spreads
-//! work over threads, `pages` reads a range to its end, `summary` counts and tells.
+//! `tree` and `ndjson` implement the two formats, and `line` parses an NDJSON line. They share
+//! `retry` (backoff), `journal` (resume state), `workers` (a thread pool), `pages` (a resumable
+//! scan) and `summary` (progress and totals).
 
 mod journal;
 mod line;
@@ -22,29 +24,26 @@ use crate::client::Client;
 use crate::outcome::Outcome;
 use crate::ui::output::Format;
 
-/// Bring data in.
+/// Import a directory tree or an NDJSON file.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Import {
-    /// Every file below a directory; the key is the prefix and the file's path.
     Tree(tree::ImportTree),
-    /// One JSON object on each line, as `export ndjson` writes them.
     Ndjson(ndjson::ImportNdjson),
 }
 
-/// Take data out.
+/// Export keys as a directory tree or an NDJSON file.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Export {
-    /// A file for every key, below a directory.
     Tree(tree::ExportTree),
-    /// One JSON object on each line.
     Ndjson(ndjson::ExportNdjson),
 }
 
 impl Import {
-    /// Runs to the end, or until nothing goes forward any more.
+    /// Runs the import to completion.
     ///
     /// # Errors
-    /// When the server stays away, or refuses all; what was acknowledged is in the journal.
+    /// If the server stays unavailable or rejects the whole import. The journal records all
+    /// acknowledged writes.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         match self {
             Self::Tree(tree) => tree.run(client, format),
@@ -54,10 +53,10 @@ impl Import {
 }
 
 impl Export {
-    /// Runs to the end, or until nothing goes forward any more.
+    /// Runs the export to completion.
     ///
     /// # Errors
-    /// As [`Import::run`].
+    /// If the server stays unavailable or the output cannot be written.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         match self {
             Self::Tree(tree) => tree.run(client, format),

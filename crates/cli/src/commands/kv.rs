@@ -1,7 +1,7 @@
-//! `put`, `get`, `delete`, `scan`, `batch`: single keys and ranges from the shell.
+//! The key-value commands: `put`, `get`, `delete`, `scan` and `batch`.
 
 mod batch;
-mod shown;
+mod display;
 
 use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal, Read, Write};
@@ -21,105 +21,106 @@ use crate::ui::human;
 use crate::ui::output::{self, Format};
 
 pub(crate) use batch::Batch;
-use shown::Shown;
+use display::ValueDisplay;
 
-/// Items of a page: much per request, little in memory. The server may allow fewer.
+/// Page size of a scan. It balances round trips against memory; the server may allow less.
 const PAGE: usize = 1000;
-/// So much of a value is read before the server is asked how long it may be.
-const UNASKED_LEN: usize = 256 << 10;
+/// Bytes of a value that are read before the server's size limit is fetched.
+const UNCHECKED_LEN: usize = 256 << 10;
 
-/// Set a key.
+/// Store a value under a key.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   ringwood put greeting hello
   ringwood put photos/1 --file photo.jpg --content-type image/jpeg
   date | ringwood put now --ttl 1h30m
-  ringwood put nothing \"\"                       an empty value")]
+  ringwood put nothing \"\"                       store an empty value")]
 pub(crate) struct Put {
-    /// The key.
+    /// Key to write.
     key: String,
-    /// The value; without it, and without --file, what comes through a pipe.
+    /// Value to store. Without a value or --file, it is read from a pipe on stdin.
     #[arg(conflicts_with = "file")]
     value: Option<String>,
-    /// Take the value from a file; `-` is stdin, whatever comes there.
+    /// Read the value from a file. `-` reads stdin and accepts an empty value.
     #[arg(short, long)]
     file: Option<PathBuf>,
-    /// How long it lives: seconds, or a time such as 90s, 1h30m, 7d, or `never`.
+    /// Time to live: seconds, a duration such as 90s, 1h30m or 7d, or `never`.
     #[arg(long, value_name = "TIME|never", allow_hyphen_values = true)]
     ttl: Option<Ttl>,
-    /// What the bytes are, as in HTTP.
+    /// Media type of the value, such as image/jpeg.
     #[arg(long)]
     content_type: Option<String>,
-    /// Acknowledge when the system has it, not when it is on disk.
+    /// Acknowledge the write before it is synced to disk. A power failure can lose it.
     #[arg(long)]
     buffered: bool,
-    /// What was read of the key, as `get -o json` tells it: where concurrent writes stay, that is replaced.
+    /// Causal context from `get -o json`. The write replaces the siblings that this read returned.
     #[arg(long)]
     context: Option<String>,
 }
 
-/// How long a value lives.
+/// The value of `--ttl`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Ttl {
     Never,
     For(Seconds),
 }
 
-/// Print the value of a key, byte for byte.
+/// Print the value of a key.
 ///
-/// On a terminal, what would be a command to it is shown instead of sent.
+/// The value is written byte for byte. On a terminal, control characters are escaped unless --raw
+/// is given.
 #[derive(Args, Debug)]
 pub(crate) struct Get {
-    /// The key.
+    /// Key to read.
     key: String,
-    /// Write the value to a file.
+    /// Write the value to a file instead of stdout.
     #[arg(short, long)]
     file: Option<PathBuf>,
-    /// Send the bytes as they are, also to a terminal.
+    /// Do not escape control characters on a terminal.
     #[arg(long)]
     raw: bool,
 }
 
-/// Remove keys.
+/// Delete keys.
 #[derive(Args, Debug)]
 pub(crate) struct Delete {
-    /// The keys; it is no error if one is not there.
+    /// Keys to delete. A missing key is not an error.
     #[arg(required = true)]
     keys: Vec<String>,
-    /// What was read of the one key: what others have written since stays.
+    /// Causal context from a read of the key. Values written after that read are kept.
     #[arg(long)]
     context: Option<String>,
 }
 
-/// List a range of keys, in order.
+/// List a range of keys in order.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  ringwood scan user/                            keys that begin with user/, and their values
+  ringwood scan user/                            keys with the prefix user/, and their values
   ringwood scan --start 2026-01 --end 2026-02 --keys-only
-  ringwood scan log/ --reverse --limit 1         the last one")]
+  ringwood scan log/ --reverse --limit 1         the last key")]
 pub(crate) struct Scan {
-    /// Only keys that begin like this.
+    /// List only keys with this prefix.
     #[arg(default_value = "")]
     prefix: String,
-    /// First key of the range.
+    /// First key of the range (inclusive).
     #[arg(long)]
     start: Option<String>,
-    /// Key before which the range ends.
+    /// End of the range (exclusive).
     #[arg(long)]
     end: Option<String>,
-    /// Stop after this many.
+    /// Maximum number of keys to list.
     #[arg(long)]
     limit: Option<usize>,
-    /// From the end to the start.
+    /// List in descending order.
     #[arg(long)]
     reverse: bool,
-    /// Leave the values out.
+    /// Omit the values.
     #[arg(long)]
     keys_only: bool,
     #[command(flatten)]
-    shown: Shown,
+    display: ValueDisplay,
 }
 
 impl FromStr for Ttl {
@@ -132,7 +133,7 @@ impl FromStr for Ttl {
                 let seconds = text.parse::<Seconds>();
                 let seconds = seconds.map_err(|error| format!("{error}, or never"))?;
                 match seconds.0 {
-                    0 => Err("a value lives a second at least, or is not put at all".to_owned()),
+                    0 => Err("the time to live must be at least one second".to_owned()),
                     _ => Ok(Self::For(seconds)),
                 }
             }
@@ -141,7 +142,7 @@ impl FromStr for Ttl {
 }
 
 impl Ttl {
-    /// As the API takes it.
+    /// Formats the TTL as the API's query parameter.
     fn to_parameter(self) -> String {
         match self {
             Self::Never => "never".to_owned(),
@@ -151,10 +152,10 @@ impl Ttl {
 }
 
 impl Put {
-    /// Sets it; acknowledged on return.
+    /// Stores the value and waits for the acknowledgement.
     ///
     /// # Errors
-    /// [`ClientError`], or when the value cannot be read.
+    /// [`ClientError`], or if the value cannot be read.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let value = self.read_value(client)?;
         let options = PutOptions {
@@ -174,13 +175,14 @@ impl Put {
                 "stored {} under {} in {}",
                 human::bytes(value.len() as u64),
                 quoted(self.key.as_bytes()),
-                place(client)
+                namespace_label(client)
             ),
         );
         Ok(Outcome::Done)
     }
 
-    /// The value, from where it was said to be. What nobody gave is not stored.
+    /// Reads the value from the argument, the file or stdin. Without `--file -`, a terminal or an
+    /// empty pipe is an error, so that a forgotten value does not overwrite the key.
     fn read_value(&self, client: &Client) -> Result<Vec<u8>> {
         let from_stdin = |missing: &'static str| -> Result<Vec<u8>> {
             let stdin = io::stdin().lock();
@@ -202,12 +204,13 @@ impl Put {
                 let file = File::open(path).map_err(|error| unreadable(path, error))?;
                 read_bounded(client, file, |error| unreadable(path, error))
             }
-            (None, None) => from_stdin("came through the pipe"),
+            (None, None) => from_stdin("was read from stdin"),
         }
     }
 }
 
-/// Reads a value, and no more of it than the server takes; `unreadable` says what an error means.
+/// Reads a value and stops as soon as it exceeds the server's limit. `unreadable` converts read
+/// errors.
 fn read_bounded(
     client: &Client,
     mut from: impl Read,
@@ -218,11 +221,11 @@ fn read_bounded(
         let part = from.by_ref().take(len as u64);
         { part }.read_to_end(&mut value).map_err(&unreadable)
     };
-    if read(UNASKED_LEN)? < UNASKED_LEN {
+    if read(UNCHECKED_LEN)? < UNCHECKED_LEN {
         return Ok(value);
     }
     let longest = client.limits()?.value_len;
-    let left = longest.saturating_sub(UNASKED_LEN);
+    let left = longest.saturating_sub(UNCHECKED_LEN);
     if read(left + 1)? > left {
         return Err(ClientError::value_too_large(longest).into());
     }
@@ -232,25 +235,25 @@ fn read_bounded(
 fn no_value(key: &str, missing: &str) -> UsageError {
     let key = quoted(key.as_bytes());
     UsageError::new(format!("no value for {key} {missing}; nothing was stored")).with_help(format!(
-        "give it as `ringwood put {key} VALUE`, with --file FILE, or through a pipe; \
-         `ringwood put {key} \"\"` stores an empty one"
+        "pass the value as an argument, with --file FILE, or through a pipe; `ringwood put {key} \
+         \"\"` stores an empty value"
     ))
 }
 
-/// A key as a person is told of it.
+/// Quotes and escapes a key for a message.
 fn quoted(key: &[u8]) -> String {
     format!("\"{}\"", output::printable(key))
 }
 
-fn place(client: &Client) -> String {
+fn namespace_label(client: &Client) -> String {
     format!("namespace {}", client.namespace())
 }
 
 impl Get {
-    /// Prints it, or writes it to a file.
+    /// Prints the value or writes it to a file.
     ///
     /// # Errors
-    /// [`ClientError`], or when it cannot be written.
+    /// [`ClientError`], or if the output cannot be written.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let value = match client.get(self.key.as_bytes()) {
             Err(error) if error.code() == Some("SIBLINGS") => {
@@ -261,10 +264,10 @@ impl Get {
         if let Some(path) = &self.file {
             std::fs::write(path, &value.bytes)
                 .with_context(|| format!("cannot write {}", path.display()))?;
-            output::say(
+            output::info(
                 format,
                 format!(
-                    "{} in {}",
+                    "wrote {} to {}",
                     human::bytes(value.bytes.len() as u64),
                     path.display()
                 ),
@@ -284,16 +287,16 @@ impl Get {
             output::json(&mut out, &reply)?;
             return Ok(Outcome::Done);
         }
-        if !output::to_terminal() {
+        if !output::stdout_is_terminal() {
             out.write_all(&value.bytes)?;
             out.flush()?;
             return Ok(Outcome::Done);
         }
         match self.raw {
             true => out.write_all(&value.bytes)?,
-            false => out.write_all(output::plain_bytes(&value.bytes).as_bytes())?,
+            false => out.write_all(output::sanitize_bytes(&value.bytes).as_bytes())?,
         }
-        // A person's prompt belongs on the next line.
+        // Keep the shell prompt on its own line.
         if !value.bytes.ends_with(b"\n") {
             out.write_all(b"\n")?;
         }
@@ -303,7 +306,8 @@ impl Get {
 }
 
 impl Get {
-    /// Concurrent writes have left several values: none of them is the one. Programs get all, people see them.
+    /// Reports a key with siblings. JSON output lists them and succeeds. Text output lists them on
+    /// stderr and fails, so that a script cannot mistake the list for a value.
     fn show_siblings(self, client: &Client, format: Format, error: ClientError) -> Result<Outcome> {
         let siblings = client.siblings(self.key.as_bytes())?;
         if format == Format::Json {
@@ -312,28 +316,35 @@ impl Get {
         }
         for value in siblings.item.each_value() {
             let value = value.value_bytes().unwrap_or_default();
-            output::say(format, format_args!("  {}", Shown::default().value(&value)));
+            output::info(
+                format,
+                format_args!("  {}", ValueDisplay::default().value(&value)),
+            );
         }
         let context = siblings.context;
-        output::say(
+        output::info(
             format,
-            format_args!("resolve them with --context {context}"),
+            format_args!("resolve these siblings with --context {context}"),
         );
         Err(error.into())
     }
 }
 
 impl Delete {
-    /// Removes them, one after the other.
+    /// Deletes the keys in order.
     ///
     /// # Errors
-    /// [`ClientError`]; the keys before the one that failed are removed.
+    /// [`ClientError`]. The keys before the failed one are deleted.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         for key in &self.keys {
             client.delete(key.as_bytes(), self.context.as_deref())?;
             output::note(
                 format,
-                format_args!("deleted {} in {}", quoted(key.as_bytes()), place(client)),
+                format_args!(
+                    "deleted {} in {}",
+                    quoted(key.as_bytes()),
+                    namespace_label(client)
+                ),
             );
             if format == Format::Json {
                 output::json(
@@ -347,10 +358,10 @@ impl Delete {
 }
 
 impl Scan {
-    /// Prints page after page.
+    /// Prints the range page by page.
     ///
     /// # Errors
-    /// [`ClientError`]; what was printed before is in order and complete up to there.
+    /// [`ClientError`]. The output printed so far is a complete prefix of the range.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let bytes = |text: Option<String>| text.map(String::into_bytes);
         let mut range = Range {
@@ -359,7 +370,7 @@ impl Scan {
             prefix: Some(self.prefix.into_bytes()).filter(|prefix| !prefix.is_empty()),
             reverse: self.reverse,
             keys_only: self.keys_only,
-            text: !self.shown.base64,
+            text: !self.display.base64,
             page: PAGE,
         };
         let mut left = self.limit.unwrap_or(usize::MAX);
@@ -370,7 +381,7 @@ impl Scan {
             let page = client.page(&range, cursor.as_deref())?;
             left -= page.items.len().min(left);
             for item in &page.items {
-                self.shown.item(&mut out, format, item)?;
+                self.display.item(&mut out, format, item)?;
             }
             out.flush()?;
             cursor = page.cursor;
@@ -387,7 +398,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lives_are_told_in_seconds() {
+    fn ttl_is_sent_in_seconds() {
         let parameter = |text: &str| text.parse::<Ttl>().map(Ttl::to_parameter);
         assert_eq!(parameter("1h30m").as_deref(), Ok("5400"));
         assert_eq!(parameter("60").as_deref(), Ok("60"));

@@ -1,4 +1,4 @@
-//! `namespace`: tenants' own key spaces, each with its policy.
+//! The `namespace` commands, which manage namespaces and their policies and quotas.
 
 use std::fmt::Display;
 use std::io;
@@ -17,48 +17,48 @@ use crate::ui::confirm;
 use crate::ui::human;
 use crate::ui::output::{self, Format};
 
-/// List, make, change and drop namespaces.
+/// List, create, change and drop namespaces.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Namespace {
-    /// List all, with their policies.
+    /// List all namespaces with their policies.
     List,
-    /// Make one.
+    /// Create a namespace.
     Create(New),
-    /// Change the policy of one; what is left out stays as it is.
+    /// Change the policy of a namespace. Omitted options keep their values.
     Set(Named),
-    /// Drop one, with all its keys.
+    /// Drop a namespace and all its keys.
     ///
-    /// Asks before it does, on a terminal; elsewhere it needs --yes.
+    /// Asks for confirmation on a terminal and requires --yes otherwise.
     Drop {
-        /// Its name.
+        /// Name of the namespace.
         name: String,
-        /// Do not ask.
+        /// Skip the confirmation prompt.
         #[arg(short, long)]
         yes: bool,
     },
 }
 
-/// A namespace and its policy.
+/// A namespace name with policy options.
 #[derive(Args, Debug)]
 pub(crate) struct Named {
-    /// 1 to 63 of a-z, 0-9, '.', '_' and '-'.
+    /// Name of the namespace: 1 to 63 characters from a-z, 0-9, '.', '_' and '-'.
     name: String,
     #[command(flatten)]
     policy: Policy,
 }
 
-/// A namespace that is to be made.
+/// Arguments of `namespace create`.
 #[derive(Args, Debug)]
 pub(crate) struct New {
     #[command(flatten)]
     named: Named,
-    /// What becomes of writes that do not know of each other: the last stays (lww), all do (siblings), or the keys are
-    /// counters or sets, which need no resolving.
+    /// How concurrent writes are resolved: the last write wins (lww), all values are kept
+    /// (siblings), or the keys are counters or sets that merge automatically.
     #[arg(long, value_enum)]
     conflicts: Option<Conflicts>,
 }
 
-/// What becomes of concurrent writes.
+/// The conflict resolution policy of a namespace.
 #[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 enum Conflicts {
@@ -71,37 +71,37 @@ enum Conflicts {
     GSet,
 }
 
-/// What of a policy can be chosen; `none` takes a limit away.
+/// The policy options. The value `none` removes a limit.
 #[derive(Args, Debug)]
 struct Policy {
-    /// How long lives what is put without a time of its own: seconds, or 90s, 1h30m, 7d.
+    /// Time to live of values written without one: seconds, or a duration such as 90s, 1h30m or 7d.
     #[arg(long, value_name = "TIME|none")]
     default_ttl: Option<Limit<Seconds>>,
-    /// When writes are acknowledged: on disk, or when the system has them.
+    /// Acknowledge writes after they are synced to disk (synced) or before (buffered).
     #[arg(long, value_enum)]
     durability: Option<Durability>,
-    /// Whether copies that other nodes keep for a replica count for writes.
+    /// Use a sloppy quorum: a hint stored for an unavailable replica counts towards a write.
     #[arg(long, value_name = "true|false")]
     sloppy: Option<bool>,
-    /// Longest value, such as 64KiB.
+    /// Maximum size of a value, such as 64KiB.
     #[arg(long, value_name = "SIZE|none")]
     value_len_max: Option<Limit<Bytes>>,
-    /// Requests a second that are answered, items of batches each for itself; the others get 429.
+    /// Maximum requests per second. Each batch item counts as one. Excess requests get HTTP 429.
     #[arg(long, value_name = "RATE|none")]
     requests_per_second: Option<Limit<Rate>>,
-    /// How much the namespace may hold, roughly, such as 10GiB; then puts are refused.
+    /// Approximate storage quota, such as 10GiB. Puts are rejected above it.
     #[arg(long, value_name = "SIZE|none")]
     bytes_max: Option<Limit<Bytes>>,
 }
 
-/// When a write is acknowledged.
+/// The point at which a write is acknowledged.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Durability {
     Synced,
     Buffered,
 }
 
-/// A limit, or that there is none.
+/// A limit, or `none`.
 #[derive(Clone, Copy, Debug)]
 struct Limit<T>(Option<T>);
 
@@ -120,7 +120,7 @@ impl<T: FromStr<Err: Display>> FromStr for Limit<T> {
 }
 
 impl Policy {
-    /// The fields that were given, as the API takes them.
+    /// Builds the request body from the options that were given.
     fn to_json(&self) -> Value {
         let bytes = |limit: Limit<Bytes>| limit.0.map(|Bytes(bytes)| bytes);
         let limits = [
@@ -157,10 +157,7 @@ impl Policy {
 }
 
 impl Namespace {
-    /// Does it.
-    ///
-    /// # Errors
-    /// [`ClientError`](crate::client::ClientError).
+    /// Runs the subcommand.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         match self {
             Self::List => {
@@ -173,18 +170,18 @@ impl Namespace {
                     policy["conflicts"] = json!(conflicts);
                 }
                 let body = json!({ "name": named.name, "policy": policy });
-                tell(&client.post("/v1/namespaces", &body)?, "made", format)?;
+                report(&client.post("/v1/namespaces", &body)?, "created", format)?;
             }
             Self::Set(Named { name, policy }) => {
                 let now = client.send_json("PUT", &path(&name), &policy.to_json())?;
-                tell(&now, "changed", format)?;
+                report(&now, "changed", format)?;
             }
             Self::Drop { name, yes } => {
                 let question = format!("drop namespace {name} with all its keys?");
                 let refused =
-                    format!("dropping namespace {name} removes all its keys; nothing was dropped");
-                if !yes && !confirm::is_meant(&question, &refused)? {
-                    output::say(format, "nothing was dropped");
+                    format!("dropping namespace {name} deletes all its keys; nothing was dropped");
+                if !yes && !confirm::ask(&question, &refused)? {
+                    output::info(format, "nothing was dropped");
                     return Ok(Outcome::Error);
                 }
                 client.delete_path(&path(&name))?;
@@ -211,8 +208,8 @@ fn path(name: &str) -> String {
     )
 }
 
-/// Programs see the namespace as it is now, people that it is.
-fn tell(namespace: &Value, done: &str, format: Format) -> Result<()> {
+/// Prints the namespace as JSON, or confirms the change on a terminal.
+fn report(namespace: &Value, verb: &str, format: Format) -> Result<()> {
     match format {
         Format::Json => output::json(&mut io::stdout(), namespace)?,
         Format::Table => {
@@ -223,7 +220,7 @@ fn tell(namespace: &Value, done: &str, format: Format) -> Result<()> {
             };
             output::note(
                 format,
-                format_args!("{done} namespace {name}: {durability}, {limits}"),
+                format_args!("{verb} namespace {name}: {durability}, {limits}"),
             );
         }
     }
@@ -235,7 +232,7 @@ fn rows(listed: &Value) -> Vec<Vec<String>> {
     all.map(|one| row(one).to_vec()).collect()
 }
 
-/// Its name, its durability, and what it is held to.
+/// Returns the name, durability and limits of a namespace.
 fn row(one: &Value) -> [String; 3] {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let policy = &one["policy"];

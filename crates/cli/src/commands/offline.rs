@@ -1,7 +1,8 @@
-//! `verify`, `repair`, `recover`, `vouch`, `checkpoint`: upkeep of a data directory.
+//! Maintenance commands for a data directory: `verify`, `repair`, `reset-clock`, `recover`, `vouch`
+//! and `checkpoint`.
 //!
-//! What a server has open, it verifies and copies itself: the directory's lock is in the way then, and
-//! the server that `--url` names is asked. Repairing and recovering need a directory that nobody uses.
+//! The commands open the directory themselves. If a running server holds its lock, `verify` and
+//! `checkpoint` delegate to the server given by `--url`. The others require a stopped node.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,74 +25,83 @@ use crate::ui::confirm;
 use crate::ui::human;
 use crate::ui::output::{self, Format, printable};
 
-/// Check every checksum of a data directory. Changes nothing.
+/// Verify every checksum in a data directory.
 ///
-/// If a server has it open, the server does it; `--url` must name it then.
+/// The directory is not modified. If a server has it open, that server runs the check, and --url
+/// must point to it.
 #[derive(Args, Debug)]
 pub(crate) struct Verify {
-    /// The data directory.
+    /// Data directory to verify.
     data_dir: PathBuf,
 }
 
-/// Save what is intact in a damaged data directory, and list what is not.
+/// Salvage a corrupt data directory and list the lost data.
 ///
-/// No server may have it open. Damaged files are kept below it, in `lost`.
+/// The node must be stopped. Corrupt files are moved to the subdirectory `lost`. For anti-entropy
+/// repair between replicas, see `cluster repair`.
 #[derive(Args, Debug)]
 pub(crate) struct Repair {
-    /// The data directory.
+    /// Data directory to repair.
     data_dir: PathBuf,
 }
 
-/// Take the time of a data directory back to what this machine's clock says.
+/// Reset the time of a data directory after the clock was set too far ahead.
 ///
-/// For a store that a wrong clock was believed in, years ahead: its time stands still until then, and keys
-/// that expire are gone. Set the machine's clock right first. Keys that expired only by the wrong clock live
-/// again, unless a compaction has removed them; deadlines that were given meanwhile stay late. No server
-/// may have the directory open. Does nothing where the store's time is not ahead.
+/// The store's time never moves backwards. If the node has run with a clock in the future, its time
+/// stands still until the real time catches up, and keys expire too early. Correct the machine's
+/// clock and stop the node before you run this command.
+///
+/// Keys that expired only because of the wrong clock become visible again, unless a compaction has
+/// removed them. Expiry times assigned under the wrong clock stay late. The command does nothing if
+/// the store's time is not ahead.
 #[derive(Args, Debug)]
 pub(crate) struct ResetClock {
-    /// The data directory.
+    /// Data directory of the stopped node.
     data_dir: PathBuf,
 }
 
-/// Make a node the only one of a new cluster, with what its data directory has.
+/// Create a new cluster from one surviving node.
 ///
-/// For a cluster that can never decide anything again, since most of its voters are lost with their disks. No server
-/// may have the directory open. What only other nodes had is lost, and no other node of the old cluster may be started
-/// with its disk again: with empty ones they join the new cluster. Asks before it does, on a terminal; elsewhere it
-/// needs --yes.
+/// Use this when a majority of the metadata voters have lost their disks, so that the cluster can
+/// never commit a change again. The node must be stopped. Data that only other nodes held is lost.
+///
+/// Never start another node of the old cluster with its old data directory. Such nodes can join the
+/// new cluster with empty directories. The command asks for confirmation on a terminal and requires
+/// --yes otherwise.
 #[derive(Args, Debug)]
 pub(crate) struct Recover {
-    /// The data directory of the node that is left; of several, the one that has most.
+    /// Data directory of the surviving node. If several survive, choose the one with the most data.
     #[arg(long)]
     data_dir: PathBuf,
-    /// Do not ask.
+    /// Skip the confirmation prompt.
     #[arg(short, long)]
     yes: bool,
 }
 
-/// Say that a copied data directory has all that its node had.
+/// Mark a copied data directory as up to date.
 ///
-/// For a member of a cluster whose directory was moved to another disk or machine. It finds out by itself whether the copy
-/// is an older one, but has to hear all other nodes for that. Where one of them is lost, or all were stopped by force,
-/// you can say so instead: if the copy was made after the node had stopped, and the node has not run since. Otherwise
-/// acknowledged writes are lost. No server may have the directory open.
+/// A cluster member that starts from a copied directory asks all other members whether the copy is
+/// stale. Use this command if that check cannot finish, because a member is lost or all nodes were
+/// killed.
+///
+/// Use it only if the copy was taken after the node stopped and the node has not run since.
+/// Otherwise acknowledged writes are lost. The node must be stopped.
 #[derive(Args, Debug)]
 pub(crate) struct Vouch {
-    /// The data directory.
+    /// The copied data directory.
     data_dir: PathBuf,
 }
 
-/// Copy a data directory.
+/// Create a consistent copy of a data directory.
 ///
-/// The copy is a store of its own. On the same file system its tables are linked, which takes no time
-/// and little space; elsewhere they are copied. If a server has the directory open, the server does it,
-/// and goes on serving; `--url` must name it then.
+/// The copy is an independent store. On the same file system its tables are hard links, so it takes
+/// almost no time or space. On another file system they are copied. If a server has the directory
+/// open, that server creates the copy while it keeps serving, and --url must point to it.
 #[derive(Args, Debug)]
 pub(crate) struct Checkpoint {
-    /// The data directory.
+    /// Data directory to copy.
     data_dir: PathBuf,
-    /// Where the copy goes; must not be there yet, or be empty.
+    /// Destination directory. It must be empty or not exist.
     to: PathBuf,
 }
 
@@ -102,39 +112,38 @@ fn options(data_dir: &Path) -> Options {
     options
 }
 
-/// # Errors
-/// Without it, the command is wrong; what lies in it is another matter.
-fn must_be_there(data_dir: &Path) -> Result<()> {
+/// Fails with a usage error if the directory does not exist.
+fn require_directory(data_dir: &Path) -> Result<()> {
     fs::read_dir(data_dir)
         .map(drop)
         .map_err(|error| unreadable(data_dir, error))
 }
 
-/// The server that has the directory open, which must be one that `--url` names.
+/// Finds the server, among those given by `--url`, that has the directory open.
 fn server_of(data_dir: &Path, target: &Target) -> Result<Client> {
     let used = format!("{} is in use by another process", data_dir.display());
     let mut others = Vec::new();
-    let mut away = None;
+    let mut unreachable = None;
     for client in target.client()?.each() {
         let node: Value = match client.get_json("/v1/cluster/nodes/self") {
             Ok(node) => node,
             Err(error) => {
-                away = Some(error);
+                unreachable = Some(error);
                 continue;
             }
         };
         let theirs = node["data_dir"].as_str().unwrap_or_default();
         if is_same(Path::new(theirs), data_dir) {
-            return Ok(client.patient());
+            return Ok(client.without_timeout());
         }
         others.push(format!("the server on {} has {theirs} open", client.base()));
     }
-    match away {
+    match unreachable {
         Some(error) if others.is_empty() => Err(error).with_context(|| {
-            format!("{used}, and its server is not to be found; name it with --url")
+            format!("{used}, and no server is reachable; select the one that uses it with --url")
         }),
         _ => bail!(
-            "{used}, and {}; name the right one with --url",
+            "{used}, but {}; select the right server with --url",
             others.join(", ")
         ),
     }
@@ -145,12 +154,12 @@ fn is_same(one: &Path, other: &Path) -> bool {
 }
 
 impl Verify {
-    /// Reads all, and tells every damage.
+    /// Reads the whole store and reports all corruption.
     ///
     /// # Errors
-    /// When the directory is none, or in use by something that is not the server named.
+    /// If the directory holds no store, or is locked by a process that `--url` does not name.
     pub(crate) fn run(self, target: &Target, format: Format) -> Result<Outcome> {
-        must_be_there(&self.data_dir)?;
+        require_directory(&self.data_dir)?;
         let report = match ringwood_lsm::verify(&options(&self.data_dir)) {
             Ok(report) => serde_json::to_value(VerifyReply::from(&report))?,
             Err(Error::Locked { .. }) => server_of(&self.data_dir, target)?
@@ -164,9 +173,10 @@ impl Verify {
         if report["status"] == "clean" {
             return Ok(Outcome::Done);
         }
-        output::say(
+        output::info(
             format,
-            "help: `ringwood repair` saves what is intact; stop the server and copy the directory first",
+            "help: stop the server, copy the directory, then run `ringwood repair` to salvage the \
+             intact data",
         );
         Ok(Outcome::Error)
     }
@@ -178,29 +188,29 @@ fn verify_rows(report: &Value) -> Vec<Vec<String>> {
         &["status", "files", "bytes", "table_entries", "log_entries"],
     );
     if let Some(torn) = report["torn_tail"].as_object() {
-        let told = format!(
+        let message = format!(
             "{} at byte {}: never acknowledged",
             text(&torn["file"]),
             torn["offset"]
         );
-        rows.push(vec!["torn log tail".into(), told]);
+        rows.push(vec!["torn log tail".into(), message]);
     }
     rows.extend(problem_rows(report));
     rows
 }
 
 impl Repair {
-    /// Saves what it can; durable on return.
+    /// Salvages the intact data. The result is durable on return.
     ///
     /// # Errors
-    /// When the directory is in use, or cannot be written; it is as it was then.
+    /// If the directory is in use or cannot be written. It is unchanged in that case.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
-        must_be_there(&self.data_dir)?;
+        require_directory(&self.data_dir)?;
         let report = ringwood_lsm::repair(&options(&self.data_dir))
             .with_context(|| format!("cannot repair {}", self.data_dir.display()))?;
         let names = match report.lost.is_empty() {
             true => UserKeys::default(),
-            // What cannot be read has no names; the list is worth more than they are.
+            // Report the losses even if the namespace catalog is unreadable.
             false => UserKeys::read(options(&self.data_dir)).unwrap_or_default(),
         };
         output::show(format, &describe_repair(&report, &names), repair_rows)?;
@@ -214,7 +224,8 @@ impl Repair {
         })
     }
 
-    /// What a member of a cluster has lost the others give back, but not to a disk that believes to have it.
+    /// Marks the directory of a cluster member as incomplete. Its clocks still cover the lost
+    /// versions, so anti-entropy would never restore them.
     fn note_losses(&self, format: Format) -> Result<()> {
         let member = match Survivor::open(&options(&self.data_dir)) {
             Err(OpenError::NoCluster { .. }) => return Ok(()),
@@ -223,12 +234,13 @@ impl Repair {
         let (name, others) = (member.name().to_owned(), member.others().join(", "));
         if !others.is_empty() {
             member.note_losses()?;
-            let told = format!(
-                "help: {name} is in a cluster with {others}, which have what is lost here. Start it with an empty data \
-                 directory, under its name and address; it does not start with this one. If they are lost too: \
-                 `ringwood recover`"
+            let message = format!(
+                "help: {name} is in a cluster with {others}, which can restore the lost data. The \
+                 node will not start from this directory; start it with an empty data directory \
+                 and the same name and address. If the other nodes are lost too, run `ringwood \
+                 recover`"
             );
-            output::say(format, &told);
+            output::info(format, &message);
         }
         Ok(())
     }
@@ -267,7 +279,7 @@ fn describe_loss(loss: &Loss, names: &UserKeys) -> Value {
     })
 }
 
-/// A user's key as its user knows it, any other as the engine has it.
+/// Describes a user key by namespace, partition and key, and any other key by its stored bytes.
 fn describe_key(user: Option<UserKey>, stored: &[u8]) -> Value {
     let key = |key: &[u8]| serde_json::to_value(Item::of_key(key)).unwrap_or_default();
     let Some(user) = user else {
@@ -279,7 +291,7 @@ fn describe_key(user: Option<UserKey>, stored: &[u8]) -> Value {
     described
 }
 
-/// In one line: what lies between lies so in the engine's order, which is by partition first.
+/// Formats a lost key range. The range is in storage order, which sorts by partition first.
 fn keys_text(keys: &Value) -> String {
     let bound = |key: &Value| {
         let Ok(item) = serde_json::from_value::<Item>(key.clone()) else {
@@ -314,29 +326,32 @@ fn repair_rows(report: &Value) -> Vec<Vec<String>> {
             .flatten()
             .map(keys_text)
             .collect();
-        let told = format!(
+        let message = format!(
             "{}: {entries} entries, keys {}",
             text(&loss["file"]),
             keys.join(", ")
         );
-        rows.push(vec!["lost".into(), told]);
+        rows.push(vec!["lost".into(), message]);
     }
     for file in report["set_aside"].as_array().into_iter().flatten() {
-        rows.push(vec!["kept".into(), text(file)]);
+        rows.push(vec!["set aside".into(), text(file)]);
     }
     rows
 }
 
 impl ResetClock {
-    /// Takes it back; durable on return.
+    /// Resets the store's time. The result is durable on return.
     ///
     /// # Errors
-    /// When the directory is in use, or damaged; its time is as it was then.
+    /// If the directory is in use or corrupt. Its time is unchanged in that case.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
-        must_be_there(&self.data_dir)?;
+        require_directory(&self.data_dir)?;
         let reset = ringwood_node::reset_clock(&options(&self.data_dir)).with_context(|| {
             let directory = self.data_dir.display();
-            format!("cannot take the time of {directory} back; nothing is lost, run it again")
+            format!(
+                "cannot reset the time of {directory} (no data was lost, and the command can \
+                be repeated)"
+            )
         })?;
         let ahead_ms = reset.before.saturating_sub(reset.now);
         let status = match reset.taken_back {
@@ -350,42 +365,47 @@ impl ResetClock {
             "machine_time_ms": reset.now,
         });
         output::show(format, &done, |_| {
-            let told = match reset.taken_back {
+            let message = match reset.taken_back {
                 true => describe_ahead(ahead_ms),
                 false if ahead_ms > 0 => {
-                    format!("{}, as after a restart", describe_ahead(ahead_ms))
+                    format!(
+                        "{}, which is normal after a restart",
+                        describe_ahead(ahead_ms)
+                    )
                 }
                 false => "the store's time is not ahead of this machine's clock".into(),
             };
-            vec![vec![status.into(), told]]
+            vec![vec![status.into(), message]]
         })?;
         Ok(Outcome::Done)
     }
 }
 
 impl Recover {
-    /// Makes the new cluster; durable on return.
+    /// Creates the new cluster. The result is durable on return.
     ///
     /// # Errors
-    /// When the directory is in use, damaged, or of no cluster; it is as it was then.
+    /// If the directory is in use, corrupt, or not a cluster member's. It is unchanged in that
+    /// case.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
-        must_be_there(&self.data_dir)?;
+        require_directory(&self.data_dir)?;
         let survivor = Survivor::open(&options(&self.data_dir))
             .with_context(|| format!("cannot recover {}", self.data_dir.display()))?;
         let (name, others) = (survivor.name().to_owned(), survivor.others().join(", "));
         let (partitions, whole) = survivor.partitions();
         let cost = format!(
-            "{name} becomes the only node of a new cluster, with the {whole} of {partitions} partitions that its disk has \
-             whole. Whatever only others had is lost, acknowledged writes too; these must never be started again with \
-             their disks: {others}"
+            "{name} becomes the only node of a new cluster, with the {whole} of {partitions} \
+             partitions that are complete on its disk. Data that only other nodes held is lost, \
+             including acknowledged writes. Never start these nodes with their old data \
+             directories again: {others}"
         );
         if !self.yes
-            && !confirm::is_meant(
-                &format!("{cost}. Go on?"),
-                &format!("{cost}; nothing was done"),
+            && !confirm::ask(
+                &format!("{cost}. Continue?"),
+                &format!("{cost}; nothing was changed"),
             )?
         {
-            output::say(format, "nothing was done");
+            output::info(format, "nothing was changed");
             return Ok(Outcome::Error);
         }
         let cluster = survivor.found()?;
@@ -396,29 +416,31 @@ impl Recover {
             "partitions_whole": whole,
         });
         output::show(format, &done, |_| {
-            let told = format!(
-                "{name} is a cluster of its own; start it as before, then others with empty disks"
+            let message = format!(
+                "{name} is the only member of a new cluster; start it as before, then join other \
+                 nodes with empty data directories"
             );
-            vec![vec!["recovered".into(), told]]
+            vec![vec!["recovered".into(), message]]
         })?;
         Ok(Outcome::Done)
     }
 }
 
 impl Vouch {
-    /// Takes note of it; durable on return.
+    /// Marks the copy as up to date. The mark is durable on return.
     ///
     /// # Errors
-    /// When the directory is in use, damaged, or of no cluster.
+    /// If the directory is in use, corrupt, known to be stale, or not a cluster member's.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
-        must_be_there(&self.data_dir)?;
+        require_directory(&self.data_dir)?;
         let member = Survivor::open(&options(&self.data_dir))
             .with_context(|| format!("cannot vouch for {}", self.data_dir.display()))?;
         let name = member.name().to_owned();
         if member.is_outdated() {
             bail!(
-                "the other nodes have told {name} that this directory lacks what it had answered for. Start it, and they make \
-                 it whole, once most of those that vote are up"
+                "other members have reported that this directory lacks writes that {name} \
+                 acknowledged. Start the node; it rebuilds its data once a majority of the voters \
+                 is up"
             );
         }
         let status = if member.is_copied() {
@@ -436,21 +458,21 @@ impl Vouch {
 }
 
 fn describe_ahead(ahead_ms: u64) -> String {
-    let by = human::span(Duration::from_millis(ahead_ms));
+    let by = human::duration(Duration::from_millis(ahead_ms));
     format!("the store's time was ahead of this machine's clock by {by}")
 }
 
 fn problem_rows(report: &Value) -> Vec<Vec<String>> {
     let mut rows = Vec::new();
-    for (name, shown) in [("healed", "heals by itself"), ("problems", "damaged")] {
+    for (name, shown) in [("healed", "correctable"), ("problems", "damaged")] {
         for damage in report[name].as_array().into_iter().flatten() {
-            let told = format!(
+            let message = format!(
                 "{} at byte {}: {}",
                 text(&damage["file"]),
                 damage["offset"],
                 text(&damage["what"])
             );
-            rows.push(vec![shown.to_owned(), told]);
+            rows.push(vec![shown.to_owned(), message]);
         }
     }
     rows
@@ -470,13 +492,13 @@ fn text(value: &Value) -> String {
 }
 
 impl Checkpoint {
-    /// Makes it; durable on return.
+    /// Creates the checkpoint. It is durable on return.
     ///
     /// # Errors
-    /// When the directory is damaged, or in use by something that is not the server named, or the copy
-    /// cannot be written.
+    /// If the directory is corrupt or is locked by a process that `--url` does not name, or if the
+    /// copy cannot be written.
     pub(crate) fn run(self, target: &Target, format: Format) -> Result<Outcome> {
-        must_be_there(&self.data_dir)?;
+        require_directory(&self.data_dir)?;
         match Db::open(options(&self.data_dir)) {
             Ok(db) => {
                 let shown = progress_bar();
@@ -488,7 +510,7 @@ impl Checkpoint {
             }
             Err(Error::Locked { .. }) => {
                 let server = server_of(&self.data_dir, target)?;
-                ask_for_checkpoint(&server, target, &std::path::absolute(&self.to)?)?;
+                request_checkpoint(&server, target, &std::path::absolute(&self.to)?)?;
             }
             Err(error) => {
                 return Err(error).with_context(|| {
@@ -504,16 +526,16 @@ impl Checkpoint {
     }
 }
 
-/// Has the server make the copy, and shows meanwhile how far it is.
-fn ask_for_checkpoint(server: &Client, target: &Target, to: &Path) -> Result<()> {
+/// Requests a checkpoint from the server and polls its progress in the meantime.
+fn request_checkpoint(server: &Client, target: &Target, to: &Path) -> Result<()> {
     let watcher = target.client()?;
     let done = AtomicBool::new(false);
     thread::scope(|scope| {
         let watched = scope.spawn(|| {
             let shown = progress_bar();
             while !done.load(Ordering::Acquire) {
-                thread::park_timeout(LOOK_EVERY);
-                // Who cannot be asked now is asked again; what counts is the answer to the other.
+                thread::park_timeout(POLL_INTERVAL);
+                // Ignore a failed poll. Only the checkpoint request determines the result.
                 let node: Value = watcher
                     .get_json("/v1/cluster/nodes/self")
                     .unwrap_or_default();
@@ -534,10 +556,10 @@ fn ask_for_checkpoint(server: &Client, target: &Target, to: &Path) -> Result<()>
     })
 }
 
-/// How often a server is asked how far it is.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Interval between two polls of a checkpoint's progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// On a terminal, on stderr; nothing elsewhere.
+/// Creates a progress bar that is drawn only if stderr is a terminal.
 fn progress_bar() -> ProgressBar {
     let style = ProgressStyle::with_template("{bytes} of {total_bytes} {wide_bar} {eta}");
     ProgressBar::no_length().with_style(style.expect("the template is well-formed"))

@@ -1,9 +1,11 @@
-//! `repl`: the command line without `ringwood` before each command, with completion and history.
+//! The `repl` command: an interactive prompt with completion and history.
 //!
-//! There is one parser, that of the command line, and one way to run a command: as a process of its own,
-//! given the line's words. So each does exactly what it does in a shell, and Ctrl-C ends it and not the
-//! prompt. What is added is `use`, `exit` and a prompt. `words` splits lines, `complete` knows what may
-//! come next, `lookup` asks the server for names, `history` what is kept.
+//! Each line is parsed with the CLI's own parser and run as a child process. A command therefore
+//! behaves exactly as in a shell, and Ctrl-C ends the command but not the prompt. The prompt adds
+//! `use` and `exit` (decision 21).
+//!
+//! `editor` runs the line editor, `words` splits lines, `complete` and `lookup` find completions,
+//! and `history` stores the history.
 
 mod complete;
 mod editor;
@@ -25,29 +27,29 @@ use crate::ui::output::{self, Format};
 
 use words::Unclosed;
 
-/// Commands that make no sense at a prompt.
-const LEFT_OUT: [&str; 4] = ["dev", "serve", "repl", "completions"];
+/// Commands that are not available at the prompt.
+const EXCLUDED: [&str; 4] = ["dev", "serve", "repl", "completions"];
 
-/// Where the prompt's own commands are listed: behind all others.
+/// Display order that lists the prompt's own commands last.
 const LAST: usize = 900;
 
-/// Type commands one after the other, with completion and history.
+/// Run commands at an interactive prompt.
 ///
-/// The same commands as here, without `ringwood`. Without a terminal, commands are read from stdin, one on
-/// each line; all are run, and the exit code is that of the first that failed.
+/// Type commands without the leading `ringwood`. If stdin is not a terminal, one command is read
+/// from each line. All of them are run, and the exit code is that of the first failure.
 #[derive(Args, Debug)]
 pub(crate) struct Repl {}
 
 impl Repl {
-    /// Runs lines until there are no more, or one says `exit`.
+    /// Runs commands until the end of the input or `exit`.
     ///
     /// # Errors
-    /// When lines cannot be read. What a command fails with is told, and the next is read.
+    /// If the input cannot be read. A failed command is reported and does not end the prompt.
     pub(crate) fn run(self, target: &Target, format: Format, command: &Command) -> Result<Outcome> {
         let session = Session::new(target.clone(), format, command)?;
         if io::stdin().is_terminal() {
-            // A command that is running ends by it; we do not.
-            interrupt::survive()?;
+            // Ctrl-C must end the running command, but not the prompt.
+            interrupt::survive_ctrl_c()?;
             editor::run(session)?;
             return Ok(Outcome::Done);
         }
@@ -62,10 +64,10 @@ fn piped(mut session: Session) -> Result<Outcome> {
         let end = match std::str::from_utf8(&line) {
             Ok(line) => session.run(line, Stdin::Lines)?.end,
             Err(error) => {
-                // One bad line is no reason to leave out those behind it.
-                output::tell(format_args!(
-                    "error: line {number} is not UTF-8 from byte {} on, and was not run; \
-                     `batch` takes keys and values of any bytes, in base64",
+                // Report the invalid line and continue with the next.
+                output::diagnostic(format_args!(
+                    "error: line {number} has invalid UTF-8 at byte {} and was not run; use \
+                     `batch` with base64 for binary keys and values",
                     error.valid_up_to() + 1
                 ));
                 End::Ran(Outcome::Usage)
@@ -80,30 +82,30 @@ fn piped(mut session: Session) -> Result<Outcome> {
     Ok(first_failure)
 }
 
-/// Where a command's own input comes from.
+/// The source of the prompt's input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stdin {
     Terminal,
-    /// The commands come from there, so nothing else can.
+    /// The commands come from stdin, so no command may read it.
     Lines,
 }
 
-/// How a line ended.
+/// Whether the prompt continues after a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Ran(Outcome),
     Leave,
 }
 
-/// What became of a line.
+/// The result of one line.
 #[derive(Debug)]
 struct Ran {
     end: End,
-    /// What of it may be written down.
+    /// The text to save in the history file, if any.
     keep: Option<String>,
 }
 
-/// Where commands go to, until one says otherwise.
+/// The target and output format that apply to each command.
 struct Session {
     target: Target,
     format: Format,
@@ -112,12 +114,12 @@ struct Session {
 
 impl Session {
     fn new(target: Target, format: Format, command: &Command) -> Result<Self> {
-        // An address that is none is better told now.
+        // Report an invalid URL or token file before the first command.
         target.client()?;
         Ok(Self {
             target,
             format,
-            command: at_the_prompt(command),
+            command: prompt_parser(command),
         })
     }
 
@@ -125,16 +127,16 @@ impl Session {
         Ok(self.target.client()?)
     }
 
-    /// Runs a line.
+    /// Runs one line.
     ///
     /// # Errors
-    /// When no process can be started.
+    /// If the child process cannot be started.
     fn run(&mut self, line: &str, stdin: Stdin) -> Result<Ran> {
         let ran = |end, keep| Ok(Ran { end, keep });
         let words = match words::split(line) {
             Ok(words) => words,
             Err(Unclosed(quote)) => {
-                output::tell(format_args!("error: {quote} is not closed"));
+                output::diagnostic(format_args!("error: the quote {quote} is not closed"));
                 return ran(End::Ran(Outcome::Usage), None);
             }
         };
@@ -143,10 +145,10 @@ impl Session {
         }
         let parsed = match self.command.clone().try_get_matches_from(&words) {
             Ok(parsed) => parsed,
-            Err(told) => {
-                // Help is no error, but comes as one.
-                let usage = told.use_stderr();
-                output::usage(&told);
+            Err(error) => {
+                // Clap reports `--help` as an error value.
+                let usage = error.use_stderr();
+                output::usage(&error);
                 let outcome = if usage { Outcome::Usage } else { Outcome::Done };
                 let keep = (!usage).then(|| line.to_owned());
                 return ran(End::Ran(outcome), keep);
@@ -157,11 +159,12 @@ impl Session {
             Some(("exit", _)) => ran(End::Leave, keep),
             Some(("use", matches)) => {
                 let name = matches.get_one::<String>("namespace").cloned();
-                ran(End::Ran(self.turn_to(name.unwrap_or_default())), keep)
+                ran(End::Ran(self.use_namespace(name.unwrap_or_default())), keep)
             }
             Some((name, matches)) if stdin == Stdin::Lines && wants_stdin(name, matches) => {
-                output::tell(format_args!(
-                    "error: {name} would read the commands that follow; give it its value, or a file"
+                output::diagnostic(format_args!(
+                    "error: {name} would read the commands that follow; pass its input as an \
+                     argument or a file"
                 ));
                 ran(End::Ran(Outcome::Usage), keep)
             }
@@ -169,23 +172,23 @@ impl Session {
         }
     }
 
-    /// Makes another namespace that of the commands to come.
-    fn turn_to(&mut self, namespace: String) -> Outcome {
+    /// Switches the namespace for later commands.
+    fn use_namespace(&mut self, namespace: String) -> Outcome {
         let asked = self.client().and_then(|client| {
             let all = lookup::namespaces(&client)?;
             Ok((all.contains(&namespace), all))
         });
         match asked {
             Ok((false, all)) => {
-                output::tell(format_args!(
-                    "error: there is no namespace {namespace:?}, but {}",
+                output::diagnostic(format_args!(
+                    "error: there is no namespace {namespace:?}; the namespaces are {}",
                     all.join(", ")
                 ));
                 return Outcome::NotFound;
             }
             Ok((true, _)) => {}
-            Err(error) => output::tell(format_args!(
-                "warning: whether it exists is not known: {error:#}"
+            Err(error) => output::diagnostic(format_args!(
+                "warning: cannot check that the namespace exists: {error:#}"
             )),
         }
         self.target.namespace = namespace;
@@ -199,7 +202,7 @@ impl Session {
             Format::Json => "json",
         };
         let mut command = process::Command::new(program);
-        // What stands on the line goes before what stands in the environment.
+        // Pass the session through the environment, so that flags on the line override it.
         command
             .args(words)
             .env("RINGWOOD_URL", self.target.url.join(","))
@@ -219,13 +222,15 @@ impl Session {
     }
 }
 
-/// The command line's commands, as they are typed at a prompt.
-fn at_the_prompt(command: &Command) -> Command {
+/// Builds the parser for the prompt from the CLI's parser.
+fn prompt_parser(command: &Command) -> Command {
     let commands = command
         .get_subcommands()
-        .filter(|one| !LEFT_OUT.contains(&one.get_name()));
+        .filter(|one| !EXCLUDED.contains(&one.get_name()));
     let globals = command.get_arguments().filter(|one| one.is_global_set());
-    let namespace = Arg::new("namespace").required(true).help("Its name");
+    let namespace = Arg::new("namespace")
+        .required(true)
+        .help("Name of the namespace");
     Command::new("ringwood")
         .no_binary_name(true)
         .subcommand_required(true)
@@ -235,19 +240,23 @@ fn at_the_prompt(command: &Command) -> Command {
         .subcommand(
             Command::new("use")
                 .display_order(LAST)
-                .about("Turn to another namespace")
+                .about("Switch to another namespace")
                 .arg(namespace),
         )
-        .subcommand(Command::new("exit")
-.display_order(LAST).alias("quit").about("Leave; so does Ctrl-D"))
+        .subcommand(
+            Command::new("exit")
+                .display_order(LAST)
+                .alias("quit")
+                .about("Exit the prompt (or press Ctrl-D)"),
+        )
         .help_template("{subcommands}{after-help}")
         .after_help(
-            "`help COMMAND` says more. Words with spaces stand in quotes. -n NAMESPACE, -o json and --url go \
-             with every command.",
+            "Type `help COMMAND` for details. Quote words that contain spaces. Every command \
+             accepts -n NAMESPACE, -o json and --url.",
         )
 }
 
-/// Whether a command would read its input from stdin.
+/// Returns whether a command would read from stdin.
 fn wants_stdin(name: &str, matches: &ArgMatches) -> bool {
     let no_file = |matches: &ArgMatches| {
         let file = matches.get_raw("file").and_then(|mut files| files.next());

@@ -1,4 +1,8 @@
-//! `dev` and `serve`: one node behind HTTP, until it is told to stop.
+//! The `dev` and `serve` commands, which run one node until it receives a shutdown signal.
+//!
+//! Startup validates the configuration, binds the HTTP port, joins the cluster if one is
+//! configured, and opens the store. `dev` differs from `serve` in its defaults and accepts only
+//! loopback addresses.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,14 +22,17 @@ use crate::outcome::{Outcome, UsageError, unreadable};
 use crate::ui::output::{self, Format};
 use crate::ui::terminal;
 
-/// What a file system has of its own in its first directory, and what a start leaves that went no further.
-const OF_NOBODY: &[&str] = &["lost+found", "LOCK"];
-/// Of foreign files, so many are named.
+/// Entries that an unused data directory may contain: the file system's own, and the lock file of
+/// an aborted start.
+const IGNORED_ENTRIES: &[&str] = &["lost+found", "LOCK"];
+/// Maximum number of unrelated files that an error lists.
 const FOREIGN_SHOWN: usize = 5;
-/// How long work for clients that were cut off may go on.
-const LEFT_OVER: Duration = Duration::from_secs(2);
+/// How long shutdown waits for tasks whose clients were disconnected.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Run one node on this machine, to try things out: loopback only, no authentication.
+/// Run one node for local development.
+///
+/// The node listens on loopback only and requires no authentication by default.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -36,10 +43,10 @@ pub(crate) struct Dev {
     sources: Sources,
 }
 
-/// Run a node as its configuration says.
+/// Run a node with the given configuration.
 ///
-/// Without one it takes the defaults, and says which matter: where the data goes and who can reach it.
-/// `ringwood config show` prints all.
+/// Without a configuration file, the node uses the defaults and prints its data directory and
+/// listen address. `ringwood config show` prints all settings.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -52,37 +59,35 @@ pub(crate) struct Serve {
 }
 
 impl Dev {
-    /// Runs until SIGTERM or SIGINT.
+    /// Runs the node until it receives a shutdown signal.
     ///
     /// # Errors
-    /// When the node does not come up, or does not close in order.
+    /// If the node fails to start or to close cleanly.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
         let mut loaded = self.sources.load()?;
-        loaded.stay_on_loopback()?;
-        loaded.prefer_modest();
+        loaded.require_loopback()?;
+        loaded.apply_dev_defaults();
         serve(loaded.check()?, format, true)
     }
 }
 
 impl Serve {
-    /// Runs until SIGTERM or SIGINT.
-    ///
-    /// # Errors
-    /// As [`Dev::run`].
+    /// Runs the node until it receives a shutdown signal.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
         let config = self.sources.load()?.check()?;
         if self.sources.config.is_none() {
             let data_dir = &config.node.engine.path;
-            output::say(
+            output::info(
                 format,
                 format_args!(
-                    "no --config FILE (or RINGWOOD_CONFIG) was given: what no flag and no variable says is as by \
-                     default\n  data in {}\n  on http://{}, {}\n  `ringwood config show --origin` prints all",
+                    "no --config FILE or RINGWOOD_CONFIG was given; using flags, environment \
+                     variables and defaults\n  data directory: {}\n  listening on http://{}, \
+                     {}\n  `ringwood config show --origin` prints all settings",
                     absolute(data_dir)
                         .unwrap_or_else(|_| data_dir.clone())
                         .display(),
                     config.server.listen,
-                    who_may_ask(&config.server),
+                    describe_access(&config.server),
                 ),
             );
         }
@@ -90,23 +95,27 @@ impl Serve {
     }
 }
 
-/// Who reaches a server, and what it wants of them.
-fn who_may_ask(config: &ServerConfig) -> &'static str {
+/// Describes the server's exposure and authentication.
+fn describe_access(config: &ServerConfig) -> &'static str {
     match (config.listen.ip().is_loopback(), &config.tokens) {
-        (true, None) => "which only this machine can reach; there is no authentication",
-        (true, Some(_)) => "which only this machine can reach; clients must send a token",
-        (false, Some(_)) => "which other machines can reach; clients must send a token",
-        (false, None) => "which other machines can reach; there is no authentication",
+        (true, None) => "reachable from this machine only; there is no authentication",
+        (true, Some(_)) => "reachable from this machine only; clients must send a token",
+        (false, Some(_)) => "reachable from other machines; clients must send a token",
+        (false, None) => "reachable from other machines; there is no authentication",
     }
 }
 
 fn serve(config: Config, format: Format, hints: bool) -> Result<Outcome> {
     let started = Instant::now();
     start_log(&config)?;
-    for file in &config.open_secrets {
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
+    }
+    for file in &config.world_readable_secrets {
         let file = file.display();
         tracing::warn!(
-            "everybody on this machine can read {file}, which holds a secret; `chmod o-r {file}` ends that"
+            "all users of this machine can read {file}, which contains a secret; run `chmod o-r \
+             {file}`"
         );
     }
     if let (Some(file), Some(tokens)) = (&config.token_file, &config.server.tokens) {
@@ -118,16 +127,17 @@ fn serve(config: Config, format: Format, hints: bool) -> Result<Outcome> {
         .enable_all()
         .build()?;
     let node = runtime.block_on(async {
-        // Asked for before anybody hears that we are ready, so that no signal kills us from then on.
-        let stop = interrupt::told_to_stop()?;
+        // Install the handlers before announcing readiness, so that a signal sent right after the
+        // announcement causes a clean shutdown.
+        let stop = interrupt::shutdown_signal()?;
         tokio::pin!(stop);
         let listen = config.server.listen;
-        let not_there = |error| {
+        let bind_error = |error| {
             anyhow!("{error}; choose another address with --listen")
                 .context(format!("cannot serve on {listen}"))
         };
-        // Before any cluster hears of this node.
-        let door = Door::open(config.server).map_err(not_there)?;
+        // Bind first: a node that cannot serve clients must not join a cluster.
+        let door = Door::open(config.server).map_err(bind_error)?;
         let joining = match config.member {
             Some(member) => {
                 let joining = Joining::begin(member, listen, !has_store);
@@ -140,14 +150,14 @@ fn serve(config: Config, format: Format, hints: bool) -> Result<Outcome> {
         };
         let founds = joining.as_ref().and_then(Joining::founds);
         let node = NodeConfig {
-            on_rest: memory::give_back,
+            on_rest: memory::release,
             joins: joining.as_ref().and_then(Joining::fixed),
             ..config.node
         };
         let node = Node::open(node)
             .map_err(anyhow::Error::from)
             .with_context(|| format!("cannot open the data directory {}", data_dir.display()))?;
-        let server = door.lead_to(node.clone()).map_err(not_there)?;
+        let server = door.lead_to(node.clone()).map_err(bind_error)?;
         let member = match joining {
             Some(joining) => Some(joining.member(&node, server.ring()).await?),
             None => {
@@ -165,13 +175,15 @@ fn serve(config: Config, format: Format, hints: bool) -> Result<Outcome> {
             }
             announce(format, hints, address, &data_dir, started)?;
             if let Some(address) = founds {
-                // Who has lost the first node's disk would have two clusters now, and one of them empty.
-                output::say(
+                // A founder restarted with an empty disk would silently create a second, empty
+                // cluster.
+                output::info(
                     format,
                     format_args!(
-                        "It is the first node of a new cluster, which others join with --join {address}.\n\
-                         If it was in one before and has lost its disk, stop it, empty the data directory, and start it with \
-                         --join and a member's address."
+                        "This node has created a new cluster. Other nodes can join it with --join \
+                         {address}.\nIf the node lost its disk and should rejoin an existing \
+                         cluster, stop it, empty the data directory, and start it with --join and \
+                         the address of a member."
                     ),
                 );
             }
@@ -199,34 +211,34 @@ fn serve(config: Config, format: Format, hints: bool) -> Result<Outcome> {
     let Some(node) = node else {
         return Ok(Outcome::Done);
     };
-    // Answers that were on their way have left, or were given up. Who reads all of the store for a
-    // client that is gone need not be waited for.
-    runtime.shutdown_timeout(LEFT_OVER);
-    node.close()
-        .context("the node did not close in order; its data is recovered at the next start")?;
-    output::say(format, "stopped");
+    // All responses have been sent or abandoned. Do not wait for long tasks, such as a verification
+    // whose client has disconnected.
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    node.close().context(
+        "the node did not shut down cleanly; it will recover its data at the next start",
+    )?;
+    output::info(format, "stopped");
     Ok(Outcome::Done)
 }
 
-/// Refuses to serve a member of a cluster as if it were alone: others would not hear of its writes.
-///
-/// # Errors
-/// [`UsageError`].
+/// Refuses to run a cluster member as a standalone node, because its writes would not be
+/// replicated.
 fn refuse_member(node: &Node) -> Result<()> {
     if !Cluster::is_member(node)? {
         return Ok(());
     }
-    let what = "this data directory belongs to a member of a cluster, and there is no address for the other nodes";
-    let help = "give the address that it had with --peer-listen (or cluster.peer_listen)";
-    Err(UsageError::new(what.to_owned())
+    let message =
+        "this data directory belongs to a cluster member, but no peer address is configured";
+    let help = "set the node's peer address with --peer-listen (or cluster.peer_listen)";
+    Err(UsageError::new(message.to_owned())
         .with_help(help.to_owned())
         .into())
 }
 
-/// Whether there is a store. Refuses a directory that holds something else: nobody wants his files among a store's.
+/// Returns whether the directory contains a store.
 ///
 /// # Errors
-/// [`UsageError`] names some of it.
+/// A [`UsageError`] if it contains only unrelated files, which must not be mixed with a store.
 fn has_store(data_dir: &Path) -> Result<bool> {
     let entries = match std::fs::read_dir(data_dir) {
         Ok(entries) => entries,
@@ -237,29 +249,29 @@ fn has_store(data_dir: &Path) -> Result<bool> {
     for entry in entries {
         let name = entry?.file_name();
         match name.to_str().map(ringwood_lsm::is_store_file) {
-            // A store is here, or one was begun; what else lies here is none of our business.
+            // A store exists or was partly created. Other files beside it are allowed.
             Some(true) => return Ok(true),
-            _ if OF_NOBODY.iter().any(|one| name == *one) => {}
+            _ if IGNORED_ENTRIES.iter().any(|one| name == *one) => {}
             _ => foreign.push(name.to_string_lossy().into_owned()),
         }
     }
     foreign.sort();
     let shown = foreign.iter().take(FOREIGN_SHOWN).cloned();
     let shown = shown.collect::<Vec<_>>().join(", ");
-    let what = match foreign.len() {
+    let message = match foreign.len() {
         0 => return Ok(false),
         1..=FOREIGN_SHOWN => shown,
         more => format!("{shown} and {} more", more - FOREIGN_SHOWN),
     };
-    let what = format!(
-        "{} holds no store, but other files: {what}",
+    let message = format!(
+        "{} is not a data directory and contains other files: {message}",
         data_dir.display()
     );
     let help = format!(
-        "name a new or an empty directory with --data-dir, such as {}",
+        "choose a new or empty directory with --data-dir, such as {}",
         data_dir.join("ringwood-data").display()
     );
-    Err(UsageError::new(what).with_help(help).into())
+    Err(UsageError::new(message).with_help(help).into())
 }
 
 fn start_log(config: &Config) -> Result<()> {
@@ -268,7 +280,7 @@ fn start_log(config: &Config) -> Result<()> {
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(terminal::has_colours(&io::stderr()))
-        // It would tell of a stderr that is closed on stderr, and panic.
+        // Reporting a failed write to stderr would write to stderr again, and panic.
         .log_internal_errors(false)
         .with_writer(io::stderr);
     match config.log_format {
@@ -295,10 +307,10 @@ fn announce(
         output::json(&mut std::io::stdout().lock(), &ready)?;
         return Ok(());
     }
-    output::say(
+    output::info(
         format,
         format_args!(
-            "ringwood is ready on {url} (data in {}, after {:.2?})",
+            "ringwood is ready on {url} (data in {}, started in {:.2?})",
             data_dir.display(),
             started.elapsed()
         ),
@@ -309,7 +321,7 @@ fn announce(
         } else {
             format!(" --url {url}")
         };
-        output::say(
+        output::info(
             format,
             format_args!(
                 "\nTry in another terminal:\n\
@@ -317,7 +329,7 @@ fn announce(
              \x20 ringwood get greeting{at}\n\
              \x20 ringwood scan{at}\n\
              \x20 curl -T README.md {url}/kv/readme\n\
-             \x20 ringwood status{at}\n\nCtrl-C stops it."
+             \x20 ringwood status{at}\n\nPress Ctrl-C to stop."
             ),
         );
     }

@@ -1,7 +1,8 @@
-//! `status`: how a server is doing, as a page that a person reads in five seconds.
+//! The `status` command: a one-page summary of a server's health, load and storage.
 //!
-//! `reading` asks the server and understands its metrics, `figures` are what two readings say together, `page`, `cluster` and `items` lay a reading out, `attention` says
-//! what needs some and what to do. Only this file waits, and knows of a terminal.
+//! `reading` fetches a snapshot of the server's state and metrics. `figures` derives rates and
+//! latencies from two readings, and `warnings` detects conditions that need an operator. `page`,
+//! `cluster` and `items` are pure layout functions. Only this module sleeps or uses the terminal.
 
 mod cluster;
 mod figures;
@@ -26,31 +27,31 @@ use crate::ui::terminal::{self, Line, Screen};
 use figures::Figures;
 use reading::Reading;
 
-/// How long requests are counted for a page that is shown once.
+/// Sampling interval for request rates, without `--watch`.
 const SAMPLE: Duration = Duration::from_secs(1);
 
-/// How long a signal may come behind the failure that goes with it.
-const GONE: Duration = Duration::from_millis(500);
+/// How long to wait for SIGHUP after a write to the terminal has failed.
+const HANGUP_DELAY: Duration = Duration::from_millis(500);
 
-/// Show how a server is doing.
+/// Show the health and load of a server.
 #[derive(Args, Debug)]
 pub(crate) struct Status {
-    /// Show it in place, again and again, until Ctrl-C.
+    /// Refresh the page until Ctrl-C.
     #[arg(short, long)]
     watch: bool,
-    /// How often, with --watch; rates are between two readings.
+    /// Refresh interval of --watch. Rates are averaged over this interval.
     #[arg(long, value_name = "TIME", default_value = "2s")]
     every: Span,
-    /// Show every metric too, as /metrics names it.
+    /// Also list every non-zero metric under its name in /metrics.
     #[arg(long)]
     all: bool,
 }
 
 impl Status {
-    /// Shows it, once or until it is interrupted.
+    /// Prints the page once, or repeatedly with `--watch`.
     ///
     /// # Errors
-    /// [`ClientError`]; with `--watch`, a server that is away is shown as such.
+    /// [`ClientError`]. With `--watch`, an unreachable server is shown on the page instead.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         if self.watch {
             return self.watch(client, format);
@@ -59,13 +60,13 @@ impl Status {
         match format {
             Format::Json => output::json(&mut io::stdout().lock(), &reading)?,
             Format::Table => {
-                // Of two readings come rates. Without requests there are none to wait for.
+                // Rates need a second reading. Skip the wait if there have been no requests.
                 let mut before = None;
                 if reading.has_requests() {
                     std::thread::sleep(SAMPLE);
                     before = Some(std::mem::replace(&mut reading, Reading::take(client)?));
                 }
-                let figures = Figures::of(&reading, before.as_ref()).since_the_start(&reading);
+                let figures = Figures::of(&reading, before.as_ref()).over_uptime(&reading);
                 let lines = self.lines(&reading, before.as_ref(), &figures, terminal::width());
                 let out = io::stdout();
                 terminal::print(&mut out.lock(), &lines, terminal::has_colours(&out))?;
@@ -81,7 +82,7 @@ impl Status {
     fn watch(&self, client: &Client, format: Format) -> Result<Outcome> {
         let client = client
             .clone()
-            .within(Duration::from(self.every).max(SAMPLE));
+            .with_timeout(Duration::from(self.every).max(SAMPLE));
         let interrupts = Interrupts::listen()?;
         let screen = (format == Format::Table && terminal::is_capable())
             .then(Screen::open)
@@ -100,15 +101,15 @@ impl Status {
                     last = self.lines(reading, before.as_ref(), &figures, terminal::width());
                 }
                 (Err(error), Format::Table) => {
-                    last = page::away(client.base(), error, terminal::width());
+                    last = page::unreachable(client.base(), error, terminal::width());
                 }
             }
             match (&screen, taken) {
                 (Some(screen), taken) => {
                     let colours = terminal::has_colours(&io::stdout());
                     if let Err(error) = screen.draw(&self.with_footer(&last), colours) {
-                        // A terminal that is gone says so a moment before the signal does.
-                        if interrupts.wait(GONE) {
+                        // Writes to a closed terminal fail shortly before SIGHUP arrives.
+                        if interrupts.wait(HANGUP_DELAY) {
                             break;
                         }
                         return Err(error.into());
@@ -120,7 +121,7 @@ impl Status {
                     if let Err(error) = &taken
                         && format == Format::Json
                     {
-                        complain(format, error);
+                        report_error(format, error);
                     }
                     before = taken.ok();
                 }
@@ -132,7 +133,7 @@ impl Status {
         }
         if screen.is_some() {
             drop(screen);
-            // What was seen last stays on the terminal, if that is there still.
+            // Leave the last page on the terminal, if it is still open.
             let out = io::stdout();
             let _ = terminal::print(&mut out.lock(), &last, terminal::has_colours(&out));
         }
@@ -146,8 +147,8 @@ impl Status {
         figures: &Figures,
         width: usize,
     ) -> Vec<Line> {
-        let notices = warnings::notices(now, before);
-        let mut lines = page::lines(now, figures, &notices, width);
+        let warnings = warnings::detect(now, before);
+        let mut lines = page::lines(now, figures, &warnings, width);
         if self.all {
             lines.extend(page::metrics(now, width));
         }
@@ -162,7 +163,7 @@ impl Status {
     }
 }
 
-/// Where nothing can be drawn over, pages follow each other.
+/// Appends a page to an output that cannot be redrawn.
 fn print_next(format: Format, lines: &[Line], first: bool) -> io::Result<()> {
     if format == Format::Json {
         return Ok(());
@@ -174,8 +175,8 @@ fn print_next(format: Format, lines: &[Line], first: bool) -> io::Result<()> {
     terminal::print(&mut out.lock(), lines, terminal::has_colours(&out))
 }
 
-fn complain(format: Format, error: &ClientError) {
-    output::complain(format, &anyhow::Error::msg(error.to_string()));
+fn report_error(format: Format, error: &ClientError) {
+    output::error(format, &anyhow::Error::msg(error.to_string()));
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! What is wrong with a configuration, in our words.
+//! Configuration errors that name the key and its origin, and suggest a correction for an unknown
+//! key.
 
 use std::path::{Path, PathBuf};
 
@@ -6,46 +7,37 @@ use figment::error::Kind;
 
 use super::keys::{ENVIRONMENT, PREFIX, keys, origin_of, variable};
 
-/// Words less alike than this are no suggestion.
-const ALIKE: f64 = 0.75;
+/// Minimum similarity, from 0 to 1, for a key to be suggested.
+const SIMILARITY_MIN: f64 = 0.75;
 
-/// What is wrong with the configuration. Nothing was started.
+/// An invalid configuration. The node was not started.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
-    /// A key that is none.
+    /// The key does not exist.
     #[error("unknown key {key:?} in {origin}{suggestion}")]
     UnknownKey {
-        /// As it was written.
+        /// The key as the user wrote it.
         key: String,
-        /// Where.
         origin: String,
-        /// Begins with what separates it.
+        /// A hint, including its leading separator.
         suggestion: String,
     },
-    /// A value that does not fit its key.
+    /// The value is invalid for its key.
     #[error("{key} in {origin}: {why}")]
     BadValue {
-        /// The key.
         key: String,
-        /// Where it was set.
         origin: String,
-        /// What would fit.
         why: String,
     },
-    /// The file cannot be used at all.
+    /// The configuration file cannot be read or parsed.
     #[error("configuration file {path}: {why}")]
-    File {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        why: String,
-    },
-    /// A flag that is no setting.
-    #[error("--set {0:?} is no KEY=VALUE")]
-    NoSetting(String),
+    File { path: PathBuf, why: String },
+    /// The argument of `--set` has no `=`.
+    #[error("--set {0:?} does not have the form KEY=VALUE")]
+    MalformedSet(String),
 }
 
-/// The first thing that is wrong, in our words.
+/// Converts the first error that figment found.
 pub(super) fn explain(error: &figment::Error) -> ConfigError {
     let origin = error
         .metadata
@@ -94,20 +86,20 @@ pub(super) fn explain(error: &figment::Error) -> ConfigError {
     }
 }
 
-/// The known key most like this one, if one is; a section may have been left out.
+/// Suggests the known key closest to `wrong`, which may lack its section.
 fn suggest(wrong: &str, spell: fn(&str) -> String) -> String {
-    let likeness = |key: &str| {
+    let similarity = |key: &str| {
         let bare = key.rsplit('.').next().unwrap_or(key);
         let wrong_bare = wrong.rsplit('.').next().unwrap_or(wrong);
         strsim::normalized_damerau_levenshtein(&spell(key), wrong)
             .max(strsim::normalized_damerau_levenshtein(bare, wrong_bare))
     };
-    let all = keys().into_iter().map(|key| (likeness(&key), key));
+    let all = keys().into_iter().map(|key| (similarity(&key), key));
     let best = all
         .max_by(|a, b| a.0.total_cmp(&b.0))
-        .filter(|(likeness, _)| *likeness >= ALIKE);
+        .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN);
     best.map_or_else(
-        || "; `ringwood config show` lists the keys there are".to_owned(),
+        || "; `ringwood config show` lists all keys".to_owned(),
         |(_, key)| format!("; did you mean {:?}?", spell(&key)),
     )
 }

@@ -1,16 +1,17 @@
-//! The keys there are, as files and variables spell them, and where a value came from.
+//! Lists the configuration keys, maps them to environment variables, and names the origin of a
+//! value.
 
 use figment::value::Value;
 use figment::{Metadata, Source};
 
-use super::raw::Raw;
+use super::schema::Raw;
 
 pub(super) const PREFIX: &str = "RINGWOOD_";
 pub(super) const ENVIRONMENT: &str = "the environment";
 
-/// Every key there is, sections with a dot.
+/// Returns all keys in dotted form, such as `limits.value_len`.
 pub(super) fn keys() -> Vec<String> {
-    let defaults = Value::serialize(Raw::default()).expect("our own shapes serialize");
+    let defaults = Value::serialize(Raw::default()).expect("the configuration is serializable");
     let mut keys = Vec::new();
     flatten("", &defaults, &mut |key, _| keys.push(key.to_owned()));
     keys

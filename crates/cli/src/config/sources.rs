@@ -1,4 +1,5 @@
-//! Where a configuration is taken from: flag over environment over file over default.
+//! Loads the configuration by layering defaults, the file, environment variables and flags. Later
+//! layers override earlier ones.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,11 +11,11 @@ use figment::{Figment, Metadata, Profile, Provider};
 
 use super::error::{ConfigError, explain};
 use super::keys::{PREFIX, keys};
-use super::raw::Raw;
+use super::schema::Raw;
 use crate::config::units::Bytes;
 
-/// Variables of this prefix that are about clients, or name the file itself.
-const NOT_OURS: &[&str] = &[
+/// `RINGWOOD_*` variables that are not configuration keys: client options and the file's own path.
+const NON_KEY_VARIABLES: &[&str] = &[
     "url",
     "namespace",
     "output",
@@ -23,88 +24,90 @@ const NOT_OURS: &[&str] = &[
     "token_file",
 ];
 
-/// Where a configuration is taken from.
+/// The flags that select and override the server configuration.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Sources {
-    /// The configuration file (TOML).
+    /// Path of the TOML configuration file.
     #[arg(long, env = "RINGWOOD_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 
-    /// Where the data is kept.
+    /// Data directory of the node.
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
 
-    /// The address to serve HTTP on; port 0 takes any free one.
+    /// Address of the HTTP API. Port 0 selects a free port.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) listen: Option<SocketAddr>,
 
-    /// A name or address that requests may be sent to besides loopback and localhost; several times for
-    /// several.
+    /// Host name or address that clients may use, besides loopback and localhost. Can be repeated.
     #[arg(long, value_name = "HOST")]
     pub(crate) allowed_host: Vec<String>,
 
-    /// A file with tokens, one on each line, of which clients must send one; lets the server listen beyond loopback.
+    /// File of bearer tokens, one per line. Clients must send one of them. Required to listen
+    /// beyond loopback.
     #[arg(long, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
 
-    /// Let everybody do everything who reaches the server, also from other machines.
+    /// Allow listening beyond loopback without authentication. Anyone who can connect has full
+    /// access.
     #[arg(long)]
     pub(crate) insecure: bool,
 
-    /// All memory the engine may use, such as 2GiB.
+    /// Total memory that the storage engine may use, such as 2GiB.
     #[arg(long, value_name = "SIZE")]
     pub(crate) memory_budget: Option<Bytes>,
 
     #[command(flatten)]
     pub(crate) cluster: ClusterFlags,
 
-    /// Any other key: `--set limits.value_len=4MiB`.
+    /// Set any configuration key, as in `--set limits.value_len=4MiB`. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub(crate) set: Vec<String>,
 }
 
-/// A node's place among others.
+/// The flags for the `cluster` section.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Cluster")]
 pub(crate) struct ClusterFlags {
-    /// The address to listen to other nodes on: makes the node a member of a cluster, its own or the one it joins.
+    /// Address for connections from other nodes. With it, the node creates or joins a cluster.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) peer_listen: Option<SocketAddr>,
 
-    /// Where other nodes reach that address, if not there: host:port.
+    /// Address (host:port) at which other nodes reach this one, if it differs from --peer-listen.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) peer_advertise: Option<String>,
 
-    /// Peer addresses of members that may be asked to join their cluster, with commas between them. Of no effect once
-    /// the node has joined.
+    /// Comma-separated peer addresses of existing members, used to join their cluster. A member
+    /// does not join again.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) join: Option<String>,
 
-    /// What people call the node.
+    /// Name of the node.
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<String>,
 
-    /// What fails together with the node: a rack, a building.
+    /// Failure domain of the node, such as a rack or a building.
     #[arg(long, value_name = "ZONE")]
     pub(crate) zone: Option<String>,
 
-    /// The node's part of all data, relative to other nodes'; 100 is usual.
+    /// Share of the data that the node stores, relative to other nodes. The default is 100.
     #[arg(long, value_name = "WEIGHT")]
     pub(crate) weight: Option<u32>,
 
-    /// A file with what all nodes of the cluster must know.
+    /// File with the secret that all nodes of the cluster share.
     #[arg(long, value_name = "FILE")]
     pub(crate) peer_secret_file: Option<String>,
 }
 
-/// A configuration and where it came from.
+/// A parsed configuration that has not been validated, with the origin of each value.
 #[derive(Debug)]
 pub(crate) struct Loaded {
     pub(super) raw: Raw,
     pub(super) figment: Figment,
+    pub(super) warnings: Vec<String>,
 }
 
-/// A value given by a flag.
+/// A figment provider for the value of one flag.
 struct Flag {
     name: String,
     key: String,
@@ -123,10 +126,10 @@ impl Provider for Flag {
 }
 
 impl Sources {
-    /// Reads them all.
+    /// Merges all sources, and clamps the out-of-range values that earlier releases accepted.
     ///
     /// # Errors
-    /// [`ConfigError`].
+    /// If the file is unreadable, a key is unknown, or a value cannot be parsed.
     pub(crate) fn load(&self) -> Result<Loaded, ConfigError> {
         let mut figment = Figment::from(Serialized::defaults(Raw::default()));
         if let Some(path) = &self.config {
@@ -136,10 +139,13 @@ impl Sources {
         for flag in self.flags()? {
             figment = figment.merge(flag);
         }
-        match figment.extract() {
-            Ok(raw) => Ok(Loaded { raw, figment }),
-            Err(error) => Err(explain(&error)),
-        }
+        let mut loaded = Loaded {
+            raw: figment.extract().map_err(|error| explain(&error))?,
+            figment,
+            warnings: Vec::new(),
+        };
+        loaded.clamp();
+        Ok(loaded)
     }
 
     fn flags(&self) -> Result<Vec<Flag>, ConfigError> {
@@ -184,7 +190,7 @@ impl Sources {
         let flag = |(key, value): (&str, Option<Value>)| {
             let last = key.rsplit('.').next().unwrap_or(key);
             let last = match key {
-                // Given once for each.
+                // The flag is singular because it is repeated for each host.
                 "http.allowed_hosts" => "allowed_host",
                 _ => last,
             };
@@ -197,8 +203,8 @@ impl Sources {
         };
         let mut flags: Vec<_> = given.into_iter().filter_map(flag).collect();
         for setting in &self.set {
-            let no_setting = || ConfigError::NoSetting(setting.clone());
-            let (key, value) = setting.split_once('=').ok_or_else(no_setting)?;
+            let malformed = || ConfigError::MalformedSet(setting.clone());
+            let (key, value) = setting.split_once('=').ok_or_else(malformed)?;
             let value = value.parse().unwrap_or_else(|_| Value::from(value));
             flags.push(Flag {
                 name: "flag --set".into(),
@@ -211,7 +217,7 @@ impl Sources {
 }
 
 fn file(path: &Path) -> Result<figment::providers::Data<Toml>, ConfigError> {
-    // A file that was named must be there; figment would pass over it.
+    // Check that the file exists, because figment would skip a missing one.
     std::fs::metadata(path).map_err(|error| ConfigError::File {
         path: path.to_owned(),
         why: error.to_string(),
@@ -219,11 +225,11 @@ fn file(path: &Path) -> Result<figment::providers::Data<Toml>, ConfigError> {
     Ok(Toml::file_exact(path))
 }
 
-/// `RINGWOOD_LIMITS_VALUE_LEN` is `limits.value_len`.
+/// Maps variables to keys: `RINGWOOD_LIMITS_VALUE_LEN` sets `limits.value_len`.
 fn environment() -> Env {
     let known = keys();
     Env::prefixed(PREFIX)
-        .filter(|name| !NOT_OURS.iter().any(|other| name == *other))
+        .filter(|name| !NON_KEY_VARIABLES.iter().any(|other| name == *other))
         .map(move |name| {
             let known = known
                 .iter()

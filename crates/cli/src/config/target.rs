@@ -1,4 +1,4 @@
-//! Which servers, and where in them: the options that all clients have.
+//! The global options that select the servers, namespace and token for client commands.
 
 use std::path::PathBuf;
 
@@ -10,17 +10,17 @@ use ureq::http::uri::Authority;
 use crate::client::{Client, ClientError};
 use crate::config::token_file;
 
-/// Where a server listens unless it is told otherwise.
+/// The default port of the HTTP API.
 const PORT: u16 = 7400;
-/// Names the file of tokens for all commands but servers, whose variables are those of their configuration.
+/// The variable that names a client's token file. Servers use `RINGWOOD_HTTP_TOKEN_FILE` instead.
 pub(crate) const TOKEN_FILE: &str = "RINGWOOD_TOKEN_FILE";
 
-/// Which server, and where in it.
+/// The servers, namespace and credentials of a client command.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = crate::ui::help::GLOBAL)]
 pub(crate) struct Target {
-    /// The server: host and port, with or without http://. Of a cluster several, with commas between them or each
-    /// with its own --url: where one is down, the next is asked.
+    /// Server address (host:port, with or without http://). For failover, give several, separated
+    /// by commas or by repeating --url.
     #[arg(
         long,
         global = true,
@@ -30,7 +30,7 @@ pub(crate) struct Target {
     )]
     pub(crate) url: Vec<String>,
 
-    /// The namespace.
+    /// Namespace to use.
     #[arg(
         short,
         long,
@@ -41,27 +41,22 @@ pub(crate) struct Target {
     )]
     pub(crate) namespace: String,
 
-    /// A file with the token that the server wants; of several lines the first is sent. [env: RINGWOOD_TOKEN_FILE]
-    // Not by clap: a server has an option of this name too, which must not be taken from there.
+    /// File with the bearer token. If it has several lines, the first is sent. [env:
+    /// RINGWOOD_TOKEN_FILE]
+    // Clap does not read the variable, because it would also apply to the server's `--token-file`.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
 }
 
 impl Target {
-    /// A client for it. Connects when it has to.
-    ///
-    /// # Errors
-    /// [`ClientError::BadUrl`], [`ClientError::BadToken`].
+    /// Creates a client. It connects on first use.
     pub(crate) fn client(&self) -> Result<Client, ClientError> {
         let authorization = self.tokens()?.map(|tokens| tokens.authorization());
         let namespace = self.namespace.clone();
         Ok(Client::new(self.bases()?, authorization, namespace))
     }
 
-    /// The servers, as `http://host:port`.
-    ///
-    /// # Errors
-    /// [`ClientError::BadUrl`].
+    /// Returns the server URLs, normalized to `http://host:port`.
     fn bases(&self) -> Result<Vec<String>, ClientError> {
         let base = |url: &String| {
             base_of(url).map_err(|why| ClientError::BadUrl {
@@ -72,10 +67,7 @@ impl Target {
         self.url.iter().map(base).collect()
     }
 
-    /// The tokens of which the server wants one, if it does.
-    ///
-    /// # Errors
-    /// [`ClientError::BadToken`].
+    /// Reads the token file, if one is given.
     fn tokens(&self) -> Result<Option<Tokens>, ClientError> {
         let named = || std::env::var_os(TOKEN_FILE).filter(|name| !name.is_empty());
         let file = self
@@ -87,7 +79,7 @@ impl Target {
     }
 }
 
-/// An address as it may be shown: who stands in one may stand there with a password.
+/// Hides the user information of a URL, which may contain a password.
 fn without_user(url: &str) -> String {
     let start = url.find("://").map_or(0, |at| at + 3);
     match url.rfind('@') {
@@ -96,7 +88,7 @@ fn without_user(url: &str) -> String {
     }
 }
 
-/// `http://host:port` of what people write, or what is wrong with it.
+/// Normalizes an address to `http://host:port`, or explains why it is invalid.
 fn base_of(url: &str) -> Result<String, String> {
     let url = url.trim();
     let (scheme, rest) = match url.split_once("://") {
@@ -106,37 +98,37 @@ fn base_of(url: &str) -> Result<String, String> {
     match scheme.map(str::to_ascii_lowercase).as_deref() {
         None | Some("http") => {}
         Some("https") => {
-            return Err("asks for TLS, which a server does not speak; write http://".to_owned());
+            return Err("requires TLS, which Ringwood does not support".to_owned());
         }
         Some(other) => {
             return Err(format!(
-                "begins with {other:?}, and a server speaks http only"
+                "has the scheme {other:?}, but only http is supported"
             ));
         }
     }
     let authority = rest.trim_end_matches('/');
     if authority.is_empty() {
-        return Err("names no host".to_owned());
+        return Err("has no host".to_owned());
     }
     if authority.contains(['/', '?', '#']) {
-        return Err("has a path; host and port are all there is".to_owned());
+        return Err("has a path, but only a host and port are allowed".to_owned());
     }
     if authority.contains('@') {
-        return Err("has a user in it, and a server knows none".to_owned());
+        return Err("has user information, which is not supported".to_owned());
     }
     let parsed: Authority = authority
         .parse()
-        .map_err(|error| format!("names no host ({error})"))?;
+        .map_err(|error| format!("has an invalid host ({error})"))?;
     if parsed.host().is_empty() {
-        return Err("names no host".to_owned());
+        return Err("has no host".to_owned());
     }
     let given = &authority[parsed.host().len()..];
     match (given.strip_prefix(':'), parsed.port_u16()) {
         (Some(_), Some(1..)) => Ok(format!("http://{authority}")),
         (Some(port), _) => Err(format!(
-            "has the port {port:?}, and ports go from 1 to 65535"
+            "has the port {port:?}, which is not between 1 and 65535"
         )),
-        // A browser's default port is none of ours; whoever wrote the scheme may mean it.
+        // With an explicit scheme, a missing port means port 80, as in any URL.
         (None, _) if scheme.is_some() => Ok(format!("http://{authority}")),
         (None, _) => Ok(format!("http://{authority}:{PORT}")),
     }
@@ -147,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_taken_as_people_write_them() {
+    fn addresses_are_normalized() {
         for (given, base) in [
             ("http://127.0.0.1:7400", "http://127.0.0.1:7400"),
             ("http://127.0.0.1:7400/", "http://127.0.0.1:7400"),
@@ -176,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_that_are_none_say_what_is_wrong() {
+    fn invalid_addresses_are_rejected_with_a_reason() {
         for (given, why) in [
             ("", "no host"),
             ("http://", "no host"),

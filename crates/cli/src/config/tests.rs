@@ -13,10 +13,10 @@ fn set(settings: &[&str]) -> Result<Loaded, ConfigError> {
 }
 
 #[test]
-fn defaults_are_what_the_node_and_the_server_have_by_themselves() {
+fn defaults_match_those_of_node_and_server() {
     let config = set(&[]).unwrap().check().unwrap();
     let (mut node, server) = (NodeConfig::new("ringwood-data"), ServerConfig::default());
-    node.on_rest = config.node.on_rest; // a function has no equal
+    node.on_rest = config.node.on_rest; // function pointers cannot be compared reliably
     assert_eq!(format!("{:?}", config.node), format!("{node:?}"));
     assert_eq!(format!("{:?}", config.server), format!("{server:?}"));
 }
@@ -84,13 +84,13 @@ fn values_that_do_not_fit_name_their_key() {
         "storage.bottom_compression=zstd:40",
     ] {
         let error = set(&[bad]).unwrap().check().unwrap_err().to_string();
-        assert!(error.contains("is no compression"), "{error}");
+        assert!(error.contains("is not a compression method"), "{error}");
     }
-    assert!(matches!(set(&["x"]), Err(ConfigError::NoSetting(_))));
+    assert!(matches!(set(&["x"]), Err(ConfigError::MalformedSet(_))));
 }
 
 #[test]
-fn what_the_node_and_the_server_refuse_is_refused_beforehand_by_its_key() {
+fn node_and_server_validation_errors_name_the_key() {
     for bad in [
         "storage.memory_budget=64KiB",
         "storage.log_segment_len=5000",
@@ -103,8 +103,6 @@ fn what_the_node_and_the_server_refuse_is_refused_beforehand_by_its_key() {
         "limits.value_len=16MiB",
         "limits.connections=0",
         "limits.requests=0",
-        "limits.batch_len=0",
-        "limits.body_bytes=0",
         "limits.answer_bytes=0",
         "limits.batch_items=0",
         "limits.page_items=0",
@@ -123,8 +121,8 @@ fn what_the_node_and_the_server_refuse_is_refused_beforehand_by_its_key() {
 }
 
 #[test]
-fn every_number_has_its_limits_and_they_are_told() {
-    let loaded = set(&[]).unwrap();
+fn every_number_has_a_range_that_errors_state() {
+    let mut loaded = set(&[]).unwrap();
     let effective = Value::serialize(&loaded.raw).unwrap();
     let mut all = Vec::new();
     flatten("", &effective, &mut |key, value| {
@@ -140,79 +138,103 @@ fn every_number_has_its_limits_and_they_are_told() {
             all.push(key.to_owned());
         }
     });
-    let mut limited: Vec<_> = numbers(&loaded.raw).iter().map(|one| one.key).collect();
+    let mut limited: Vec<_> = numbers(&mut loaded.raw).iter().map(|one| one.key).collect();
     all.sort_unstable();
     limited.sort_unstable();
     assert_eq!(all, limited);
-    for (bad, told) in [
-        ("grace=3d", "0ms to 1d"),
+    for (bad, range) in [
         ("cluster.weight=0", "1 to 1000000"),
-        ("storage.background_threads=0", "1 to 256"),
-        ("storage.background_rate=1B/s", "0, or 64KiB/s to 1TiB/s"),
-        ("storage.table_len=2GiB", "4KiB to 1GiB"),
-        ("limits.batch_len=1", "4KiB to 1GiB"),
+        ("storage.separate_values_from=1", "0, or 64B to 16MiB"),
+        ("limits.namespaces=2000000", "1 to 1000000"),
         ("limits.answer_bytes=1", "64KiB to 4GiB"),
-        ("limits.body_bytes=1", "64KiB to 4GiB"),
         ("limits.request_timeout=0", "100ms to 1d"),
         ("limits.idle_timeout=0", "1s to 1d"),
-        ("limits.value_len=0", "1B to 16776933B"),
-        ("limits.page_items=100000000000", "1 to 1000000"),
     ] {
         let (key, _) = bad.split_once('=').unwrap();
         let error = set(&[bad]).unwrap().check().unwrap_err().to_string();
-        assert_eq!(error, format!("{key} in flag --set: must be {told}"));
+        assert_eq!(error, format!("{key} in flag --set: must be {range}"));
     }
 }
 
 #[test]
-fn the_longest_value_can_be_stored_and_is_told() {
-    for (segment, longest) in [("64MiB", 16_776_933), ("4MiB", 2_093_056), ("16KiB", 4096)] {
-        let segment = format!("storage.log_segment_len={segment}");
-        let with = |len: u64| {
-            set(&[&segment, &format!("limits.value_len={len}")])
-                .unwrap()
-                .check()
+fn values_accepted_by_release_0_1_are_clamped_with_a_warning() {
+    for (key, given, used) in [
+        ("grace", "72h", "1d"),
+        ("storage.memory_budget", "2048GiB", "1TiB"),
+        ("storage.background_threads", "0", "1"),
+        ("storage.background_threads", "300", "256"),
+        ("storage.background_rate", "1", "64KiB/s"),
+        ("storage.background_rate", "2048GiB", "1TiB/s"),
+        ("storage.table_len", "2GiB", "1GiB"),
+        ("storage.open_tables_max", "2000000", "1000000"),
+        ("limits.value_len", "0", "1B"),
+        ("limits.batch_len", "0", "4KiB"),
+        ("limits.batch_len", "1", "4KiB"),
+        ("limits.batch_len", "2GiB", "1GiB"),
+        ("limits.batch_items", "2000000", "1000000"),
+        ("limits.page_items", "100000000000", "1000000"),
+        ("limits.connections", "2000000", "1000000"),
+        ("limits.requests", "2000000", "1000000"),
+        ("limits.body_bytes", "0", "64KiB"),
+        ("limits.body_bytes", "1", "64KiB"),
+        ("limits.body_bytes", "8GiB", "4GiB"),
+        ("limits.request_timeout", "50ms", "100ms"),
+        ("limits.request_timeout", "48h", "1d"),
+        ("limits.idle_timeout", "500ms", "1s"),
+        ("limits.idle_timeout", "48h", "1d"),
+    ] {
+        let loaded = set(&[&format!("{key}={given}")]).unwrap();
+        let warnings = loaded.check().unwrap().warnings;
+        let [warning] = &warnings[..] else {
+            panic!("{key}={given}: {warnings:?}");
         };
-        with(longest).unwrap();
-        let error = with(longest + 1).unwrap_err().to_string();
+        assert!(
+            warning.starts_with(&format!("{key} in flag --set: ")),
+            "{warning}"
+        );
+        assert!(warning.ends_with(&format!("; using {used}")), "{warning}");
+        let settings = loaded.settings(false);
+        let effective = settings.iter().find(|setting| setting.key == key).unwrap();
+        assert_eq!(effective.value, used, "{key}={given}");
+    }
+}
+
+#[test]
+fn value_size_limit_is_clamped_to_fit_a_log_segment() {
+    let check = |segment: &str, len: usize| {
+        let segment = format!("storage.log_segment_len={segment}");
+        set(&[&segment, &format!("limits.value_len={len}")])
+            .unwrap()
+            .check()
+    };
+    for (segment, largest) in [("64MiB", 16_776_933), ("4MiB", 2_093_056), ("16KiB", 4096)] {
+        assert!(check(segment, largest).unwrap().warnings.is_empty());
+        let error = check(segment, 16_776_934).unwrap_err().to_string();
         assert!(
             error.starts_with("limits.value_len in flag --set:"),
             "{error}"
         );
-        assert!(
-            error.contains(&format!("at most {longest} bytes")),
-            "{error}"
-        );
+        assert!(error.contains("at most 16776933 bytes"), "{error}");
     }
-    let error = set(&["storage.log_segment_len=1MiB"])
-        .unwrap()
-        .check()
-        .unwrap_err();
+    for (segment, given, used) in [
+        ("4MiB", 2_093_057, 2_093_056),
+        ("4MiB", 2 << 20, 2_093_056),
+        ("16KiB", 4097, 4096),
+    ] {
+        let config = check(segment, given).unwrap();
+        assert_eq!(config.node.value_len_max, used);
+        assert_eq!(config.server.limits.value_len, used);
+        assert_eq!(config.warnings.len(), 1);
+    }
+    // The default limit is clamped too.
+    let config = set(&["storage.log_segment_len=1MiB"]).unwrap().check();
+    let warning = &config.unwrap().warnings[0];
     assert!(
-        error
-            .to_string()
-            .contains("storage.log_segment_len is 1MiB"),
-        "{error}"
+        warning.starts_with("limits.value_len in default: 1MiB"),
+        "{warning}"
     );
-}
-
-#[test]
-fn the_reference_has_every_key_with_its_default() {
-    let page = include_str!("../../../../docs/configuration.md");
-    let loaded = set(&[]).unwrap();
-    let numbers = numbers(&loaded.raw);
-    for Setting { key, value, .. } in loaded.settings(false) {
-        let number = numbers.iter().find(|number| number.key == key);
-        let possible = number.map_or_else(String::new, |number| format!(" {number}"));
-        let row = format!("| `{key}` | `{value}` |{possible} |");
-        assert!(page.contains(&row), "configuration.md lacks: {row}");
-    }
-    let known = keys::keys();
-    for line in page.lines().filter(|line| line.starts_with("| `")) {
-        let key = line.split('`').nth(1).unwrap();
-        assert!(
-            known.iter().any(|known| known == key),
-            "configuration.md has {key}"
-        );
-    }
+    assert!(
+        warning.ends_with("storage.log_segment_len is 1MiB; using 508KiB"),
+        "{warning}"
+    );
 }

@@ -1,4 +1,5 @@
-//! The file of tokens: a server takes any of them, a client sends the first.
+//! Reads the file of bearer tokens and reloads it when it changes. A server accepts any token in
+//! the file, and a client sends the first.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -8,43 +9,45 @@ use std::time::Duration;
 
 use ringwood_server::Tokens;
 
-/// How often a server looks whether its tokens are others.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Interval between two reloads.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The tokens of a file.
+/// Reads and parses a token file.
 ///
 /// # Errors
-/// Which file, and what is wrong with it; nothing of what stands there.
+/// A message that names the file and the problem. It never includes the contents.
 pub(crate) fn read(path: &Path) -> Result<Tokens, String> {
-    let wrong = |why: String| format!("{}: {why}", path.display());
-    let text = fs::read(path).map_err(|error| wrong(error.to_string()))?;
-    Tokens::parse(&text).map_err(|error| wrong(error.to_string()))
+    let invalid = |why: String| format!("{}: {why}", path.display());
+    let text = fs::read(path).map_err(|error| invalid(error.to_string()))?;
+    Tokens::parse(&text).map_err(|error| invalid(error.to_string()))
 }
 
-/// Whether everybody on this machine can read a file.
-pub(crate) fn is_open_to_all(path: &Path) -> bool {
+/// Returns whether all users of this machine can read the file.
+pub(crate) fn is_world_readable(path: &Path) -> bool {
     let permissions = fs::metadata(path).map(|found| found.permissions());
     permissions.is_ok_and(|found: Permissions| found.mode() & 0o004 != 0)
 }
 
-/// Holds clients to what the file says from now on, until the process ends: tokens come and go without a restart.
-/// While it cannot be used, the last ones stay.
+/// Starts a thread that reloads `tokens` from the file, so that tokens can be rotated without a
+/// restart. The previous tokens stay valid while the file is unreadable or invalid.
 pub(crate) fn follow(path: PathBuf, tokens: Tokens) {
     thread::spawn(move || {
-        let mut told = None;
+        let mut last_error = None;
         loop {
-            thread::sleep(LOOK_EVERY);
+            thread::sleep(RELOAD_INTERVAL);
             match read(&path) {
                 Ok(now) => {
                     if tokens.replace(&now) {
-                        tracing::info!(file = %path.display(), "the tokens of clients have changed");
+                        tracing::info!(file = %path.display(), "reloaded the client tokens");
                     }
-                    told = None;
+                    last_error = None;
                 }
-                Err(why) if told.as_ref() == Some(&why) => {}
+                Err(why) if last_error.as_ref() == Some(&why) => {}
                 Err(why) => {
-                    tracing::warn!("the tokens of clients stay as they were: {why}");
-                    told = Some(why);
+                    tracing::warn!(
+                        "cannot reload the client tokens; keeping the previous ones: {why}"
+                    );
+                    last_error = Some(why);
                 }
             }
         }

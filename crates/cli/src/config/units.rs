@@ -1,8 +1,9 @@
-//! Sizes, times, rates and lists as people write them: `512MiB`, `1h30m`, `20MiB/s`, `a.example,b.example`.
+//! Parses and prints sizes, durations, rates and lists: `512MiB`, `1h30m`, `20MiB/s`,
+//! `a.example,b.example`.
 //!
-//! Every option and every key of the configuration that is one of these is read here, by one grammar:
-//! numbers with a unit, `1.5GiB`; times of several, largest first, `1h30m`. Errors name examples. Printed
-//! is so what can be given so again; what people are told is printed by `human`.
+//! Flags and configuration keys share this grammar. A number may have a fraction (`1.5GiB`), and a
+//! duration may combine units from largest to smallest (`1h30m`). Printed values are exact and
+//! parse back to the same value. `ui::human` has the rounded formats for display.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,10 +12,10 @@ use std::time::Duration;
 use serde::de::{self, Deserializer, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 
-/// A unit and what it stands for.
+/// A unit suffix and its multiplier.
 type Unit = (&'static str, u64);
 
-/// Upper and lower case mean the same; a letter alone counts by 1024, as memory and files are counted.
+/// Size units, matched without regard to case. A single letter is a power of 1024.
 const SIZES: &[Unit] = &[
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),
@@ -30,7 +31,7 @@ const SIZES: &[Unit] = &[
     ("K", 1 << 10),
     ("B", 1),
 ];
-/// What sizes are printed in.
+/// The size units used for printing.
 const SIZES_SHOWN: &[Unit] = &[
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),
@@ -39,7 +40,7 @@ const SIZES_SHOWN: &[Unit] = &[
     ("B", 1),
 ];
 const DAY: u64 = 86_400_000;
-/// In milliseconds, largest first.
+/// Duration units in milliseconds, largest first.
 const TIMES: &[Unit] = &[
     ("d", DAY),
     ("h", 3_600_000),
@@ -48,21 +49,21 @@ const TIMES: &[Unit] = &[
     ("ms", 1),
 ];
 const COUNTS: &[Unit] = &[("k", 1000), ("M", 1_000_000), ("G", 1_000_000_000)];
-const A_SECOND: &str = "/s";
+const PER_SECOND: &str = "/s";
 
 /// A number of bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Bytes(pub(crate) u64);
 
-/// Bytes a second.
+/// Bytes per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ByteRate(pub(crate) u64);
 
-/// So many a second.
+/// Events per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rate(pub(crate) u64);
 
-/// A time, in milliseconds.
+/// A duration in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Span(pub(crate) u64);
 
@@ -71,7 +72,7 @@ pub(crate) struct Span(pub(crate) u64);
 pub(crate) struct Seconds(pub(crate) u64);
 
 impl Bytes {
-    /// As a length in memory.
+    /// Returns the size as a `usize`, saturating.
     pub(crate) fn len(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
@@ -83,17 +84,17 @@ impl From<Span> for Duration {
     }
 }
 
-/// Takes the number that a text begins with: digits, with `_` among them and perhaps a fraction. Gives
-/// it as a numerator and a power of ten, and the rest.
+/// Parses a leading decimal number, which may contain `_`. Returns its numerator, its denominator
+/// (a power of ten) and the remaining text.
 fn number(text: &str) -> Option<(u128, u128, &str)> {
     let end = text
         .find(|c: char| !(c.is_ascii_digit() || c == '_' || c == '.'))
         .unwrap_or(text.len());
     let (number, rest) = text.split_at(end);
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let is_sound = whole.starts_with(|c: char| c.is_ascii_digit())
+    let is_valid = whole.starts_with(|c: char| c.is_ascii_digit())
         && number.ends_with(|c: char| c.is_ascii_digit());
-    if !is_sound || fraction.len() > 9 {
+    if !is_valid || fraction.len() > 9 {
         return None;
     }
     let digits = [whole, fraction].concat().replace('_', "");
@@ -105,7 +106,7 @@ fn times((digits, tens): (u128, u128), factor: u64) -> Option<u64> {
     u64::try_from(digits.checked_mul(factor.into())? / tens).ok()
 }
 
-/// A number with one unit, or none: then it counts `plain`.
+/// Parses a number with at most one unit. Without a unit the multiplier is `plain`.
 fn one_unit(text: &str, units: &[Unit], plain: u64) -> Option<u64> {
     let (digits, tens, unit) = number(text.trim())?;
     let factor = match unit {
@@ -120,7 +121,7 @@ fn one_unit(text: &str, units: &[Unit], plain: u64) -> Option<u64> {
     times((digits, tens), factor)
 }
 
-/// Numbers with units, largest first; a number alone is in seconds.
+/// Parses a duration into milliseconds. A number without a unit is in seconds.
 fn time(text: &str) -> Option<u64> {
     let text = text.trim();
     if let Some(seconds) = one_unit(text, &[], 1000) {
@@ -128,21 +129,21 @@ fn time(text: &str) -> Option<u64> {
     }
     let (mut rest, mut units, mut sum) = (text, TIMES, 0_u64);
     while !rest.is_empty() {
-        let (digits, tens, behind) = number(rest)?;
-        let end = behind
+        let (digits, tens, tail) = number(rest)?;
+        let end = tail
             .find(|c: char| !c.is_ascii_alphabetic())
-            .unwrap_or(behind.len());
-        let (unit, behind) = behind.split_at(end);
+            .unwrap_or(tail.len());
+        let (unit, tail) = tail.split_at(end);
         let at = units
             .iter()
             .position(|known| known.0.eq_ignore_ascii_case(unit))?;
         sum = sum.checked_add(times((digits, tens), units[at].1)?)?;
-        (rest, units) = (behind.trim_start(), &units[at + 1..]);
+        (rest, units) = (tail.trim_start(), &units[at + 1..]);
     }
     (!text.is_empty()).then_some(sum)
 }
 
-/// The largest unit that divides the number.
+/// Prints a value in the largest unit that divides it.
 fn print(value: u64, units: &[Unit]) -> String {
     let fits = |(_, factor): &&Unit| value >= *factor && value.is_multiple_of(*factor);
     let (unit, factor) = units
@@ -156,12 +157,13 @@ impl FromStr for Bytes {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || {
+        let invalid = || {
             format!(
-                "{text:?} is no size; write a number of bytes, or one with a unit: 64KiB, 512MiB, 1.5GiB, 2GB"
+                "{text:?} is not a size; use a number of bytes or a unit, as in 64KiB, 512MiB, \
+                 1.5GiB or 2GB"
             )
         };
-        one_unit(text, SIZES, 1).map(Self).ok_or_else(wrong)
+        one_unit(text, SIZES, 1).map(Self).ok_or_else(invalid)
     }
 }
 
@@ -169,12 +171,14 @@ impl FromStr for ByteRate {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || {
-            format!("{text:?} is no rate; write bytes a second: 20MiB, 20MiB/s, or 0 for no limit")
+        let invalid = || {
+            format!(
+                "{text:?} is not a rate; use bytes per second, as in 20MiB/s, or 0 for no limit"
+            )
         };
         let size = text.trim();
-        let size = size.strip_suffix(A_SECOND).unwrap_or(size);
-        one_unit(size, SIZES, 1).map(Self).ok_or_else(wrong)
+        let size = size.strip_suffix(PER_SECOND).unwrap_or(size);
+        one_unit(size, SIZES, 1).map(Self).ok_or_else(invalid)
     }
 }
 
@@ -182,10 +186,12 @@ impl FromStr for Rate {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is no rate; write how many a second: 500, 5k, 2M, 500/s");
+        let invalid = || {
+            format!("{text:?} is not a rate; use a number per second, as in 500, 5k, 2M or 500/s")
+        };
         let count = text.trim();
-        let count = count.strip_suffix(A_SECOND).unwrap_or(count);
-        one_unit(count, COUNTS, 1).map(Self).ok_or_else(wrong)
+        let count = count.strip_suffix(PER_SECOND).unwrap_or(count);
+        one_unit(count, COUNTS, 1).map(Self).ok_or_else(invalid)
     }
 }
 
@@ -193,8 +199,10 @@ impl FromStr for Span {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is no time; write 500ms, 10s, 5m, 1h30m or 7d");
-        time(text).map(Self).ok_or_else(wrong)
+        let invalid = || {
+            format!("{text:?} is not a duration; use a form such as 500ms, 10s, 5m, 1h30m or 7d")
+        };
+        time(text).map(Self).ok_or_else(invalid)
     }
 }
 
@@ -202,10 +210,12 @@ impl FromStr for Seconds {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = |why| format!("{text:?} {why}; write seconds, or 90s, 1h30m, 7d");
+        let invalid = |why| format!("{text:?} {why}; use seconds or a form such as 90s, 1h30m, 7d");
         match time(text) {
-            None => Err(wrong("is no time")),
-            Some(ms) if !ms.is_multiple_of(1000) => Err(wrong("is no whole number of seconds")),
+            None => Err(invalid("is not a duration")),
+            Some(ms) if !ms.is_multiple_of(1000) => {
+                Err(invalid("is not a whole number of seconds"))
+            }
             Some(ms) => Ok(Self(ms / 1000)),
         }
     }
@@ -219,7 +229,7 @@ impl fmt::Display for Bytes {
 
 impl fmt::Display for ByteRate {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}{A_SECOND}", Bytes(self.0))
+        write!(out, "{}{PER_SECOND}", Bytes(self.0))
     }
 }
 
@@ -229,10 +239,10 @@ impl fmt::Display for Span {
     }
 }
 
-/// A number, in the unit's plain form, or text with a unit.
-struct Either<T>(std::marker::PhantomData<T>);
+/// Deserializes either a bare number or a string with a unit.
+struct NumberOrText<T>(std::marker::PhantomData<T>);
 
-impl<T: FromStr<Err = String>> Visitor<'_> for Either<T> {
+impl<T: FromStr<Err = String>> Visitor<'_> for NumberOrText<T> {
     type Value = T;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -266,7 +276,7 @@ macro_rules! as_text {
 
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                deserializer.deserialize_any(Either(std::marker::PhantomData))
+                deserializer.deserialize_any(NumberOrText(std::marker::PhantomData))
             }
         }
     };
@@ -276,7 +286,7 @@ as_text!(Bytes);
 as_text!(ByteRate);
 as_text!(Span);
 
-/// Some names: a list, or text with commas; `none` is an empty one.
+/// A list of names, given as a list or as comma-separated text. `none` is the empty list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Names(pub(crate) Vec<String>);
 
@@ -313,7 +323,7 @@ impl<'de> Visitor<'de> for NamesVisitor {
     type Value = Names;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("a list of names, or text with commas between them")
+        out.write_str("a list of names or a comma-separated string")
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Names, E> {
@@ -329,26 +339,26 @@ impl<'de> Visitor<'de> for NamesVisitor {
     }
 }
 
-/// A text that need not be given: `none`.
+/// An optional string. `none` and the empty string mean that it is unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Maybe(pub(crate) Option<String>);
+pub(crate) struct OptionalText(pub(crate) Option<String>);
 
-impl Maybe {
-    /// The text; empty for none.
+impl OptionalText {
+    /// Returns the string, or an empty one if it is unset.
     pub(crate) fn or_empty(&self) -> String {
         self.0.clone().unwrap_or_default()
     }
 }
 
-impl Serialize for Maybe {
+impl Serialize for OptionalText {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(self.0.as_deref().unwrap_or(NO_NAMES))
     }
 }
 
-impl<'de> Deserialize<'de> for Maybe {
+impl<'de> Deserialize<'de> for OptionalText {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // What looks like a number is a name here all the same.
+        // Figment parses a name such as `1` as a number, so convert it back.
         let value = <figment::value::Value as Deserialize>::deserialize(deserializer)?;
         let text = match &value {
             figment::value::Value::String(_, text) => text.clone(),
@@ -356,7 +366,7 @@ impl<'de> Deserialize<'de> for Maybe {
                 Some(number) => number
                     .to_u128()
                     .map_or_else(|| format!("{number:?}"), |number| number.to_string()),
-                None => return Err(de::Error::custom("expected text, or none")),
+                None => return Err(de::Error::custom("expected a string or \"none\"")),
             },
         };
         Ok(Self((text != NO_NAMES && !text.is_empty()).then_some(text)))
@@ -452,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn lives_are_whole_seconds_and_rates_count_by_the_second() {
+    fn ttls_and_rates_are_parsed() {
         assert_eq!("1h30m".parse(), Ok(Seconds(5400)));
         assert_eq!("60".parse(), Ok(Seconds(60)));
         for bad in ["1500ms", "soon", "", "never"] {

@@ -1,23 +1,22 @@
-//! How `--help` is laid out: the commands in groups, in the order in which people come to need them, and the
-//! options of all commands apart.
+//! The layout of `ringwood --help`: commands grouped by task, then global options and examples.
 
 use clap::Command;
 
-/// Above the options that every command has.
-pub(crate) const GLOBAL: &str = "Options of all commands";
+/// Heading of the global options.
+pub(crate) const GLOBAL: &str = "Global options";
 
-/// The commands, as a person meets them.
+/// The command groups, in the order in which a new user needs them.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Run a server", &["dev", "serve", "demo"]),
     (
         "Keys",
         &["put", "get", "delete", "scan", "batch", "counter", "set"],
     ),
-    ("Look around", &["status", "repl", "bench"]),
-    ("Many nodes", &["cluster"]),
+    ("Monitor and explore", &["status", "repl", "bench"]),
+    ("Cluster", &["cluster"]),
     ("Namespaces and data", &["namespace", "import", "export"]),
     (
-        "Upkeep of a data directory",
+        "Data directory maintenance",
         &[
             "verify",
             "repair",
@@ -27,24 +26,24 @@ const GROUPS: &[(&str, &[&str])] = &[
             "checkpoint",
         ],
     ),
-    ("Setting up", &["config", "completions"]),
+    ("Setup", &["config", "completions"]),
 ];
-/// For commands that no group names.
+/// Heading for commands that are in no group.
 const OTHERS: &str = "More";
 
 const EXAMPLES: &str = "\
 Examples:
-  ringwood dev                                  a server to try things out
+  ringwood dev                                  start a local server
   ringwood put greeting hello
   ringwood get greeting
   ringwood scan user/ --limit 10
   ringwood import tree ./site --prefix site/
   ringwood status --url localhost:7401
 
-Exit codes: 0 done, 1 error, 2 usage, 3 not found, 4 precondition, 5 unavailable, 6 done in part.
-`ringwood COMMAND --help` says more about each.";
+Exit codes: 0 success, 1 error, 2 usage, 3 not found, 4 precondition, 5 unavailable, 6 partial.
+Run `ringwood COMMAND --help` for details.";
 
-/// Lays the help of the whole program out.
+/// Installs the grouped help template on the root command.
 pub(crate) fn lay_out(command: Command) -> Command {
     let mut groups: Vec<(&str, Vec<&Command>)> = GROUPS
         .iter()
@@ -77,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_command_stands_in_the_help_once() {
+    fn help_lists_every_command_once() {
         let names = ["put", "get", "dev", "frobnicate"];
         let command = names
             .iter()
@@ -92,7 +91,7 @@ mod tests {
         let place = |what: &str| help.find(what).unwrap();
         assert!(place("Run a server:") < place("Keys:") && place("Keys:") < place("More:"));
         assert!(
-            !help.contains("Upkeep"),
+            !help.contains("maintenance"),
             "no group without commands: {help}"
         );
     }

@@ -1,13 +1,13 @@
-//! Numbers as people read them: `1.3 GiB`, `1,203,332`, `64 µs`, `3 h 12 min`.
+//! Formats numbers for display: `1.3 GiB`, `1,203,332`, `64 µs`, `3 h 12 min`.
 
 use std::time::Duration;
 
-/// Bytes with one digit behind the point where there are few before it.
+/// Formats a size in binary units, with one decimal below 100.
 pub(crate) fn bytes(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
     let mut unit = 0;
     let mut rest = lossy(bytes);
-    // What would round to 1024 of a unit is one of the next.
+    // A value that would round to 1024 moves to the next unit.
     while rest >= 1023.5 && unit + 1 < UNITS.len() {
         rest /= 1024.0;
         unit += 1;
@@ -19,7 +19,7 @@ pub(crate) fn bytes(bytes: u64) -> String {
     }
 }
 
-/// A count, in groups of three digits.
+/// Formats a count with thousands separators.
 pub(crate) fn count(count: u64) -> String {
     let digits = count.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
@@ -32,17 +32,17 @@ pub(crate) fn count(count: u64) -> String {
     text
 }
 
-/// A rate: small ones with a digit behind the point.
+/// Formats a rate, with one decimal below 10.
 pub(crate) fn rate(per_second: f64) -> String {
     if per_second > 0.0 && per_second < 9.95 {
         format!("{per_second:.1}")
     } else {
-        count(whole(per_second))
+        count(round(per_second))
     }
 }
 
-/// How long something took: two or three digits that count, and a unit.
-pub(crate) fn took(seconds: f64) -> String {
+/// Formats a latency in µs, ms or s.
+pub(crate) fn latency(seconds: f64) -> String {
     let us = seconds * 1e6;
     match us {
         us if us < 999.5 => format!("{us:.0} µs"),
@@ -53,9 +53,9 @@ pub(crate) fn took(seconds: f64) -> String {
     }
 }
 
-/// How long something has lasted, in its two largest units.
-pub(crate) fn span(span: Duration) -> String {
-    let seconds = span.as_secs();
+/// Formats a duration in its two largest units.
+pub(crate) fn duration(duration: Duration) -> String {
+    let seconds = duration.as_secs();
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
     match () {
         () if seconds < 60 => format!("{seconds} s"),
@@ -65,8 +65,8 @@ pub(crate) fn span(span: Duration) -> String {
     }
 }
 
-/// A moment, in UTC to the minute; given in milliseconds since the Unix epoch.
-pub(crate) fn moment(unix_ms: u64) -> String {
+/// Formats Unix milliseconds as a UTC date and time, to the minute.
+pub(crate) fn timestamp(unix_ms: u64) -> String {
     let minutes = unix_ms / 60_000;
     let (year, month, day) = date(minutes / 1440);
     format!(
@@ -76,7 +76,8 @@ pub(crate) fn moment(unix_ms: u64) -> String {
     )
 }
 
-/// Days since the Unix epoch as a date (Hinnant, "chrono-compatible low-level date algorithms").
+/// Converts days since the Unix epoch to year, month and day (Hinnant, "chrono-Compatible Low-Level
+/// Date Algorithms").
 fn date(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468;
     let (era, day_of_era) = (days / 146_097, days % 146_097);
@@ -94,26 +95,29 @@ fn date(days: u64) -> (u64, u64, u64) {
     (year, month, day)
 }
 
-/// A share of a whole in percent, as `98.2 %`; nothing of nothing is nothing.
-pub(crate) fn percent(part: f64, whole: f64) -> String {
-    if whole <= 0.0 {
+/// Formats a ratio as `98.2 %`, or as a dash if the total is zero.
+pub(crate) fn percent(part: f64, total: f64) -> String {
+    if total <= 0.0 {
         return "–".to_owned();
     }
-    format!("{:.1} %", part / whole * 100.0)
+    format!("{:.1} %", part / total * 100.0)
 }
 
-#[expect(clippy::cast_precision_loss, reason = "for people: three digits count")]
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "only a few digits are displayed"
+)]
 fn lossy(number: u64) -> f64 {
     number as f64
 }
 
-/// The nearest whole number; 0 for what is less.
+/// Rounds to the nearest integer. Negative numbers become 0.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "casts of floats end at the bounds"
+    reason = "float-to-integer casts saturate"
 )]
-pub(crate) fn whole(number: f64) -> u64 {
+pub(crate) fn round(number: f64) -> u64 {
     number.round() as u64
 }
 
@@ -154,7 +158,7 @@ mod tests {
             (8.4, "8.4 s"),
             (120.0, "120 s"),
         ] {
-            assert_eq!(took(seconds), text);
+            assert_eq!(latency(seconds), text);
         }
         for (seconds, text) in [
             (59, "59 s"),
@@ -162,17 +166,17 @@ mod tests {
             (11_520, "3 h 12 min"),
             (90_000, "1 d 1 h"),
         ] {
-            assert_eq!(span(Duration::from_secs(seconds)), text);
+            assert_eq!(duration(Duration::from_secs(seconds)), text);
         }
         assert_eq!(percent(1.0, 3.0), "33.3 %");
         assert_eq!(percent(0.0, 0.0), "–");
     }
 
     #[test]
-    fn moments_are_dates() {
-        assert_eq!(moment(0), "1970-01-01 00:00 UTC");
-        assert_eq!(moment(951_782_400_000), "2000-02-29 00:00 UTC");
-        assert_eq!(moment(1_767_225_599_000), "2025-12-31 23:59 UTC");
-        assert_eq!(moment(1_767_225_600_000), "2026-01-01 00:00 UTC");
+    fn timestamps_are_formatted_in_utc() {
+        assert_eq!(timestamp(0), "1970-01-01 00:00 UTC");
+        assert_eq!(timestamp(951_782_400_000), "2000-02-29 00:00 UTC");
+        assert_eq!(timestamp(1_767_225_599_000), "2025-12-31 23:59 UTC");
+        assert_eq!(timestamp(1_767_225_600_000), "2026-01-01 00:00 UTC");
     }
 }

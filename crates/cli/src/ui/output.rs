@@ -1,7 +1,7 @@
-//! Printing: results to stdout, as a table or as JSON; talk to stderr.
+//! Prints results to stdout, as a table or JSON, and diagnostics to stderr.
 //!
-//! Nothing here fails because nobody listens to talk, and nothing that was stored or sent by a server
-//! reaches a terminal as a command to it: control characters are shown, not sent.
+//! Keys, values and server messages are untrusted, so control characters in them are escaped before
+//! they reach a terminal. A failure to write a diagnostic is ignored.
 
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
@@ -16,57 +16,57 @@ use serde_json::ser::Formatter;
 use crate::client::ClientError;
 use crate::outcome::{UsageError, is_closed_pipe};
 
-/// Whether `--quiet` was given: one for the whole program, as stderr is.
+/// Whether `--quiet` was given. It is process-wide, like stderr.
 static QUIET: AtomicBool = AtomicBool::new(false);
 
-/// How results are printed.
+/// The output format of results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Table,
-    /// For programs: one JSON object; where there are many results, one on each line.
+    /// One JSON object per result, each on its own line.
     Json,
 }
 
-/// From here on there is no talk but errors.
-pub(crate) fn be_quiet() {
+/// Suppresses all further diagnostics except errors.
+pub(crate) fn set_quiet() {
     QUIET.store(true, Relaxed);
 }
 
-/// Whether that was said.
+/// Returns whether `--quiet` was given.
 pub(crate) fn is_quiet() -> bool {
     QUIET.load(Relaxed)
 }
 
-/// Prints one object as a line of JSON.
+/// Prints a value as one line of JSON.
 pub(crate) fn json(out: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
-    let mut serializer = serde_json::Serializer::with_formatter(&mut *out, Plain);
+    let mut serializer = serde_json::Serializer::with_formatter(&mut *out, SafeFormatter);
     value.serialize(&mut serializer)?;
     out.write_all(b"\n")
 }
 
-/// JSON in which no character is a command to a terminal: what JSON itself does not escape, is.
-struct Plain;
+/// A JSON formatter that also escapes the terminal control characters that JSON permits.
+struct SafeFormatter;
 
-impl Formatter for Plain {
+impl Formatter for SafeFormatter {
     fn write_string_fragment<W>(&mut self, writer: &mut W, fragment: &str) -> io::Result<()>
     where
         W: ?Sized + Write,
     {
         let mut rest = fragment;
-        while let Some(at) = rest.find(is_command) {
-            let (plain, behind) = rest.split_at(at);
-            let one = behind.chars().next().expect("it was found there");
-            writer.write_all(plain.as_bytes())?;
-            write!(writer, "\\u{:04x}", u32::from(one))?;
-            rest = &behind[one.len_utf8()..];
+        while let Some(at) = rest.find(is_control) {
+            let (sanitize, tail) = rest.split_at(at);
+            let c = tail.chars().next().expect("`find` returned this offset");
+            writer.write_all(sanitize.as_bytes())?;
+            write!(writer, "\\u{:04x}", u32::from(c))?;
+            rest = &tail[c.len_utf8()..];
         }
         writer.write_all(rest.as_bytes())
     }
 }
 
-/// Prints a result: as JSON, or as the rows that `rows` makes of it.
+/// Prints a result as JSON, or as the table that `rows` builds from it.
 pub(crate) fn show<T: Serialize>(
     format: Format,
     value: &T,
@@ -78,7 +78,7 @@ pub(crate) fn show<T: Serialize>(
     }
 }
 
-/// Prints a result that is text.
+/// Prints text to stdout and flushes it.
 pub(crate) fn text(text: impl Display) -> io::Result<()> {
     let mut out = io::stdout().lock();
     write!(out, "{text}")?;
@@ -91,64 +91,76 @@ fn table(rows: Vec<Vec<String>>) -> String {
         .load_preset(presets::NOTHING)
         .set_content_arrangement(ContentArrangement::Disabled);
     for row in rows {
-        table.add_row(row.iter().map(|cell| plain(cell)));
+        table.add_row(row.iter().map(|cell| sanitize(cell)));
     }
     table.trim_fmt()
 }
 
-/// Writes a line to stderr, if somebody listens.
-pub(crate) fn tell(text: impl Display) {
-    let line = plain(&text.to_string()) + "\n";
+/// Prints a line to stderr, even with `--quiet`.
+pub(crate) fn diagnostic(text: impl Display) {
+    let line = sanitize(&text.to_string()) + "\n";
     let _ = io::stderr().lock().write_all(line.as_bytes());
 }
 
-/// Says something to the person, on stderr; programs that read JSON are not talked to.
-pub(crate) fn say(format: Format, text: impl Display) {
+/// Prints an informational line to stderr, unless the format is JSON or `--quiet` was given.
+pub(crate) fn info(format: Format, text: impl Display) {
     if format == Format::Table && !is_quiet() {
-        tell(text);
+        diagnostic(text);
     }
 }
 
-/// Says what was done where that shows nowhere else: to a person at a terminal. What scripts collect of
-/// stderr stays empty unless something is wrong.
+/// Like [`info`], but only if stderr is a terminal. Commands confirm success this way, so that
+/// scripts see an empty stderr unless something fails.
 pub(crate) fn note(format: Format, text: impl Display) {
     if io::stderr().is_terminal() {
-        say(format, text);
+        info(format, text);
     }
 }
 
-/// Tells what the parser of the command line has to say: help, or a mistake. It repeats the words it was
-/// given as they are; where one would command the terminal, all of it goes without such.
-pub(crate) fn usage(told: &clap::Error) {
-    let commands = |text: &String| text.chars().any(is_command);
-    let given = told.context().any(|(_, value)| match value {
-        ContextValue::String(text) => commands(text),
-        ContextValue::Strings(texts) => texts.iter().any(commands),
-        _ => false,
-    });
-    if given {
-        tell(told.render().to_string().trim_end());
-    } else {
-        // Nobody is left to be told where it cannot be written.
-        let _ = told.print();
-    }
-}
-
-/// What happened, and why: each cause once, as some tell theirs themselves.
-pub(crate) fn reasons(error: &anyhow::Error) -> String {
-    let mut told = String::new();
-    for cause in error.chain().map(ToString::to_string) {
-        if told.is_empty() {
-            told = cause;
-        } else if !told.ends_with(&cause) {
-            told = format!("{told}: {cause}");
+/// Prints a warning to stderr in the given format, unless `--quiet` was given.
+pub(crate) fn warn(format: Format, warning: &str) {
+    match format {
+        _ if is_quiet() => {}
+        Format::Table => diagnostic(format_args!("warning: {warning}")),
+        Format::Json => {
+            let line = serde_json::json!({ "warning": warning });
+            let _ = json(&mut io::stderr().lock(), &line);
         }
     }
-    told
 }
 
-/// Tells an error, on stderr: what happened, why, and what to do about it.
-pub(crate) fn complain(format: Format, error: &anyhow::Error) {
+/// Prints clap's help or usage error. Clap echoes arguments verbatim, so the message is escaped and
+/// loses its styling if an argument contains a control character.
+pub(crate) fn usage(message: &clap::Error) {
+    let has_controls = |text: &String| text.chars().any(is_control);
+    let echoes_controls = message.context().any(|(_, value)| match value {
+        ContextValue::String(text) => has_controls(text),
+        ContextValue::Strings(texts) => texts.iter().any(has_controls),
+        _ => false,
+    });
+    if echoes_controls {
+        diagnostic(message.render().to_string().trim_end());
+    } else {
+        // There is nowhere to report a failure to print.
+        let _ = message.print();
+    }
+}
+
+/// Joins an error and its causes, skipping a cause that the previous message already ends with.
+pub(crate) fn error_chain(error: &anyhow::Error) -> String {
+    let mut message = String::new();
+    for cause in error.chain().map(ToString::to_string) {
+        if message.is_empty() {
+            message = cause;
+        } else if !message.ends_with(&cause) {
+            message = format!("{message}: {cause}");
+        }
+    }
+    message
+}
+
+/// Prints an error, its causes and a suggested next action to stderr.
+pub(crate) fn error(format: Format, error: &anyhow::Error) {
     if is_closed_pipe(error) {
         return;
     }
@@ -159,66 +171,66 @@ pub(crate) fn complain(format: Format, error: &anyhow::Error) {
         .or(usage.and_then(UsageError::help));
     match format {
         Format::Table => {
-            tell(format_args!("error: {}", reasons(error)));
+            diagnostic(format_args!("error: {}", error_chain(error)));
             if let Some(help) = help {
-                tell(format_args!("help: {help}"));
+                diagnostic(format_args!("help: {help}"));
             }
         }
         Format::Json => {
-            let told = serde_json::json!({
-                "error": reasons(error),
+            let message = serde_json::json!({
+                "error": error_chain(error),
                 "code": problem.and_then(ClientError::code),
                 "help": help,
             });
-            let _ = json(&mut io::stderr().lock(), &told);
+            let _ = json(&mut io::stderr().lock(), &message);
         }
     }
 }
 
-/// Whether a person reads stdout.
-pub(crate) fn to_terminal() -> bool {
+/// Returns whether stdout is a terminal.
+pub(crate) fn stdout_is_terminal() -> bool {
     io::stdout().is_terminal()
 }
 
-/// Whether a character does something instead of standing for something: control characters, and those
-/// that turn or hide what stands beside them.
-pub(crate) fn is_command(one: char) -> bool {
-    one.is_control()
-        || matches!(one, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+/// Returns whether a character can manipulate a terminal: a control character, a line or paragraph
+/// separator, or a bidirectional formatting character.
+pub(crate) fn is_control(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Text of one or more lines as a terminal may have it: commands to it are shown.
-pub(crate) fn plain(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for one in text.chars() {
-        match one {
-            '\n' | '\t' => shown.push(one),
-            one if is_command(one) => shown.extend(one.escape_default()),
-            one => shown.push(one),
+/// Escapes control characters, except newlines and tabs.
+pub(crate) fn sanitize(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '\n' | '\t' => escaped.push(c),
+            c if is_control(c) => escaped.extend(c.escape_default()),
+            c => escaped.push(c),
         }
     }
-    shown
+    escaped
 }
 
-/// As [`plain`], of any bytes.
-pub(crate) fn plain_bytes(bytes: &[u8]) -> String {
-    let mut shown = String::with_capacity(bytes.len());
+/// Like [`sanitize`], and also escapes invalid UTF-8.
+pub(crate) fn sanitize_bytes(bytes: &[u8]) -> String {
+    let mut escaped = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        shown.push_str(&plain(chunk.valid()));
-        shown.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
+        escaped.push_str(&sanitize(chunk.valid()));
+        escaped.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
     }
-    shown
+    escaped
 }
 
-/// Bytes as text on one line: what is not printable is escaped.
+/// Renders bytes on one line, escaping backslashes, control characters and invalid UTF-8.
 pub(crate) fn printable(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        for one in chunk.valid().chars() {
-            match one {
+        for c in chunk.valid().chars() {
+            match c {
                 '\\' => text.push_str("\\\\"),
-                one if is_command(one) => text.extend(one.escape_default()),
-                one => text.push(one),
+                c if is_control(c) => text.extend(c.escape_default()),
+                c => text.push(c),
             }
         }
         for byte in chunk.invalid() {
@@ -233,24 +245,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_bytes_stand_on_one_line() {
+    fn printable_escapes_bytes_onto_one_line() {
         assert_eq!(printable("a/ü b".as_bytes()), "a/ü b");
         assert_eq!(printable(b"a\n\t\\\xff\0"), "a\\n\\t\\\\\\xff\\u{0}");
         assert_eq!(printable("\u{202e}x".as_bytes()), "\\u{202e}x");
     }
 
     #[test]
-    fn commands_to_a_terminal_are_shown() {
+    fn control_characters_are_escaped() {
         let evil = "a\x1b]0;title\x07\u{9b}31m\u{202e}\n\tb\\";
         assert_eq!(
-            plain(evil),
+            sanitize(evil),
             "a\\u{1b}]0;title\\u{7}\\u{9b}31m\\u{202e}\n\tb\\"
         );
-        assert_eq!(plain_bytes(b"a\xff\x1b\n"), "a\\xff\\u{1b}\n");
+        assert_eq!(sanitize_bytes(b"a\xff\x1b\n"), "a\\xff\\u{1b}\n");
     }
 
     #[test]
-    fn json_is_json_without_commands() {
+    fn json_escapes_control_characters() {
         let value = "a\x1b\x7f\u{9b}\u{202e}\"\\ü\n";
         let mut line = Vec::new();
         json(&mut line, &value).unwrap();

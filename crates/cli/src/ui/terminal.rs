@@ -1,45 +1,45 @@
-//! What is known of the terminal, and lines laid out for it.
+//! Terminal capabilities, styled lines, word wrapping and full-screen redrawing.
 //!
-//! Pages are made of [`Line`]s by functions that do not know where they go; only printing decides
-//! about colours.
+//! Layout functions build [`Line`]s without knowing the output device. Colours are applied only
+//! when a line is printed.
 
 use std::io::{self, IsTerminal, Write};
 
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-/// Columns where nobody says how many there are.
+/// Width assumed when there is no terminal.
 const WIDTH: usize = 80;
 
-/// Columns of the terminal on stdout.
+/// Returns the width of the terminal, in columns.
 pub(crate) fn width() -> usize {
     size().map_or(WIDTH, |(width, _)| width)
 }
 
-/// Columns and lines of the terminal on stdout, if there is one.
+/// Returns the columns and rows of the terminal, if there is one.
 pub(crate) fn size() -> Option<(usize, usize)> {
     let (width, height) = terminal_size::terminal_size()?;
-    // A terminal that does not know says 0.
+    // A terminal of unknown size reports 0.
     (width.0 > 0 && height.0 > 0).then(|| (usize::from(width.0), usize::from(height.0)))
 }
 
-/// Whether a person looks at stdout on a terminal that understands escape codes.
+/// Returns whether stdout is a terminal that supports escape sequences.
 pub(crate) fn is_capable() -> bool {
     io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
-/// Whether what goes to `stream` may have colours: it is a terminal, and nobody said `NO_COLOR`.
+/// Returns whether `stream` is a capable terminal and `NO_COLOR` is unset or empty.
 pub(crate) fn has_colours(stream: &impl IsTerminal) -> bool {
     let unwanted = std::env::var_os("NO_COLOR").is_some_and(|no| !no.is_empty());
     let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
     stream.is_terminal() && !unwanted && !dumb
 }
 
-/// How a part of a line looks.
+/// The style of a span of text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Style {
     #[default]
     Plain,
-    /// What is the same every time.
+    /// For secondary text, such as headings and footers.
     Dim,
     Bold,
     Good,
@@ -60,7 +60,7 @@ impl Style {
     }
 }
 
-/// One line, of parts that each have a style.
+/// A line of styled spans.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Line(Vec<(Style, String)>);
 
@@ -69,30 +69,30 @@ impl Line {
         Self::default()
     }
 
-    /// With more text at its end.
+    /// Appends a span.
     pub(crate) fn with(mut self, style: Style, text: impl Into<String>) -> Self {
         self.0.push((style, text.into()));
         self
     }
 
-    /// Filled up to `width` columns.
+    /// Pads the line with spaces to `width` columns.
     pub(crate) fn padded(self, width: usize) -> Self {
         let missing = width.saturating_sub(self.width());
         self.with(Style::Plain, " ".repeat(missing))
     }
 
-    /// This, and behind it `other`.
+    /// Appends the spans of `other`.
     pub(crate) fn then(mut self, other: Self) -> Self {
         self.0.extend(other.0);
         self
     }
 
-    /// Columns that it takes.
+    /// Returns the display width, in columns.
     pub(crate) fn width(&self) -> usize {
         self.0.iter().map(|(_, text)| text.width()).sum()
     }
 
-    /// Cut to `width` columns.
+    /// Truncates the line to `width` columns, ending it with an ellipsis.
     pub(crate) fn fitted(self, width: usize) -> Self {
         if self.width() <= width {
             return self;
@@ -111,7 +111,7 @@ impl Line {
         fitted.with(Style::Plain, if width == 0 { "" } else { "…" })
     }
 
-    /// As it is printed.
+    /// Renders the line without trailing spaces, with escape sequences if `colours` is set.
     pub(crate) fn render(&self, colours: bool) -> String {
         let mut text = String::new();
         for (style, part) in &self.0 {
@@ -128,7 +128,7 @@ impl Line {
     }
 }
 
-/// As much of the beginning of `text` as takes at most `width` columns.
+/// Returns the longest prefix of `text` that fits in `width` columns.
 fn fitting(text: &str, width: usize) -> &str {
     let mut taken = 0;
     for (at, one) in text.char_indices() {
@@ -140,11 +140,11 @@ fn fitting(text: &str, width: usize) -> &str {
     text
 }
 
-/// Words that stand on the line of the number before them.
+/// Units that [`wrap`] keeps on the same line as the number before them.
 const UNITS: [&str; 10] = ["B", "KiB", "MiB", "GiB", "TiB", "µs", "ms", "s", "min", "%"];
 
-/// Text in lines of at most `width` columns, broken between words, and within those that are longer. A
-/// number and its unit are one word.
+/// Wraps text at `width` columns. A word is split only if it is wider than a line. A number and its
+/// unit count as one word.
 pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
     let width = width.max(1);
     let mut words: Vec<String> = Vec::new();
@@ -158,7 +158,7 @@ pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in &words {
         let mut word = word.as_str();
-        let line = lines.last_mut().expect("there is always one");
+        let line = lines.last_mut().expect("`lines` is never empty");
         let gap = usize::from(!line.is_empty());
         if line.width() + gap + word.width() <= width {
             line.push_str(&" "[..gap]);
@@ -169,25 +169,25 @@ pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
             lines.push(String::new());
         }
         while word.width() > width {
-            // A character may be wider than the line; it stands there all the same.
+            // Take at least one character, even if it is wider than the line.
             let first = word.chars().next().map_or(0, char::len_utf8);
             let cut = fitting(word, width).len().max(first);
             lines
                 .last_mut()
-                .expect("there is always one")
+                .expect("`lines` is never empty")
                 .push_str(&word[..cut]);
             lines.push(String::new());
             word = &word[cut..];
         }
         lines
             .last_mut()
-            .expect("there is always one")
+            .expect("`lines` is never empty")
             .push_str(word);
     }
     lines
 }
 
-/// Prints lines, each for itself.
+/// Prints lines and flushes the output.
 pub(crate) fn print(out: &mut impl Write, lines: &[Line], colours: bool) -> io::Result<()> {
     for line in lines {
         writeln!(out, "{}", line.render(colours))?;
@@ -195,11 +195,11 @@ pub(crate) fn print(out: &mut impl Write, lines: &[Line], colours: bool) -> io::
     out.flush()
 }
 
-/// A screen of its own that is drawn over and over. What was on the terminal comes back when it goes.
+/// The terminal's alternate screen. Dropping it restores the previous contents.
 pub(crate) struct Screen(());
 
 impl Screen {
-    /// Takes the terminal, and hides its cursor.
+    /// Switches to the alternate screen and hides the cursor.
     pub(crate) fn open() -> io::Result<Self> {
         let mut out = io::stdout().lock();
         out.write_all(b"\x1b[?1049h\x1b[?25l")?;
@@ -207,7 +207,7 @@ impl Screen {
         Ok(Self(()))
     }
 
-    /// Draws what fits of the lines over what was there, in one write: nothing flickers.
+    /// Redraws the screen with the lines that fit. A single write avoids flicker.
     pub(crate) fn draw(&self, lines: &[Line], colours: bool) -> io::Result<()> {
         let (width, height) = size().unwrap_or((WIDTH, usize::MAX));
         let mut drawn = "\x1b[H".to_owned();
@@ -228,7 +228,7 @@ impl Screen {
 impl Drop for Screen {
     fn drop(&mut self) {
         let mut out = io::stdout().lock();
-        // Who closed the terminal needs it no more.
+        // Writing fails if the terminal is closed, and then there is nothing to restore.
         let _ = out.write_all(b"\x1b[?25h\x1b[?1049l");
         let _ = out.flush();
     }
@@ -245,7 +245,7 @@ mod tests {
             .with(Style::Plain, "漢字漢字");
         assert_eq!(line.width(), 13);
         assert_eq!(line.clone().fitted(13).render(false), "état 漢字漢字");
-        // A wide character does not fit into what is left of 9 - 1 columns.
+        // The second wide character does not fit in the 8 columns before the ellipsis.
         assert_eq!(line.clone().fitted(9).render(false), "état 漢…");
         assert_eq!(line.clone().fitted(0).render(false), "");
         assert_eq!(line.fitted(9).render(true), "\x1b[1métat \x1b[0m漢…");

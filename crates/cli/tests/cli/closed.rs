@@ -1,11 +1,11 @@
-//! Outputs that are closed early, or full.
+//! Commands whose stdout or stderr is closed or full.
 
 use std::fs::File;
 use std::process::{Command, Stdio};
 
 use crate::support::{Ran, Server, ringwood};
 
-/// A pipe that nobody reads.
+/// Returns a pipe without a reader.
 fn closed() -> Stdio {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
@@ -26,7 +26,7 @@ fn with_many_keys(server: &Server) {
 }
 
 #[test]
-fn whoever_stops_reading_ends_a_command_quietly() {
+fn closed_stdout_exits_quietly_with_141() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let server = Server::start(&data);
@@ -67,7 +67,7 @@ fn whoever_stops_reading_ends_a_command_quietly() {
         assert!(!ran.err.contains("error:"), "{command:?}: {ran:?}");
         assert!(!ran.err.contains("panicked"), "{command:?}: {ran:?}");
     }
-    // Help is short, and nothing is lost that was asked for.
+    // Help and version output ignore a closed pipe.
     for command in [&["--help"][..], &["scan", "--help"], &["--version"]] {
         let child = ringwood(command)
             .stdout(closed())
@@ -102,7 +102,7 @@ fn a_full_output_is_an_error() {
 }
 
 #[test]
-fn nobody_need_listen_to_talk() {
+fn closed_stderr_does_not_change_the_exit_code() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(&directory.path().join("data"));
     assert_eq!(server.run(&["put", "k", "v"]).code, 0);
@@ -126,7 +126,7 @@ fn nobody_need_listen_to_talk() {
             .stderr(closed())
             .stdout(Stdio::piped()));
         assert_eq!(ran.code, code, "{command:?}: {ran:?}");
-        // As `2>&-` and `>&-` have it.
+        // Also close the descriptors, as `2>&-` and `>&-` do.
         for closing in ["2>&-", ">&- 2>&-", ">&- 2>&- <&-"] {
             let ringwood = env!("CARGO_BIN_EXE_ringwood");
             let line = format!("exec {ringwood} \"$@\" {closing}");
@@ -143,7 +143,7 @@ fn nobody_need_listen_to_talk() {
 }
 
 #[test]
-fn a_server_outlives_its_log() {
+fn server_survives_a_closed_stderr() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = ringwood(&["-o", "json", "dev", "--listen", "127.0.0.1:0"]);
     let mut child = command

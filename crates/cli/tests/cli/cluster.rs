@@ -1,4 +1,4 @@
-//! Three processes that are one store, one of which is killed, as a person would have it.
+//! Clusters of real processes under crashes, lost disks, copied directories and topology changes.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -9,24 +9,27 @@ use std::time::{Duration, Instant};
 use crate::support::{Server, place_in_log, ringwood, run, spoil};
 use serde_json::{Value, json};
 
-/// Long enough for anything here, on a machine that has much else to do.
-const PATIENCE: Duration = Duration::from_secs(90);
+/// A timeout that is generous even on a loaded machine.
+const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// An address that nobody has at the moment.
+/// Returns a loopback address that is currently unused.
 pub(crate) fn free_address() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().to_string()
 }
 
-pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub(crate) fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
     let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "it takes too long until {what}");
+    while !condition() {
+        assert!(
+            begun.elapsed() < TIMEOUT,
+            "timed out waiting until {description}"
+        );
         sleep(Duration::from_millis(50));
     }
 }
 
-/// A node, which joins who is asked at an address; and where others can ask it.
+/// Starts a node that joins through `join`, and returns it with its peer address.
 fn start(directory: &Path, name: &str, join: Option<&str>) -> (Server, String) {
     let peers = free_address();
     let mut arguments = vec!["--name", name, "--peer-listen", &peers];
@@ -45,14 +48,14 @@ fn summary(node: &Server) -> Value {
     }
 }
 
-/// One of a node's `ringwood_cluster_…`.
+/// Reads the metric `ringwood_cluster_<name>`.
 fn metric(node: &Server, name: &str) -> f64 {
     let status = node.run(&["-o", "json", "status"]).json();
     let value = status["metrics"][format!("ringwood_cluster_{name}")].as_f64();
     value.unwrap_or_else(|| panic!("there is no {name}: {status}"))
 }
 
-/// The names of the nodes of which a node says that.
+/// Returns the names of the members for which `node` reports `field` as true.
 fn those(node: &Server, field: &str) -> Vec<String> {
     let status = node.run(&["-o", "json", "status"]).json();
     let members = status["members"].as_array().into_iter().flatten();
@@ -63,7 +66,7 @@ fn those(node: &Server, field: &str) -> Vec<String> {
 }
 
 #[test]
-fn three_processes_are_one_store_that_outlives_one_of_them() {
+fn three_node_cluster_survives_a_crash_and_a_decommission() {
     let directory = tempfile::tempdir().unwrap();
     let start = |name, join| start(directory.path(), name, join);
     let (first, peers) = start("n1", None);
@@ -108,10 +111,12 @@ fn three_processes_are_one_store_that_outlives_one_of_them() {
     }
     names.iter().for_each(|name| has(&nodes[0], name));
     let hints = |node: &Server| summary(node)["hints_waiting"].as_u64().unwrap();
-    wait_until("what it misses is kept for it", || hints(&nodes[0]) == 6);
+    wait_until("hints are stored for the dead node", || {
+        hints(&nodes[0]) == 6
+    });
     assert!(metric(&nodes[0], "hints_waiting") > 0.0);
     assert!(metric(&nodes[0], "hint_bytes") > 0.0);
-    // Whoever names several servers notices nothing.
+    // A client with several servers fails over transparently.
     let urls = format!("{},{}", nodes[2].url, nodes[1].url);
     let got = run(&mut crate::support::ringwood(&[
         "get", "key/0", "--url", &urls,
@@ -119,18 +124,18 @@ fn three_processes_are_one_store_that_outlives_one_of_them() {
     assert_eq!((got.code, &*got.out), (0, "key/0"), "{got:?}");
 
     nodes[2].restart();
-    wait_until("it has all of that", || hints(&nodes[2]) == 0);
-    wait_until("the metric says so too", || {
+    wait_until("the hints are delivered", || hints(&nodes[2]) == 0);
+    wait_until("the hint metric is zero", || {
         metric(&nodes[0], "hints_waiting") == 0.0
     });
     names.iter().for_each(|name| has(&nodes[2], name));
     assert_eq!(holders(&nodes[2], "key/0"), ["n1", "n2", "n3"]);
 
-    // Whoever goes has handed over all it had when the command says so, and may lose its disk.
+    // When `leave --wait` returns, the node has handed off everything and its disk can go.
     let (joining, _) = start("n4", join);
     let itself = nodes[0].run(&["cluster", "leave", "n1", "--wait"]);
     assert_eq!(itself.code, 2, "{itself:?}");
-    assert!(itself.err.contains("ask another"), "{itself:?}");
+    assert!(itself.err.contains("connect to another node"), "{itself:?}");
     let left = joining.run(&["cluster", "leave", "n1", "--wait"]);
     assert_eq!(left.code, 0, "{left:?}");
     let members = joining.run(&["-o", "json", "status"]).json()["members"].take();
@@ -149,7 +154,7 @@ fn three_processes_are_one_store_that_outlives_one_of_them() {
 }
 
 #[test]
-fn moves_are_planned_watched_and_called_off() {
+fn moves_can_be_planned_watched_and_cancelled() {
     let directory = tempfile::tempdir().unwrap();
     let (first, peers) = start(directory.path(), "n1", None);
     let must = |node: &Server, words: &str| {
@@ -216,7 +221,7 @@ fn moves_are_planned_watched_and_called_off() {
 }
 
 #[test]
-fn what_two_disks_held_is_given_up_with_a_person_s_word_and_the_rest_goes_on() {
+fn accept_loss_resumes_partitions_after_two_lost_disks() {
     let directory = tempfile::tempdir().unwrap();
     let start = |name, join| start(directory.path(), name, join);
     let (first, peers) = start("n1", None);
@@ -241,11 +246,11 @@ fn what_two_disks_held_is_given_up_with_a_person_s_word_and_the_rest_goes_on() {
     for name in &names {
         let put = nodes[0].run(&["put", name, name]);
         assert_eq!(put.code, 0, "{put:?}");
-        // Of three disks, one at least is of those that stay.
+        // With three replicas, at least one is on a surviving node.
         assert_eq!(holders(&nodes[0], name).len(), 3);
     }
 
-    // One comes back with an empty disk, the other never.
+    // One node returns with an empty disk, and the other never returns.
     for node in &mut nodes[3..] {
         node.kill();
     }
@@ -259,14 +264,14 @@ fn what_two_disks_held_is_given_up_with_a_person_s_word_and_the_rest_goes_on() {
     wait_until("some partitions are stuck", || {
         summary(&nodes[0])["partitions_stuck"].as_u64() > Some(0)
     });
-    let told = nodes[0].run(&["status"]);
-    assert!(told.out.contains("accept-loss"), "{told:?}");
+    let reported = nodes[0].run(&["status"]);
+    assert!(reported.out.contains("accept-loss"), "{reported:?}");
     let asked = nodes[0].run(&["cluster", "accept-loss"]);
     assert_eq!(asked.code, 2, "{asked:?}");
     assert!(asked.err.contains("acknowledged writes"), "{asked:?}");
     let accepted = nodes[0].run(&["cluster", "accept-loss", "--yes"]);
     assert_eq!(accepted.code, 0, "{accepted:?}");
-    wait_until("all is whole again", || is_whole(&nodes[0]));
+    wait_until("all replicas are rebuilt", || is_whole(&nodes[0]));
     for name in &names {
         let got = nodes[3].run(&["get", name]);
         assert_eq!((got.code, &*got.out), (0, &**name), "{got:?}");
@@ -274,7 +279,7 @@ fn what_two_disks_held_is_given_up_with_a_person_s_word_and_the_rest_goes_on() {
 }
 
 #[test]
-fn the_last_disk_of_a_lost_cluster_is_the_first_of_another() {
+fn recover_creates_a_cluster_from_the_last_disk() {
     let directory = tempfile::tempdir().unwrap();
     let start = |name, join| start(directory.path(), name, join);
     let (first, peers) = start("n1", None);
@@ -314,7 +319,7 @@ fn the_last_disk_of_a_lost_cluster_is_the_first_of_another() {
     let recovered = recover(&data_dir, &["--yes"]);
     assert_eq!(recovered.code, 0, "{recovered:?}");
 
-    // With the command that it always had.
+    // The node restarts with its original command line.
     second.restart();
     assert_eq!(summary(&second)["cluster"], recovered.json()["cluster"]);
     assert_ne!(summary(&second)["cluster"], lost);
@@ -329,7 +334,7 @@ fn the_last_disk_of_a_lost_cluster_is_the_first_of_another() {
         let got = others[0].run(&["get", name]);
         assert_eq!((got.code, &*got.out), (0, &**name), "{got:?}");
     }
-    // Who never was in a cluster has none to be recovered.
+    // A standalone node has no cluster to recover.
     let alone = directory.path().join("alone");
     drop(Server::start(&alone));
     let refused = recover(&alone, &["--yes"]);
@@ -338,7 +343,7 @@ fn the_last_disk_of_a_lost_cluster_is_the_first_of_another() {
 }
 
 #[test]
-fn a_member_that_comes_up_alone_says_so_and_serves_once_another_is_there() {
+fn isolated_member_serves_only_after_reaching_a_peer() {
     let directory = tempfile::tempdir().unwrap();
     let (mut first, peers) = start(directory.path(), "n1", None);
     let (mut second, _) = start(directory.path(), "n2", Some(&peers));
@@ -351,7 +356,7 @@ fn a_member_that_comes_up_alone_says_so_and_serves_once_another_is_there() {
     first.begin_restart();
     wait_until("it answers", || {
         let status = first.run(&["status"]);
-        status.out.starts_with("NO OTHER MEMBER ANSWERS")
+        status.out.starts_with("NO OTHER MEMBER RESPONDS")
     });
     let got = first.run(&["get", "key"]);
     assert_eq!(got.code, 5, "{got:?}");
@@ -365,9 +370,10 @@ fn a_member_that_comes_up_alone_says_so_and_serves_once_another_is_there() {
     });
 }
 
-/// older-1: what only one of the others knows is waited for. And whoever cannot serve clients joins nobody.
+/// older-1: a stale copy waits for the only member that can detect its staleness. Also, a node that
+/// cannot bind its HTTP port does not join.
 #[test]
-fn a_copy_of_a_directory_answers_once_it_is_known_what_it_lacks() {
+fn copied_directory_serves_only_after_the_rollback_check() {
     let directory = tempfile::tempdir().unwrap();
     let (mut first, peers) = start(directory.path(), "n1", None);
     let (mut second, _) = start(directory.path(), "n2", Some(&peers));
@@ -393,7 +399,7 @@ fn a_copy_of_a_directory_answers_once_it_is_known_what_it_lacks() {
         assert!(copied.unwrap().success());
     };
     copy_to(&data, &copy);
-    // The node that runs is not to be driven out.
+    // A copy must not displace the running node.
     let second_copy = directory.path().join("another");
     copy_to(&data, &second_copy);
     let refused = run(ringwood(&["serve", "--name=n3", "--listen=127.0.0.1:0"])
@@ -405,11 +411,11 @@ fn a_copy_of_a_directory_answers_once_it_is_known_what_it_lacks() {
 
     second.kill();
     assert_eq!(first.run(&["put", "key", "value"]).code, 0);
-    // It says every second how far it has come.
+    // The node reports its durability watermark once per second.
     sleep(Duration::from_millis(1500));
     first.kill();
     third.kill();
-    // Over what is there, as a person restores a backup: its lock file stays.
+    // Restore over the existing directory, as an operator would. The lock file stays.
     for file in std::fs::read_dir(&data).unwrap() {
         let file = file.unwrap();
         if file.file_name() != "LOCK" {
@@ -422,7 +428,7 @@ fn a_copy_of_a_directory_answers_once_it_is_known_what_it_lacks() {
     third.begin_restart();
     wait_until("it says that it waits", || {
         let status = third.run(&["status"]);
-        status.out.starts_with("NOT IN ITS CLUSTER YET")
+        status.out.starts_with("WAITING FOR THE CLUSTER")
     });
     assert_eq!(third.run(&["get", "key"]).code, 5);
     first.restart();
@@ -434,7 +440,7 @@ fn a_copy_of_a_directory_answers_once_it_is_known_what_it_lacks() {
 }
 
 #[test]
-fn nodes_that_all_move_at_once_find_each_other_where_they_are_to_join() {
+fn relocated_nodes_find_each_other_through_join_addresses() {
     let directory = tempfile::tempdir().unwrap();
     let (old, new) = (directory.path().join("old"), directory.path().join("new"));
     std::fs::create_dir(&old).unwrap();
@@ -475,7 +481,7 @@ fn nodes_that_all_move_at_once_find_each_other_where_they_are_to_join() {
 
 /// recover-1
 #[test]
-fn a_member_does_not_go_on_with_a_disk_that_has_lost_entries() {
+fn member_refuses_a_repaired_directory_with_lost_entries() {
     let directory = tempfile::tempdir().unwrap();
     let (first, peers) = start(directory.path(), "n1", None);
     let (mut second, _) = start(directory.path(), "n2", Some(&peers));
@@ -511,7 +517,7 @@ fn a_member_does_not_go_on_with_a_disk_that_has_lost_entries() {
     }
 }
 
-/// Who has a key, by name, once all of them have the same.
+/// Waits until all replicas of a key agree, and returns their node names.
 fn holders(node: &Server, key: &str) -> Vec<String> {
     let mut names = Vec::new();
     wait_until("replicas are equal", || {
@@ -529,7 +535,7 @@ fn holders(node: &Server, key: &str) -> Vec<String> {
 }
 
 #[test]
-fn nodes_audit_each_other_and_know_of_each_other_s_tenants_and_troubles() {
+fn scrub_quotas_and_failures_are_visible_across_nodes() {
     let directory = tempfile::tempdir().unwrap();
     let start = |name, join| start(directory.path(), name, join);
     let (first, peers) = start("n1", None);
@@ -540,7 +546,7 @@ fn nodes_audit_each_other_and_know_of_each_other_s_tenants_and_troubles() {
     });
     assert_eq!(first.run(&["cluster", "repair"]).code, 0);
 
-    // It holds nothing, so only others can tell it.
+    // The new node stores no data, so it can learn the quota usage only from its peers.
     let (empty, _) = start("n4", Some(&peers));
     let set = first.run(&["namespace", "set", "default", "--bytes-max", "1"]);
     assert_eq!(set.code, 0, "{set:?}");
@@ -550,7 +556,7 @@ fn nodes_audit_each_other_and_know_of_each_other_s_tenants_and_troubles() {
             metrics["ringwood_puts_over_quota_total"].as_f64() > Some(0.0)
         }
     });
-    wait_until("all is audited", || {
+    wait_until("all partitions are scrubbed", || {
         summary(&first)["audit_age_seconds"].is_u64()
     });
     let all = first.run(&["-o", "json", "status"]).out;
@@ -564,6 +570,6 @@ fn nodes_audit_each_other_and_know_of_each_other_s_tenants_and_troubles() {
         first
             .run(&["status"])
             .out
-            .contains("n2 answers, but its store has failed")
+            .contains("n2 is reachable, but its store has failed")
     });
 }

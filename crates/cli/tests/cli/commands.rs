@@ -1,4 +1,4 @@
-//! Commands against a real server: results, exit codes, and what goes where.
+//! Client commands against a real server: results, exit codes, and the use of stdout and stderr.
 
 use std::fs;
 use std::net::TcpListener;
@@ -41,16 +41,16 @@ fn values_go_in_and_out_byte_for_byte() {
 }
 
 #[test]
-fn exit_codes_and_errors_say_what_happened() {
+fn errors_have_exit_codes_and_help() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let missing = server.run(&["get", "nothing"]);
     assert_eq!((missing.code, missing.out.as_str()), (3, ""));
     assert!(missing.err.contains("KEY_NOT_FOUND"), "{missing:?}");
     let missing = server.run(&["-o", "json", "get", "nothing"]);
-    let told: serde_json::Value = serde_json::from_str(&missing.err).unwrap();
+    let reported: serde_json::Value = serde_json::from_str(&missing.err).unwrap();
     assert_eq!(
-        (missing.code, told["code"].as_str()),
+        (missing.code, reported["code"].as_str()),
         (3, Some("KEY_NOT_FOUND"))
     );
 
@@ -88,7 +88,7 @@ fn exit_codes_and_errors_say_what_happened() {
 }
 
 #[test]
-fn scans_list_in_order_and_end_where_they_are_told() {
+fn scans_are_ordered_and_respect_bounds() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let items: String = (0..2500)
@@ -117,7 +117,7 @@ fn scans_list_in_order_and_end_where_they_are_told() {
 }
 
 #[test]
-fn a_batch_that_is_done_in_part_says_so() {
+fn partial_batch_exits_with_6() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let items = r#"{"items":[{"op":"put","key":"a","value":"YQ=="},{"op":"put","key":"b","value":"!"},{"op":"get","key":"a"}]}"#;
@@ -136,17 +136,17 @@ fn a_batch_that_is_done_in_part_says_so() {
         "as a range has it"
     );
 
-    // What stands before a mistake is done, and said to be.
+    // The items before a syntax error are applied and reported.
     let items = b"{\"op\":\"put\",\"key\":\"c\",\"value\":\"YQ==\"}\n{\"op\":";
     let cut = server.run_with(&["batch"], items);
     assert_eq!(cut.code, 6, "{cut:?}");
     assert!(cut.err.contains("1 succeeded, 0 failed"), "{cut:?}");
-    assert!(cut.err.contains("nothing from there on"), "{cut:?}");
+    assert!(cut.err.contains("remaining items were not run"), "{cut:?}");
     assert_eq!(server.run(&["get", "c"]).out, "a");
 }
 
 #[test]
-fn status_and_bench_report_for_programs() {
+fn status_and_bench_print_json() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let bench = server.run(&[
@@ -220,7 +220,7 @@ fn status_and_bench_report_for_programs() {
 }
 
 #[test]
-fn a_bench_removes_what_it_made_and_nothing_else() {
+fn bench_deletes_only_its_own_records() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let keys = || server.run(&["scan", "--keys-only"]).out.lines().count();
@@ -242,7 +242,7 @@ fn a_bench_removes_what_it_made_and_nothing_else() {
         assert!(line.chars().count() <= 80, "{line}");
     }
 
-    // Under the prefix of somebody else's keys it does not begin.
+    // The benchmark refuses a prefix that already has keys.
     assert_eq!(server.run(&["put", "bench/notes", "mine"]).code, 0);
     let refused = server.run(&quick);
     assert_eq!(refused.code, 4, "{refused:?}");
@@ -250,7 +250,7 @@ fn a_bench_removes_what_it_made_and_nothing_else() {
     let kept = server.run(&[&quick[..], &["--keep"]].concat());
     assert_eq!(kept.code, 0, "{kept:?}");
     let there = keys();
-    // Without a load, only what was inserted goes.
+    // With --skip-load, only the records inserted by this run are deleted.
     let again = server.run(&[&quick[..], &["--skip-load"]].concat());
     assert!(
         again.code == 0 && keys() >= 1501 && keys() <= there,
@@ -262,7 +262,7 @@ fn a_bench_removes_what_it_made_and_nothing_else() {
 }
 
 #[test]
-fn an_interrupted_bench_tidies_up() {
+fn interrupted_bench_deletes_its_records() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     for (arguments, wait) in [
@@ -281,7 +281,7 @@ fn an_interrupted_bench_tidies_up() {
             .stderr(std::process::Stdio::piped())
             .spawn()
             .unwrap();
-        // Some are there, and where it measures, all.
+        // Wait for all records in the first case, and for the middle of the load in the second.
         let wanted = if wait { 300 } else { 50 };
         while server.run(&["scan", "--keys-only"]).out.lines().count() < wanted {
             std::thread::sleep(std::time::Duration::from_millis(20));
@@ -334,17 +334,20 @@ put never reached
         ["a valuea", "a key"],
         "no prompt, no history: {ran:?}"
     );
-    for told in [
+    for reported in [
         "KEY_NOT_FOUND",
         "unrecognized subcommand 'frobnicate'",
         "' is not closed",
         "put would read the commands that follow",
         "batch would read the commands that follow",
-        "there is no namespace \"nowhere\", but default, pets",
+        "there is no namespace \"nowhere\"; the namespaces are default, pets",
     ] {
-        assert!(ran.err.contains(told), "{told} is missing in {ran:?}");
+        assert!(
+            ran.err.contains(reported),
+            "{reported} is missing in {ran:?}"
+        );
     }
-    assert!(ran.out.contains("Set a key"), "{ran:?}");
+    assert!(ran.out.contains("Store a value under a key"), "{ran:?}");
     assert!(
         !ran.out.contains("ringwood>") && !ran.err.contains("Tab"),
         "{ran:?}"
@@ -422,7 +425,7 @@ fn a_directory_in_use_is_verified_by_its_own_server() {
         let refused = run(&mut asked);
         assert_eq!(refused.code, 1, "{refused:?}");
         assert!(
-            refused.err.contains("name the right one with --url"),
+            refused.err.contains("select the right server with --url"),
             "{refused:?}"
         );
     }
@@ -439,7 +442,7 @@ fn a_directory_in_use_is_verified_by_its_own_server() {
 }
 
 #[test]
-fn a_namespace_is_held_to_what_it_was_given() {
+fn namespace_limits_are_enforced() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let create = [
@@ -455,7 +458,7 @@ fn a_namespace_is_held_to_what_it_was_given() {
     let refused = (0..20)
         .map(|_| server.run(&["-n", "shop", "put", "k", "v"]))
         .find(|put| put.code != 0);
-    // Twenty programs may take longer to start than their requests are too many.
+    // On a slow machine, 20 process launches may never exceed the rate limit.
     if let Some(refused) = refused {
         assert_eq!(refused.code, 5, "{refused:?}");
         assert!(refused.err.contains("RATE_LIMITED"), "{refused:?}");
@@ -525,7 +528,7 @@ fn damage_is_found_named_and_repaired() {
         "{clean:?}"
     );
 
-    // A byte of CURRENT, which stands twice, and then of its copy too.
+    // CURRENT holds its record twice. Corrupt one copy, then the other.
     let current = data.join("CURRENT");
     let mut bytes = fs::read(&current).unwrap();
     bytes[3] ^= 1;
@@ -570,27 +573,27 @@ fn damage_is_found_named_and_repaired() {
 }
 
 #[test]
-fn bad_input_is_told_and_changes_nothing() {
+fn invalid_input_is_reported_and_changes_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     assert_eq!(server.run(&["put", "k", "before"]).code, 0);
     let (long, escaped) = ("k".repeat(66_000), "ü".repeat(20_000));
     let large = directory.path().join("large");
     fs::write(&large, vec![7; (1 << 20) + 1]).unwrap();
-    // As long as no memory is: it is refused before it is read.
+    // A sparse file larger than memory must be rejected without being read.
     let endless = directory.path().join("endless");
     fs::File::create(&endless)
         .unwrap()
         .set_len(1 << 42)
         .unwrap();
     let (large, endless) = (large.to_str().unwrap(), endless.to_str().unwrap());
-    for (command, code, told) in [
+    for (command, code, reported) in [
         (&["put", "", "v"][..], 2, "KEY_EMPTY"),
         (&["put", &long, "v"], 2, "KEY_TOO_LARGE"),
         (&["put", &escaped, "v"], 2, "KEY_TOO_LARGE"),
         (&["get", &long], 2, "KEY_TOO_LARGE"),
         (&["delete", ""], 2, "KEY_EMPTY"),
-        (&["put", "k", "v", "--ttl", "0"], 2, "a second at least"),
+        (&["put", "k", "v", "--ttl", "0"], 2, "at least one second"),
         (&["put", "k", "v", "--ttl", "-1"], 2, "1h30m"),
         (&["put", "k", "v", "--ttl", "40000d"], 2, "TTL_INVALID"),
         (&["put", "k", "v", "--ttl", "soon"], 2, "1h30m"),
@@ -609,7 +612,7 @@ fn bad_input_is_told_and_changes_nothing() {
             .map(|word| word.get(..20).unwrap_or(word))
             .collect();
         assert_eq!(ran.code, code, "{shown:?}: {ran:?}");
-        assert!(ran.err.contains(told), "{shown:?}: {ran:?}");
+        assert!(ran.err.contains(reported), "{shown:?}: {ran:?}");
         assert_eq!(ran.out, "", "{shown:?}");
     }
     assert_eq!(server.run(&["get", "k"]).out, "before");
@@ -622,7 +625,7 @@ fn a_directory_that_cannot_be_written_is_verified() {
     let data = directory.path().join("data");
     let mut server = Server::start(&data);
     assert_eq!(server.run(&["put", "k", "v"]).code, 0);
-    // Mounts in a name space of its own, which a system may not allow.
+    // Mount the directory read-only in a private mount namespace, if the system allows that.
     let line = "mount --bind \"$1\" \"$1\" && mount -o remount,ro,bind \"$1\" && \
                 ! touch \"$1/x\" 2>&- && exec \"$2\" -o json verify \"$1\"";
     let verify = || {
@@ -659,7 +662,7 @@ fn a_directory_that_cannot_be_written_is_verified() {
 }
 
 #[test]
-fn servers_are_named_as_people_name_them() {
+fn url_accepts_common_address_forms() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let address = server.url.trim_start_matches("http://").to_owned();
@@ -683,19 +686,19 @@ fn help_has_headings_and_examples() {
     for heading in [
         "Run a server:",
         "Keys:",
-        "Upkeep",
-        "Options of all commands:",
+        "Data directory maintenance:",
+        "Global options:",
         "Examples:",
     ] {
         assert!(help.out.contains(heading), "{heading}: {}", help.out);
     }
-    let at = |what: &str| help.out.find(what).unwrap();
+    let at = |description: &str| help.out.find(description).unwrap();
     assert!(at("  dev ") < at("  put ") && at("  put ") < at("  verify "));
     assert!(!help.out.contains("More:"), "a command without a group");
     let help = run(&mut ringwood(&["put", "--help"]));
-    let at = |what: &str| help.out.find(what).unwrap();
-    assert!(at("--ttl") < at("Options of all commands:"));
-    assert!(at("Options of all commands:") < at("--url"));
+    let at = |description: &str| help.out.find(description).unwrap();
+    assert!(at("--ttl") < at("Global options:"));
+    assert!(at("Global options:") < at("--url"));
     assert!(at("Examples:") > 0);
     for line in run(&mut ringwood(&["-h"])).out.lines() {
         assert!(line.chars().count() <= 100, "{line}");
@@ -703,16 +706,30 @@ fn help_has_headings_and_examples() {
 }
 
 #[test]
-fn a_line_that_is_no_text_is_told_and_those_behind_it_are_run() {
+fn repl_skips_a_line_with_invalid_utf8() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let ran = server.run_with(&["repl"], b"put a 1\nput b \xff\xfe\nget none\nput c 3");
     assert_eq!(ran.code, 2, "{ran:?}");
     assert!(
         ran.err
-            .contains("error: line 2 is not UTF-8 from byte 7 on"),
+            .contains("error: line 2 has invalid UTF-8 at byte 7"),
         "{ran:?}"
     );
     let keys = server.run(&["scan", "--keys-only"]).out;
     assert_eq!(keys.lines().collect::<Vec<_>>(), ["a", "c"]);
+}
+
+#[test]
+fn long_help_shows_warnings_and_aliases() {
+    for (command, text) in [
+        (&["vouch"][..], "acknowledged writes are lost"),
+        (&["recover"], "Never start another node"),
+        (&["import", "ndjson"], "expires_at"),
+        (&["cluster", "leave"], "allow-under-replication"),
+    ] {
+        let help = run(ringwood(command).arg("--help")).out;
+        let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(help.contains(text), "{command:?}: {help}");
+    }
 }

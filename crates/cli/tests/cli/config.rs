@@ -1,8 +1,8 @@
-//! Configuration: which source has the last word, and what a mistake is told.
+//! The precedence of configuration sources, and the errors for invalid configurations.
 
 use std::fs;
 
-use crate::support::{Ran, ringwood, run};
+use crate::support::{Ran, Server, ringwood, run};
 
 fn setting(ran: &Ran, key: &str) -> (String, String) {
     let all = ran.json();
@@ -40,21 +40,21 @@ fn a_flag_beats_the_environment_beats_the_file_beats_the_default() {
         ("1GiB".into(), from_file.clone())
     );
     let variable = [("RINGWOOD_STORAGE_MEMORY_BUDGET", "2GiB")];
-    let told = setting(&show(&[], &variable), key);
+    let reported = setting(&show(&[], &variable), key);
     assert_eq!(
-        told,
+        reported,
         (
             "2GiB".into(),
             "environment RINGWOOD_STORAGE_MEMORY_BUDGET".into()
         )
     );
-    let told = setting(&show(&["--memory-budget", "3GiB"], &variable), key);
-    assert_eq!(told, ("3GiB".into(), "flag --memory-budget".into()));
-    let told = setting(
+    let reported = setting(&show(&["--memory-budget", "3GiB"], &variable), key);
+    assert_eq!(reported, ("3GiB".into(), "flag --memory-budget".into()));
+    let reported = setting(
         &show(&["--set", "storage.memory_budget=4GiB"], &variable),
         key,
     );
-    assert_eq!(told, ("4GiB".into(), "flag --set".into()));
+    assert_eq!(reported, ("4GiB".into(), "flag --set".into()));
 
     let all = show(&[], &[]);
     assert_eq!(
@@ -69,7 +69,7 @@ fn a_flag_beats_the_environment_beats_the_file_beats_the_default() {
 }
 
 #[test]
-fn mistakes_are_named_with_a_suggestion_and_start_nothing() {
+fn invalid_configuration_is_explained_and_starts_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("ringwood.toml");
     let data = directory.path().join("data");
@@ -83,7 +83,7 @@ fn mistakes_are_named_with_a_suggestion_and_start_nothing() {
             .envs(environment.iter().copied());
         run(&mut command)
     };
-    for (text, environment, told) in [
+    for (text, environment, reported) in [
         (
             "lisen = \"127.0.0.1:0\"",
             &[][..],
@@ -106,14 +106,18 @@ fn mistakes_are_named_with_a_suggestion_and_start_nothing() {
             "storage.memory_budget in file",
         ),
         ("listen = ", &[], "ringwood.toml"),
-        ("[storage]\ncompression = \"zip\"", &[], "is no compression"),
+        (
+            "[storage]\ncompression = \"zip\"",
+            &[],
+            "is not a compression method",
+        ),
     ] {
         let refused = serve(text, environment);
         assert_eq!(refused.code, 2, "{text}: {refused:?}");
-        assert!(refused.err.contains(told), "{text}: {refused:?}");
+        assert!(refused.err.contains(reported), "{text}: {refused:?}");
         assert!(refused.out.is_empty(), "{refused:?}");
     }
-    // `config show` says what `serve` would.
+    // `config show` reports the same errors as `serve`.
     fs::write(&file, "[storage]\nmemory_budget = \"64KiB\"").unwrap();
     let shown = run(ringwood(&["config", "show", "--config"]).arg(&file));
     assert_eq!(shown.code, 2, "{shown:?}");
@@ -140,10 +144,10 @@ fn completions_are_printed_for_every_shell() {
 }
 
 #[test]
-fn what_can_never_be_stored_is_refused_by_show_and_serve_alike() {
+fn config_show_and_serve_report_the_same_errors() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
-    for (setting, told) in [
+    for (setting, reported) in [
         ("limits.value_len=16MiB", "must be at most 16776933 bytes"),
         ("limits.connections=0", "must be at least 1"),
     ] {
@@ -152,9 +156,34 @@ fn what_can_never_be_stored_is_refused_by_show_and_serve_alike() {
         let serve = run(serve.arg(&data));
         for ran in [&show, &serve] {
             assert_eq!(ran.code, 2, "{setting}: {ran:?}");
-            assert!(ran.err.contains(told), "{setting}: {ran:?}");
+            assert!(ran.err.contains(reported), "{setting}: {ran:?}");
         }
         assert_eq!(show.err, serve.err);
         assert!(!data.exists());
+    }
+}
+
+#[test]
+fn server_starts_with_values_of_release_0_1_and_warns() {
+    let directory = tempfile::tempdir().unwrap();
+    // The test server has log segments of 4 MiB.
+    let settings = [
+        ("limits.idle_timeout", "48h", "1d"),
+        ("storage.table_len", "2GiB", "1GiB"),
+        ("limits.body_bytes", "8GiB", "4GiB"),
+        ("limits.value_len", "2MiB", "2044KiB"),
+    ];
+    let flags = settings.map(|(key, given, _)| format!("--set={key}={given}"));
+    let flags = flags.each_ref().map(String::as_str);
+    let server = Server::start_with(&directory.path().join("data"), &flags);
+    assert_eq!(server.run_with(&["put", "k"], &vec![7; 2044 << 10]).code, 0);
+    let show = ["config", "show", "--set=storage.log_segment_len=4MiB"];
+    let shown = run(ringwood(&show).args(flags));
+    assert_eq!(shown.code, 0, "{shown:?}");
+    for output in [server.log(), shown.err] {
+        for (key, _, used) in settings {
+            let warns = |line: &str| line.contains(key) && line.ends_with(&format!("using {used}"));
+            assert!(output.lines().any(warns), "{key}: {output}");
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Data directories that are damaged, foreign, half there or not ours to use: what is said about them,
-//! and what is still to be had.
+//! Corrupt, incomplete and unusable data directories: the errors reported, and the data that
+//! `repair` salvages.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use crate::support::{Ran, Server, flip, place_in_log, ringwood, run, spoil};
 
 const KEYS: usize = 300;
 
-/// Starts a server that is expected not to come up.
+/// Starts a server that must fail to start.
 fn refused(data: &Path) -> Ran {
     refused_with(1, data)
 }
@@ -38,7 +38,7 @@ fn fill(server: &Server) {
     assert_eq!(server.run_with(&["batch"], items.as_bytes()).code, 0);
 }
 
-/// A store whose keys all stand in its log.
+/// Creates a store whose keys are all in the WAL.
 fn logged(directory: &Path) -> PathBuf {
     let data = directory.join("data");
     let mut server = Server::start(&data);
@@ -47,7 +47,7 @@ fn logged(directory: &Path) -> PathBuf {
     data
 }
 
-/// A store whose keys all stand in one table.
+/// Creates a store whose keys are all in one table.
 fn flushed(directory: &Path) -> (PathBuf, PathBuf) {
     let copy = directory.join("copy");
     let data = logged(directory);
@@ -66,23 +66,23 @@ fn largest(directory: &Path, extension: &str) -> PathBuf {
 }
 
 #[test]
-fn a_directory_that_is_no_store_of_this_version_is_left_alone() {
+fn unknown_format_is_rejected_without_changes() {
     let directory = tempfile::tempdir().unwrap();
     let data = logged(directory.path());
-    // As this version writes it, but for the number.
+    // A valid CURRENT file with an unknown format number.
     let claim = "ringwood format 99 manifest 000001";
     let line = format!("{claim} crc32c {:08x}\n", crc32c(claim.as_bytes()));
     let before = fs::read(data.join("CURRENT")).unwrap();
     fs::write(data.join("CURRENT"), line.repeat(2)).unwrap();
-    for told in [
+    for reported in [
         refused(&data),
         run(ringwood(&["verify"]).arg(&data)),
         run(ringwood(&["repair"]).arg(&data)),
     ] {
-        assert_eq!(told.code, 1, "{told:?}");
+        assert_eq!(reported.code, 1, "{reported:?}");
         assert!(
-            told.err.contains("has format 99, this build reads"),
-            "{told:?}"
+            reported.err.contains("has format 99, this build reads"),
+            "{reported:?}"
         );
     }
     fs::write(data.join("CURRENT"), before).unwrap();
@@ -107,40 +107,43 @@ fn a_directory_that_cannot_be_used_is_named() {
     let file = directory.path().join("file");
     fs::write(&file, "not a directory").unwrap();
     for data in [file.clone(), file.join("below")] {
-        let told = refused_with(2, &data);
-        assert!(told.err.contains(data.to_str().unwrap()), "{told:?}");
+        let reported = refused_with(2, &data);
+        assert!(
+            reported.err.contains(data.to_str().unwrap()),
+            "{reported:?}"
+        );
     }
     assert_eq!(fs::read(&file).unwrap(), b"not a directory");
-    // The administrator may write everywhere.
+    // Skip the permission checks for root, which can write anywhere.
     let locked = directory.path().join("locked");
     fs::create_dir(&locked).unwrap();
     let mut permissions = fs::metadata(&locked).unwrap().permissions();
     permissions.set_readonly(true);
     fs::set_permissions(&locked, permissions).unwrap();
     if fs::write(locked.join("probe"), "").is_err() {
-        let told = refused(&locked.join("data"));
-        assert!(told.err.contains("denied"), "{told:?}");
-        let told = refused(&locked);
-        assert!(told.err.contains("denied"), "{told:?}");
+        let reported = refused(&locked.join("data"));
+        assert!(reported.err.contains("denied"), "{reported:?}");
+        let reported = refused(&locked);
+        assert!(reported.err.contains("denied"), "{reported:?}");
     }
 }
 
 #[test]
-fn a_torn_log_tail_is_recovered_and_told() {
+fn torn_log_tail_is_recovered_and_reported() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let mut server = Server::start(&data);
     fill(&server);
     assert_eq!(server.run(&["put", "last", &value(KEYS)]).code, 0);
     server.kill();
-    // A crash leaves the first part of a record: here of the last one, whose answer was then not sent.
+    // Simulate a crash in the middle of the last record.
     let (log, place) = place_in_log(&data, &value(KEYS));
     let mut bytes = fs::read(&log).unwrap();
     bytes[place + 40..].fill(0);
     fs::write(&log, bytes).unwrap();
-    let told = verify(&data);
-    assert_eq!(told.code, 0, "a torn tail is no damage: {told:?}");
-    assert_eq!(told.json()["torn_tail"]["file"], log.to_str().unwrap());
+    let reported = verify(&data);
+    assert_eq!(reported.code, 0, "a torn tail is no damage: {reported:?}");
+    assert_eq!(reported.json()["torn_tail"]["file"], log.to_str().unwrap());
     server.restart();
     assert!(
         server.log().contains("a crash tore off the end of the log"),
@@ -161,9 +164,10 @@ fn a_torn_log_tail_is_recovered_and_told() {
     }
 }
 
-/// The last write was acknowledged, and nothing follows that says so: it is not taken for a torn one.
+/// The last record was acknowledged, but no later record proves it. A flipped bit in it must be
+/// corrected and not mistaken for a torn write.
 #[test]
-fn a_byte_of_the_log_that_changed_is_put_right_and_told() {
+fn single_corrupt_log_byte_is_corrected_and_reported() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let mut server = Server::start(&data);
@@ -178,9 +182,9 @@ fn a_byte_of_the_log_that_changed_is_put_right_and_told() {
         flip(&log, place + 5);
         flipped.push((log, place + 5));
     }
-    let told = verify(&data);
-    assert_eq!(told.code, 0, "{told:?}");
-    let report = told.json();
+    let reported = verify(&data);
+    assert_eq!(reported.code, 0, "{reported:?}");
+    let report = reported.json();
     for ((log, at), healed) in flipped.iter().zip(report["healed"].as_array().unwrap()) {
         assert_eq!(healed["file"], log.to_str().unwrap(), "{report}");
         assert_eq!(healed["offset"], *at, "{report}");
@@ -191,8 +195,8 @@ fn a_byte_of_the_log_that_changed_is_put_right_and_told() {
     assert_eq!(repaired.json()["healed"], report["healed"]);
     server.restart();
     let (log, at) = &flipped[1];
-    let told = format!("{} is corrupt at byte {at}", log.display());
-    assert!(server.log().contains(&told), "{}", server.log());
+    let reported = format!("{} is corrupt at byte {at}", log.display());
+    assert!(server.log().contains(&reported), "{}", server.log());
     for number in 0..4 {
         let got = server.run(&["get", &format!("k{number}")]);
         assert_eq!(got.out, value(number), "{number}");
@@ -214,9 +218,9 @@ fn damage_in_the_middle_of_the_log_is_named_and_the_rest_saved() {
     server.kill();
     let (log, place) = place_in_log(&data, &value(7));
     spoil(&log, place + 5);
-    let told = refused(&data);
-    assert!(told.err.contains(log.to_str().unwrap()), "{told:?}");
-    assert!(told.err.contains("is corrupt at byte"), "{told:?}");
+    let reported = refused(&data);
+    assert!(reported.err.contains(log.to_str().unwrap()), "{reported:?}");
+    assert!(reported.err.contains("is corrupt at byte"), "{reported:?}");
     let report = verify(&data).json();
     let problem = &report["problems"][0];
     assert_eq!(problem["file"], log.to_str().unwrap(), "{report}");
@@ -305,7 +309,7 @@ fn a_damaged_table_is_named_the_rest_is_read_and_keys_are_lost_by_name() {
 }
 
 #[test]
-fn a_copy_that_lacks_files_says_which() {
+fn missing_files_are_reported_by_name() {
     let directory = tempfile::tempdir().unwrap();
     let (data, table) = flushed(directory.path());
     let kept = fs::read(&table).unwrap();
@@ -341,14 +345,14 @@ fn a_copy_that_lacks_files_says_which() {
     assert_eq!(server.run(&["get", "new"]).out, "value");
     server.kill();
 
-    // Without the file that says what there is, tables are no store, and are not taken for nothing.
+    // Without CURRENT, the directory must not be treated as empty.
     fs::remove_file(data.join("CURRENT")).unwrap();
-    let told = refused(&data);
-    assert!(told.err.contains("CURRENT"), "{told:?}");
+    let reported = refused(&data);
+    assert!(reported.err.contains("CURRENT"), "{reported:?}");
 }
 
 #[test]
-fn time_is_taken_back_where_nobody_has_the_directory_open() {
+fn reset_clock_requires_a_stopped_node() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let reset = || run(ringwood(&["-o", "json", "reset-clock"]).arg(&data));

@@ -1,4 +1,4 @@
-//! What happens to a server's data directory while it runs, and when it ends.
+//! A data directory that disappears under a running server, and shutdown during background work.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::{Server, wait_for};
 
-/// Does something to the directory of a server, which must then take no more writes.
+/// Applies `how` to a running server's directory, and checks that the server rejects writes.
 fn take_away(how: impl FnOnce(&Path)) {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
@@ -18,9 +18,9 @@ fn take_away(how: impl FnOnce(&Path)) {
         put.err.contains("STORE_FAILED").then_some(())
     });
     let status = server.run(&["status"]);
-    let told = status.out.split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(told.contains("removed or replaced"), "{status:?}");
-    assert!(told.contains("Save what is left"), "{status:?}");
+    let reported = status.out.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(reported.contains("removed or replaced"), "{status:?}");
+    assert!(reported.contains("Save the remaining data"), "{status:?}");
     assert_eq!(server.run(&["get", "before"]).out, "v", "reads go on");
 }
 
@@ -36,7 +36,7 @@ fn a_server_whose_directory_is_gone_takes_no_writes() {
 }
 
 #[test]
-fn a_server_that_is_told_to_end_does_not_wait_for_slow_background_work() {
+fn shutdown_does_not_wait_for_throttled_background_work() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let slow = ["--set", "storage.background_rate=64KiB/s"];
@@ -56,7 +56,7 @@ fn a_server_that_is_told_to_end_does_not_wait_for_slow_background_work() {
         let put = ["put", &n.to_string(), "--file", value.to_str().unwrap()];
         assert_eq!(server.run(&put).code, 0);
     }
-    // More than a memtable holds: at this rate writing it out takes minutes.
+    // The data exceeds one memtable, and flushing it at this rate would take minutes.
     let begun = Instant::now();
     assert_eq!(server.stop(), Some(0));
     let took = begun.elapsed();

@@ -1,11 +1,11 @@
-//! Exit codes, in one table: scripts depend on them.
+//! The exit code of every kind of success and failure. Scripts depend on these codes.
 
 use std::fs;
 
 use crate::support::Server;
 
 #[test]
-fn every_command_ends_as_the_table_says() {
+fn commands_exit_with_the_documented_codes() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let server = Server::start(&data);
@@ -21,7 +21,7 @@ fn every_command_ends_as_the_table_says() {
     let long = "k".repeat(66_000);
 
     let table: &[(i32, &[&str])] = &[
-        // All of it was done.
+        // Success.
         (0, &["get", "there"]),
         (0, &["delete", "never-was"]),
         (0, &["scan", "nothing/"]),
@@ -35,7 +35,7 @@ fn every_command_ends_as_the_table_says() {
             0,
             &["-q", "namespace", "set", "pets", "--default-ttl", "7d"],
         ),
-        // The command or its input is wrong.
+        // Invalid arguments or input.
         (2, &[]),
         (2, &["frobnicate"]),
         (2, &["put"]),
@@ -80,17 +80,17 @@ fn every_command_ends_as_the_table_says() {
         (2, &["dev", "--data-dir", &foreign]),
         (2, &["serve", "--data-dir", &foreign]),
         (2, &["completions", "klingon"]),
-        // It is not there.
+        // Not found.
         (3, &["get", "nothing"]),
         (3, &["-n", "nowhere", "get", "there"]),
         (3, &["namespace", "drop", "nowhere", "--yes"]),
-        // It is there already, or protected.
+        // Already exists, or protected.
         (4, &["namespace", "create", "pets"]),
         (4, &["namespace", "drop", "default", "--yes"]),
         (4, &["checkpoint", &data, &foreign]),
-        // Nobody is there.
+        // Unreachable.
         (5, &["--url", "127.0.0.1:1", "get", "there"]),
-        // Something else: the directory is in use, and by another server.
+        // Other errors: another server has the directory open.
         (1, &["dev", "--listen", "127.0.0.1:0", "--data-dir", &data]),
         (1, &["repair", &data]),
     ];
@@ -104,20 +104,24 @@ fn every_command_ends_as_the_table_says() {
         let is_silent = ran.err.is_empty();
         assert_eq!(is_silent, *code == 0, "{shown:?}: {ran:?}");
     }
-    // Some was done.
+    // Partial success.
     let some = server.run_with(
         &["batch"],
         b"{\"op\":\"get\",\"key\":\"a\"}{\"op\":\"get\",\"key\":\"\"}",
     );
     assert_eq!(some.code, 6, "{some:?}");
-    let page = include_str!("../../../../docs/command-line.md");
+    let page = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/reference/commands.md"
+    );
+    let page = fs::read_to_string(page).unwrap();
     for code in [0, 1, 2, 3, 4, 5, 6, 141] {
         assert!(page.contains(&format!("\n| {code} | ")), "{code}");
     }
 }
 
 #[test]
-fn a_server_takes_no_directory_of_other_things() {
+fn server_rejects_a_directory_with_unrelated_files() {
     let directory = tempfile::tempdir().unwrap();
     let home = directory.path().join("home");
     fs::create_dir(&home).unwrap();
@@ -130,12 +134,12 @@ fn a_server_takes_no_directory_of_other_things() {
                 .arg(&home),
         );
         assert_eq!(refused.code, 2, "{refused:?}");
-        for told in ["a.txt, b.txt, c.tmp, d, e and 2 more", "--data-dir"] {
-            assert!(refused.err.contains(told), "{refused:?}");
+        for reported in ["a.txt, b.txt, c.tmp, d, e and 2 more", "--data-dir"] {
+            assert!(refused.err.contains(reported), "{refused:?}");
         }
     }
     assert_eq!(fs::read_dir(&home).unwrap().count(), 7, "nothing was made");
-    // An empty one is as good as none; and who puts something beside a store may go on.
+    // An empty directory is accepted, and so are unrelated files beside an existing store.
     let empty = directory.path().join("empty");
     fs::create_dir_all(empty.join("lost+found")).unwrap();
     let mut server = Server::start(&empty);
@@ -145,7 +149,7 @@ fn a_server_takes_no_directory_of_other_things() {
 }
 
 #[test]
-fn a_server_without_a_configuration_says_what_it_does() {
+fn serve_without_a_config_file_prints_its_defaults() {
     let directory = tempfile::tempdir().unwrap();
     let log = directory.path().join("log");
     let mut server = crate::support::ringwood(&["serve", "--listen", "127.0.0.1:0"])
@@ -153,9 +157,9 @@ fn a_server_without_a_configuration_says_what_it_does() {
         .stderr(fs::File::create(&log).unwrap())
         .spawn()
         .unwrap();
-    let told = crate::support::wait_for(|| {
-        let told = fs::read_to_string(&log).unwrap();
-        told.contains("is ready").then_some(told)
+    let reported = crate::support::wait_for(|| {
+        let reported = fs::read_to_string(&log).unwrap();
+        reported.contains("is ready").then_some(reported)
     });
     server.kill().unwrap();
     server.wait().unwrap();
@@ -167,10 +171,10 @@ fn a_server_without_a_configuration_says_what_it_does() {
     for part in [
         "no --config",
         data.to_str().unwrap(),
-        "only this machine",
+        "this machine only",
         "no authentication",
         "config show",
     ] {
-        assert!(told.contains(part), "{part}: {told}");
+        assert!(reported.contains(part), "{part}: {reported}");
     }
 }

@@ -1,4 +1,4 @@
-//! The terminal that closes, and other ways of telling a command to end.
+//! Cleanup on SIGHUP, SIGTERM and SIGINT, and when the terminal closes.
 
 use std::fs::File;
 use std::io::Read;
@@ -33,14 +33,14 @@ const BENCH: [&str; 5] = [
 ];
 
 #[test]
-fn bench_tidies_up_when_its_terminal_closes() {
+fn bench_cleans_up_on_every_shutdown_signal() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     for signal in ["-HUP", "-TERM", "-INT"] {
         let terminal = Terminal::open();
         let mut child = terminal.spawn(server.command(&BENCH));
         wait_for(|| has_records(&server).then_some(()));
-        // A signal before the process listens would end it.
+        // A signal that arrives before the handlers are installed would kill the process.
         std::thread::sleep(Duration::from_millis(100));
         if signal == "-HUP" {
             drop(terminal);
@@ -52,7 +52,7 @@ fn bench_tidies_up_when_its_terminal_closes() {
 }
 
 #[test]
-fn hangups_that_are_ignored_stay_so() {
+fn ignored_sighup_stays_ignored() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let ringwood = server.command(&BENCH);
@@ -75,7 +75,7 @@ fn hangups_that_are_ignored_stay_so() {
 }
 
 #[test]
-fn a_watch_that_is_told_to_end_gives_the_screen_back() {
+fn status_watch_restores_the_screen_on_a_signal() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     for signal in ["-HUP", "-TERM", "-INT"] {
@@ -91,7 +91,7 @@ fn a_watch_that_is_told_to_end_gives_the_screen_back() {
             shown.extend_from_slice(&buffer[..read]);
         }
         send(signal, &child);
-        // Ends with an error once nobody has the terminal open.
+        // The read fails once the command has closed the terminal.
         let _ = screen.read_to_end(&mut shown);
         assert_eq!(ended(&mut child).code(), Some(0), "{signal}");
         let shown = String::from_utf8_lossy(&shown).into_owned();

@@ -1,4 +1,4 @@
-//! Import and export: what goes in comes out, over restarts of the server and of the transfer.
+//! Round trips through import and export, including restarts of the server and of the transfer.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -61,12 +61,12 @@ fn a_tree_comes_back_as_it_went_in() {
         .command(&["export", "tree", "--prefix", "t/"])
         .arg(&copy));
     assert_eq!(exported.code, 0, "{exported:?}");
-    assert_eq!(exported.out, "", "talk goes to stderr");
+    assert_eq!(exported.out, "", "diagnostics go to stderr");
     assert_eq!(read_tree(&copy), read_tree(&tree));
 }
 
 #[test]
-fn what_cannot_be_stored_is_named_and_the_rest_is() {
+fn tree_import_skips_and_lists_unstorable_files() {
     let directory = tempfile::tempdir().unwrap();
     let tree = directory.path().join("tree");
     make_tree(&tree, 3);
@@ -84,14 +84,14 @@ fn what_cannot_be_stored_is_named_and_the_rest_is() {
     let named = summary["skipped_names"].to_string();
     for (name, why) in [
         ("too-long", "VALUE_TOO_LARGE"),
-        ("far-too-long", "no server takes"),
+        ("far-too-long", "no server accepts"),
         ("link", "symbolic link"),
     ] {
         assert!(named.contains(name) && named.contains(why), "{named}");
     }
 }
 
-/// Keeps killing and restarting the server until the command has ended.
+/// Runs a command while killing and restarting the server up to three times.
 fn run_under_kills(server: &mut Server, arguments: &[&str], paths: &[&Path]) -> (Ran, usize) {
     let mut child = server
         .command(arguments)
@@ -115,7 +115,7 @@ fn run_under_kills(server: &mut Server, arguments: &[&str], paths: &[&Path]) -> 
 }
 
 #[test]
-fn transfers_go_on_when_the_server_is_killed_under_them() {
+fn transfers_survive_server_crashes() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     make_tree(&path("tree"), 400);
@@ -159,7 +159,7 @@ fn transfers_go_on_when_the_server_is_killed_under_them() {
 }
 
 #[test]
-fn a_journal_lets_the_next_run_go_on() {
+fn tree_import_resumes_from_its_journal() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     make_tree(&path("tree"), 60);
@@ -231,7 +231,7 @@ fn lines_keep_their_deadlines_and_types() {
     assert_eq!((lines.code, lines.out.lines().count()), (0, 2), "{lines:?}");
     assert!(
         lines.err.contains("2 items"),
-        "talk goes to stderr: {lines:?}"
+        "diagnostics go to stderr: {lines:?}"
     );
     let input = format!(
         "{}{{\"key\":\"old\",\"value\":\"eA==\",\"expires_at\":5}}\n\n",
@@ -256,13 +256,13 @@ fn lines_keep_their_deadlines_and_types() {
     );
     assert_eq!(broken.code, 6);
     assert!(
-        broken.err.contains("line 2: is no item") && broken.err.contains("1 item,"),
+        broken.err.contains("line 2: invalid item") && broken.err.contains("1 item,"),
         "{broken:?}"
     );
 }
 
 #[test]
-fn all_lines_before_a_bad_one_are_stored_and_a_mended_file_goes_on() {
+fn ndjson_import_stops_at_an_invalid_line_and_resumes() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(&directory.path().join("data"));
     let path = |name: &str| directory.path().join(name);
@@ -286,7 +286,7 @@ fn all_lines_before_a_bad_one_are_stored_and_a_mended_file_goes_on() {
 }
 
 #[test]
-fn files_have_the_types_that_their_names_say() {
+fn content_types_follow_file_extensions() {
     let directory = tempfile::tempdir().unwrap();
     let tree = directory.path().join("tree");
     fs::create_dir(&tree).unwrap();
@@ -319,10 +319,10 @@ fn files_have_the_types_that_their_names_say() {
 }
 
 #[test]
-fn lines_and_values_as_long_as_a_server_takes_come_back() {
+fn largest_values_round_trip() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
-    // 16,776,933 is the longest that can be configured.
+    // 16,776,933 bytes is the largest configurable value size.
     let long = ["--set", "storage.log_segment_len=64MiB", "--set"];
     let longest = [&long[..], &["limits.value_len=16776933"]].concat();
     let server = Server::start_with(&path("data"), &longest);
@@ -354,7 +354,7 @@ fn lines_and_values_as_long_as_a_server_takes_come_back() {
     assert_eq!(exported.code, 0, "{exported:?}");
     assert_eq!(read_tree(&path("copy")), read_tree(&path("tree")));
 
-    // Where they are too long, they are named, and all others are in.
+    // A server with a lower limit skips the large values and imports the rest.
     let small = Server::start_with(&path("small"), &["--set", "limits.batch_len=4KiB"]);
     let imported = import(&small);
     assert_eq!(imported.code, 6, "{imported:?}");
@@ -440,7 +440,7 @@ fn keys_that_cannot_be_files_are_named_and_all_others_are_written() {
 }
 
 #[test]
-fn lines_say_how_long_values_live_or_are_refused() {
+fn ndjson_ttl_fields_are_validated() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(&directory.path().join("data"));
     let imported = server.run_with(
@@ -451,7 +451,7 @@ fn lines_say_how_long_values_live_or_are_refused() {
     assert_eq!(imported.code, 6, "{imported:?}");
     assert!(imported.err.contains("b: ttl must be"), "{imported:?}");
     assert!(
-        imported.err.contains("line 4: is no item: unknown field"),
+        imported.err.contains("line 4: invalid item: unknown field"),
         "{imported:?}"
     );
     let got = |key: &str| server.run(&["-o", "json", "get", key]);
@@ -476,7 +476,7 @@ fn an_export_that_fails_leaves_the_file_of_the_last_one() {
     assert!(!before.is_empty());
     assert_eq!(export(&server, &["-n", "nowhere"]).code, 3);
     assert_eq!(fs::read(&lines).unwrap(), before);
-    // Thousands of pages, of which it gets some.
+    // The export has thousands of pages, and the server is killed after a few.
     let line = |n: usize| format!("{{\"key\":\"{n}\",\"value\":\"eA==\"}}\n");
     let many: String = (0..30_000).map(line).collect();
     let imported = server.run_with(&["import", "ndjson"], many.as_bytes());

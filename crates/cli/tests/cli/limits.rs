@@ -1,4 +1,4 @@
-//! Servers that allow little, and have much.
+//! Commands against servers with low request limits or thousands of namespaces.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -21,10 +21,10 @@ fn commands_keep_to_the_limits_of_the_server() {
     let (items, lines, tree) = (path("items"), path("lines"), path("tree"));
     let batch = |n| format!("{{\"op\":\"put\",\"key\":\"k/{n:02}\",\"value\":\"dg==\"}}\n");
     fs::write(&items, (0..25).map(batch).collect::<String>()).unwrap();
-    let check = |arguments: &[&str], told: usize| {
+    let check = |arguments: &[&str], reported: usize| {
         let ran = server.run(arguments);
         assert_eq!(ran.code, 0, "{arguments:?}: {ran:?}");
-        assert_eq!(ran.out.lines().count(), told, "{arguments:?}: {ran:?}");
+        assert_eq!(ran.out.lines().count(), reported, "{arguments:?}: {ran:?}");
     };
     check(&["batch", &items], 25);
     check(&["scan"], 25);
@@ -58,7 +58,7 @@ fn commands_keep_to_the_limits_of_the_server() {
 }
 
 #[test]
-fn status_and_the_prompt_know_of_thousands_of_namespaces() {
+fn status_and_repl_handle_thousands_of_namespaces() {
     const COUNT: usize = 3000;
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
@@ -87,7 +87,7 @@ fn status_and_the_prompt_know_of_thousands_of_namespaces() {
         let read = connection.read(&mut buffer).unwrap();
         assert!(read > 0, "{}", String::from_utf8_lossy(&answers));
         answers.extend_from_slice(&buffer[..read]);
-        // Counting all of them each time would take longer than making them.
+        // Look only at the end: rescanning all responses each time would be quadratic.
         if read < buffer.len()
             && made(&answers[answers.len().saturating_sub(2000)..]) > 0
             && answers

@@ -1,4 +1,4 @@
-//! Concurrent writes, counters and sets from the command line, and through exports.
+//! Siblings, counters and sets on the command line and through export and import.
 
 use std::fs;
 
@@ -19,8 +19,8 @@ fn siblings_are_shown_and_resolved() {
         (4, ""),
         "no list is taken for a value"
     );
-    for told in ["  milk", "  bread", "SIBLINGS", "--context"] {
-        assert!(get.err.contains(told), "{told}: {get:?}");
+    for reported in ["  milk", "  bread", "SIBLINGS", "--context"] {
+        assert!(get.err.contains(reported), "{reported}: {get:?}");
     }
     let all = run(&["-o", "json", "get", "ada"]);
     let all = all.json();
@@ -70,7 +70,7 @@ fn counters_and_sets_need_no_resolving() {
     assert_eq!(removed.code, 0, "{removed:?}");
     assert_eq!(server.run(&["set", "get", "tags"]).out, "b\n");
 
-    // Elsewhere they are what they were.
+    // Counters and sets keep their values when imported into another namespace.
     for (namespace, conflicts) in [("counters", "pn-counter"), ("sets", "or-set")] {
         let file = directory.path().join(namespace);
         let file = file.to_str().unwrap();

@@ -1,4 +1,4 @@
-//! The real binary, driven as a person or a script would.
+//! Helpers that run the `ringwood` binary as a client, as a server, or on a pseudo-terminal.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -10,7 +10,7 @@ use std::thread;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use serde_json::Value;
 
-/// A command of the binary, with nothing from this process's environment that it would heed.
+/// Builds a `ringwood` command without the `RINGWOOD_*` variables of this process.
 pub(crate) fn ringwood(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringwood"));
     for (name, _) in std::env::vars_os() {
@@ -22,7 +22,7 @@ pub(crate) fn ringwood(arguments: &[&str]) -> Command {
     command
 }
 
-/// What a command did.
+/// The exit code and output of a finished command.
 #[derive(Debug)]
 pub(crate) struct Ran {
     pub(crate) code: i32,
@@ -50,7 +50,7 @@ pub(crate) fn run(command: &mut Command) -> Ran {
     command.stdin(Stdio::null()).output().unwrap().into()
 }
 
-/// A terminal, from the side of who looks at it.
+/// The master side of a pseudo-terminal.
 pub(crate) struct Terminal(OwnedFd);
 
 impl Terminal {
@@ -63,7 +63,7 @@ impl Terminal {
         Self(screen)
     }
 
-    /// Starts a command at it.
+    /// Starts a command on this terminal.
     pub(crate) fn spawn(&self, mut command: Command) -> Child {
         let name = ptsname(&self.0, Vec::new()).unwrap();
         let terminal = File::options()
@@ -76,7 +76,7 @@ impl Terminal {
             .stdout(terminal.try_clone().unwrap())
             .stderr(terminal)
             .spawn()
-            .unwrap() // and our end of the terminal goes with the command
+            .unwrap() // Dropping `command` closes this process's copies of the slave side.
     }
 }
 
@@ -86,20 +86,20 @@ impl From<Terminal> for File {
     }
 }
 
-/// Runs a command at a terminal, on which `typed` comes in; gives its code and what stands on the screen.
+/// Runs a command on a terminal with the input `typed`. Returns its exit code and output.
 pub(crate) fn at_terminal(command: Command, typed: &str) -> (i32, String) {
     let terminal = Terminal::open();
     let mut child = terminal.spawn(command);
     let mut screen = File::from(terminal);
     screen.write_all(typed.as_bytes()).unwrap();
     let mut shown = Vec::new();
-    // Ends with an error once nobody has the terminal open.
+    // The read fails once the command has closed the terminal.
     let _ = screen.read_to_end(&mut shown);
     let code = child.wait().unwrap().code().unwrap();
     (code, String::from_utf8_lossy(&shown).into_owned())
 }
 
-/// A server of ours, on any free port of loopback.
+/// A `ringwood dev` process on a free loopback port. It is killed on drop.
 pub(crate) struct Server {
     child: Child,
     pub(crate) url: String,
@@ -118,7 +118,7 @@ impl Server {
         server
     }
 
-    /// Does not wait until it is ready.
+    /// Starts a server without waiting for it to become ready.
     pub(crate) fn begin_at(data_dir: &Path, listen: &str, arguments: &[&str]) -> Self {
         Self {
             url: format!("http://{listen}"),
@@ -128,31 +128,31 @@ impl Server {
         }
     }
 
-    /// SIGKILL.
+    /// Kills the server with SIGKILL.
     pub(crate) fn kill(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// Starts it again on the same address.
+    /// Restarts the server on the same address and waits until it is ready.
     pub(crate) fn restart(&mut self) {
         self.begin_restart();
         url_of(&mut self.child);
     }
 
-    /// The same, and does not wait until it is ready.
+    /// Like [`Self::restart`], without waiting.
     pub(crate) fn begin_restart(&mut self) {
         let arguments: Vec<&str> = self.arguments.iter().map(String::as_str).collect();
         let listen = self.url.trim_start_matches("http://");
         self.child = begin(&self.data_dir, listen, &arguments);
     }
 
-    /// What it has said since it was started.
+    /// Returns the server's stderr since its last start.
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(log_of(&self.data_dir)).unwrap()
     }
 
-    /// SIGTERM; the code it ends with.
+    /// Stops the server with SIGTERM and returns its exit code.
     pub(crate) fn stop(mut self) -> Option<i32> {
         let pid = self.child.id().to_string();
         assert!(
@@ -165,7 +165,7 @@ impl Server {
         self.child.wait().unwrap().code()
     }
 
-    /// A command about this server.
+    /// Builds a client command that addresses this server.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = ringwood(arguments);
         command.env("RINGWOOD_URL", &self.url);
@@ -186,7 +186,7 @@ impl Server {
             .unwrap();
         let mut pipe = child.stdin.take().unwrap();
         thread::scope(|scope| {
-            // Fails when the command does not read to the end; its result tells that.
+            // The write fails if the command exits without reading all of its input.
             scope.spawn(move || _ = pipe.write_all(stdin));
             child.wait_with_output().unwrap().into()
         })
@@ -200,7 +200,7 @@ impl Drop for Server {
     }
 }
 
-/// Beside the data: nothing of ours lies in it.
+/// Returns the path of the server's log, which is outside the data directory.
 fn log_of(data_dir: &Path) -> PathBuf {
     let mut name = data_dir.as_os_str().to_owned();
     name.push(".log");
@@ -228,7 +228,7 @@ fn begin(data_dir: &Path, listen: &str, arguments: &[&str]) -> Child {
     .unwrap()
 }
 
-/// Waits until a server is ready.
+/// Waits until a server is ready and returns its URL.
 fn url_of(child: &mut Child) -> String {
     let mut line = String::new();
     BufReader::new(child.stdout.take().unwrap())
@@ -244,13 +244,13 @@ pub(crate) fn flip(path: &Path, offset: usize) {
     fs::write(path, bytes).unwrap();
 }
 
-/// Damages more of a record of the log than can be put right.
+/// Corrupts two bytes of a WAL record, which is more than its checksum can correct.
 pub(crate) fn spoil(path: &Path, offset: usize) {
     flip(path, offset);
     flip(path, offset + 1);
 }
 
-/// The log that holds a value, and where that begins in it.
+/// Returns the file that contains `value`, and the value's offset.
 pub(crate) fn place_in_log(data: &Path, value: &str) -> (PathBuf, usize) {
     for entry in fs::read_dir(data).unwrap() {
         let path = entry.unwrap().path();
@@ -265,13 +265,13 @@ pub(crate) fn place_in_log(data: &Path, value: &str) -> (PathBuf, usize) {
     panic!("no file holds {value}");
 }
 
-/// Looks until something is there; ten seconds at most.
-pub(crate) fn wait_for<T>(mut look: impl FnMut() -> Option<T>) -> T {
+/// Polls until `poll` returns a value, for about ten seconds at most.
+pub(crate) fn wait_for<T>(mut poll: impl FnMut() -> Option<T>) -> T {
     for _ in 0..1000 {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
         thread::sleep(std::time::Duration::from_millis(10));
     }
-    panic!("it never came")
+    panic!("timed out waiting for a condition")
 }

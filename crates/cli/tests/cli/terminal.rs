@@ -1,4 +1,4 @@
-//! What a person at a terminal is asked and told, and what never reaches one.
+//! Prompts and confirmations on a terminal, and the escaping of control characters.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -8,10 +8,10 @@ use crate::support::{Server, at_terminal};
 const EVIL: &str = "a\x1b]0;title\x07\u{9b}31m";
 
 #[test]
-fn writes_say_what_they_did_to_a_person_only() {
+fn writes_are_confirmed_only_on_a_terminal() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
-    for (command, told) in [
+    for (command, reported) in [
         (
             &["put", "k", "hello"][..],
             "stored 5 B under \"k\" in namespace default",
@@ -19,7 +19,7 @@ fn writes_say_what_they_did_to_a_person_only() {
         (&["delete", "k"], "deleted \"k\" in namespace default"),
         (
             &["namespace", "create", "pets", "--default-ttl", "1h30m"],
-            "made namespace pets: synced, ttl 90m",
+            "created namespace pets: synced, ttl 90m",
         ),
         (
             &["namespace", "set", "pets", "--default-ttl", "none"],
@@ -32,14 +32,14 @@ fn writes_say_what_they_did_to_a_person_only() {
     ] {
         let (code, screen) = at_terminal(server.command(command), "");
         assert_eq!(code, 0, "{command:?}: {screen}");
-        assert!(screen.contains(told), "{command:?}: {screen}");
+        assert!(screen.contains(reported), "{command:?}: {screen}");
         if command[1] == "drop" {
             server.run(&["namespace", "create", "pets"]);
         }
         let mut quiet = server.command(command);
         quiet.arg("--quiet");
         let (_, screen) = at_terminal(quiet, "");
-        assert!(!screen.contains(told), "{command:?}: {screen}");
+        assert!(!screen.contains(reported), "{command:?}: {screen}");
         if command[0] != "namespace" {
             let ran = server.run(command);
             let silent = (0, String::new(), String::new());
@@ -49,17 +49,17 @@ fn writes_say_what_they_did_to_a_person_only() {
 }
 
 #[test]
-fn what_nobody_gave_is_not_stored() {
+fn put_without_a_value_stores_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     assert_eq!(server.run(&["put", "k", "before"]).code, 0);
     let (code, screen) = at_terminal(server.command(&["put", "k"]), "");
     assert_eq!(code, 2, "{screen}");
     assert!(screen.contains("nothing was stored"), "{screen}");
-    assert!(screen.contains("help: give it as"), "{screen}");
+    assert!(screen.contains("help: pass the value"), "{screen}");
     let piped = server.run_with(&["put", "k"], b"");
     assert_eq!(piped.code, 2, "{piped:?}");
-    assert!(piped.err.contains("through the pipe"), "{piped:?}");
+    assert!(piped.err.contains("read from stdin"), "{piped:?}");
     assert_eq!(server.run(&["get", "k"]).out, "before");
     for said in [&["put", "k", ""][..], &["put", "k", "--file", "-"]] {
         assert_eq!(server.run(&["put", "k", "before"]).code, 0);
@@ -92,7 +92,7 @@ fn dropping_a_namespace_asks() {
 }
 
 #[test]
-fn no_command_reaches_the_terminal() {
+fn control_characters_never_reach_the_terminal() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(&directory.path().join("data"));
     assert_eq!(server.run(&["put", EVIL, EVIL]).code, 0);
@@ -121,7 +121,7 @@ fn no_command_reaches_the_terminal() {
     ] {
         let (_, screen) = at_terminal(server.command(command), "");
         assert!(screen.contains("title"), "{command:?}: {screen:?}");
-        // Progress clears its line.
+        // The progress display clears its own line.
         let screen = screen.replace("\x1b[2K", "");
         let is_harmless = |c: char| !c.is_control() || "\r\n\t".contains(c);
         assert!(screen.chars().all(is_harmless), "{command:?}: {screen:?}");
@@ -136,7 +136,7 @@ fn no_command_reaches_the_terminal() {
 }
 
 #[test]
-fn no_command_reaches_the_log() {
+fn control_characters_never_reach_the_log() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let server = Server::start_with(&data, &["--set", "log.filter=trace"]);
@@ -168,7 +168,7 @@ fn no_command_reaches_the_log() {
 }
 
 #[test]
-fn a_mistake_commands_no_terminal() {
+fn usage_errors_escape_control_characters() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     for words in [
@@ -185,7 +185,7 @@ fn a_mistake_commands_no_terminal() {
 }
 
 #[test]
-fn lines_that_come_before_the_prompt_asks_are_all_run() {
+fn repl_runs_typed_ahead_and_pasted_lines() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(&directory.path().join("data"));
     let typed: String = (0..30).map(|n| format!("put typed{n} {n}\r")).collect();

@@ -1,4 +1,4 @@
-//! Servers that want a token, and the ports that are open beyond this machine.
+//! Token authentication, and the checks on ports that are reachable beyond loopback.
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -14,7 +14,7 @@ use serde_json::Value;
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 const NEXT: &str = "fedcba9876543210fedcba9876543210";
 
-/// A file that its owner alone can read.
+/// Writes a file that only its owner can read.
 fn secret(directory: &Path, name: &str, text: &str) -> PathBuf {
     let path = directory.join(name);
     fs::write(&path, text).unwrap();
@@ -43,11 +43,11 @@ fn every_command_sends_the_token_that_it_is_given() {
     );
     let put = server.run(&["--token-file", file, "put", "k", "v"]);
     assert_eq!(put.code, 0, "{put:?}");
-    let told = |arguments: &[&str]| {
+    let reported = |arguments: &[&str]| {
         let mut command = server.command(arguments);
         run(command.env("RINGWOOD_TOKEN_FILE", &tokens))
     };
-    assert_eq!(told(&["get", "k"]).out, "v");
+    assert_eq!(reported(&["get", "k"]).out, "v");
     let data = directory.path().join("data");
     for command in [
         &["status"][..],
@@ -58,10 +58,10 @@ fn every_command_sends_the_token_that_it_is_given() {
         &["verify", data.to_str().unwrap()],
         &["bench", "a", "--records=20", "--duration=200ms"],
     ] {
-        let ran = told(command);
+        let ran = reported(command);
         assert_eq!(ran.code, 0, "{command:?}: {ran:?}");
     }
-    // Its commands are processes of their own.
+    // The prompt must pass the token on to its child processes.
     let repl = server.run_with(&["--token-file", file, "repl"], b"get k\nuse default\n");
     assert_eq!((repl.code, &*repl.out), (0, "v"), "{repl:?}");
 
@@ -87,7 +87,7 @@ fn every_command_sends_the_token_that_it_is_given() {
 }
 
 #[test]
-fn tokens_come_and_go_while_the_server_runs() {
+fn tokens_rotate_without_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let (server, tokens) = guarded(directory.path());
     let next = secret(directory.path(), "next", NEXT);
@@ -104,7 +104,12 @@ fn tokens_come_and_go_while_the_server_runs() {
     fs::write(&tokens, NEXT).unwrap();
     wait_for(|| (with(&old) == 2).then_some(()));
     fs::write(&tokens, "").unwrap();
-    wait_for(|| server.log().contains("stay as they were").then_some(()));
+    wait_for(|| {
+        server
+            .log()
+            .contains("keeping the previous ones")
+            .then_some(())
+    });
     assert_eq!(
         (with(&old), with(&next)),
         (2, 0),
@@ -140,7 +145,7 @@ fn listen() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").unwrap()
 }
 
-/// Answers one request, and gives back its head, in small letters.
+/// Serves one request and returns its head in lower case.
 fn answer(listener: &TcpListener, answer: &str) -> String {
     let (mut stream, _) = listener.accept().unwrap();
     let mut head = String::new();
@@ -152,7 +157,7 @@ fn answer(listener: &TcpListener, answer: &str) -> String {
     head.to_lowercase()
 }
 
-/// A `serve` that is up.
+/// A running `ringwood serve`.
 struct Serve {
     child: Child,
     address: String,
@@ -176,19 +181,19 @@ impl Serve {
         Self { child, address }
     }
 
-    /// What it said on stderr.
+    /// Kills the server and returns its stderr.
     fn stop(mut self) -> String {
         self.child.kill().unwrap();
-        let mut told = String::new();
+        let mut reported = String::new();
         let mut stderr = self.child.stderr.take().unwrap();
-        stderr.read_to_string(&mut told).unwrap();
+        stderr.read_to_string(&mut reported).unwrap();
         self.child.wait().unwrap();
-        told
+        reported
     }
 }
 
 #[test]
-fn ports_beyond_this_machine_ask_for_a_secret_or_are_said_to_be_insecure() {
+fn ports_beyond_loopback_require_a_secret_or_insecure() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let tokens = secret(directory.path(), "tokens", TOKEN);
@@ -198,11 +203,14 @@ fn ports_beyond_this_machine_ask_for_a_secret_or_are_said_to_be_insecure() {
     let one = ["--data-dir", data, "--listen=0.0.0.0:0"];
     let unreachable = [&one[..], &["--peer-listen=0.0.0.0:0"]].concat();
     let both = [&unreachable[..], &["--peer-advertise=localhost:7410"]].concat();
-    let refused = |command: &[&str], arguments: &[&[&str]], told: &[&str]| {
+    let refused = |command: &[&str], arguments: &[&[&str]], reported: &[&str]| {
         let ran: Ran = run(ringwood(command).args(arguments.concat()));
         assert_eq!(ran.code, 2, "{arguments:?}: {ran:?}");
-        for told in told {
-            assert!(ran.err.contains(told), "{told} is missing in {ran:?}");
+        for reported in reported {
+            assert!(
+                ran.err.contains(reported),
+                "{reported} is missing in {ran:?}"
+            );
         }
     };
     for command in [&["serve"][..], &["config", "show"]] {
@@ -212,13 +220,13 @@ fn ports_beyond_this_machine_ask_for_a_secret_or_are_said_to_be_insecure() {
             &["listen in flag", "--token-file", "--insecure"],
         );
         let with_token = [&both[..], &["--token-file", tokens]];
-        let told = ["cluster.peer_listen in flag", "--peer-secret-file"];
-        refused(command, &with_token, &told);
+        let reported = ["cluster.peer_listen in flag", "--peer-secret-file"];
+        refused(command, &with_token, &reported);
         let with_secret = [&both[..], &["--peer-secret-file", peers]];
         refused(command, &with_secret, &["--token-file"]);
         let secrets = ["--token-file", tokens, "--peer-secret-file", peers];
-        let told = ["cluster.peer_listen in flag", "--peer-advertise"];
-        refused(command, &[&unreachable[..], &secrets], &told);
+        let reported = ["cluster.peer_listen in flag", "--peer-advertise"];
+        refused(command, &[&unreachable[..], &secrets], &reported);
     }
     let all = [
         &both[..],
@@ -237,7 +245,8 @@ fn ports_beyond_this_machine_ask_for_a_secret_or_are_said_to_be_insecure() {
     for (token, status) in [("", "401"), (TOKEN, "404")] {
         let mut stream = TcpStream::connect(&server.address).unwrap();
         let request = format!(
-            "GET /kv/k HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\nConnection: close\r\n\r\n"
+            "GET /kv/k HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer \
+             {token}\r\nConnection: close\r\n\r\n"
         );
         stream.write_all(request.as_bytes()).unwrap();
         let mut answer = String::new();
@@ -247,26 +256,30 @@ fn ports_beyond_this_machine_ask_for_a_secret_or_are_said_to_be_insecure() {
             "{answer}"
         );
     }
-    let told = server.stop();
+    let reported = server.stop();
     assert!(
-        !told.contains("insecure") && !told.contains(TOKEN),
-        "{told}"
+        !reported.contains("insecure") && !reported.contains(TOKEN),
+        "{reported}"
     );
-    assert!(told.contains("http.allowed_hosts"), "{told}");
+    assert!(reported.contains("http.allowed_hosts"), "{reported}");
 
     fs::set_permissions(tokens, Permissions::from_mode(0o644)).unwrap();
-    let told = Serve::start(&[&both[..], &["--insecure"]].concat()).stop();
+    let reported = Serve::start(&[&both[..], &["--insecure"]].concat()).stop();
     for port in ["the port of clients", "the port of nodes"] {
-        assert!(told.contains(port), "{port} is missing in {told}");
+        assert!(reported.contains(port), "{port} is missing in {reported}");
     }
-    let told = Serve::start(&[&both[..], &["--insecure", "--token-file", tokens]].concat()).stop();
-    assert!(!told.contains("the port of clients"), "{told}");
-    assert!(told.contains("the port of nodes"), "{told}");
-    assert!(told.contains(&format!("can read {tokens}")), "{told}");
+    let reported =
+        Serve::start(&[&both[..], &["--insecure", "--token-file", tokens]].concat()).stop();
+    assert!(!reported.contains("the port of clients"), "{reported}");
+    assert!(reported.contains("the port of nodes"), "{reported}");
+    assert!(
+        reported.contains(&format!("can read {tokens}")),
+        "{reported}"
+    );
 }
 
 #[test]
-fn token_files_that_hold_none_are_refused_and_no_token_is_shown() {
+fn invalid_token_files_are_rejected_without_leaking_tokens() {
     let directory = tempfile::tempdir().unwrap();
     let show = |file: &str| run(&mut ringwood(&["config", "show", "--token-file", file]));
     let place = directory.path().to_str().unwrap();
@@ -303,7 +316,7 @@ fn token_files_that_hold_none_are_refused_and_no_token_is_shown() {
         "{shown:?}"
     );
     assert!(!shown.out.contains(TOKEN), "{shown:?}");
-    // That is for clients: no server takes it for its own.
+    // RINGWOOD_TOKEN_FILE is for clients, and a server must ignore it.
     let mut command = ringwood(&["config", "show"]);
     let shown = run(command.env("RINGWOOD_TOKEN_FILE", "/nowhere"));
     assert_eq!(shown.code, 0, "{shown:?}");

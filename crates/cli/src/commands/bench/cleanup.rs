@@ -1,4 +1,4 @@
-//! Removes records again, many at once.
+//! Deletes benchmark records in batches.
 
 use std::thread;
 use std::time::Duration;
@@ -10,22 +10,22 @@ use crate::client::{Client, ClientError, Range};
 use super::keys;
 use super::progress::Progress;
 
-/// Keys of a request.
+/// Keys per request.
 const BATCH: usize = 1000;
-/// A server that refuses for the moment is asked so often, with pauses.
+/// Attempts per batch after transient errors, and the delay between them.
 const ATTEMPTS: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// What removing came to.
+/// The result of a cleanup.
 #[derive(Debug, Default)]
 pub(super) struct Removal {
     pub(super) removed: u64,
-    /// Records that are still there, and why.
+    /// Number of records that remain, and the error that stopped the cleanup.
     pub(super) left: u64,
     pub(super) why: Option<String>,
 }
 
-/// Removes keys until all are gone, one cannot be removed, or `stop` says so.
+/// Deletes keys until none remain, a batch fails, or `stop` returns `true`.
 pub(super) fn remove(
     client: &Client,
     mut names: impl Iterator<Item = String>,
@@ -33,7 +33,7 @@ pub(super) fn remove(
     stop: impl Fn() -> bool,
 ) -> Removal {
     let mut removal = Removal::default();
-    // Where the server does not say what it allows, a batch tells what is wrong.
+    // If the limits cannot be fetched, the first batch reports the error.
     let batch = client
         .limits()
         .map_or(BATCH, |limits| BATCH.min(limits.batch_items));
@@ -53,7 +53,7 @@ pub(super) fn remove(
     removal
 }
 
-/// Removes some keys at once. Removing one that is gone is no error, so a part may be sent again.
+/// Deletes one batch of keys. Deletes are idempotent, so the whole batch is retried.
 fn remove_part(client: &Client, names: &[String], stop: &impl Fn() -> bool) -> Result<(), String> {
     let items: Vec<_> = names
         .iter()
@@ -69,7 +69,7 @@ fn remove_part(client: &Client, names: &[String], stop: &impl Fn() -> bool) -> R
                 let code = results.filter_map(|one| one["code"].as_str()).next();
                 why = code.unwrap_or("some were not removed").to_owned();
             }
-            Err(error) if error.is_passing() => why = error.to_string(),
+            Err(error) if error.is_transient() => why = error.to_string(),
             Err(error) => return Err(error.to_string()),
         }
         if stop() {
@@ -80,10 +80,7 @@ fn remove_part(client: &Client, names: &[String], stop: &impl Fn() -> bool) -> R
     Err(why)
 }
 
-/// The records of earlier runs under a prefix: keys that are named as records are.
-///
-/// # Errors
-/// [`ClientError`].
+/// Lists the keys under `prefix` that have the form of benchmark records.
 pub(super) fn found(client: &Client, prefix: &str) -> Result<Vec<String>, ClientError> {
     let range = Range {
         prefix: Some(prefix.as_bytes().to_vec()),

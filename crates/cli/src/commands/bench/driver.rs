@@ -1,4 +1,4 @@
-//! Sends the requests: one task for each connection, kept alive.
+//! Runs one benchmark phase, with one task and one keep-alive connection for each simulated client.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,17 +16,17 @@ use tokio::task::JoinSet;
 
 use crate::client::Client;
 
-use super::keys::{self, Distribution, Draw};
+use super::keys::{self, Distribution, Rng};
 use super::mix::{Mix, Operation};
 use super::progress::{self, Progress, Stop};
 use super::report::{Report, Samples};
 
-/// Scans are of 1 to so many records, where the server's pages may be as long.
+/// Maximum length of a scan. The server's page limit applies if it is lower.
 const SCAN_LEN_MAX: u64 = 100;
-/// A connection that broke is made anew after this.
+/// Delay between two attempts to reconnect.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Everything a run needs to know.
+/// The parameters and shared counters of a phase.
 pub(crate) struct Plan {
     pub(crate) client: Client,
     pub(crate) mix: Mix,
@@ -36,22 +36,22 @@ pub(crate) struct Plan {
     pub(crate) connections: usize,
     pub(crate) stop: Stop,
     pub(crate) rate: Option<u64>,
-    /// Most items of the server's pages.
+    /// The server's page size limit.
     pub(crate) page_items: u64,
     pub(crate) buffered: bool,
     pub(crate) seed: u64,
-    /// Records there are, the ones being inserted included.
+    /// Number of records, including inserts in flight.
     pub(crate) records: Arc<AtomicU64>,
-    /// Operations that were answered.
+    /// Number of successful operations.
     pub(crate) done: AtomicU64,
-    /// Above 0: the run ends now.
-    pub(crate) told: Arc<AtomicU64>,
+    /// Number of shutdown signals. The phase ends when it is above 0.
+    pub(crate) signals: Arc<AtomicU64>,
 }
 
-/// Runs a plan to its end.
+/// Runs a phase to completion.
 ///
 /// # Errors
-/// When no connection can be made to begin with.
+/// If the initial connections cannot be opened.
 pub(crate) async fn drive(plan: Plan, mut progress: Progress) -> Result<Report> {
     let hosts = plan.client.bases().iter();
     let hosts: Vec<String> = hosts
@@ -74,7 +74,7 @@ pub(crate) async fn drive(plan: Plan, mut progress: Progress) -> Result<Report> 
             plan: Arc::clone(&plan),
             issued: Arc::clone(&issued),
             connection,
-            draw: Draw(seed),
+            draw: Rng(seed),
             value: value(seed, plan.value_len),
         };
         tasks.spawn(worker.run(started));
@@ -94,7 +94,8 @@ pub(crate) async fn drive(plan: Plan, mut progress: Progress) -> Result<Report> 
     Ok(all.report(plan.mix, plan.connections, plan.rate, started.elapsed()))
 }
 
-/// A connection to one of the servers: they share the load, and who is down is passed over.
+/// A connection to one of the servers. Connections are spread round-robin and skip servers that are
+/// down.
 struct Connection {
     hosts: Vec<String>,
     at: usize,
@@ -102,7 +103,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// To the first server that answers, from one on.
+    /// Connects to the first reachable server, starting at index `first`.
     async fn open(hosts: &[String], first: usize) -> Result<Self> {
         let mut at = first % hosts.len();
         loop {
@@ -129,14 +130,15 @@ async fn connect(host: &str) -> Result<SendRequest<Full<Bytes>>> {
     let (sender, connection) = http1::handshake(TokioIo::new(stream))
         .await
         .with_context(about)?;
-    // Ends when the sender is dropped, or the server closes; the sender then says so.
+    // The task ends when the sender is dropped or the server closes the connection. The sender
+    // reports any error.
     tokio::spawn(connection);
     Ok(sender)
 }
 
-/// Half of it compresses, as much real data does.
+/// Generates a value that compresses to about half its size, like much real data.
 fn value(seed: u64, len: usize) -> Bytes {
-    let mut draw = Draw(seed ^ 0xabcd);
+    let mut draw = Rng(seed ^ 0xabcd);
     let byte = |at: usize| {
         if at.is_multiple_of(2) {
             draw.next().to_le_bytes()[0]
@@ -151,7 +153,7 @@ struct Worker {
     plan: Arc<Plan>,
     issued: Arc<AtomicU64>,
     connection: Connection,
-    draw: Draw,
+    draw: Rng,
     value: Bytes,
 }
 
@@ -174,9 +176,9 @@ impl Worker {
         samples
     }
 
-    /// Waits for the next request's time, and returns it; `None` when the run is over.
+    /// Waits until the next request is due and returns that time, or `None` if the phase is over.
     async fn next(&self, started: Instant) -> Option<Instant> {
-        if self.plan.told.load(Ordering::Relaxed) > 0 {
+        if self.plan.signals.load(Ordering::Relaxed) > 0 {
             return None;
         }
         let number = self.issued.fetch_add(1, Ordering::Relaxed);
@@ -257,33 +259,34 @@ impl Worker {
         sender.ready().await?;
         let response = sender.send_request(request).await?;
         let status = response.status();
-        // The answer counts when all of it is here.
+        // The latency includes reading the whole body.
         let mut body = response.into_body();
         while let Some(frame) = body.frame().await {
             frame?;
         }
-        // An insert of another connection may have its number and not yet be there.
+        // A read may pick a record whose insert is still in flight on another connection.
         if status.is_success() || (reading && status == StatusCode::NOT_FOUND) {
             return Ok(());
         }
-        bail!("the server answered {status}")
+        bail!("the server returned {status}")
     }
 
-    /// Goes on when the server is back; whoever waits for nothing sees the end of the run.
+    /// Reconnects if the connection is closed. Gives up on a signal, or when the phase is long
+    /// overdue.
     async fn reconnect(&mut self, started: Instant) {
-        let told = || self.plan.told.load(Ordering::Relaxed) > 0;
-        while self.connection.sender.is_closed() && !told() {
+        let signals = || self.plan.signals.load(Ordering::Relaxed) > 0;
+        while self.connection.sender.is_closed() && !signals() {
             let Connection { hosts, at, .. } = &self.connection;
             if let Ok(connection) = Connection::open(hosts, *at).await {
                 self.connection = connection;
                 return;
             }
             tokio::time::sleep(RECONNECT_PAUSE).await;
-            let patience = match self.plan.stop {
+            let retry = match self.plan.stop {
                 Stop::At(duration) => duration * 2,
                 Stop::After(_) => Duration::from_secs(60),
             };
-            if started.elapsed() > patience {
+            if started.elapsed() > retry {
                 return;
             }
         }

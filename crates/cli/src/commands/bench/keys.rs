@@ -1,38 +1,38 @@
-//! Which records are drawn, and what they are called.
+//! Key names and key distributions (zipfian, uniform, latest) of the benchmark.
 
 use clap::ValueEnum;
 
-/// Skew of the zipfian draw, as YCSB has it.
+/// YCSB's zipfian constant.
 const EXPONENT: f64 = 0.99;
 
-/// How records are drawn.
+/// The distribution from which records are drawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Distribution {
-    /// Few records get most requests; they are spread over the key space.
+    /// A few hot records, spread over the key space, get most requests.
     Zipfian,
-    /// All alike.
+    /// All records are equally likely.
     Uniform,
-    /// The newest get most.
+    /// The newest records get most requests.
     Latest,
 }
 
-/// A small generator of good enough quality for benchmarks (SplitMix64).
+/// The SplitMix64 random number generator.
 #[derive(Clone, Debug)]
-pub(crate) struct Draw(pub(crate) u64);
+pub(crate) struct Rng(pub(crate) u64);
 
-impl Draw {
+impl Rng {
     pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         scramble(self.0)
     }
 
-    /// Less than `bound`, which is not 0.
+    /// Returns a number below `bound`, which must not be 0.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         let wide = u128::from(self.next()) * u128::from(bound);
         u64::try_from(wide >> 64).expect("the upper half of a product")
     }
 
-    /// From 0 up to 1.
+    /// Returns a number in `[0, 1)`.
     #[expect(clippy::cast_precision_loss, reason = "53 bits are what an f64 holds")]
     fn unit(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
@@ -45,12 +45,12 @@ fn scramble(x: u64) -> u64 {
     x ^ (x >> 31)
 }
 
-/// The name of record `number`; neighbours in number are none in key order.
+/// Returns the key of a record. Numbers are scrambled, so that inserts are not sequential.
 pub(crate) fn name(prefix: &str, number: u64) -> String {
     format!("{prefix}{:016x}", scramble(number.wrapping_add(1)))
 }
 
-/// Whether a key is the name of a record.
+/// Returns whether a key has the form that [`name`] produces.
 pub(crate) fn is_name(prefix: &str, key: &str) -> bool {
     let digits = key.strip_prefix(prefix);
     digits.is_some_and(|digits| {
@@ -62,26 +62,26 @@ pub(crate) fn is_name(prefix: &str, key: &str) -> bool {
 }
 
 impl Distribution {
-    /// Draws one of `count` records, which is not 0.
-    pub(crate) fn draw(self, draw: &mut Draw, count: u64) -> u64 {
+    /// Draws a record number below `count`, which must not be 0.
+    pub(crate) fn draw(self, draw: &mut Rng, count: u64) -> u64 {
         match self {
             Self::Uniform => draw.below(count),
-            // Scrambled, so that hot records are not those that were loaded first.
+            // Scramble the rank, so that the hot records are not the first ones loaded.
             Self::Zipfian => scramble(zipf(draw, count)) % count,
             Self::Latest => count - 1 - zipf(draw, count),
         }
     }
 }
 
-/// A rank from 0 up to `count`, by rejection-inversion (Hörmann and Derflinger, 1996): no table, so
-/// `count` may grow while it is drawn from.
+/// Draws a rank below `count` by rejection-inversion (Hörmann and Derflinger, 1996). The method
+/// needs no table, so `count` can grow between calls.
 #[expect(clippy::cast_precision_loss, reason = "ranks are drawn, not counted")]
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     reason = "clamped to 1..=count before"
 )]
-fn zipf(draw: &mut Draw, count: u64) -> u64 {
+fn zipf(draw: &mut Rng, count: u64) -> u64 {
     let most = count as f64;
     let area_first = area(1.5) - 1.0;
     let area_all = area(most + 0.5);
@@ -115,8 +115,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn draws_stay_below_the_count_and_are_skewed_as_they_say() {
-        let mut draw = Draw(7);
+    fn distributions_have_the_expected_range_and_skew() {
+        let mut draw = Rng(7);
         for count in [1, 2, 3, 1000, 1 << 40] {
             for distribution in [
                 Distribution::Uniform,
@@ -129,7 +129,7 @@ mod tests {
         let draws = 200_000;
         let share =
             |of: &mut dyn FnMut() -> bool| (0..draws).filter(|_| of()).count() * 1000 / draws;
-        // With this exponent the first of 1,000 gets 1 / sum(r^-0.99) = 12.9 % of all.
+        // With this exponent, the first of 1,000 ranks gets 1 / sum(r^-0.99) = 12.9 % of the draws.
         let first = share(&mut || zipf(&mut draw, 1000) == 0);
         assert!((120..140).contains(&first), "{first}");
         let newest = share(&mut || Distribution::Latest.draw(&mut draw, 1000) == 999);

@@ -1,9 +1,9 @@
-//! What is done how often: the core workloads of YCSB (Cooper et al., 2010).
+//! The operation mixes of the YCSB core workloads (Cooper et al., 2010).
 
 use clap::ValueEnum;
 use serde::Serialize;
 
-use super::keys::{Distribution, Draw};
+use super::keys::{Distribution, Rng};
 
 /// A workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
@@ -13,15 +13,15 @@ pub(crate) enum Mix {
     A,
     /// 95 % reads, 5 % updates.
     B,
-    /// Reads.
+    /// 100 % reads.
     C,
-    /// 95 % reads of the latest, 5 % inserts.
+    /// 95 % reads of the newest records, 5 % inserts.
     D,
     /// 95 % scans, 5 % inserts.
     E,
-    /// 50 % reads, 50 % reads with an update after.
+    /// 50 % reads, 50 % read-modify-writes.
     F,
-    /// Inserts, before all others.
+    /// The load phase, which only inserts.
     #[value(skip)]
     Load,
 }
@@ -38,22 +38,22 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
-    /// For people.
+    /// Returns the label used in the report.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Read => "read",
             Self::Update => "update",
             Self::Insert => "insert",
             Self::Scan => "scan",
-            Self::ReadModifyWrite => "change",
+            Self::ReadModifyWrite => "rmw",
         }
     }
 }
 
 impl Mix {
-    pub(crate) fn draw(self, draw: &mut Draw) -> Operation {
+    pub(crate) fn draw(self, draw: &mut Rng) -> Operation {
         use Operation::{Insert, Read, ReadModifyWrite, Scan, Update};
-        let (often, percent, seldom) = match self {
+        let (common, percent, rare) = match self {
             Self::A => (Read, 50, Update),
             Self::B => (Read, 95, Update),
             Self::C => (Read, 100, Read),
@@ -63,13 +63,13 @@ impl Mix {
             Self::Load => (Insert, 100, Insert),
         };
         if draw.below(100) < percent {
-            often
+            common
         } else {
-            seldom
+            rare
         }
     }
 
-    /// What a run of it is called as it goes.
+    /// Returns the label of the progress display.
     pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Load => "loading",
@@ -77,7 +77,7 @@ impl Mix {
         }
     }
 
-    /// What it does, in words.
+    /// Describes the workload for the report.
     pub(crate) fn describe(self) -> &'static str {
         match self {
             Self::A => "a: half reads, half updates",
@@ -85,12 +85,12 @@ impl Mix {
             Self::C => "c: reads only",
             Self::D => "d: 95 % reads of the latest, 5 % inserts",
             Self::E => "e: 95 % scans, 5 % inserts",
-            Self::F => "f: half reads, half read-change-write",
+            Self::F => "f: half reads, half read-modify-writes (rmw)",
             Self::Load => "inserts",
         }
     }
 
-    /// As YCSB has it.
+    /// Returns the key distribution that YCSB specifies for the workload.
     pub(crate) fn distribution(self) -> Distribution {
         match self {
             Self::D => Distribution::Latest,
@@ -104,8 +104,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mixes_hold_their_shares() {
-        let mut draw = Draw(3);
+    fn workloads_have_the_specified_operation_ratios() {
+        let mut draw = Rng(3);
         for (mix, operation, percent) in [
             (Mix::A, Operation::Update, 50),
             (Mix::B, Operation::Update, 5),

@@ -1,5 +1,5 @@
-//! Shows how far a run is: in place on a terminal, a line now and then elsewhere, and nothing to
-//! programs. All of it goes to stderr.
+//! Shows the progress of a benchmark phase on stderr: a bar on a terminal, periodic lines
+//! otherwise, and nothing with JSON output.
 
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
@@ -9,25 +9,25 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use crate::ui::human;
 use crate::ui::output::{self, Format};
 
-/// How often it is worth while to show anything.
+/// Refresh interval of the bar.
 pub(super) const TICK: Duration = Duration::from_millis(200);
-/// Between two lines where nothing can be drawn over.
+/// Interval between progress lines when stderr is not a terminal.
 const SPARSE: Duration = Duration::from_secs(5);
 
-/// When a run ends.
+/// The end of a phase: after a number of operations, or after a duration.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Stop {
     After(u64),
     At(Duration),
 }
 
-/// How far a run is.
+/// The progress display of one phase.
 pub(super) struct Progress {
     name: &'static str,
     stop: Stop,
     started: Instant,
     bar: Option<ProgressBar>,
-    /// When the next line is due, where there is no bar.
+    /// When the next line is due, if there is no bar.
     next_line: Option<Instant>,
 }
 
@@ -53,7 +53,7 @@ impl Progress {
         }
     }
 
-    /// So many operations are done.
+    /// Updates the display with the number of completed operations.
     pub(super) fn show(&mut self, done: u64) {
         let now = Instant::now();
         let elapsed = now - self.started;
@@ -63,11 +63,11 @@ impl Progress {
             bar.set_message(text);
         } else if self.next_line.is_some_and(|due| now >= due) {
             self.next_line = Some(now + SPARSE);
-            output::say(Format::Table, format_args!("{}: {text}", self.name));
+            output::info(Format::Table, format_args!("{}: {text}", self.name));
         }
     }
 
-    /// Nothing of it stays on the terminal.
+    /// Removes the bar from the terminal.
     pub(super) fn finish(&mut self) {
         if let Some(bar) = self.bar.take() {
             bar.finish_and_clear();
@@ -75,13 +75,13 @@ impl Progress {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a rate, for people")]
+#[expect(clippy::cast_precision_loss, reason = "the rate is only displayed")]
 fn text(stop: Stop, done: u64, elapsed: Duration) -> String {
     let rate = human::rate(done as f64 / elapsed.as_secs_f64().max(1e-3));
     match stop {
         Stop::After(all) => format!("{} of {}, {rate}/s", human::count(done), human::count(all)),
         Stop::At(end) => {
-            let left = human::span(end.saturating_sub(elapsed));
+            let left = human::duration(end.saturating_sub(elapsed));
             format!("{}, {rate}/s, {left} left", human::count(done))
         }
     }
@@ -104,7 +104,7 @@ mod tests {
         let second = Duration::from_secs(1);
         let text_of = |stop| text(stop, 999_999_999, second * 3600);
         for stop in [Stop::After(999_999_999), Stop::At(second * 86_400)] {
-            // Behind the name, the bar and its brackets.
+            // The label, the bar and its brackets take 9 + 29 columns.
             assert!(
                 9 + 29 + text_of(stop).chars().count() <= 80,
                 "{}",

@@ -1,4 +1,4 @@
-//! What was measured.
+//! Collects latencies in HDR histograms and formats the benchmark report.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,13 +12,13 @@ use crate::ui::terminal::wrap;
 
 use super::mix::{Mix, Operation};
 
-/// Columns of a report.
+/// Width of the text report.
 const WIDTH: usize = 80;
 
-/// Latencies above this are counted as this.
+/// Longer latencies are recorded as this value.
 const LATENCY_MAX_US: u64 = 120_000_000;
 
-/// What one connection measures.
+/// The measurements of one connection.
 #[derive(Debug)]
 pub(crate) struct Samples {
     latencies: BTreeMap<Operation, Histogram<u64>>,
@@ -74,7 +74,7 @@ impl Samples {
             .map(|(operation, latencies)| (*operation, Latency::of(latencies)))
             .collect();
         let count: u64 = operations.values().map(|latency| latency.count).sum();
-        #[expect(clippy::cast_precision_loss, reason = "a rate, for people")]
+        #[expect(clippy::cast_precision_loss, reason = "a rate needs few digits")]
         let per_second = count as f64 / took.as_secs_f64().max(1e-9);
         Report {
             workload: mix,
@@ -94,7 +94,7 @@ impl Samples {
 pub(crate) struct Report {
     workload: Mix,
     connections: usize,
-    /// `None`: closed loop.
+    /// The target rate, or `None` for a closed loop.
     rate: Option<u64>,
     seconds: f64,
     operations_per_second: f64,
@@ -131,8 +131,11 @@ impl Latency {
 }
 
 impl Latency {
-    /// In microseconds, as a table shows them.
-    #[expect(clippy::cast_precision_loss, reason = "for people: three digits count")]
+    /// Returns the table's columns, in microseconds.
+    #[expect(
+        clippy::cast_precision_loss,
+        reason = "only a few digits are displayed"
+    )]
     fn cells(&self) -> [f64; 6] {
         let [p50, p95, p99, p999, max] = [
             self.p50_us,
@@ -153,11 +156,11 @@ impl Report {
 }
 
 impl Report {
-    /// How many, and how quickly.
-    pub(crate) fn in_short(&self) -> String {
+    /// Summarizes the load phase in one line.
+    pub(crate) fn summary(&self) -> String {
         let count: u64 = self.operations.values().map(|one| one.count).sum();
         let mut text = format!(
-            "{} records in {:.1} s, {} a second",
+            "{} records in {:.1} s, {} per second",
             human::count(count),
             self.seconds,
             human::rate(self.operations_per_second)
@@ -169,19 +172,19 @@ impl Report {
     }
 }
 
-/// What was measured, in at most 80 columns.
+/// Formats the report in at most 80 columns.
 impl fmt::Display for Report {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(out, "workload {}", self.workload.describe())?;
         let asked = self
             .rate
-            .map(|rate| format!(" of {} asked for", human::count(rate)));
+            .map(|rate| format!(" (target {})", human::count(rate)));
         let errors = match &self.first_error {
             None => "no errors".to_owned(),
-            Some(error) => format!("{} errors, the first: {error}", human::count(self.errors)),
+            Some(error) => format!("{} errors, first error: {error}", human::count(self.errors)),
         };
         let run = format!(
-            "{} operations a second{} for {:.1} s over {} connections, {errors}",
+            "{} operations per second{} for {:.1} s over {} connections, {errors}",
             human::rate(self.operations_per_second),
             asked.unwrap_or_default(),
             self.seconds,
@@ -204,7 +207,7 @@ impl fmt::Display for Report {
                 human::count(latency.count)
             )?;
             for us in latency.cells() {
-                write!(out, "{:>9}", human::took(us / 1e6))?;
+                write!(out, "{:>9}", human::latency(us / 1e6))?;
             }
             writeln!(out)?;
         }
@@ -254,7 +257,7 @@ mod tests {
             for line in text.lines() {
                 assert!(line.chars().count() <= 80, "{line}");
             }
-            assert!(text.contains("\nchange"), "{text}");
+            assert!(text.contains("\nrmw"), "{text}");
         }
     }
 }

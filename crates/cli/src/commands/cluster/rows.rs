@@ -1,4 +1,4 @@
-//! Answers about a cluster, as people read them.
+//! Formats responses of the cluster API as tables and sentences.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ fn titles(titles: &[&str]) -> Vec<String> {
     titles.iter().map(|title| (*title).to_owned()).collect()
 }
 
-/// So many partitions.
+/// Formats a number of partitions.
 pub(super) fn partitions(count: u64) -> String {
     match count {
         1 => "1 partition".to_owned(),
@@ -30,7 +30,7 @@ pub(super) fn partitions(count: u64) -> String {
     }
 }
 
-/// What each node holds before a plan and after it; nothing where nothing moves.
+/// Builds the table of each node's load before and after a plan. It is empty if nothing moves.
 pub(super) fn plan(plan: &Value) -> Vec<Vec<String>> {
     if all(&plan["moves"]).next().is_none() {
         return Vec::new();
@@ -44,11 +44,12 @@ pub(super) fn plan(plan: &Value) -> Vec<Vec<String>> {
             human::bytes(number(&load["bytes_out"])),
         ]
     });
-    let head = titles(&["NODE", "PARTITIONS", "AFTERWARDS", "GETS", "GIVES"]);
+    let head = titles(&["NODE", "PARTITIONS", "AFTER", "RECEIVES", "SENDS"]);
     [head].into_iter().chain(loads).collect()
 }
 
-/// What moves, how much, how long and why; and what a plan does not mend.
+/// Summarizes a plan: the number, size, duration and reasons of its moves, and the placement
+/// violations that remain.
 pub(super) fn about_plan(plan: &Value) -> Vec<String> {
     let mut reasons = BTreeMap::<String, u64>::new();
     for one in all(&plan["moves"]) {
@@ -57,52 +58,52 @@ pub(super) fn about_plan(plan: &Value) -> Vec<String> {
     let moves: u64 = reasons.values().sum();
     let mut lines = Vec::new();
     if moves == 0 {
-        lines.push("nothing would move: every node holds its share".to_owned());
+        lines.push("the cluster is balanced; no partitions would move".to_owned());
     } else {
         let reasons = reasons.iter().map(|(why, count)| {
             let count = human::count(*count);
-            format!("{count} {}", because(why))
+            format!("{count} {}", reason_text(why))
         });
         lines.push(format!(
-            "{} replicas would move, about {}, in {} s at least: {}",
+            "{} replicas would move (about {}, at least {} s): {}",
             human::count(moves),
             human::bytes(number(&plan["bytes"])),
             number(&plan["seconds"]),
             reasons.collect::<Vec<_>>().join(", ")
         ));
-        lines.push("`ringwood cluster apply` does it".to_owned());
+        lines.push("run `ringwood cluster apply` to start the moves".to_owned());
     }
     let short = number(&plan["short_of_replicas"]);
     if short > 0 {
         let short = partitions(short);
         lines.push(format!(
-            "{short} would still have fewer replicas than they should: there are too few nodes"
+            "{short} would remain under-replicated, because the cluster has too few nodes"
         ));
     }
     let short = number(&plan["short_of_zones"]);
     if short > 0 {
         let short = partitions(short);
         lines.push(format!(
-            "{short} would still stand in fewer zones than there are"
+            "{short} would still span fewer zones than possible"
         ));
     }
     lines
 }
 
-fn because(why: &str) -> &str {
+fn reason_text(why: &str) -> &str {
     match why {
-        "missing" => "are missing",
-        "leaves" => "are on nodes that leave",
-        "dead" => "were on nodes that are gone",
-        "joins" => "go to nodes that have joined",
-        "zone" => "get into more zones",
-        "balance" => "even out what nodes hold",
-        "surplus" => "are too many",
+        "missing" => "to restore missing replicas",
+        "leaves" => "to drain leaving nodes",
+        "dead" => "to replace failed nodes",
+        "joins" => "to fill new nodes",
+        "zone" => "to span more zones",
+        "balance" => "to balance the load",
+        "surplus" => "to drop surplus replicas",
         other => other,
     }
 }
 
-/// Who has a key, and what each holds of it.
+/// Builds the table of a key's replicas and their versions.
 pub(super) fn holders(found: &Value) -> Vec<Vec<String>> {
     let holders = all(&found["replicas"]).map(|one| {
         let holds = match (&one["failure"], &one["version"]) {
@@ -112,30 +113,30 @@ pub(super) fn holders(found: &Value) -> Vec<Vec<String>> {
             }
             (_, Value::String(version)) => match number(&one["siblings"]) {
                 0 | 1 => version.clone(),
-                siblings => format!("{siblings} siblings, the latest {version}"),
+                siblings => format!("{siblings} siblings, newest {version}"),
             },
-            _ => "nothing".to_owned(),
+            _ => "none".to_owned(),
         };
         let mut state = text(&one["state"]);
-        for (is, what) in [("joining", ", joining"), ("rebuilding", ", rebuilding")] {
+        for (is, suffix) in [("joining", ", joining"), ("rebuilding", ", rebuilding")] {
             if one[is] == true {
-                state.push_str(what);
+                state.push_str(suffix);
             }
         }
         vec![text(&one["node"]), state, holds]
     });
-    let partition = format!("HOLDS (PARTITION {})", number(&found["partition"]));
+    let partition = format!("VERSION (PARTITION {})", number(&found["partition"]));
     let head = titles(&["NODE", "STATE", &partition]);
     [head].into_iter().chain(holders).collect()
 }
 
-/// What a node that leaves has still to do, by its row of `/v1/cluster/nodes`.
+/// Describes the remaining work of a leaving node.
 pub(super) fn awaited(node: &Value) -> &'static str {
     match (number(&node["hints_waiting"]) > 0, node["votes"] == true) {
-        (true, true) => "to hand over its hints and its vote; nodes that are down hold up both",
-        (true, false) => "to hand over its hints; nodes that are down hold that up",
-        (false, true) => "to hand over its vote; most of those who vote then must answer",
-        (false, false) => "to be let go by the others",
+        (true, true) => "to hand off its hints and its vote; nodes that are down can delay both",
+        (true, false) => "to hand off its hints; nodes that are down can delay this",
+        (false, true) => "to hand off its vote; a majority of the new voters must be reachable",
+        (false, false) => "to be removed from the cluster",
     }
 }
 
@@ -145,16 +146,20 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn who_waits_for_a_node_to_leave_hears_what_for() {
+    fn leave_wait_names_the_remaining_work() {
         for (hints, votes) in [(0, false), (0, true), (4, false), (4, true)] {
-            let said = awaited(&json!({ "hints_waiting": hints, "votes": votes }));
-            assert_eq!(said.contains("its hints"), hints > 0, "{said}");
-            assert_eq!(said.contains("its vote"), votes, "{said}");
+            let description = awaited(&json!({ "hints_waiting": hints, "votes": votes }));
+            assert_eq!(
+                description.contains("its hints"),
+                hints > 0,
+                "{description}"
+            );
+            assert_eq!(description.contains("its vote"), votes, "{description}");
         }
     }
 
     #[test]
-    fn a_plan_says_what_moves_how_much_how_long_and_why() {
+    fn plan_summary_states_size_duration_and_reasons() {
         let plan = json!({
             "based_on": 7, "bytes": 3_u64 << 30, "seconds": 61, "short_of_replicas": 0, "short_of_zones": 1,
             "moves": [
@@ -166,9 +171,10 @@ mod tests {
         assert_eq!(
             about_plan(&plan),
             [
-                "3 replicas would move, about 3.0 GiB, in 61 s at least: 2 go to nodes that have joined, 1 are missing",
-                "`ringwood cluster apply` does it",
-                "1 partition would still stand in fewer zones than there are",
+                "3 replicas would move (about 3.0 GiB, at least 61 s): 2 to fill new nodes, 1 to \
+                 restore missing replicas",
+                "run `ringwood cluster apply` to start the moves",
+                "1 partition would still span fewer zones than possible",
             ]
         );
         assert_eq!(
@@ -179,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn holders_say_what_they_have() {
+    fn replica_table_shows_versions() {
         let found = json!({"partition": 3, "replicas": [
             {"node": "n1", "state": "healthy", "version": "a-1", "siblings": 1},
             {"node": "n2", "state": "healthy", "version": "b-1", "siblings": 1, "tombstone": true},
@@ -191,12 +197,12 @@ mod tests {
         assert_eq!(
             rows,
             [
-                "NODE | STATE | HOLDS (PARTITION 3)",
+                "NODE | STATE | VERSION (PARTITION 3)",
                 "n1 | healthy | a-1",
                 "n2 | healthy | deleted by b-1",
                 "n3 | down | unreachable",
-                "n4 | healthy, joining | nothing",
-                "n5 | healthy | 2 siblings, the latest c-1",
+                "n4 | healthy, joining | none",
+                "n5 | healthy | 2 siblings, newest c-1",
             ]
         );
     }

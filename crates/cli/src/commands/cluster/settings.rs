@@ -1,4 +1,4 @@
-//! `cluster settings`: what is set for the whole cluster.
+//! The `cluster settings` command, which reads and changes cluster-wide settings at run time.
 
 use anyhow::Result;
 use clap::Args;
@@ -9,43 +9,44 @@ use crate::config::units::{ByteRate, Bytes, Span};
 use crate::ui::human;
 use crate::ui::output::{self, Format};
 
-/// Show or change what is set for the whole cluster; without an option, it is shown.
+/// Show or change cluster-wide settings.
+///
+/// Without options, prints the current settings. Changes take effect without a restart.
 #[derive(Args, Debug)]
 pub(crate) struct Settings {
-    /// Replicas of each partition; as many as there are nodes until then.
+    /// Number of replicas of each partition. A smaller cluster keeps one replica per node.
     #[arg(long, value_name = "COUNT")]
     replicas: Option<u8>,
-    /// Between two rounds of gossip.
+    /// Interval between gossip rounds.
     #[arg(long, value_name = "TIME")]
     gossip_interval: Option<Span>,
-    /// After so long a silence a node is suspicious.
+    /// Time without a response after which a node is suspicious.
     #[arg(long, value_name = "TIME")]
     suspicion_threshold: Option<Span>,
-    /// After so long a silence a node is down.
+    /// Time without a response after which a node is down.
     #[arg(long, value_name = "TIME")]
     down_threshold: Option<Span>,
-    /// After so long a silence a node is given up, and its replicas are made anew elsewhere.
+    /// Time without a response after which a node is permanently failed and its replicas are
+    /// rebuilt on other nodes.
     #[arg(long, value_name = "TIME")]
     permanent_failure_threshold: Option<Span>,
-    /// How long writes are kept for nodes that are away.
+    /// How long hinted handoff keeps writes for an unavailable node.
     #[arg(long, value_name = "TIME")]
     hint_ttl: Option<Span>,
-    /// How much of them a node keeps.
+    /// Maximum size of the hints that one node stores.
     #[arg(long, value_name = "SIZE")]
     max_hints_per_node: Option<Bytes>,
-    /// What a node sends, and receives, for moves; 1 MB/s at least.
+    /// Rate at which a node sends and receives partition data. The minimum is 1MB/s.
     #[arg(long, value_name = "RATE")]
     streaming_throughput: Option<ByteRate>,
-    /// Nodes that may be given up, without a person's word, before their replicas are made anew.
+    /// Maximum number of nodes that are declared permanently failed automatically before their
+    /// replicas have been rebuilt.
     #[arg(long, value_name = "COUNT")]
     failures_at_once: Option<u32>,
 }
 
 impl Settings {
-    /// Shows them, changed as was asked.
-    ///
-    /// # Errors
-    /// [`ClientError`](crate::client::ClientError).
+    /// Applies the given changes, if any, and prints the settings.
     pub(super) fn run(&self, client: &Client, format: Format) -> Result<()> {
         let changes = self.changes();
         let now = match changes.is_empty() {
@@ -56,9 +57,12 @@ impl Settings {
         Ok(())
     }
 
-    /// What was given, as the API takes it.
+    /// Builds the request body from the options that were given.
     fn changes(&self) -> Map<String, Value> {
-        #[expect(clippy::cast_precision_loss, reason = "times are short")]
+        #[expect(
+            clippy::cast_precision_loss,
+            reason = "realistic durations fit in 53 bits"
+        )]
         let seconds = |Span(ms)| json!(ms as f64 / 1000.0);
         let given = [
             ("replicas", self.replicas.map(Value::from)),
@@ -94,7 +98,7 @@ fn rows(settings: &Value) -> Vec<Vec<String>> {
             ("max_hints_per_node", Some(bytes), _) => human::bytes(bytes),
             ("streaming_throughput", Some(rate), _) => format!("{}/s", human::bytes(rate)),
             ("replicas" | "failures_at_once", Some(count), _) => count.to_string(),
-            (_, _, Some(seconds)) => Span(human::whole(seconds * 1000.0)).to_string(),
+            (_, _, Some(seconds)) => Span(human::round(seconds * 1000.0)).to_string(),
             _ => value.to_string(),
         };
         vec![name.clone(), shown]

@@ -1,4 +1,4 @@
-//! The nodes of a demonstration, the ways to them, and what is done to them.
+//! Manages the node processes and fault proxies of a demo cluster, and executes actions on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -12,20 +12,20 @@ use serde::Deserialize;
 use tokio::task::JoinHandle;
 
 use super::process::{Node, Process};
-use super::{NODES_MAX, Order, groups};
+use super::{Action, NODES_MAX, groups};
 use crate::client::Client;
 use crate::outcome::UsageError;
 
-/// Where ways in and peers' listeners are, from a node's own port.
-const WAYS_IN: u16 = 100;
-const PEERS: u16 = 200;
-/// How long a node may take to say how the cluster is.
-const REPORT_TIME: Duration = Duration::from_millis(400);
+/// Offsets of the proxy port and the peer port from a node's client port.
+const PROXY_OFFSET: u16 = 100;
+const PEER_OFFSET: u16 = 200;
+/// Timeout of a request for the node list.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// How long the others may take to notice that a node is down.
-const NOTICE_TIME: Duration = Duration::from_secs(30);
-/// Settings that have a death noticed within seconds.
-const QUICK: &[&str] = &[
+/// How long to wait for the cluster to mark a node as down.
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// Settings that detect a failed node within seconds.
+const FAST_FAILURE_DETECTION: &[&str] = &[
     "cluster",
     "settings",
     "--gossip-interval=250ms",
@@ -34,62 +34,62 @@ const QUICK: &[&str] = &[
     "--permanent-failure-threshold=60s",
 ];
 
-/// One node.
+/// One node of the demo cluster.
 struct Member {
     node: Node,
     process: Option<Process>,
-    /// Lets its peers' connections through.
-    between: JoinHandle<()>,
+    /// The task that proxies peer connections to the node.
+    proxy: JoinHandle<()>,
 }
 
 impl Drop for Member {
     fn drop(&mut self) {
-        self.between.abort();
+        self.proxy.abort();
     }
 }
 
-/// A demonstration's nodes.
+/// The nodes of a demo cluster.
 pub(super) struct Cluster {
     base_port: u16,
     dir: PathBuf,
-    /// Nobody named the directory: it goes when they all have ended.
+    /// Whether the directory is deleted at shutdown, because `--dir` was not given.
     is_temporary: bool,
     members: BTreeMap<u16, Member>,
     cuts: Cuts,
-    /// As somebody wrote it.
+    /// The current network partition, as the user wrote it.
     partition: Option<String>,
 }
 
-/// How a demonstration is.
+/// A snapshot of the cluster for display.
 #[derive(Debug, Default)]
 pub(super) struct Report {
     pub(super) dir: PathBuf,
     pub(super) partition: Option<String>,
     pub(super) rows: Vec<Row>,
-    /// Whose word the states are.
-    pub(super) told_by: Option<String>,
+    /// The node that reported the states.
+    pub(super) reported_by: Option<String>,
 }
 
-/// How one node is.
+/// The status of one node.
 #[derive(Debug)]
 pub(super) struct Row {
     pub(super) name: String,
     pub(super) url: String,
-    pub(super) process: Condition,
-    /// As another node sees it.
+    pub(super) process: ProcessState,
+    /// The node's state according to the reporting node.
     pub(super) state: Option<String>,
     pub(super) why: Option<String>,
 }
 
-/// How a process is.
+/// The state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Condition {
-    /// Runs, as this process.
-    Runs(u32),
-    /// Stands still, as this process.
+pub(super) enum ProcessState {
+    /// Running, with this process id.
+    Running(u32),
+    /// Stopped by SIGSTOP, with this process id.
     Paused(u32),
-    /// Is none.
-    Ended,
+    /// Not running.
+    Exited,
 }
 
 #[derive(Deserialize)]
@@ -106,18 +106,19 @@ struct Seen {
 }
 
 impl Cluster {
-    /// Without nodes.
+    /// Creates an empty cluster and its directory.
     ///
     /// # Errors
-    /// When there is no place for their data.
+    /// If the directory cannot be created.
     pub(super) fn new(base_port: u16, dir: Option<PathBuf>) -> Result<Self> {
         let is_temporary = dir.is_none();
         let dir = dir.unwrap_or_else(|| {
             let name = format!("ringwood-demo-{base_port}-{}", std::process::id());
             std::env::temp_dir().join(name)
         });
-        std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
-        // Nodes are started from elsewhere too.
+        std::fs::create_dir_all(&dir)
+            .with_context(|| format!("cannot create {}", dir.display()))?;
+        // Make the path independent of the working directory.
         let dir = std::path::absolute(dir)?;
         Ok(Self {
             base_port,
@@ -129,10 +130,10 @@ impl Cluster {
         })
     }
 
-    /// Starts so many nodes, and those that the directory has of an earlier time.
+    /// Starts `nodes` nodes, and any others that an earlier run left in the directory.
     ///
     /// # Errors
-    /// When one does not come up.
+    /// If a node fails to start.
     pub(super) async fn start(&mut self, nodes: u16) -> Result<()> {
         let earlier = (1..=NODES_MAX).filter(|&number| self.dir_of(number).is_dir());
         let numbers: BTreeSet<u16> = (1..=nodes).chain(earlier).collect();
@@ -141,68 +142,68 @@ impl Cluster {
         }
         self.launch(numbers).await?;
         let first = self.members.values().next().map(|member| member.node.url());
-        let first = first.context("there is one node at least")?;
-        // So that what is done to it shows while somebody watches.
-        ringwood(&first, QUICK).await?;
+        let first = first.context("the cluster has no nodes")?;
+        // Shorten the failure detector's timeouts, so that injected faults show up quickly.
+        ringwood(&first, FAST_FAILURE_DETECTION).await?;
         ringwood(&first, &["cluster", "rebalance", "--wait"]).await?;
         Ok(())
     }
 
-    /// Does what it is told, and says what it did.
+    /// Executes an action and returns a confirmation message.
     ///
     /// # Errors
-    /// [`UsageError`] for what does not fit, and nothing was done.
-    pub(super) async fn obey(&mut self, order: &Order) -> Result<String> {
-        match order {
-            Order::Kill { nodes } => {
+    /// [`UsageError`] if the action is invalid. It has had no effect in that case.
+    pub(super) async fn execute(&mut self, action: &Action) -> Result<String> {
+        match action {
+            Action::Kill { nodes } => {
                 self.running(nodes)?.into_iter().for_each(Process::kill);
                 Ok(format!("killed {}", nodes.join(", ")))
             }
-            Order::Pause { nodes } => {
+            Action::Pause { nodes } => {
                 let mut paused = self.running(nodes)?.into_iter();
                 paused.try_for_each(|process| process.pause(true))?;
                 Ok(format!("paused {}", nodes.join(", ")))
             }
-            Order::Resume { nodes } => {
+            Action::Resume { nodes } => {
                 let mut resumed = self.running(nodes)?.into_iter();
                 resumed.try_for_each(|process| process.pause(false))?;
                 Ok(format!("resumed {}", nodes.join(", ")))
             }
-            Order::Restart { nodes } => self.restart(nodes).await,
-            Order::Wipe { node } => self.wipe(node).await,
-            Order::Partition { groups } => {
+            Action::Restart { nodes } => self.restart(nodes).await,
+            Action::Wipe { node } => self.wipe(node).await,
+            Action::Partition { groups } => {
                 let text = groups.join(" ");
                 let names = self.members.values();
                 let names = names.map(|member| member.node.name.clone()).collect();
                 self.cuts.set(groups::ways(&text, &names)?);
-                let said = format!("cut: {text}");
+                let message = format!("partitioned: {text}");
                 self.partition = Some(text);
-                Ok(said)
+                Ok(message)
             }
-            Order::Heal => {
+            Action::Heal => {
                 self.cuts.set([]);
                 self.partition = None;
-                Ok("all nodes reach each other".to_owned())
+                Ok("all nodes are connected again".to_owned())
             }
-            Order::Add => {
+            Action::Add => {
                 let number = self.add_next().await?;
                 self.launch([number].into()).await
             }
-            Order::Remove { node } => self.remove(node).await,
-            Order::Replace { node } => self.replace(node).await,
+            Action::Remove { node } => self.remove(node).await,
+            Action::Replace { node } => self.replace(node).await,
         }
     }
 
-    /// How all of it is.
+    /// Collects the status of all nodes.
     pub(super) async fn report(&mut self) -> Report {
-        let (told_by, seen) = self.ask().await.unzip();
+        let (reported_by, seen) = self.ask().await.unzip();
         let seen: Vec<Seen> = seen.unwrap_or_default();
         let rows = self.members.values_mut().map(|member| {
             let seen = seen.iter().find(|seen| seen.name == member.node.name);
             Row {
                 name: member.node.name.clone(),
                 url: member.node.url(),
-                process: condition(&mut member.process),
+                process: process_state(&mut member.process),
                 state: seen.map(|seen| seen.state.clone()),
                 why: seen.and_then(|seen| seen.why.clone()),
             }
@@ -211,14 +212,14 @@ impl Cluster {
             rows: rows.collect(),
             dir: self.dir.clone(),
             partition: self.partition.clone(),
-            told_by,
+            reported_by,
         }
     }
 
-    /// Ends all nodes, in order, and takes away what nobody wanted to keep.
+    /// Stops all nodes gracefully and deletes a temporary directory.
     ///
     /// # Errors
-    /// When that cannot be removed.
+    /// If the directory cannot be deleted.
     pub(super) async fn end(mut self) -> Result<()> {
         let mut processes: Vec<Process> = self
             .members
@@ -237,7 +238,7 @@ impl Cluster {
         self.dir.join(format!("n{number}"))
     }
 
-    /// A node that is not started yet, and the way in to it.
+    /// Registers a node and starts its proxy, but not its process.
     async fn add(&mut self, number: u16) -> Result<()> {
         let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let port = self.base_port + number;
@@ -245,66 +246,73 @@ impl Cluster {
             name: format!("n{number}"),
             dir: self.dir_of(number),
             listen: at(port),
-            peer_listen: at(port + PEERS),
-            way_in: at(port + WAYS_IN),
+            peer_listen: at(port + PEER_OFFSET),
+            proxy_address: at(port + PROXY_OFFSET),
             join: None,
         };
         let bound = Between::bind(
-            node.way_in,
+            node.proxy_address,
             node.name.as_str(),
             node.peer_listen,
             self.cuts.clone(),
         );
-        let between = bound.await.map_err(|error| {
-            UsageError::new(format!("cannot listen on {}: {error}", node.way_in))
+        let proxy = bound.await.map_err(|error| {
+            UsageError::new(format!("cannot listen on {}: {error}", node.proxy_address))
                 .with_help("choose other ports with --base-port")
         })?;
         let member = Member {
             node,
             process: None,
-            between: tokio::spawn(between.serve()),
+            proxy: tokio::spawn(proxy.serve()),
         };
         self.members.insert(number, member);
         Ok(())
     }
 
-    /// As [`Self::add`], under a number that no node has.
+    /// Like [`Self::add`], with the next unused number.
     async fn add_next(&mut self) -> Result<u16> {
         let last = self.members.keys().next_back().copied().unwrap_or(0);
         if last == NODES_MAX {
-            return Err(UsageError::new(format!("{NODES_MAX} nodes are enough")).into());
+            return Err(
+                UsageError::new(format!("a demo cluster has at most {NODES_MAX} nodes")).into(),
+            );
         }
         self.add(last + 1).await?;
         Ok(last + 1)
     }
 
-    /// Starts nodes, all at once: those that were members may come up only together. New ones join through any that
-    /// runs; where none does, through one that was a member; and where none was, the first one founds the cluster.
+    /// Starts nodes concurrently, because former members may need each other to become ready.
+    ///
+    /// A new node joins through a running node, or else through a former member. If there is
+    /// neither, the first node creates the cluster.
     async fn launch(&mut self, numbers: BTreeSet<u16>) -> Result<String> {
         let member = |number: &u16| self.members.get(number);
         let was_member = |number: &&u16| member(number).is_some_and(|one| one.node.data().is_dir());
         let first = numbers.iter().find(was_member).or(numbers.first()).copied();
         let through = self.any_running(None).or(first);
-        let through =
-            through.and_then(|number| Some((number, self.members.get(&number)?.node.way_in)));
+        let through = through
+            .and_then(|number| Some((number, self.members.get(&number)?.node.proxy_address)));
         for number in &numbers {
-            let member = self.members.get_mut(number).context("it was added")?;
+            let member = self.members.get_mut(number).context("unknown node")?;
             let others = through.filter(|(through, _)| through != number);
-            member.node.join = others.map(|(_, way_in)| way_in);
+            member.node.join = others.map(|(_, proxy_address)| proxy_address);
             member.process = Some(member.node.start()?);
         }
-        let mut said = Vec::new();
+        let mut message = Vec::new();
         for number in &numbers {
-            let member = self.members.get_mut(number).context("it was added")?;
-            let process = member.process.as_mut().context("it was started")?;
+            let member = self.members.get_mut(number).context("unknown node")?;
+            let process = member
+                .process
+                .as_mut()
+                .context("the node was not started")?;
             process.ready(&member.node).await?;
-            said.push(format!(
-                "{} runs as process {}",
+            message.push(format!(
+                "{} is running as process {}",
                 member.node.name,
                 process.id()
             ));
         }
-        Ok(said.join(", "))
+        Ok(message.join(", "))
     }
 
     async fn restart(&mut self, nodes: &[String]) -> Result<String> {
@@ -321,84 +329,87 @@ impl Cluster {
 
     async fn wipe(&mut self, node: &str) -> Result<String> {
         let number = self.number(node)?;
-        // Alone it would found another cluster.
-        self.any_running(Some(number)).ok_or_else(nobody_else)?;
-        let member = self.members.get_mut(&number).context("it is known")?;
+        // Without a running member to join, the wiped node would create a new cluster.
+        self.any_running(Some(number)).ok_or_else(no_other_node)?;
+        let member = self.members.get_mut(&number).context("unknown node")?;
         if let Some(mut process) = member.process.take() {
             process.kill();
         }
-        forget(&member.node.data())?;
+        delete_dir(&member.node.data())?;
         self.launch([number].into()).await
     }
 
     async fn remove(&mut self, node: &str) -> Result<String> {
         let number = self.number(node)?;
-        let member = self.members.get_mut(&number).context("it is known")?;
-        let lives = matches!(condition(&mut member.process), Condition::Runs(_));
-        if !lives {
-            self.known_as_down(node).await?;
+        let member = self.members.get_mut(&number).context("unknown node")?;
+        let is_running = matches!(process_state(&mut member.process), ProcessState::Running(_));
+        if !is_running {
+            self.wait_until_down(node).await?;
         }
-        let how = if lives { "leave" } else { "remove" };
-        self.let_go(number, &["cluster", how, node, "--wait"]).await
+        let how = if is_running { "leave" } else { "remove" };
+        self.decommission(number, &["cluster", how, node, "--wait"])
+            .await
     }
 
     async fn replace(&mut self, node: &str) -> Result<String> {
         let number = self.number(node)?;
         let new = self.add_next().await?;
-        let said = self.launch([new].into()).await?;
+        let message = self.launch([new].into()).await?;
         let name = format!("n{new}");
         let command = ["cluster", "replace", node, &name, "--wait"];
-        let gone = self.let_go(number, &command).await?;
-        Ok(format!("{said}, {gone}"))
+        let gone = self.decommission(number, &command).await?;
+        Ok(format!("{message}, {gone}"))
     }
 
-    /// Has another node do what takes this one out of the cluster, and ends it.
-    async fn let_go(&mut self, number: u16, command: &[&str]) -> Result<String> {
-        let other = self.any_running(Some(number)).ok_or_else(nobody_else)?;
-        let other = self.members.get(&other).context("it runs")?.node.url();
+    /// Runs the removal command against another node, then stops this node and deletes its data.
+    async fn decommission(&mut self, number: u16, command: &[&str]) -> Result<String> {
+        let other = self.any_running(Some(number)).ok_or_else(no_other_node)?;
+        let other = self.members.get(&other).context("unknown node")?.node.url();
         ringwood(&other, command).await?;
-        let mut member = self.members.remove(&number).context("it is known")?;
+        let mut member = self.members.remove(&number).context("unknown node")?;
         end(member.process.as_mut_slice()).await;
-        forget(&member.node.dir)?;
-        Ok(format!("{} is gone", member.node.name))
+        delete_dir(&member.node.dir)?;
+        Ok(format!("{} was removed", member.node.name))
     }
 
-    /// A node that runs, but for one.
-    fn any_running(&mut self, but: Option<u16>) -> Option<u16> {
+    /// Returns a running node other than `except`.
+    fn any_running(&mut self, except: Option<u16>) -> Option<u16> {
         let mut members = self.members.iter_mut();
         members.find_map(|(&number, member)| {
-            let runs = matches!(condition(&mut member.process), Condition::Runs(_));
-            (runs && Some(number) != but).then_some(number)
+            let runs = matches!(process_state(&mut member.process), ProcessState::Running(_));
+            (runs && Some(number) != except).then_some(number)
         })
     }
 
-    /// Returns once others know that a node is down: until then it counts as one that lives.
-    async fn known_as_down(&mut self, node: &str) -> Result<()> {
+    /// Waits until the cluster has marked a node as down. Before that, `cluster remove` rejects it.
+    async fn wait_until_down(&mut self, node: &str) -> Result<()> {
         let begun = Instant::now();
-        while begun.elapsed() < NOTICE_TIME {
+        while begun.elapsed() < DETECTION_TIMEOUT {
             let seen = self.ask().await.map(|(_, seen)| seen).unwrap_or_default();
             let state = seen.iter().find(|seen| seen.name == node);
             let is_down = |seen: &Seen| !matches!(&*seen.state, "healthy" | "suspicious");
             if state.is_some_and(is_down) {
                 return Ok(());
             }
-            tokio::time::sleep(REPORT_TIME).await;
+            tokio::time::sleep(REPORT_TIMEOUT).await;
         }
-        Err(anyhow!("the other nodes do not notice that {node} is down"))
+        Err(anyhow!(
+            "timed out waiting for the cluster to mark {node} as down"
+        ))
     }
 
-    /// The processes of these nodes.
+    /// Returns the processes of the named nodes.
     ///
     /// # Errors
-    /// [`UsageError`] when not all of them run.
+    /// [`UsageError`] if one of them is not running.
     fn running(&mut self, nodes: &[String]) -> Result<Vec<&mut Process>, UsageError> {
         for node in nodes {
             let number = self.number(node)?;
             let member = self.members.get_mut(&number);
-            let runs =
-                member.is_some_and(|member| condition(&mut member.process) != Condition::Ended);
+            let runs = member
+                .is_some_and(|member| process_state(&mut member.process) != ProcessState::Exited);
             if !runs {
-                return Err(UsageError::new(format!("{node} does not run"))
+                return Err(UsageError::new(format!("{node} is not running"))
                     .with_help(format!("`ringwood demo restart {node}` starts it")));
             }
         }
@@ -418,22 +429,23 @@ impl Cluster {
                 .values()
                 .map(|member| member.node.name.as_str());
             let names = names.collect::<Vec<_>>().join(", ");
-            UsageError::new(format!("there is no node {node:?}, but {names}"))
+            UsageError::new(format!("there is no node {node:?}; the nodes are {names}"))
         })
     }
 
-    /// The first that answers says how it sees all.
+    /// Fetches the node list from the first node that responds, and returns that node's name with
+    /// it.
     async fn ask(&mut self) -> Option<(String, Vec<Seen>)> {
         for member in self.members.values_mut() {
-            if !matches!(condition(&mut member.process), Condition::Runs(_)) {
+            if !matches!(process_state(&mut member.process), ProcessState::Running(_)) {
                 continue;
             }
-            let client = Client::of(member.node.url()).within(REPORT_TIME);
+            let client = Client::for_server(member.node.url()).with_timeout(REPORT_TIMEOUT);
             let asked = tokio::task::spawn_blocking(move || {
                 client.get_json::<Nodes>("/v1/cluster/nodes").ok()
             });
             if let Ok(Some(Nodes { mut nodes })) = asked.await {
-                // One that was removed may have left its name to another.
+                // A new node may reuse the name of a removed one, so list removed nodes last.
                 nodes.sort_by_key(|seen| seen.state == "removed");
                 return Some((member.node.name.clone(), nodes));
             }
@@ -442,35 +454,35 @@ impl Cluster {
     }
 }
 
-fn condition(process: &mut Option<Process>) -> Condition {
+fn process_state(process: &mut Option<Process>) -> ProcessState {
     let Some(process) = process else {
-        return Condition::Ended;
+        return ProcessState::Exited;
     };
     match (process.ended(), process.is_paused()) {
-        (Some(_), _) => Condition::Ended,
-        (None, true) => Condition::Paused(process.id()),
-        (None, false) => Condition::Runs(process.id()),
+        (Some(_), _) => ProcessState::Exited,
+        (None, true) => ProcessState::Paused(process.id()),
+        (None, false) => ProcessState::Running(process.id()),
     }
 }
 
-fn nobody_else() -> UsageError {
-    UsageError::new("no other node runs")
+fn no_other_node() -> UsageError {
+    UsageError::new("no other node is running")
 }
 
-/// Ends processes, all at once and in order.
+/// Stops processes gracefully and concurrently.
 async fn end(processes: &mut [Process]) {
-    processes.iter_mut().for_each(Process::tell_to_stop);
+    processes.iter_mut().for_each(Process::terminate);
     for process in processes {
         process.stopped().await;
     }
 }
 
-/// What a node had is of no more use.
-fn forget(dir: &Path) -> Result<()> {
+/// Deletes a node's directory.
+fn delete_dir(dir: &Path) -> Result<()> {
     std::fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))
 }
 
-/// A command, as anybody may type it.
+/// Runs a `ringwood` command against the server at `url`.
 async fn ringwood(url: &str, arguments: &[&str]) -> Result<()> {
     let mut command = std::process::Command::new(std::env::current_exe()?);
     command
@@ -481,6 +493,6 @@ async fn ringwood(url: &str, arguments: &[&str]) -> Result<()> {
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(anyhow!(said).context(format!("`ringwood {}` failed", arguments.join(" "))))
+    let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    Err(anyhow!(message).context(format!("`ringwood {}` failed", arguments.join(" "))))
 }

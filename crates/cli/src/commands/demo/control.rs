@@ -1,5 +1,5 @@
-//! How a command reaches the demonstration that runs in another terminal: a socket of this user, and a line of JSON
-//! each way.
+//! The control channel of a demo cluster: a Unix socket in a private directory, with one line of
+//! JSON in each direction.
 
 use std::fs::{DirBuilder, Permissions};
 use std::io;
@@ -13,30 +13,30 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
-use super::Order;
+use super::Action;
 use crate::outcome::UsageError;
 
-/// Longest line of either side.
+/// Maximum length of a request or reply, in bytes.
 const LINE_LEN_MAX: u64 = 64 << 10;
-/// How long a command may take to say what it wants.
-const ASK_TIME: Duration = Duration::from_secs(2);
-/// How long what it wants may take: a node that leaves hands over its data.
-const DONE_TIME: Duration = Duration::from_secs(600);
+/// How long a client may take to send its request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a client waits for the reply. Removing a node includes moving its data.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What came of an order.
+/// The result of an action.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Reply {
-    /// This was done.
+    /// The action succeeded.
     Done(String),
-    /// It does not fit, and nothing was done.
+    /// The action is invalid and had no effect.
     Refused {
-        /// Why.
+        /// The error message.
         what: String,
-        /// What to do about it.
+        /// A suggested next action.
         help: Option<String>,
     },
-    /// It was tried.
+    /// The action was attempted and failed.
     Failed(String),
 }
 
@@ -56,29 +56,29 @@ impl Reply {
     }
 }
 
-/// The demonstration's end.
+/// The listening end of the control socket.
 pub(super) struct Control {
     listener: UnixListener,
     path: PathBuf,
 }
 
-/// Whoever wants something.
-pub(super) struct Asker(UnixStream);
+/// An accepted control connection.
+pub(super) struct Connection(UnixStream);
 
 impl Control {
-    /// Listens for what is to be done to the demonstration on these ports.
+    /// Creates the control socket of the demo cluster on `base_port`.
     ///
     /// # Errors
-    /// [`UsageError`] where one runs already.
+    /// [`UsageError`] if such a cluster is already running.
     pub(super) fn bind(base_port: u16) -> Result<Self> {
         let path = path(base_port)?;
         if std::os::unix::net::UnixStream::connect(&path).is_ok() {
-            let what = format!("a demonstration runs on port {base_port} and above already");
+            let what = format!("a demo cluster is already running on base port {base_port}");
             return Err(UsageError::new(what)
-                .with_help("end it, or choose other ports with --base-port")
+                .with_help("stop it, or choose other ports with --base-port")
                 .into());
         }
-        // Left by one that was killed.
+        // Remove the socket that a killed demo left behind.
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
             _ => {}
@@ -88,12 +88,12 @@ impl Control {
         Ok(Self { listener, path })
     }
 
-    /// Somebody who wants something. May be dropped and called again.
+    /// Accepts a connection. This method is cancel-safe.
     ///
     /// # Errors
-    /// When the system does not let us listen.
-    pub(super) async fn next(&self) -> io::Result<Asker> {
-        Ok(Asker(self.listener.accept().await?.0))
+    /// If `accept` fails.
+    pub(super) async fn next(&self) -> io::Result<Connection> {
+        Ok(Connection(self.listener.accept().await?.0))
     }
 }
 
@@ -103,39 +103,42 @@ impl Drop for Control {
     }
 }
 
-impl Asker {
-    /// What it wants; `None` where it says nothing that is understood.
-    pub(super) async fn order(&mut self) -> Option<Order> {
-        let line = timeout(ASK_TIME, line(&mut self.0)).await.ok()?.ok()?;
+impl Connection {
+    /// Reads the requested action. Returns `None` on a timeout or an invalid request.
+    pub(super) async fn action(&mut self) -> Option<Action> {
+        let line = timeout(REQUEST_TIMEOUT, line(&mut self.0))
+            .await
+            .ok()?
+            .ok()?;
         serde_json::from_str(&line).ok()
     }
 
-    /// Says what came of it. Who asked and went away is no matter.
+    /// Sends the reply, ignoring a client that has disconnected.
     pub(super) async fn answer(mut self, reply: &Reply) {
-        let _ = say(&mut self.0, reply).await;
+        let _ = write_line(&mut self.0, reply).await;
     }
 }
 
-/// Tells the demonstration on these ports what to do.
+/// Sends an action to the demo cluster on `base_port` and waits for the reply.
 ///
 /// # Errors
-/// [`UsageError`] where none runs.
-pub(super) async fn ask(base_port: u16, order: &Order) -> Result<Reply> {
+/// [`UsageError`] if no such cluster is running.
+pub(super) async fn ask(base_port: u16, action: &Action) -> Result<Reply> {
     let Ok(mut stream) = UnixStream::connect(path(base_port)?).await else {
-        let what = format!("no demonstration of yours runs on port {base_port} and above");
+        let what = format!("you have no demo cluster running on base port {base_port}");
         return Err(UsageError::new(what)
-            .with_help("start one with `ringwood demo`, or name its port with --base-port")
+            .with_help("start one with `ringwood demo`, or select its port with --base-port")
             .into());
     };
-    say(&mut stream, order).await?;
-    let line = timeout(DONE_TIME, line(&mut stream))
+    write_line(&mut stream, action).await?;
+    let line = timeout(REPLY_TIMEOUT, line(&mut stream))
         .await
-        .context("the demonstration does not answer")?
-        .context("the demonstration has ended")?;
-    serde_json::from_str(&line).context("the demonstration has ended")
+        .context("the demo cluster did not respond")?
+        .context("the demo cluster has stopped")?;
+    serde_json::from_str(&line).context("the demo cluster has stopped")
 }
 
-async fn say(stream: &mut UnixStream, what: &impl Serialize) -> io::Result<()> {
+async fn write_line(stream: &mut UnixStream, what: &impl Serialize) -> io::Result<()> {
     let mut line = serde_json::to_vec(what)?;
     line.push(b'\n');
     stream.write_all(&line).await
@@ -148,21 +151,21 @@ async fn line(stream: &mut UnixStream) -> io::Result<String> {
     Ok(line)
 }
 
-/// The socket, in a directory that nobody else may write to.
+/// Returns the socket's path, in a directory that only the current user can access.
 fn path(base_port: u16) -> Result<PathBuf> {
     let user = rustix::process::getuid();
     let directory = std::env::temp_dir().join(format!("ringwood-demo-{}", user.as_raw()));
     match DirBuilder::new().mode(0o700).create(&directory) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            return Err(error).with_context(|| format!("cannot make {}", directory.display()));
+            return Err(error).with_context(|| format!("cannot create {}", directory.display()));
         }
         _ => {}
     }
     let found = std::fs::symlink_metadata(&directory)?;
     if !found.is_dir() || found.uid() != user.as_raw() {
-        let what = format!("{} is not yours", directory.display());
+        let what = format!("{} is not a directory that you own", directory.display());
         return Err(UsageError::new(what)
-            .with_help("name another directory for temporary files with TMPDIR")
+            .with_help("set TMPDIR to another directory")
             .into());
     }
     std::fs::set_permissions(&directory, Permissions::from_mode(0o700))?;

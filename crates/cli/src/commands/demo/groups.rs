@@ -1,4 +1,4 @@
-//! Who is cut off from whom, as people write it.
+//! Parses the argument of `demo partition` into the directed links to cut.
 
 use std::collections::BTreeSet;
 
@@ -6,20 +6,19 @@ use ringwood_server::peers::Way;
 
 use crate::outcome::UsageError;
 
-const HELP: &str =
-    "write who is on which side, as in \"n1,n2 | n3,n4,n5\", or one way, as in \"n1 > n2,n3\"";
+const HELP: &str = "list the nodes on each side, as in \"n1,n2 | n3,n4,n5\", or one direction, as in \"n1 > n2,n3\"";
 
-/// The ways that are cut: between all groups of `a,b | c | d`, or from one group to the other of `a > b,c`.
-/// Nodes that are not named reach everybody.
+/// Returns the links to cut: between all groups of `a,b | c | d`, or from the first group to the
+/// second of `a > b,c`. Nodes that are not listed keep all their links.
 ///
 /// # Errors
-/// [`UsageError`]: a name that no node has or that stands twice, or another shape.
+/// [`UsageError`] for an unknown or repeated node, or for invalid syntax.
 pub(super) fn ways(text: &str, nodes: &BTreeSet<String>) -> Result<Vec<Way>, UsageError> {
     let one_way = text.contains('>');
     let groups: Vec<Vec<&str>> = text.split(['|', '>']).map(names).collect();
     let refused = |what: String| UsageError::new(what).with_help(HELP);
     if groups.len() < 2 || groups.iter().any(Vec::is_empty) {
-        return Err(refused(format!("{text:?} names no two sides")));
+        return Err(refused(format!("{text:?} needs at least two sides")));
     }
     if one_way && groups.len() > 2 {
         return Err(refused(format!("{text:?} has more than one direction")));
@@ -28,10 +27,12 @@ pub(super) fn ways(text: &str, nodes: &BTreeSet<String>) -> Result<Vec<Way>, Usa
     for &name in groups.iter().flatten() {
         if !nodes.contains(name) {
             let known = nodes.iter().cloned().collect::<Vec<_>>().join(", ");
-            return Err(refused(format!("there is no node {name:?}, but {known}")));
+            return Err(refused(format!(
+                "there is no node {name:?}; the nodes are {known}"
+            )));
         }
         if !seen.insert(name) {
-            return Err(refused(format!("{name} stands on more than one side")));
+            return Err(refused(format!("{name} is listed more than once")));
         }
     }
     let mut ways = Vec::new();
@@ -81,18 +82,18 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_sides_is_refused() {
+    fn invalid_partitions_are_rejected() {
         for (text, why) in [
-            ("", "no two sides"),
-            ("n1,n2", "no two sides"),
-            ("n1 | ", "no two sides"),
+            ("", "at least two sides"),
+            ("n1,n2", "at least two sides"),
+            ("n1 | ", "at least two sides"),
             ("n1 > n2 > n3", "more than one direction"),
-            ("n1 | n9", "there is no node \"n9\", but n1, n2"),
-            ("n1,n2 | n2", "n2 stands on more than one side"),
-            ("n1,n1 | n2", "n1 stands on more than one side"),
+            ("n1 | n9", "there is no node \"n9\"; the nodes are n1, n2"),
+            ("n1,n2 | n2", "n2 is listed more than once"),
+            ("n1,n1 | n2", "n1 is listed more than once"),
         ] {
-            let told = cut(text).unwrap_err();
-            assert!(told.contains(why), "{text:?}: {told}");
+            let lines = cut(text).unwrap_err();
+            assert!(lines.contains(why), "{text:?}: {lines}");
         }
     }
 }

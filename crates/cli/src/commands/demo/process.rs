@@ -1,4 +1,4 @@
-//! One node's process: `serve`, started, stopped where it stands, and ended.
+//! Starts, pauses and stops the `ringwood serve` process of one demo node.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -12,30 +12,30 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::client::Client;
 
-/// How long a node may take to answer.
-const READY_TIME: Duration = Duration::from_secs(60);
-/// How long it may take for one answer, until it is asked again.
-const ANSWER_TIME: Duration = Duration::from_secs(2);
-/// How long it may take to close its store.
-const CLOSE_TIME: Duration = Duration::from_secs(20);
-/// Between two looks at it.
-const LOOK: Duration = Duration::from_millis(20);
-/// Of what it said last, so much is told where it does not come up.
-const TOLD_LINES: usize = 8;
+/// How long a node may take to become ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout of one readiness probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a graceful shutdown may take.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+/// Polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Number of log lines that a startup error includes.
+const LOG_TAIL_LINES: usize = 8;
 
-/// How a node is started.
+/// The launch parameters of a node.
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     pub(super) name: String,
-    /// Its data, and its log beside it.
+    /// The directory that holds its data and its log.
     pub(super) dir: PathBuf,
-    /// Where clients reach it.
+    /// Address of the HTTP API.
     pub(super) listen: SocketAddr,
-    /// Where it listens for peers.
+    /// Address of the peer listener.
     pub(super) peer_listen: SocketAddr,
-    /// Where peers reach it.
-    pub(super) way_in: SocketAddr,
-    /// Through whom it joins; none for the first.
+    /// Address of the fault proxy, which the node advertises to its peers.
+    pub(super) proxy_address: SocketAddr,
+    /// The member to join through, or `None` for the first node.
     pub(super) join: Option<SocketAddr>,
 }
 
@@ -44,7 +44,7 @@ impl Node {
         format!("http://{}", self.listen)
     }
 
-    /// What it keeps on its disk.
+    /// Returns the node's data directory.
     pub(super) fn data(&self) -> PathBuf {
         self.dir.join("data")
     }
@@ -66,18 +66,18 @@ impl Node {
             .arg(self.data())
             .args(["--listen", &self.listen.to_string()])
             .args(["--peer-listen", &self.peer_listen.to_string()])
-            .args(["--peer-advertise", &self.way_in.to_string()])
-            // Many share this machine.
+            .args(["--peer-advertise", &self.proxy_address.to_string()])
+            // Many nodes share this machine.
             .args(["--memory-budget", "128MiB"])
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
-            // Ctrl-C is for the demonstration, which ends its nodes in order.
+            // Keep Ctrl-C from reaching the node. The demo shuts its nodes down itself.
             .process_group(0);
         if let Some(join) = self.join {
             command.args(["--join", &join.to_string()]);
         }
-        // What is meant for the commands of this terminal is not meant for nodes.
+        // The user's `RINGWOOD_*` variables must not configure the nodes.
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("RINGWOOD_") {
                 command.env_remove(name);
@@ -86,13 +86,13 @@ impl Node {
         Ok(command)
     }
 
-    /// Starts it. It ends with the value that is returned, at the latest.
+    /// Spawns the process. It is killed when the returned value is dropped.
     ///
     /// # Errors
-    /// When the system does not start it.
+    /// If the process cannot be spawned.
     pub(super) fn start(&self) -> Result<Process> {
         std::fs::create_dir_all(&self.dir)
-            .with_context(|| format!("cannot make {}", self.dir.display()))?;
+            .with_context(|| format!("cannot create {}", self.dir.display()))?;
         let child = self.command()?.spawn();
         let child = child.with_context(|| format!("cannot start {}", self.name))?;
         Ok(Process {
@@ -102,7 +102,7 @@ impl Node {
     }
 }
 
-/// A node's process; killed when it goes.
+/// A node's process, which is killed on drop.
 #[derive(Debug)]
 pub(super) struct Process {
     child: Child,
@@ -118,77 +118,77 @@ impl Process {
         self.paused
     }
 
-    /// How it ended, if it did.
+    /// Returns the exit status if the process has exited.
     pub(super) fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    /// Returns once `node` answers clients.
+    /// Waits until the node is ready for clients.
     ///
     /// # Errors
-    /// When it ends instead, or takes too long; with what it said last.
+    /// If the process exits or times out. The error includes the end of its log.
     pub(super) async fn ready(&mut self, node: &Node) -> Result<()> {
         let begun = Instant::now();
         loop {
             if let Some(status) = self.ended() {
                 return Err(anyhow!("{}", last_lines(&node.log()))
-                    .context(format!("{} ended with {status}", node.name)));
+                    .context(format!("{} exited with {status}", node.name)));
             }
-            let client = Client::of(node.url()).within(ANSWER_TIME);
+            let client = Client::for_server(node.url()).with_timeout(PROBE_TIMEOUT);
             let asked = tokio::task::spawn_blocking(move || client.get_text("/readyz"));
             if matches!(asked.await, Ok(Ok(_))) {
                 return Ok(());
             }
-            if begun.elapsed() > READY_TIME {
+            if begun.elapsed() > READY_TIMEOUT {
                 return Err(anyhow!("{}", last_lines(&node.log())).context(format!(
-                    "{} does not answer after {} s",
+                    "{} is not ready after {} s",
                     node.name,
-                    READY_TIME.as_secs()
+                    READY_TIMEOUT.as_secs()
                 )));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Stops it where it stands, or lets it go on.
+    /// Pauses or resumes the process.
     ///
     /// # Errors
-    /// When the system does not.
+    /// If the signal cannot be sent.
     pub(super) fn pause(&mut self, pause: bool) -> Result<()> {
         self.signal(if pause { Signal::STOP } else { Signal::CONT })?;
         self.paused = pause;
         Ok(())
     }
 
-    /// Ends it at once.
+    /// Kills the process and waits for it.
     pub(super) fn kill(&mut self) {
-        // It fails where it has ended already.
+        // These calls fail only if the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Lets it end in order.
-    pub(super) fn tell_to_stop(&mut self) {
-        // It has ended already, or will be killed.
+    /// Requests a graceful shutdown.
+    pub(super) fn terminate(&mut self) {
+        // On an error, the process has already exited or will be killed after the timeout.
         let _ = self.signal(Signal::TERM);
         let _ = self.pause(false);
     }
 
-    /// Returns once it has ended; not in order, if it takes too long.
+    /// Waits for the process to exit, and kills it after a timeout.
     pub(super) async fn stopped(&mut self) {
         let begun = Instant::now();
         while self.ended().is_none() {
-            if begun.elapsed() > CLOSE_TIME {
+            if begun.elapsed() > SHUTDOWN_TIMEOUT {
                 return self.kill();
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     fn signal(&mut self, signal: Signal) -> Result<()> {
-        // Asked first: a process that was waited for leaves its number to others.
+        // Check first, because the id of a reaped process can be reused.
         if self.ended().is_some() {
-            return Err(anyhow!("it has ended"));
+            return Err(anyhow!("the process has exited"));
         }
         kill_process(Pid::from_child(&self.child), signal)?;
         Ok(())
@@ -204,5 +204,5 @@ impl Drop for Process {
 fn last_lines(log: &Path) -> String {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(TOLD_LINES)..].join("\n")
+    lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
 }

@@ -1,12 +1,12 @@
-//! What people see of a demonstration.
+//! Lays out the node table of a demo cluster.
 
-use super::cluster::{Condition, Report, Row};
+use super::cluster::{ProcessState, Report, Row};
 use crate::ui::terminal::{Line, Style};
 
-/// Between two columns.
+/// Spaces between two columns.
 const GAP: usize = 3;
 
-/// A report, as lines.
+/// Lays out the table and its footer.
 pub(super) fn lines(report: &Report, width: usize) -> Vec<Line> {
     let header = ["NODE", "PROCESS", "STATE", "CLIENTS"];
     let rows: Vec<[(Style, String); 4]> = report.rows.iter().map(cells).collect();
@@ -45,12 +45,12 @@ fn row(cells: impl IntoIterator<Item = (Style, String)>, widths: &[usize]) -> Li
 
 fn cells(row: &Row) -> [(Style, String); 4] {
     let process = match row.process {
-        Condition::Runs(id) => (Style::Plain, format!("{id}")),
-        Condition::Paused(id) => (Style::Warning, format!("{id}, paused")),
-        Condition::Ended => (Style::Bad, "none".to_owned()),
+        ProcessState::Running(id) => (Style::Plain, format!("{id}")),
+        ProcessState::Paused(id) => (Style::Warning, format!("{id}, paused")),
+        ProcessState::Exited => (Style::Bad, "none".to_owned()),
     };
     let state = match &row.state {
-        None => (Style::Dim, "not known".to_owned()),
+        None => (Style::Dim, "unknown".to_owned()),
         Some(state) => {
             let style = match state.as_str() {
                 "healthy" => Style::Good,
@@ -69,30 +69,30 @@ fn cells(row: &Row) -> [(Style, String); 4] {
 }
 
 fn footer(report: &Report) -> Vec<String> {
-    let mut told = Vec::new();
-    if let Some(by) = &report.told_by {
-        told.push(format!("States are as {by} sees them."));
+    let mut lines = Vec::new();
+    if let Some(by) = &report.reported_by {
+        lines.push(format!("States are reported by {by}."));
     }
     for row in &report.rows {
         match &row.why {
             Some(why) if row.state.as_deref() != Some("healthy") => {
-                told.push(format!("{}: {why}", row.name));
+                lines.push(format!("{}: {why}", row.name));
             }
             _ => {}
         }
     }
     if let Some(partition) = &report.partition {
-        told.push(format!(
-            "Cut off: {partition} (`ringwood demo heal` mends it)"
+        lines.push(format!(
+            "Partitioned: {partition} (`ringwood demo heal` reconnects the nodes)"
         ));
     }
-    told.push(format!("Data and logs are in {}.", report.dir.display()));
-    told.push(
+    lines.push(format!("Data and logs are in {}.", report.dir.display()));
+    lines.push(
         "In another terminal: ringwood demo kill n3, restart n3, pause n2, resume n2, \
-         partition \"n1,n2 | n3\", heal, add, remove n3. Ctrl-C ends it."
+         partition \"n1,n2 | n3\", heal, add, remove n3. Press Ctrl-C to stop."
             .to_owned(),
     );
-    told
+    lines
 }
 
 #[cfg(test)]
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_says_who_runs_and_how_others_see_it() {
+    fn table_shows_process_and_member_states() {
         let row = |name: &str, process, state: Option<&str>, why: Option<&str>| Row {
             name: name.to_owned(),
             url: format!("http://127.0.0.1:750{}", &name[1..]),
@@ -114,19 +114,19 @@ mod tests {
             rows: vec![
                 row(
                     "n1",
-                    Condition::Runs(17),
+                    ProcessState::Running(17),
                     Some("healthy"),
                     Some("all is well"),
                 ),
                 row(
                     "n2",
-                    Condition::Paused(18),
+                    ProcessState::Paused(18),
                     Some("down"),
                     Some("no sign for 31 s"),
                 ),
-                row("n3", Condition::Ended, None, None),
+                row("n3", ProcessState::Exited, None, None),
             ],
-            told_by: Some("n1".to_owned()),
+            reported_by: Some("n1".to_owned()),
         };
         let shown: Vec<String> = lines(&report, 80)
             .iter()
@@ -134,14 +134,14 @@ mod tests {
             .collect();
         let shown = shown.join("\n");
         let expected = "\
-NODE   PROCESS      STATE       CLIENTS
-n1     17           healthy     http://127.0.0.1:7501
-n2     18, paused   down        http://127.0.0.1:7502
-n3     none         not known   http://127.0.0.1:7503
+NODE   PROCESS      STATE     CLIENTS
+n1     17           healthy   http://127.0.0.1:7501
+n2     18, paused   down      http://127.0.0.1:7502
+n3     none         unknown   http://127.0.0.1:7503
 
-States are as n1 sees them.
+States are reported by n1.
 n2: no sign for 31 s
-Cut off: n1 | n2 (`ringwood demo heal` mends it)
+Partitioned: n1 | n2 (`ringwood demo heal` reconnects the nodes)
 Data and logs are in /d.";
         assert!(shown.starts_with(expected), "{shown}");
         assert!(shown.lines().all(|line| line.len() <= 80), "{shown}");

@@ -1,10 +1,11 @@
-//! What a transfer has behind it, so that the next run goes on from there.
+//! Resume state for imports and exports.
 //!
-//! [`Journal`] lists files that were acknowledged, in any order: a line of text each, appended and
-//! handed to the system before the progress is shown. A line that was cut short is not counted.
-//! [`Position`] is a place in an ordered transfer, replaced as a whole.
+//! [`Journal`] serves the unordered tree import. It appends one line for each acknowledged file,
+//! and ignores a torn last line. [`ProgressFile`] serves ordered transfers. It holds one
+//! [`Progress`] record as JSON and is replaced atomically. Neither file is synced, so they survive
+//! a killed process but not necessarily a power failure.
 //!
-//! # Format
+//! # Journal format
 //! ```text
 //! ringwood-import-tree 1 <prefix, percent-encoded> <directory, percent-encoded>
 //! <key, percent-encoded> <length> <modified, ns> <sha256>
@@ -21,14 +22,14 @@ use serde::{Deserialize, Serialize};
 
 const KIND: &str = "ringwood-import-tree 1";
 
-/// What a file was when it was acknowledged.
+/// The size and modification time of a file, used to detect changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) len: u64,
     pub(crate) modified_ns: u128,
 }
 
-/// The files that were acknowledged.
+/// The set of files that the server has acknowledged.
 #[derive(Debug)]
 pub(crate) struct Journal {
     known: HashMap<Vec<u8>, Stamp>,
@@ -36,10 +37,10 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// Opens or makes the journal of one import; `None`: remembers nothing.
+    /// Opens or creates the journal of an import. Without a path, nothing is recorded.
     ///
     /// # Errors
-    /// When it is the journal of another import, or no journal.
+    /// If the file belongs to another import or is not a journal.
     pub(crate) fn open(path: Option<&Path>, prefix: &[u8], root: &Path) -> Result<Self> {
         let Some(path) = path else {
             return Ok(Self {
@@ -64,7 +65,7 @@ impl Journal {
             .open(path)
             .with_context(about)?;
         let text = fs::read(path).with_context(about)?;
-        // What stands behind the last line's end was cut short.
+        // Drop a torn last line.
         let whole = text
             .iter()
             .rposition(|&byte| byte == b'\n')
@@ -72,13 +73,13 @@ impl Journal {
         let text = std::str::from_utf8(&text[..whole]).with_context(about)?;
         if whole > 0 && !text.starts_with(&head) {
             bail!(
-                "{} is of another import; choose another file, or remove it",
+                "{} belongs to another import; remove it or choose another file",
                 about()
             );
         }
         let known = text.lines().skip(1).map(parse).collect::<Option<_>>();
         let known =
-            known.with_context(|| format!("{} is damaged; remove it to begin anew", about()))?;
+            known.with_context(|| format!("{} is corrupt; remove it to start over", about()))?;
         file.set_len(whole as u64)?;
         file.seek(SeekFrom::End(0))?;
         let mut out = BufWriter::new(file);
@@ -92,15 +93,15 @@ impl Journal {
         })
     }
 
-    /// Whether this very file was acknowledged before.
+    /// Returns whether this file was acknowledged earlier and has not changed since.
     pub(crate) fn has(&self, key: &[u8], stamp: Stamp) -> bool {
         self.known.get(key) == Some(&stamp)
     }
 
-    /// Adds a file that was acknowledged.
+    /// Records an acknowledged file.
     ///
     /// # Errors
-    /// When the journal cannot be written.
+    /// If the journal cannot be written.
     pub(crate) fn add(&mut self, key: &[u8], stamp: Stamp, hash: &str) -> Result<()> {
         if let Some(out) = &mut self.out {
             let key = percent_encode(key, NON_ALPHANUMERIC);
@@ -110,10 +111,10 @@ impl Journal {
         Ok(())
     }
 
-    /// Hands what was added to the system.
+    /// Flushes the recorded lines to the operating system.
     ///
     /// # Errors
-    /// When the journal cannot be written.
+    /// If the journal cannot be written.
     pub(crate) fn flush(&mut self) -> Result<()> {
         self.out
             .as_mut()
@@ -132,86 +133,86 @@ fn parse(line: &str) -> Option<(Vec<u8>, Stamp)> {
     words.next().map(|_| (key, stamp))
 }
 
-/// How far an ordered transfer came.
+/// The progress of an ordered transfer. The field names are stored in the journal file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Place {
-    /// What is transferred; another transfer's place is refused.
+pub(crate) struct Progress {
+    /// Identifies the transfer, so that another transfer cannot resume from this record.
     pub(crate) what: String,
-    /// Bytes of the file, read or written, that are done with.
+    /// Bytes of the file that have been imported or written.
     pub(crate) offset: u64,
-    /// The last key that is done with.
+    /// The last exported key.
     pub(crate) last_key: Option<Vec<u8>>,
-    /// Items done with.
+    /// Number of completed items.
     pub(crate) items: u64,
 }
 
-impl Place {
-    /// Goes past a line of so many bytes.
+impl Progress {
+    /// Advances past one line of `bytes` bytes.
     pub(crate) fn pass(&mut self, bytes: usize) {
         self.items += 1;
         self.offset += bytes as u64;
     }
 }
 
-/// Keeps a [`Place`] in a file.
+/// The file that stores a [`Progress`] record.
 #[derive(Debug)]
-pub(crate) struct Position {
+pub(crate) struct ProgressFile {
     path: Option<PathBuf>,
 }
 
-impl Position {
-    /// The position kept at `path`, and the place to go on from. `None`: remembers nothing.
+impl ProgressFile {
+    /// Opens the file and returns the progress to resume from. Without a path, nothing is recorded.
     ///
     /// # Errors
-    /// When it is the position of another transfer, or no position.
-    pub(crate) fn open(path: Option<&Path>, what: String) -> Result<(Self, Place)> {
-        let begin = Place {
+    /// If the file belongs to another transfer or cannot be parsed.
+    pub(crate) fn open(path: Option<&Path>, what: String) -> Result<(Self, Progress)> {
+        let begin = Progress {
             what,
-            ..Place::default()
+            ..Progress::default()
         };
-        let position = Self {
+        let progress_file = Self {
             path: path.map(Path::to_owned),
         };
         let Some(path) = path else {
-            return Ok((position, begin));
+            return Ok((progress_file, begin));
         };
         let about = || format!("journal {}", path.display());
         let text = match fs::read(path) {
             Ok(text) => text,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok((position, begin)),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok((progress_file, begin)),
             Err(error) => return Err(error).with_context(about),
         };
-        let place: Place = serde_json::from_slice(&text).with_context(about)?;
-        if place.what != begin.what {
+        let progress: Progress = serde_json::from_slice(&text).with_context(about)?;
+        if progress.what != begin.what {
             bail!(
-                "{} is of another transfer ({}); choose another file, or remove it",
+                "{} belongs to another transfer ({}); remove it or choose another file",
                 about(),
-                place.what
+                progress.what
             );
         }
-        Ok((position, place))
+        Ok((progress_file, progress))
     }
 
-    /// Replaces the place.
+    /// Replaces the stored record atomically.
     ///
     /// # Errors
-    /// When the file cannot be written.
-    pub(crate) fn save(&self, place: &Place) -> Result<()> {
+    /// If the file cannot be written.
+    pub(crate) fn save(&self, progress: &Progress) -> Result<()> {
         let Some(path) = &self.path else {
             return Ok(());
         };
         let mut next = path.clone().into_os_string();
         next.push(".next");
         let replaced =
-            fs::write(&next, serde_json::to_vec(place)?).and_then(|()| fs::rename(&next, path));
+            fs::write(&next, serde_json::to_vec(progress)?).and_then(|()| fs::rename(&next, path));
         replaced.with_context(|| format!("cannot write the journal {}", path.display()))
     }
 
-    /// Forgets it: the transfer is complete.
+    /// Removes the file after the transfer has completed.
     ///
     /// # Errors
-    /// When the file cannot be removed.
+    /// If the file cannot be removed.
     pub(crate) fn finish(&self) -> Result<()> {
         match self.path.as_ref().map(fs::remove_file) {
             None | Some(Ok(())) => Ok(()),
@@ -231,7 +232,7 @@ mod tests {
     };
 
     #[test]
-    fn what_was_added_is_known_again_and_a_torn_line_is_not() {
+    fn journal_keeps_entries_and_drops_a_torn_line() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("journal");
         let open = || Journal::open(Some(&path), b"p/", directory.path());
@@ -269,15 +270,15 @@ mod tests {
     fn a_position_is_kept_until_the_end() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("position");
-        let open = |what: &str| Position::open(Some(&path), what.to_owned());
-        let (position, mut place) = open("x").unwrap();
-        assert_eq!(place.offset, 0);
-        (place.offset, place.last_key) = (5, Some(b"\xff".to_vec()));
-        position.save(&place).unwrap();
+        let open = |what: &str| ProgressFile::open(Some(&path), what.to_owned());
+        let (progress_file, mut progress) = open("x").unwrap();
+        assert_eq!(progress.offset, 0);
+        (progress.offset, progress.last_key) = (5, Some(b"\xff".to_vec()));
+        progress_file.save(&progress).unwrap();
         let (_, again) = open("x").unwrap();
         assert_eq!((again.offset, again.last_key), (5, Some(b"\xff".to_vec())));
         assert!(open("y").is_err());
-        position.finish().unwrap();
+        progress_file.finish().unwrap();
         assert_eq!(open("x").unwrap().1.offset, 0);
     }
 }

@@ -1,4 +1,4 @@
-//! A line of an import: a key, its value or values, and how long they live.
+//! Parses one line of an NDJSON import into put items for a batch.
 
 use ringwood_server::Object;
 use serde::Deserialize;
@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 use crate::client::Item;
 
-const NO_VALUE: &str = "it needs key or key64, and value in base64 (or with \"encoding\":\"utf8\")";
+const NO_VALUE: &str = "expected key or key64, and a value in base64 or with \"encoding\":\"utf8\"";
 
-/// What `export ndjson` writes, and what else the API says of a value. Another field is a mistake: it may be one that
-/// was to say when the value ends.
+/// The fields of an export line or an API read response. Unknown fields are rejected, because a
+/// misspelled expiry field would otherwise store the value for ever.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Line {
@@ -21,9 +21,9 @@ struct Line {
     content_type: Option<String>,
     expires_at: Option<u64>,
     ttl: Option<Value>,
-    /// Where concurrent writes have left several: the latest first.
+    /// The siblings of the key, newest first.
     values: Vec<Self>,
-    // These are of the write that made the value where it comes from.
+    // These fields describe the original write and do not apply to the import.
     #[serde(rename = "version")]
     _version: IgnoredAny,
     #[serde(rename = "context")]
@@ -34,24 +34,24 @@ struct Line {
     _replica_nodes: IgnoredAny,
 }
 
-/// A value to be set.
+/// One value to import.
 #[derive(Debug)]
 pub(super) struct Put {
     pub(super) key: Vec<u8>,
     pub(super) value_len: usize,
-    /// As an item of a batch; `None` if it has expired.
+    /// The batch item, or `None` if the value has expired.
     pub(super) item: Option<Value>,
 }
 
-/// What a line sets at `now`, in milliseconds since the Unix epoch, in the order in which it is to be sent.
+/// Parses a line into puts, in the order in which they must be sent. `now` is in Unix milliseconds.
 ///
 /// # Errors
-/// What is wrong with the line.
+/// A description of the problem with the line.
 pub(super) fn read(line: &[u8], now: u64) -> Result<Vec<Put>, String> {
     let parsed = serde_json::from_slice::<Object<Line>>(line);
     let Object(mut line) = parsed.map_err(|error| {
         let why = error.to_string();
-        // It counts lines of its own, and there is one.
+        // Strip serde's position: it always reports line 1.
         why.split(" at line ").next().unwrap_or_default().to_owned()
     })?;
     let values = match std::mem::take(&mut line.values) {
@@ -62,7 +62,7 @@ pub(super) fn read(line: &[u8], now: u64) -> Result<Vec<Put>, String> {
                 key64: line.key64.clone(),
                 ..value
             };
-            // Where only one stays, that is the latest.
+            // Send the newest last, so that it wins in a last-write-wins namespace.
             values.into_iter().rev().map(of_key).collect()
         }
     };
@@ -75,7 +75,7 @@ impl Line {
         let ttl = match (self.expires_at, self.ttl) {
             (Some(at), _) if at <= now => None,
             (Some(at), _) => Some((at - now).div_ceil(1000).into()),
-            // A namespace may have a time to live of its own; what had none keeps none.
+            // Override the namespace's default TTL, so that a value without expiry stays that way.
             (None, ttl) => Some(ttl.unwrap_or_else(|| "never".into())),
         };
         let item = Item {
@@ -114,20 +114,20 @@ mod tests {
         assert_eq!(ttl(",\"expires_at\":1000"), None);
         assert_eq!(ttl(",\"ttl\":60"), Some(60.into()));
         assert_eq!(ttl(",\"ttl\":\"never\""), Some("never".into()));
-        // As the API tells them, together: the moment is the more exact one.
+        // API responses contain both fields, and the absolute time is more precise.
         assert_eq!(ttl(",\"ttl\":60,\"expires_at\":3001"), Some(3.into()));
     }
 
     #[test]
-    fn what_is_no_item_is_refused_with_what_is_wrong() {
+    fn invalid_lines_are_rejected_with_a_reason() {
         for (bad, why) in [
             ("x", "expected value"),
-            ("{}", "it needs key"),
-            ("{\"key\":\"a\"}", "it needs key"),
-            ("{\"key\":\"a\",\"value\":\"!\"}", "it needs key"),
+            ("{}", "expected key"),
+            ("{\"key\":\"a\"}", "expected key"),
+            ("{\"key\":\"a\",\"value\":\"!\"}", "expected key"),
             (
                 "{\"key\":\"a\",\"key64\":\"YQ\",\"value\":\"\"}",
-                "it needs key",
+                "expected key",
             ),
             ("[\"a\",null,\"YQ==\"]", "invalid type"),
             (
@@ -135,16 +135,16 @@ mod tests {
                 "unknown field `expires`",
             ),
         ] {
-            let told = read(bad.as_bytes(), 0).unwrap_err();
+            let message = read(bad.as_bytes(), 0).unwrap_err();
             assert!(
-                told.starts_with(why) && !told.contains("column"),
-                "{bad}: {told}"
+                message.starts_with(why) && !message.contains("column"),
+                "{bad}: {message}"
             );
         }
     }
 
     #[test]
-    fn of_several_values_the_latest_comes_last() {
+    fn newest_sibling_is_sent_last() {
         let line =
             br#"{"key":"k","values":[{"value":"Yg==","version":"2"},{"value":"YQ=="}],"context":"c"}"#;
         let puts = read(line, 0).unwrap();

@@ -1,5 +1,9 @@
-//! `import ndjson` and `export ndjson`: an object on each line, with the key, the value in base64,
-//! and when it expires.
+//! The `import ndjson` and `export ndjson` commands. Each line is a JSON object with a key, its
+//! value and its expiry time.
+//!
+//! An import reads a window of lines and distributes it over parallel lanes by key hash, which
+//! keeps the writes to one key in order. The journal advances once a whole window is acknowledged.
+//! An export writes the pages of a scan in key order and advances the journal after each page.
 
 use std::fs::{self, File, OpenOptions};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -17,119 +21,121 @@ use crate::client::{Client, ClientError, Range, len_in_batch};
 use crate::outcome::{Outcome, UsageError, unreadable};
 use crate::ui::output::{self, Format, printable};
 
-use super::journal::{Place, Position};
+use super::journal::{Progress, ProgressFile};
 use super::line;
 use super::pages::Pages;
-use super::retry::{Patience, PatienceArgs};
+use super::retry::{Retry, RetryArgs};
 use super::summary::Summary;
 
-/// Lines are read, sent and acknowledged by windows: none of the next is sent before.
+/// Maximum size of a window. A window is acknowledged completely before the next one is sent.
 const WINDOW_BYTES: usize = 16 << 20;
 const WINDOW_ITEMS: usize = 8000;
-/// A request holds at most so much, and what the server allows.
+/// Maximum size of one request. The server's limits apply if they are lower.
 const BATCH_BYTES: usize = 2 << 20;
 const BATCH_ITEMS: usize = 500;
-/// A longer line is no item of ours.
+/// Maximum line length. No valid item is longer.
 const LINE_LEN_MAX: u64 = 64 << 20;
 const PAGE: usize = 1000;
 
-/// Import one JSON object on each line.
+/// Import keys from newline-delimited JSON, as written by `export ndjson`.
 ///
-/// Fields: key or key64 (base64url), value (base64, or text with "encoding":"utf8"), and optionally
-/// content_type and expires_at (milliseconds since the Unix epoch) or ttl (seconds from now, or "never").
-/// Lines about one key take effect in their order.
+/// Each line has `key` or `key64` (base64url), and `value` (base64, or text with
+/// `"encoding":"utf8"`). Optional fields are `content_type`, and `expires_at` (Unix milliseconds)
+/// or `ttl` (seconds, or "never"). Lines for the same key are applied in order.
 #[derive(Args, Debug)]
 pub(crate) struct ImportNdjson {
-    /// The file; stdin without it, or with `-`.
+    /// Input file. Omit it or pass `-` to read stdin.
     file: Option<PathBuf>,
-    /// Requests at once.
+    /// Number of concurrent requests.
     #[arg(long, default_value_t = 8)]
     concurrency: usize,
-    /// Remember here how far it came; the next run goes on from there.
+    /// Record progress in this file, so that the next run resumes there.
     #[arg(long, value_name = "FILE")]
     journal: Option<PathBuf>,
     #[command(flatten)]
-    patience: PatienceArgs,
+    retry: RetryArgs,
 }
 
-/// Export keys, one JSON object on each line, in key order.
+/// Export keys as newline-delimited JSON, in key order.
 #[derive(Args, Debug)]
 pub(crate) struct ExportNdjson {
-    /// The file; stdout without it, or with `-`.
+    /// Output file. Omit it or pass `-` to write to stdout.
     file: Option<PathBuf>,
-    /// Only keys that begin like this.
+    /// Export only keys with this prefix.
     #[arg(long, default_value = "")]
     prefix: String,
-    /// Remember here how far it came; the next run goes on from there.
+    /// Record progress in this file, so that the next run resumes there.
     #[arg(long, value_name = "FILE")]
     journal: Option<PathBuf>,
     #[command(flatten)]
-    patience: PatienceArgs,
+    retry: RetryArgs,
 }
 
-/// The next lines, spread over the threads that send them.
+/// A group of input lines, distributed over the sending threads.
 struct Window {
     lanes: Vec<Lane>,
-    /// Lines read.
+    /// Number of lines read.
     count: usize,
-    /// The number of the line that ended it and is no item, and why; the place stands before it.
+    /// The number and error of the invalid line that ended the window. Progress stops before it.
     bad_line: Option<(u64, String)>,
 }
 
-/// What one thread sends, in order.
+/// The items that one thread sends, in order.
 #[derive(Default)]
 struct Lane {
     items: Vec<Value>,
-    /// Of their values.
+    /// The value size of each item.
     lens: Vec<usize>,
 }
 
-fn is_standard(file: Option<&Path>) -> bool {
+fn is_stdio(file: Option<&Path>) -> bool {
     file.is_none_or(|path| path == Path::new("-"))
 }
 
 impl ImportNdjson {
-    /// Imports all lines.
+    /// Imports all lines up to the end of the input or the first invalid line.
     ///
     /// # Errors
-    /// When the server stays away or refuses all, or a line is no item.
+    /// If the input cannot be read, or the server stays unavailable or rejects the whole import.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let patience = Patience::new(&self.patience);
+        let retry = Retry::new(&self.retry);
         let what = format!(
             "import ndjson of {}",
             self.file.as_deref().unwrap_or(Path::new("-")).display()
         );
-        let (position, mut place) = Position::open(self.journal.as_deref(), what)?;
-        let mut input = self.open(place.offset)?;
+        let (progress_file, mut progress) = ProgressFile::open(self.journal.as_deref(), what)?;
+        let mut input = self.open(progress.offset)?;
         let mut summary = Summary::start(format, "items");
-        summary.done_before = place.items;
+        summary.done_before = progress.items;
         loop {
-            let window = self.read_window(&mut *input, &mut place, &mut summary)?;
-            if let Err(error) = send_window(client, &patience, window.lanes, &mut summary) {
-                // What was stored before is told all the same.
-                summary.finish(format, patience.retries())?;
+            let window = self.read_window(&mut *input, &mut progress, &mut summary)?;
+            if let Err(error) = send_window(client, &retry, window.lanes, &mut summary) {
+                // Report the items that were stored before the failure.
+                summary.finish(format, retry.retries())?;
                 return Err(error.into());
             }
-            // ORDER: what stands before a bad line is stored, and known to be, before it is told.
-            position.save(&place)?;
+            // ORDER: store and record the lines before an invalid line, then report it.
+            progress_file.save(&progress)?;
             if let Some((number, why)) = window.bad_line {
-                let why =
-                    format!("is no item: {why}; all before it is imported, nothing from it on");
+                let why = format!(
+                    "invalid item: {why}; the import stopped at this line, and all earlier lines \
+                     were processed"
+                );
                 summary.skip(format!("line {number}"), why);
-                return summary.finish(format, patience.retries());
+                return summary.finish(format, retry.retries());
             }
             if window.count == 0 {
                 break;
             }
         }
-        position.finish()?;
-        summary.finish(format, patience.retries())
+        progress_file.finish()?;
+        summary.finish(format, retry.retries())
     }
 
     fn open(&self, offset: u64) -> Result<Box<dyn BufRead>> {
-        let Some(path) = self.file.as_deref().filter(|path| !is_standard(Some(path))) else {
+        let Some(path) = self.file.as_deref().filter(|path| !is_stdio(Some(path))) else {
             if self.journal.is_some() {
-                let what = "stdin cannot be read again: --journal needs a file";
+                let what = "--journal requires an input file, because stdin cannot be resumed";
                 return Err(UsageError::new(what).into());
             }
             return Ok(Box::new(io::stdin().lock()));
@@ -139,11 +145,11 @@ impl ImportNdjson {
         Ok(Box::new(BufReader::with_capacity(1 << 20, file)))
     }
 
-    /// Reads the next lines, and spreads them so that lines about one key stay together.
+    /// Reads the next window. Lines for the same key go to the same lane.
     fn read_window(
         &self,
         input: &mut dyn BufRead,
-        place: &mut Place,
+        progress: &mut Progress,
         summary: &mut Summary,
     ) -> Result<Window> {
         let mut lanes: Vec<_> = (0..self.concurrency.max(1))
@@ -158,18 +164,18 @@ impl ImportNdjson {
                 break;
             }
             if line.iter().all(u8::is_ascii_whitespace) {
-                place.pass(read);
+                progress.pass(read);
                 (bytes, count) = (bytes + read, count + 1);
                 continue;
             }
             let puts = match line::read(&line, now) {
                 Ok(puts) => puts,
                 Err(why) => {
-                    bad_line = Some((place.items + 1, why));
+                    bad_line = Some((progress.items + 1, why));
                     break;
                 }
             };
-            place.pass(read);
+            progress.pass(read);
             (bytes, count) = (bytes + read, count + 1);
             for put in puts {
                 let Some(item) = put.item else {
@@ -192,7 +198,7 @@ impl ImportNdjson {
 fn lane_of(key: &[u8], lanes: usize) -> usize {
     let mut hasher = DefaultHasher::new();
     key.hash(&mut hasher);
-    usize::try_from(hasher.finish() % lanes as u64).expect("less than a count of lanes")
+    usize::try_from(hasher.finish() % lanes as u64).expect("the remainder is below `lanes`")
 }
 
 fn now_ms() -> u64 {
@@ -202,12 +208,12 @@ fn now_ms() -> u64 {
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// What became of an item: its length, or its name and why not.
+/// The result of one item: its value size, or its key and the error.
 type Sent = Result<usize, (String, String)>;
 
 fn send_window(
     client: &Client,
-    patience: &Patience,
+    retry: &Retry,
     lanes: Vec<Lane>,
     summary: &mut Summary,
 ) -> Result<(), ClientError> {
@@ -215,9 +221,9 @@ fn send_window(
         let send = |lane: Lane| {
             scope.spawn(move || {
                 let mut sent = Vec::with_capacity(lane.items.len());
-                let ended = lane.send(client, patience, &mut sent);
+                let ended = lane.send(client, retry, &mut sent);
                 if ended.is_err() {
-                    patience.stop();
+                    retry.stop();
                 }
                 (sent, ended)
             })
@@ -229,7 +235,7 @@ fn send_window(
         };
         lanes.into_iter().map(join).collect::<Vec<_>>()
     });
-    // All of them: what one lane could not send makes nothing undone that another has.
+    // Count the results of every lane: a failure in one does not undo the writes of the others.
     let mut first_error = Ok(());
     for (sent, ended) in results {
         for one in sent {
@@ -244,18 +250,13 @@ fn send_window(
 }
 
 impl Lane {
-    fn send(
-        self,
-        client: &Client,
-        patience: &Patience,
-        sent: &mut Vec<Sent>,
-    ) -> Result<(), ClientError> {
+    fn send(self, client: &Client, retry: &Retry, sent: &mut Vec<Sent>) -> Result<(), ClientError> {
         let (mut items, mut lens) = (self.items.as_slice(), self.lens.as_slice());
         if items.is_empty() {
             return Ok(());
         }
-        let limits = patience.insist(|| client.limits())?;
-        let bytes_max = BATCH_BYTES.min(limits.batch_room());
+        let limits = retry.run(|| client.limits())?;
+        let bytes_max = BATCH_BYTES.min(limits.batch_capacity());
         while !items.is_empty() {
             let mut bytes = 0;
             let fits = |item: &&Value| {
@@ -268,44 +269,46 @@ impl Lane {
                 .take_while(fits)
                 .count()
                 .max(1);
-            send_batch(client, patience, &items[..count], &lens[..count], sent)?;
+            send_batch(client, retry, &items[..count], &lens[..count], sent)?;
             (items, lens) = (&items[count..], &lens[count..]);
         }
         Ok(())
     }
 }
 
-/// Sends a batch until every item was done or refused for good.
+/// Sends a batch, and resends its items until each has succeeded or failed permanently.
 fn send_batch(
     client: &Client,
-    patience: &Patience,
+    retry: &Retry,
     items: &[Value],
     lens: &[usize],
     sent: &mut Vec<Sent>,
 ) -> Result<(), ClientError> {
     let mut left: Vec<usize> = (0..items.len()).collect();
-    patience.insist(|| {
+    retry.run(|| {
         let some: Vec<_> = left.iter().map(|&at| &items[at]).collect();
         let report = client.batch(&some)?;
         let mut again = Vec::new();
-        let mut passing = None;
+        let mut transient = None;
         let results = report["results"].as_array().map_or(&[][..], Vec::as_slice);
         if let Some(unanswered) = left.get(results.len()..).filter(|rest| !rest.is_empty()) {
             again.extend_from_slice(unanswered);
-            passing = Some(json!({ "detail": "the server answered for fewer items than it got" }));
+            transient = Some(
+                json!({ "detail": "the server returned fewer results than the batch had items" }),
+            );
         }
         for (&at, result) in left.iter().zip(results) {
             match (result["status"].as_str(), result["retryable"].as_bool()) {
                 (Some("stored"), _) => sent.push(Ok(lens[at])),
                 (_, Some(true)) => {
                     again.push(at);
-                    passing = Some(result.clone());
+                    transient = Some(result.clone());
                 }
                 _ => sent.push(Err((name_of(result), text(result, "detail")))),
             }
         }
         left = again;
-        match passing {
+        match transient {
             None => Ok(()),
             Some(result) => Err(as_problem(&result)),
         }
@@ -320,7 +323,7 @@ fn as_problem(result: &Value) -> ClientError {
         retryable: true,
         ..ringwood_server::ProblemBody::default()
     };
-    ClientError::Refused(Box::new(problem))
+    ClientError::Rejected(Box::new(problem))
 }
 
 fn name_of(result: &Value) -> String {
@@ -336,43 +339,43 @@ fn text(result: &Value, name: &str) -> String {
 }
 
 impl ExportNdjson {
-    /// Exports all keys of the prefix.
+    /// Exports all keys with the prefix.
     ///
     /// # Errors
-    /// When the server stays away, or the file cannot be written.
+    /// If the server stays unavailable or the file cannot be written.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let to_stdout = is_standard(self.file.as_deref());
+        let to_stdout = is_stdio(self.file.as_deref());
         if to_stdout && self.journal.is_some() {
-            let what = "stdout cannot be gone on with: --journal needs a file";
+            let what = "--journal requires an output file, because stdout cannot be resumed";
             return Err(UsageError::new(what).into());
         }
-        let patience = Patience::new(&self.patience);
+        let retry = Retry::new(&self.retry);
         let what = format!("export ndjson of {:?}", self.prefix);
-        let (position, mut place) = Position::open(self.journal.as_deref(), what)?;
+        let (progress_file, mut progress) = ProgressFile::open(self.journal.as_deref(), what)?;
         let mut line = Vec::new();
-        // Lines on stdout are the result; progress would stand among them.
+        // Hide the progress display if it would be mixed with the exported lines.
         let shown = if to_stdout { Format::Json } else { format };
         let mut summary = Summary::start(shown, "items");
-        summary.done_before = place.items;
+        summary.done_before = progress.items;
         let prefix = Some(self.prefix.into_bytes()).filter(|prefix| !prefix.is_empty());
         let range = Range {
             prefix,
             page: PAGE,
             ..Range::default()
         };
-        let mut pages = Pages::new(client, &patience, range, place.last_key.clone());
+        let mut pages = Pages::new(client, &retry, range, progress.last_key.clone());
         let mut page = pages.next()?;
-        let is_begun_anew = !to_stdout && self.journal.is_none();
+        let starts_over = !to_stdout && self.journal.is_none();
         let file = self.file.as_deref();
-        let replaced = file.filter(|path| is_begun_anew && path.is_file());
-        let (replacing, part) = replaced.and_then(Replacing::begin).unzip();
+        let replaced = file.filter(|path| starts_over && path.is_file());
+        let (replacement, part) = replaced.and_then(Replacement::begin).unzip();
         let mut out: Box<dyn Write> = match part {
             Some(part) => Box::new(BufWriter::new(part)),
-            None => open(file, &place)?,
+            None => open(file, &progress)?,
         };
         while let Some(items) = page {
             for item in items {
-                place.last_key = item.key_bytes();
+                progress.last_key = item.key_bytes();
                 let len = item.value_bytes().map_or(0, |value| value.len());
                 line.clear();
                 let mut exported = item;
@@ -383,66 +386,67 @@ impl ExportNdjson {
                     .for_each(|one| one.version = None);
                 output::json(&mut line, &exported)?;
                 out.write_all(&line)?;
-                place.offset += line.len() as u64;
-                place.items += 1;
+                progress.offset += line.len() as u64;
+                progress.items += 1;
                 summary.add(len as u64);
             }
-            // ORDER: the lines are the system's before the journal says so.
+            // ORDER: flush the lines before the journal records them.
             out.flush()?;
-            position.save(&place)?;
+            progress_file.save(&progress)?;
             page = pages.next()?;
         }
         drop(out);
-        replacing.map_or(Ok(()), Replacing::finish)?;
-        position.finish()?;
-        // Lines on stdout are the result; nothing else may stand among them.
+        replacement.map_or(Ok(()), Replacement::finish)?;
+        progress_file.finish()?;
+        // Keep the summary off stdout if the exported lines are there.
         let format = if to_stdout { Format::Table } else { format };
-        summary.finish(format, patience.retries())
+        summary.finish(format, retry.retries())
     }
 }
 
-/// What is to take the place of an earlier export, which stays until this is complete. With a journal the file itself is gone
-/// on with.
-struct Replacing {
+/// A temporary file that replaces an earlier export once it is complete, so that a failed export
+/// does not destroy the earlier one. An export with a journal appends to the file itself instead.
+struct Replacement {
     part: PathBuf,
     path: PathBuf,
 }
 
-impl Replacing {
-    /// `None`: nothing can be made beside it, and it is written in place.
+impl Replacement {
+    /// Creates the temporary file. Returns `None` if that fails; the export then overwrites in
+    /// place.
     fn begin(path: &Path) -> Option<(Self, File)> {
-        // A link stays one.
+        // Replace the target of a symbolic link, not the link.
         let path = fs::canonicalize(path).ok()?;
         let mut part = path.clone().into_os_string();
-        // Another export may be writing the same file.
+        // Include the process id, because another export may be writing the same file.
         part.push(format!(".{}.part", std::process::id()));
         let part = PathBuf::from(part);
         let mut options = OpenOptions::new();
         options.write(true).create_new(true).mode(0o600);
         let file = options.open(&part).ok()?;
-        let replacing = Self { part, path };
-        let permissions = fs::metadata(&replacing.path).ok()?.permissions();
+        let replacement = Self { part, path };
+        let permissions = fs::metadata(&replacement.path).ok()?.permissions();
         file.set_permissions(permissions).ok()?;
-        Some((replacing, file))
+        Some((replacement, file))
     }
 
     fn finish(self) -> Result<()> {
-        // What is mounted by itself cannot be replaced.
+        // A file that is a mount point cannot be replaced by renaming.
         fs::rename(&self.part, &self.path)
             .or_else(|_| fs::copy(&self.part, &self.path).map(drop))
             .with_context(|| format!("cannot replace {}", self.path.display()))
     }
 }
 
-impl Drop for Replacing {
+impl Drop for Replacement {
     fn drop(&mut self) {
-        // Once it has its name, there is nothing here.
+        // After a successful rename, the file is already gone.
         let _ = fs::remove_file(&self.part);
     }
 }
 
-fn open(file: Option<&Path>, place: &Place) -> Result<Box<dyn Write>> {
-    let Some(path) = file.filter(|path| !is_standard(Some(path))) else {
+fn open(file: Option<&Path>, progress: &Progress) -> Result<Box<dyn Write>> {
+    let Some(path) = file.filter(|path| !is_stdio(Some(path))) else {
         return Ok(Box::new(BufWriter::new(io::stdout().lock())));
     };
     let about = || format!("cannot write {}", path.display());
@@ -453,14 +457,14 @@ fn open(file: Option<&Path>, place: &Place) -> Result<Box<dyn Write>> {
         .open(path)
         .with_context(about)?;
     let found = file.metadata()?;
-    // Pipes have no length.
+    // Only a regular file can be truncated.
     if found.is_file() {
         ensure!(
-            found.len() >= place.offset,
-            "{} is shorter than its journal says; remove the journal to begin anew",
+            found.len() >= progress.offset,
+            "{} is shorter than its journal records; remove the journal to start over",
             path.display()
         );
-        file.set_len(place.offset).with_context(about)?;
+        file.set_len(progress.offset).with_context(about)?;
         file.seek(SeekFrom::End(0))?;
     }
     Ok(Box::new(BufWriter::new(file)))
@@ -476,7 +480,7 @@ mod tests {
             file: None,
             concurrency: 4,
             journal: None,
-            patience: PatienceArgs::default(),
+            retry: RetryArgs::default(),
         };
         let lines: String = (0..100)
             .map(|at| {
@@ -486,14 +490,14 @@ mod tests {
                 )
             })
             .collect();
-        let mut place = Place::default();
+        let mut progress = Progress::default();
         let mut summary = Summary::start(Format::Json, "items");
         let mut input = lines.as_bytes();
         let Window { lanes, count, .. } = import
-            .read_window(&mut input, &mut place, &mut summary)
+            .read_window(&mut input, &mut progress, &mut summary)
             .unwrap();
         assert_eq!(
-            (count, place.items, place.offset),
+            (count, progress.items, progress.offset),
             (100, 100, lines.len() as u64)
         );
         for key in 0..7 {
@@ -519,25 +523,25 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_no_item_is_named() {
+    fn invalid_line_is_reported_by_number() {
         let import = ImportNdjson {
             file: None,
             concurrency: 1,
             journal: None,
-            patience: PatienceArgs::default(),
+            retry: RetryArgs::default(),
         };
         for bad in ["x", "{}"] {
             let text = format!("\n{bad}\n");
-            let mut place = Place::default();
+            let mut progress = Progress::default();
             let window = import
                 .read_window(
                     &mut text.as_bytes(),
-                    &mut place,
+                    &mut progress,
                     &mut Summary::start(Format::Json, "items"),
                 )
                 .unwrap();
             assert_eq!(window.bad_line.unwrap().0, 2, "{bad}");
-            assert_eq!((place.items, place.offset), (1, 1), "{bad}");
+            assert_eq!((progress.items, progress.offset), (1, 1), "{bad}");
         }
     }
 }

@@ -1,14 +1,14 @@
-//! A range, page by page to its end, whatever becomes of the server in between.
+//! A paged range scan that survives server restarts.
 
 use crate::client::{Client, ClientError, Item, Page, Range};
 
-use super::retry::Patience;
+use super::retry::Retry;
 
-/// Reads a range in key order. A page that failed is asked for again by its first key, as a server
-/// that was restarted may not know the cursor.
+/// Reads a range in key order. A restarted server may reject the cursor, so after a failure the
+/// scan resumes from the last key that it returned.
 pub(crate) struct Pages<'a> {
     client: &'a Client,
-    patience: &'a Patience,
+    retry: &'a Retry,
     range: Range,
     cursor: Option<String>,
     last_key: Option<Vec<u8>>,
@@ -16,16 +16,16 @@ pub(crate) struct Pages<'a> {
 }
 
 impl<'a> Pages<'a> {
-    /// The pages of a range, behind `last_key` if there is one.
+    /// Starts a scan of `range`, after `last_key` if one is given.
     pub(crate) fn new(
         client: &'a Client,
-        patience: &'a Patience,
+        retry: &'a Retry,
         range: Range,
         last_key: Option<Vec<u8>>,
     ) -> Self {
         Self {
             client,
-            patience,
+            retry,
             range,
             cursor: None,
             last_key,
@@ -33,10 +33,10 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// The next page with something in it; `None` at the end.
+    /// Returns the next non-empty page, or `None` at the end.
     ///
     /// # Errors
-    /// What will not pass, or the last failure when patience ended.
+    /// A permanent error, or the last transient error when the retries time out.
     pub(crate) fn next(&mut self) -> Result<Option<Vec<Item>>, ClientError> {
         while !self.done {
             let warm = self
@@ -59,12 +59,12 @@ impl<'a> Pages<'a> {
         Ok(None)
     }
 
-    /// The page that begins behind the last key.
+    /// Fetches the page after the last returned key, with retries.
     fn seek(&mut self) -> Result<Page, ClientError> {
         if let Some(last) = &self.last_key {
-            // The smallest key that is larger.
+            // Appending a zero byte gives the immediate successor.
             self.range.start = Some([last.as_slice(), &[0]].concat());
         }
-        self.patience.insist(|| self.client.page(&self.range, None))
+        self.retry.run(|| self.client.page(&self.range, None))
     }
 }

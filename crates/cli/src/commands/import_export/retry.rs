@@ -1,4 +1,5 @@
-//! Repeating what failed for a reason that may pass, until nothing has gone forward for too long.
+//! Retries transient errors with exponential backoff, until the transfer has made no progress for
+//! too long.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,25 +14,26 @@ use crate::config::units::Span;
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// How long to keep trying.
+/// The retry options.
 #[derive(Args, Debug, Default)]
-pub(crate) struct PatienceArgs {
-    /// Give up when nothing has gone forward for so long.
+pub(crate) struct RetryArgs {
+    /// Stop retrying after this long without progress.
     #[arg(long, value_name = "TIME", default_value = "60s")]
     give_up_after: Span,
 }
 
-/// Shared by all threads of one transfer: progress of any of them is progress.
+/// The retry state that all threads of a transfer share. A success on any thread resets the
+/// timeout.
 #[derive(Debug)]
-pub(crate) struct Patience {
+pub(crate) struct Retry {
     give_up_after: Duration,
     last_progress: Mutex<Instant>,
     retries: AtomicU64,
     stopped: AtomicBool,
 }
 
-impl Patience {
-    pub(crate) fn new(arguments: &PatienceArgs) -> Self {
+impl Retry {
+    pub(crate) fn new(arguments: &RetryArgs) -> Self {
         Self {
             give_up_after: arguments.give_up_after.into(),
             last_progress: Mutex::new(Instant::now()),
@@ -40,11 +42,11 @@ impl Patience {
         }
     }
 
-    /// Does something until it succeeds, or fails for good.
+    /// Calls `attempt` until it succeeds.
     ///
     /// # Errors
-    /// The failure that will not pass, or the last one when patience ended.
-    pub(crate) fn insist<T>(
+    /// A permanent error, or the last transient error after the timeout or [`Self::stop`].
+    pub(crate) fn run<T>(
         &self,
         mut attempt: impl FnMut() -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
@@ -52,10 +54,10 @@ impl Patience {
         loop {
             match attempt() {
                 Ok(done) => {
-                    *self.last_progress.lock().expect("no holder panics") = Instant::now();
+                    *self.last_progress.lock().expect("the lock is not poisoned") = Instant::now();
                     return Ok(done);
                 }
-                Err(error) if !error.is_passing() || self.is_over() => return Err(error),
+                Err(error) if !error.is_transient() || self.is_over() => return Err(error),
                 Err(_) => {
                     self.retries.fetch_add(1, Ordering::Relaxed);
                     thread::sleep(pause);
@@ -65,7 +67,7 @@ impl Patience {
         }
     }
 
-    /// Lets every thread fail with what it has.
+    /// Ends the retries on all threads.
     pub(crate) fn stop(&self) {
         self.stopped.store(true, Ordering::Relaxed);
     }
@@ -75,7 +77,7 @@ impl Patience {
     }
 
     fn is_over(&self) -> bool {
-        let last = *self.last_progress.lock().expect("no holder panics");
+        let last = *self.last_progress.lock().expect("the lock is not poisoned");
         self.stopped.load(Ordering::Relaxed) || last.elapsed() >= self.give_up_after
     }
 }
@@ -85,13 +87,13 @@ mod tests {
     use super::*;
     use ringwood_server::ProblemBody;
 
-    fn patience(millis: u64) -> Patience {
-        Patience::new(&PatienceArgs {
+    fn retry(millis: u64) -> Retry {
+        Retry::new(&RetryArgs {
             give_up_after: Span(millis),
         })
     }
 
-    fn passing() -> ClientError {
+    fn transient() -> ClientError {
         ClientError::Unreachable {
             url: String::new(),
             why: String::new(),
@@ -99,34 +101,33 @@ mod tests {
     }
 
     #[test]
-    fn what_may_pass_is_repeated_and_what_will_not_is_told() {
-        let (patience, mut left) = (patience(60_000), 2);
-        let done = patience.insist(|| match left {
+    fn only_transient_errors_are_retried() {
+        let (retry, mut left) = (retry(60_000), 2);
+        let done = retry.run(|| match left {
             0 => Ok("done"),
             _ => {
                 left -= 1;
-                Err(passing())
+                Err(transient())
             }
         });
-        assert_eq!((done.unwrap(), patience.retries()), ("done", 2));
+        assert_eq!((done.unwrap(), retry.retries()), ("done", 2));
         let problem = ProblemBody {
             status: 413,
             ..ProblemBody::default()
         };
-        let refused =
-            patience.insist(|| Err::<(), _>(ClientError::Refused(Box::new(problem.clone()))));
-        assert!(matches!(refused, Err(ClientError::Refused(_))));
-        assert_eq!(patience.retries(), 2);
+        let refused = retry.run(|| Err::<(), _>(ClientError::Rejected(Box::new(problem.clone()))));
+        assert!(matches!(refused, Err(ClientError::Rejected(_))));
+        assert_eq!(retry.retries(), 2);
     }
 
     #[test]
-    fn patience_ends() {
+    fn retries_end_on_timeout_or_stop() {
         let started = Instant::now();
-        assert!(patience(50).insist(|| Err::<(), _>(passing())).is_err());
+        assert!(retry(50).run(|| Err::<(), _>(transient())).is_err());
         assert!(started.elapsed() >= Duration::from_millis(50));
-        let patience = patience(60_000);
-        patience.stop();
-        assert!(patience.insist(|| Err::<(), _>(passing())).is_err());
-        assert_eq!(patience.retries(), 0);
+        let retry = retry(60_000);
+        retry.stop();
+        assert!(retry.run(|| Err::<(), _>(transient())).is_err());
+        assert_eq!(retry.retries(), 0);
     }
 }

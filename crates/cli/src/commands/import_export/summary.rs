@@ -1,4 +1,4 @@
-//! What a transfer has done, for people and programs.
+//! The progress display and final totals of an import or export.
 
 use std::fmt;
 use std::time::Instant;
@@ -11,34 +11,34 @@ use crate::outcome::Outcome;
 use crate::ui::human;
 use crate::ui::output::{self, Format};
 
-/// Of so many left out, each is named; of more, only the number is told.
+/// Maximum number of skipped items that are listed by name. Further ones are only counted.
 const NAMED_MAX: usize = 1000;
 
-/// Counts as it goes.
+/// The totals of a transfer. The serialized form is the command's JSON output.
 #[derive(Debug, Serialize)]
 pub(crate) struct Summary {
-    /// Acknowledged or written in this run.
+    /// Items acknowledged or written in this run.
     pub(crate) done: u64,
     pub(crate) bytes: u64,
-    /// Done by an earlier run, as its journal says.
+    /// Items that an earlier run completed, according to the journal.
     pub(crate) done_before: u64,
-    /// Compared with what is stored.
+    /// Items that were read back and matched.
     pub(crate) verified: u64,
     pub(crate) retries: u64,
-    /// Not done, and why.
+    /// Items that were not transferred.
     pub(crate) skipped: u64,
     pub(crate) skipped_names: Vec<Skipped>,
     pub(crate) seconds: f64,
-    /// What is counted: files, items.
+    /// The plural noun for the items: `files` or `items`.
     #[serde(skip)]
-    what: &'static str,
+    noun: &'static str,
     #[serde(skip)]
     progress: ProgressBar,
     #[serde(skip)]
     started: Instant,
 }
 
-/// Something that was left out.
+/// An item that was not transferred, and the reason.
 #[derive(Debug, Serialize)]
 pub(crate) struct Skipped {
     pub(crate) name: String,
@@ -46,26 +46,26 @@ pub(crate) struct Skipped {
 }
 
 impl Summary {
-    /// Begins to count, with a progress bar where a person looks on.
-    pub(crate) fn start(format: Format, what: &'static str) -> Self {
+    /// Starts counting, with a progress display unless the format is JSON.
+    pub(crate) fn start(format: Format, noun: &'static str) -> Self {
         let progress = if format == Format::Json {
             ProgressBar::hidden()
         } else {
             ProgressBar::new_spinner()
         };
         let rate = |state: &ProgressState, out: &mut dyn fmt::Write| {
-            // What cannot be written is not seen.
+            // A failure to draw progress is harmless.
             let _ = out.write_str(&human::rate(state.per_sec()));
         };
         let time = |state: &ProgressState, out: &mut dyn fmt::Write| {
-            let _ = out.write_str(&human::span(state.elapsed()));
+            let _ = out.write_str(&human::duration(state.elapsed()));
         };
         let style = ProgressStyle::with_template("{spinner} {human_pos} {msg}, {rate}/s, {time}")
             .expect("the template is constant")
             .with_key("rate", rate)
             .with_key("time", time);
         progress.set_style(style);
-        progress.set_message(what);
+        progress.set_message(noun);
         Self {
             done: 0,
             bytes: 0,
@@ -75,7 +75,7 @@ impl Summary {
             skipped: 0,
             skipped_names: Vec::new(),
             seconds: 0.0,
-            what,
+            noun,
             progress,
             started: Instant::now(),
         }
@@ -99,10 +99,10 @@ impl Summary {
         self.progress.inc(1);
     }
 
-    /// Tells the result, and what it means for the exit code.
+    /// Prints the totals. The outcome is partial if any item was skipped.
     ///
     /// # Errors
-    /// When stdout cannot be written.
+    /// If stdout cannot be written.
     pub(crate) fn finish(mut self, format: Format, retries: u64) -> Result<Outcome> {
         self.progress.finish_and_clear();
         self.retries = retries;
@@ -110,7 +110,7 @@ impl Summary {
         if format == Format::Json {
             output::json(&mut std::io::stdout(), &self)?;
         } else {
-            self.tell();
+            self.print();
         }
         Ok(if self.skipped == 0 {
             Outcome::Done
@@ -119,27 +119,27 @@ impl Summary {
         })
     }
 
-    fn tell(&self) {
+    fn print(&self) {
         for Skipped { name, why } in &self.skipped_names {
-            output::tell(format_args!("skipped {name}: {why}"));
+            output::diagnostic(format_args!("skipped {name}: {why}"));
         }
         let others = [
-            (self.done_before, "done before"),
+            (self.done_before, "done in an earlier run"),
             (self.verified, "verified"),
             (self.skipped, "skipped"),
             (self.retries, "retries"),
         ];
         let others = others.into_iter().filter(|(count, _)| *count > 0);
         let others: String = others
-            .map(|(count, what)| format!(", {} {what}", human::count(count)))
+            .map(|(count, noun)| format!(", {} {noun}", human::count(count)))
             .collect();
-        output::say(
+        output::info(
             Format::Table,
             format_args!(
                 "{} {}, {}, in {:.1} s{others}",
                 human::count(self.done),
-                // One of `files` is a `file`.
-                self.what
+                // Use the singular for one item.
+                self.noun
                     .trim_end_matches(if self.done == 1 { "s" } else { "" }),
                 human::bytes(self.bytes),
                 self.seconds

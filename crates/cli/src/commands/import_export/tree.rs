@@ -1,4 +1,7 @@
-//! `import tree` and `export tree`: a file for each key.
+//! The `import tree` and `export tree` commands, which map each file below a directory to one key.
+//!
+//! An import walks the directory and stores files in parallel. An export treats keys as untrusted
+//! paths and never writes outside the target directory.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
@@ -16,59 +19,59 @@ use crate::client::{Client, ClientError, PutOptions, Range};
 use crate::outcome::{Outcome, unreadable};
 use crate::ui::output::{Format, printable};
 
-use super::journal::{Journal, Position, Stamp};
+use super::journal::{Journal, ProgressFile, Stamp};
 use super::pages::Pages;
-use super::retry::{Patience, PatienceArgs};
+use super::retry::{Retry, RetryArgs};
 use super::summary::Summary;
-use super::workers::pump;
+use super::workers::run_pipeline;
 
-/// No server takes longer values, so longer files are not even read.
+/// Upper bound on any server's value size limit. Larger files are skipped without a request.
 const VALUE_LEN_MAX: u64 = 16 << 20;
-/// Items of a page; the server ends it earlier if it grows long.
+/// Page size of an export. The server returns fewer items if the values are large.
 const PAGE: usize = 500;
 
 /// Import every file below a directory.
 ///
-/// The key is the prefix, then the file's path below the directory, byte for byte; the content type is
-/// what the name's ending says. Symbolic links are not followed, and named at the end, as is every
-/// file that is too long.
+/// The key is the prefix followed by the file's relative path. The content type is derived from the
+/// file extension. Symbolic links and files above the value size limit are skipped and listed at
+/// the end.
 #[derive(Args, Debug)]
 pub(crate) struct ImportTree {
-    /// The directory.
+    /// Directory to import.
     directory: PathBuf,
-    /// What every key begins with.
+    /// Prefix to add to every key.
     #[arg(long, default_value = "")]
     prefix: String,
-    /// Requests at once.
+    /// Number of concurrent requests.
     #[arg(long, default_value_t = 16)]
     concurrency: usize,
-    /// Remember here what was acknowledged; the next run leaves it out.
+    /// Record acknowledged files in this file, so that the next run skips them.
     #[arg(long, value_name = "FILE")]
     journal: Option<PathBuf>,
-    /// Read all back at the end, and compare.
+    /// After the import, read every key back and compare it with its file.
     #[arg(long)]
     verify: bool,
     #[command(flatten)]
-    patience: PatienceArgs,
+    retry: RetryArgs,
 }
 
 /// Export keys as files below a directory.
 #[derive(Args, Debug)]
 pub(crate) struct ExportTree {
-    /// The directory; it is made if it is not there.
+    /// Target directory. It is created if it does not exist.
     directory: PathBuf,
-    /// Only keys that begin like this; a file's path is what follows.
+    /// Export only keys with this prefix. The rest of the key is the file's path.
     #[arg(long, default_value = "")]
     prefix: String,
-    /// Remember here how far it came; the next run goes on from there.
+    /// Record progress in this file, so that the next run resumes there.
     #[arg(long, value_name = "FILE")]
     journal: Option<PathBuf>,
     #[command(flatten)]
-    patience: PatienceArgs,
+    retry: RetryArgs,
 }
 
-/// A file to be imported, or what cannot be.
-enum Found {
+/// A directory entry: a file to import, or an entry to skip.
+enum Entry {
     File {
         path: PathBuf,
         key: Vec<u8>,
@@ -80,8 +83,8 @@ enum Found {
     },
 }
 
-/// What became of a file.
-enum Done {
+/// The result of importing or verifying one file.
+enum FileResult {
     Stored {
         key: Vec<u8>,
         stamp: Stamp,
@@ -93,18 +96,18 @@ enum Done {
         name: String,
         why: String,
     },
-    /// The server stays away, or something else that the next file would meet too.
+    /// An error that would also affect the remaining files, such as an unavailable server.
     Failed(ClientError),
 }
 
 impl ImportTree {
-    /// Imports all, then compares all if that is asked for.
+    /// Imports all files, then verifies them if requested.
     ///
     /// # Errors
-    /// When the server stays away, or the directory cannot be read.
+    /// If the server stays unavailable or the directory cannot be read.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         fs::read_dir(&self.directory).map_err(|error| unreadable(&self.directory, error))?;
-        let patience = Patience::new(&self.patience);
+        let retry = Retry::new(&self.retry);
         let mut journal = Journal::open(
             self.journal.as_deref(),
             self.prefix.as_bytes(),
@@ -116,30 +119,30 @@ impl ImportTree {
             &self.directory,
         )?;
         let mut summary = Summary::start(format, "files");
-        let store = |found| store(client, &patience, &known, found);
-        let stored = pump(
+        let store = |found| store(client, &retry, &known, found);
+        let stored = run_pipeline(
             self.concurrency,
             |out| self.walk(out),
             store,
             |done| account(done, &mut summary, &mut journal),
-            || patience.stop(),
+            || retry.stop(),
         );
-        // Also when it failed: what was acknowledged is not sent again.
+        // Flush after a failure too, so that the next run skips the acknowledged files.
         journal.flush()?;
         stored?;
         if self.verify {
-            pump(
+            run_pipeline(
                 self.concurrency,
                 |out| self.walk(out),
-                |found| compare(client, &patience, found),
+                |found| compare(client, &retry, found),
                 |done| account(done, &mut summary, &mut journal),
-                || patience.stop(),
+                || retry.stop(),
             )?;
         }
-        summary.finish(format, patience.retries())
+        summary.finish(format, retry.retries())
     }
 
-    fn walk(&self, out: &SyncSender<Found>) -> Result<()> {
+    fn walk(&self, out: &SyncSender<Entry>) -> Result<()> {
         for entry in WalkDir::new(&self.directory)
             .min_depth(1)
             .sort_by_file_name()
@@ -151,15 +154,15 @@ impl ImportTree {
                         .unwrap_or(&self.directory)
                         .display()
                         .to_string();
-                    Found::Other {
+                    Entry::Other {
                         name,
                         why: "cannot be read",
                     }
                 }
                 Ok(entry) if entry.file_type().is_dir() => continue,
-                Ok(entry) => self.look_at(&entry),
+                Ok(entry) => self.inspect(&entry),
             };
-            // Nobody listens any more: the import has failed, and says so itself.
+            // The receiver is gone because the import failed, and the caller reports that error.
             if out.send(found).is_err() {
                 break;
             }
@@ -167,9 +170,9 @@ impl ImportTree {
         Ok(())
     }
 
-    fn look_at(&self, entry: &walkdir::DirEntry) -> Found {
+    fn inspect(&self, entry: &walkdir::DirEntry) -> Entry {
         let path = entry.path().to_owned();
-        let other = |why| Found::Other {
+        let other = |why| Entry::Other {
             name: entry.path().display().to_string(),
             why,
         };
@@ -177,7 +180,7 @@ impl ImportTree {
             return other("is a symbolic link");
         }
         if !entry.file_type().is_file() {
-            return other("is no regular file");
+            return other("is not a regular file");
         }
         let (Ok(metadata), Ok(below)) = (entry.metadata(), path.strip_prefix(&self.directory))
         else {
@@ -192,89 +195,89 @@ impl ImportTree {
             len: metadata.len(),
             modified_ns: modified.unwrap_or_default().as_nanos(),
         };
-        Found::File { path, key, stamp }
+        Entry::File { path, key, stamp }
     }
 }
 
-fn store(client: &Client, patience: &Patience, known: &Journal, found: Found) -> Done {
+fn store(client: &Client, retry: &Retry, known: &Journal, found: Entry) -> FileResult {
     let (path, key, stamp) = match found {
-        Found::Other { name, why } => {
-            return Done::Skipped {
+        Entry::Other { name, why } => {
+            return FileResult::Skipped {
                 name,
                 why: why.to_owned(),
             };
         }
-        Found::File { path, key, stamp } => (path, key, stamp),
+        Entry::File { path, key, stamp } => (path, key, stamp),
     };
     if known.has(&key, stamp) {
-        return Done::Before;
+        return FileResult::Before;
     }
     let name = || path.display().to_string();
     let value = match read(&path) {
         Ok(value) => value,
-        Err(why) => return Done::Skipped { name: name(), why },
+        Err(why) => return FileResult::Skipped { name: name(), why },
     };
     let options = PutOptions {
         content_type: mime_guess::from_path(&path).first_raw().map(str::to_owned),
         ..PutOptions::default()
     };
-    match patience.insist(|| client.put(&key, &value, &options)) {
-        Ok(_) => Done::Stored {
+    match retry.run(|| client.put(&key, &value, &options)) {
+        Ok(_) => FileResult::Stored {
             key,
             stamp,
             hash: hash(&value),
         },
-        Err(error) => refused(error, name()),
+        Err(error) => classify_error(error, name()),
     }
 }
 
-/// What a failure means: the file's own fault, or everybody's.
-fn refused(error: ClientError, name: String) -> Done {
+/// Classifies an error as specific to this file or as fatal for the import.
+fn classify_error(error: ClientError, name: String) -> FileResult {
     match &error {
-        ClientError::Refused(problem) if matches!(problem.status, 400 | 413 | 414 | 431) => {
-            Done::Skipped {
+        ClientError::Rejected(problem) if matches!(problem.status, 400 | 413 | 414 | 431) => {
+            FileResult::Skipped {
                 name,
                 why: error.to_string(),
             }
         }
-        _ => Done::Failed(error),
+        _ => FileResult::Failed(error),
     }
 }
 
-fn compare(client: &Client, patience: &Patience, found: Found) -> Done {
-    let Found::File { path, key, .. } = found else {
-        return Done::Before;
+fn compare(client: &Client, retry: &Retry, found: Entry) -> FileResult {
+    let Entry::File { path, key, .. } = found else {
+        return FileResult::Before;
     };
     let name = || path.display().to_string();
-    // Whatever cannot be read was told of when it should have been stored.
+    // The import pass has already reported an unreadable file.
     let Ok(value) = read(&path) else {
-        return Done::Before;
+        return FileResult::Before;
     };
-    match patience.insist(|| client.get(&key)) {
-        Ok(stored) if hash(&stored.bytes) == hash(&value) => Done::Same,
-        Ok(_) => Done::Skipped {
+    match retry.run(|| client.get(&key)) {
+        Ok(stored) if hash(&stored.bytes) == hash(&value) => FileResult::Same,
+        Ok(_) => FileResult::Skipped {
             name: name(),
-            why: "what is stored differs from the file".into(),
+            why: "the stored value differs from the file".into(),
         },
-        Err(ClientError::Refused(problem)) if problem.status == 404 => Done::Skipped {
+        Err(ClientError::Rejected(problem)) if problem.status == 404 => FileResult::Skipped {
             name: name(),
             why: "is not stored".into(),
         },
-        Err(error) => refused(error, name()),
+        Err(error) => classify_error(error, name()),
     }
 }
 
-fn account(done: Option<Done>, summary: &mut Summary, journal: &mut Journal) -> Result<()> {
+fn account(done: Option<FileResult>, summary: &mut Summary, journal: &mut Journal) -> Result<()> {
     match done {
         None => journal.flush()?,
-        Some(Done::Stored { key, stamp, hash }) => {
+        Some(FileResult::Stored { key, stamp, hash }) => {
             journal.add(&key, stamp, &hash)?;
             summary.add(stamp.len);
         }
-        Some(Done::Before) => summary.done_before += 1,
-        Some(Done::Same) => summary.verify(),
-        Some(Done::Skipped { name, why }) => summary.skip(name, why),
-        Some(Done::Failed(error)) => return Err(error.into()),
+        Some(FileResult::Before) => summary.done_before += 1,
+        Some(FileResult::Same) => summary.verify(),
+        Some(FileResult::Skipped { name, why }) => summary.skip(name, why),
+        Some(FileResult::Failed(error)) => return Err(error.into()),
     }
     Ok(())
 }
@@ -287,7 +290,7 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
         .map_err(cannot)?;
     if value.len() as u64 > VALUE_LEN_MAX {
         return Err(format!(
-            "is longer than {VALUE_LEN_MAX} bytes, which no server takes"
+            "is larger than {VALUE_LEN_MAX} bytes, which no server accepts"
         ));
     }
     Ok(value)
@@ -298,29 +301,29 @@ fn hash(bytes: &[u8]) -> String {
 }
 
 impl ExportTree {
-    /// Writes all, in key order.
+    /// Writes one file for each key, in key order.
     ///
     /// # Errors
-    /// When the server stays away, or the directory cannot be written.
+    /// If the server stays unavailable or the directory cannot be written.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let cannot_write = || format!("cannot write below {}", self.directory.display());
         fs::create_dir_all(&self.directory).with_context(cannot_write)?;
-        let patience = Patience::new(&self.patience);
+        let retry = Retry::new(&self.retry);
         let what = format!(
             "export tree of {:?} to {}",
             self.prefix,
             self.directory.display()
         );
-        let (position, mut place) = Position::open(self.journal.as_deref(), what)?;
+        let (progress_file, mut progress) = ProgressFile::open(self.journal.as_deref(), what)?;
         let mut summary = Summary::start(format, "files");
-        summary.done_before = place.items;
+        summary.done_before = progress.items;
         let prefix = Some(self.prefix.clone().into_bytes()).filter(|prefix| !prefix.is_empty());
         let range = Range {
             prefix,
             page: PAGE,
             ..Range::default()
         };
-        let mut pages = Pages::new(client, &patience, range, place.last_key.clone());
+        let mut pages = Pages::new(client, &retry, range, progress.last_key.clone());
         while let Some(items) = pages.next()? {
             for item in &items {
                 let (Some(key), Some(value)) = (item.key_bytes(), item.value_bytes()) else {
@@ -329,60 +332,63 @@ impl ExportTree {
                 match self.write(&key, &value) {
                     Ok(None) => summary.add(value.len() as u64),
                     Ok(Some(why)) => summary.skip(printable(&key), why.to_owned()),
-                    Err(error) if is_about_the_name(&error) => {
-                        summary.skip(printable(&key), format!("cannot be a file's name: {error}"));
+                    Err(error) if is_invalid_name(&error) => {
+                        summary.skip(
+                            printable(&key),
+                            format!("is not a valid file name: {error}"),
+                        );
                     }
                     Err(error) => return Err(error).with_context(cannot_write),
                 }
-                place.items += 1;
-                place.last_key = Some(key);
+                progress.items += 1;
+                progress.last_key = Some(key);
             }
-            position.save(&place)?;
+            progress_file.save(&progress)?;
         }
-        position.finish()?;
-        summary.finish(format, patience.retries())
+        progress_file.finish()?;
+        summary.finish(format, retry.retries())
     }
 
-    /// Writes one file; or says why its key is no path.
+    /// Writes one file. Returns the reason instead if the key cannot be used as a path.
     fn write(&self, key: &[u8], value: &[u8]) -> io::Result<Option<&'static str>> {
         let below = Path::new(std::ffi::OsStr::from_bytes(
             &key[self.prefix.len().min(key.len())..],
         ));
         if !is_plain(below) {
-            return Ok(Some("the key is no path below a directory"));
+            return Ok(Some("the key is not a normalized relative path"));
         }
         let path = self.directory.join(below);
         let parent = path.parent().unwrap_or(&self.directory);
         if leaves_through_link(&self.directory, below) {
             return Ok(Some("its path leads through a symbolic link"));
         }
-        // A key that is also the directory of others, or the other way round.
+        // Keys such as `a` and `a/b` cannot both be files.
         if path.is_dir()
             || fs::create_dir_all(parent).is_err_and(|_| has_file_above(&self.directory, below))
         {
             return Ok(Some("a file and a directory would have the same name"));
         }
         fs::create_dir_all(parent)?;
-        // Whole or not at all, also if the program is stopped in between.
+        // Write and rename, so that an interruption leaves no partial file.
         let next = parent.join(format!(".ringwood-export-{}", std::process::id()));
         let written = fs::write(&next, value).and_then(|()| fs::rename(&next, &path));
         if written.is_err() {
-            // What it was to be is not there either way.
+            // Best-effort cleanup; the write error is the one to report.
             let _ = fs::remove_file(&next);
         }
         written.map(|()| None)
     }
 }
 
-/// Whether the system refuses this name, and not all: it is too long, or has what this file system does not take.
-fn is_about_the_name(error: &io::Error) -> bool {
+/// Returns whether the file system rejected this particular name as too long or invalid.
+fn is_invalid_name(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::InvalidFilename | ErrorKind::InvalidInput
     ) || error.raw_os_error() == Some(libc::EILSEQ)
 }
 
-/// Whether a key is a path that stays below its directory, spelled in the one way there is.
+/// Returns whether a path is relative, normalized and free of `..`.
 fn is_plain(path: &Path) -> bool {
     let bytes = path.as_os_str().as_bytes();
     let plain = path
@@ -446,11 +452,11 @@ mod tests {
             directory: directory.path().to_owned(),
             prefix: "p/".into(),
             journal: None,
-            patience: crate::commands::import_export::retry::PatienceArgs::default(),
+            retry: crate::commands::import_export::retry::RetryArgs::default(),
         };
         assert_eq!(export.write(b"p/a/b", b"1").unwrap(), None);
         assert_eq!(fs::read(directory.path().join("a/b")).unwrap(), b"1");
-        for refused in [
+        for classify_error in [
             &b"p/../x"[..],
             b"p//x",
             b"p/link/x",
@@ -460,8 +466,8 @@ mod tests {
             b"p/",
         ] {
             assert!(
-                export.write(refused, b"2").unwrap().is_some(),
-                "{refused:?}"
+                export.write(classify_error, b"2").unwrap().is_some(),
+                "{classify_error:?}"
             );
         }
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);

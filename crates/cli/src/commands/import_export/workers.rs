@@ -1,4 +1,4 @@
-//! Spreads jobs over threads, and brings the results back to one.
+//! A three-stage pipeline with backpressure: one producer, a pool of workers and one consumer.
 
 use std::sync::Mutex;
 use std::sync::mpsc::{self, SyncSender};
@@ -6,15 +6,16 @@ use std::thread;
 
 use anyhow::Result;
 
-/// Jobs, or results, that may wait between two stages.
+/// Capacity of each queue between two stages.
 const QUEUE: usize = 256;
 
-/// Runs `source` on a thread, `work` on `threads`, and `sink` here, for each result as it comes.
-/// The sink gets `None` when nothing waits: a moment to flush.
+/// Runs `source` on one thread, `work` on `threads` threads, and `sink` on the calling thread. The
+/// sink receives `None` whenever no result is waiting, which is a good time to flush.
 ///
 /// # Errors
-/// The first of the sink or the source, after all threads have stopped; `stop` is called then.
-pub(crate) fn pump<Job: Send, Done: Send>(
+/// The sink's error, or else the source's, after all threads have stopped. `stop` is called if the
+/// sink fails.
+pub(crate) fn run_pipeline<Job: Send, Done: Send>(
     threads: usize,
     source: impl FnOnce(&SyncSender<Job>) -> Result<()> + Send,
     work: impl Fn(Job) -> Done + Sync,
@@ -31,12 +32,17 @@ pub(crate) fn pump<Job: Send, Done: Send>(
             let done_in = done_in.clone();
             scope.spawn(move || {
                 loop {
-                    let job = job_out.lock().expect("no holder panics").recv();
-                    // Either end is gone: all is done, or the sink has failed.
+                    let job = job_out.lock().expect("the lock is not poisoned").recv();
+                    // The source has finished and the queue is empty.
                     let Ok(job) = job else { break };
                     if done_in.send(work(job)).is_err() {
-                        // Lets the source see it, which may be waiting for room.
-                        while job_out.lock().expect("no holder panics").recv().is_ok() {}
+                        // The sink has failed. Drain the queue so that the source does not block.
+                        while job_out
+                            .lock()
+                            .expect("the lock is not poisoned")
+                            .recv()
+                            .is_ok()
+                        {}
                         break;
                     }
                 }
@@ -91,7 +97,7 @@ mod tests {
             sum += done.unwrap_or_default();
             Ok(())
         };
-        pump(4, numbers(10_000), |number| number + 1, sink, || ()).unwrap();
+        run_pipeline(4, numbers(10_000), |number| number + 1, sink, || ()).unwrap();
         assert_eq!(sum, 50_005_000);
     }
 
@@ -106,7 +112,7 @@ mod tests {
         };
         let stopped = std::cell::Cell::new(false);
         assert!(
-            pump(
+            run_pipeline(
                 3,
                 numbers(100_000),
                 |number| number,
@@ -117,6 +123,6 @@ mod tests {
         );
         assert!(stopped.get());
         let source = |_: &SyncSender<u64>| anyhow::bail!("unreadable");
-        assert!(pump(3, source, |number| number, |_| Ok(()), || ()).is_err());
+        assert!(run_pipeline(3, source, |number| number, |_| Ok(()), || ()).is_err());
     }
 }

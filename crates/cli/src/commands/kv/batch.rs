@@ -1,4 +1,5 @@
-//! `batch`: many puts, gets and deletes, read as JSON.
+//! The `batch` command: reads puts, gets and deletes as JSON and sends them in chunks that fit the
+//! server's limits.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -8,90 +9,92 @@ use anyhow::{Context, Result};
 use clap::Args;
 use serde_json::Value;
 
-use super::shown::Shown;
+use super::display::ValueDisplay;
 use crate::client::{Client, ClientError, Limits, len_in_batch};
 use crate::outcome::{Outcome, UsageError, unreadable};
 use crate::ui::output::{self, Format};
 
-/// A batch is sent when it has this many items, or bytes, or what the server allows of them.
+/// Maximum items and bytes of a chunk. The server's limits apply if they are lower.
 const BATCH_ITEMS: usize = 1000;
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Do many puts, gets and deletes.
+/// Run many puts, gets and deletes from JSON input.
 ///
-/// Reads a batch as the HTTP API takes it, or one item on each line:
-/// {"op":"put","key":"a","value":"one","encoding":"utf8"}
+/// The input is a batch body as in the HTTP API, or one item per line, such as
+/// `{"op":"put","key":"a","value":"one","encoding":"utf8"}`. If the input is malformed, the items
+/// before the error are still run.
 #[derive(Args, Debug)]
 pub(crate) struct Batch {
-    /// The file; stdin without it, or with `-`.
+    /// Input file. Omit it or pass `-` to read stdin.
     file: Option<PathBuf>,
     #[command(flatten)]
-    shown: Shown,
+    display: ValueDisplay,
 }
 
 impl Batch {
-    /// Sends the items in their order, a part at a time.
+    /// Sends the items in order, one chunk at a time.
     ///
     /// # Errors
-    /// [`ClientError`], or when the items cannot be read; the parts before are done.
+    /// [`ClientError`], or if the input cannot be read. Earlier chunks have been applied.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let (mut succeeded, mut failed) = (0, 0);
-        let mut part = Part::of(client.limits()?);
-        let mut send = |part: &mut Part| -> Result<()> {
-            let report = part.send(client)?;
+        let mut chunk = Chunk::of(client.limits()?);
+        let mut send = |chunk: &mut Chunk| -> Result<()> {
+            let report = chunk.send(client)?;
             succeeded += report["succeeded"].as_u64().unwrap_or_default();
             failed += report["failed"].as_u64().unwrap_or_default();
             let mut out = io::stdout().lock();
             for result in report["results"].as_array().into_iter().flatten() {
-                self.shown.result(&mut out, format, result)?;
+                self.display.result(&mut out, format, result)?;
             }
             Ok(())
         };
         let read = for_each_item(open(self.file.as_deref())?, |mut item| {
-            self.shown.ask(&mut item);
-            if !part.has_room_for(&item) {
-                send(&mut part)?;
+            self.display.request_text(&mut item);
+            if !chunk.fits(&item) {
+                send(&mut chunk)?;
             }
-            part.add(item);
+            chunk.add(item);
             Ok(())
         })?;
-        // ORDER: what stands before a mistake is done before the mistake is told.
-        send(&mut part)?;
-        output::say(
+        // ORDER: send the items before a syntax error, then report the error.
+        send(&mut chunk)?;
+        output::info(
             format,
             format_args!("{succeeded} succeeded, {failed} failed"),
         );
         match read {
-            Read::Whole if failed == 0 => Ok(Outcome::Done),
-            Read::Whole => Ok(Outcome::Partial),
-            Read::UpTo(mistake) if succeeded + failed == 0 => Err(mistake.into()),
-            Read::UpTo(mistake) => {
-                output::complain(format, &mistake.into());
+            Read::Complete if failed == 0 => Ok(Outcome::Done),
+            Read::Complete => Ok(Outcome::Partial),
+            Read::StoppedAt(syntax_error) if succeeded + failed == 0 => Err(syntax_error.into()),
+            Read::StoppedAt(syntax_error) => {
+                output::error(format, &syntax_error.into());
                 Ok(Outcome::Partial)
             }
         }
     }
 }
 
-struct Part {
+struct Chunk {
     items: Vec<Value>,
     len: usize,
     items_max: usize,
     len_max: usize,
 }
 
-impl Part {
+impl Chunk {
     fn of(limits: Limits) -> Self {
         Self {
             items: Vec::new(),
             len: 0,
             items_max: BATCH_ITEMS.min(limits.batch_items),
-            len_max: BATCH_BYTES.min(limits.batch_room()),
+            len_max: BATCH_BYTES.min(limits.batch_capacity()),
         }
     }
 
-    /// Whether an item may go along. One that is too long for any batch goes alone.
-    fn has_room_for(&self, item: &Value) -> bool {
+    /// Returns whether an item fits. An empty chunk accepts any item, so an oversized one is sent
+    /// alone.
+    fn fits(&self, item: &Value) -> bool {
         let len = self.len + len_in_batch(item);
         self.items.is_empty() || (self.items.len() < self.items_max && len <= self.len_max)
     }
@@ -122,18 +125,19 @@ fn open(file: Option<&Path>) -> Result<Box<dyn BufRead>> {
     }
 }
 
-/// How far a batch could be read.
+/// Whether the whole input was parsed.
 #[derive(Debug)]
 enum Read {
-    Whole,
-    UpTo(UsageError),
+    Complete,
+    StoppedAt(UsageError),
 }
 
-/// Reads items one by one: `{"items":[…]}` as a whole, or a stream of single ones. Fails as `each` does.
+/// Calls `each` for every item of the input, which holds `{"items":[…]}` objects or single items.
+/// Stops at the first error of `each`.
 fn for_each_item(input: impl BufRead, mut each: impl FnMut(Value) -> Result<()>) -> Result<Read> {
     let stop = |why: String| {
-        let what = format!("the batch cannot be read on: {why}; nothing from there on was done");
-        Ok(Read::UpTo(UsageError::new(what)))
+        let message = format!("invalid batch input: {why}; the remaining items were not run");
+        Ok(Read::StoppedAt(UsageError::new(message)))
     };
     for read in serde_json::Deserializer::from_reader(input).into_iter::<Value>() {
         let mut read = match read {
@@ -145,10 +149,10 @@ fn for_each_item(input: impl BufRead, mut each: impl FnMut(Value) -> Result<()>)
             Some(Value::Array(items)) => items.into_iter().try_for_each(&mut each)?,
             Some(_) => return stop("\"items\" must be a list".to_owned()),
             None if read.is_object() => each(read)?,
-            None => return stop("an item is an object with \"op\" and \"key\"".to_owned()),
+            None => return stop("an item must be an object with \"op\" and \"key\"".to_owned()),
         }
     }
-    Ok(Read::Whole)
+    Ok(Read::Complete)
 }
 
 #[cfg(test)]
@@ -163,13 +167,13 @@ mod tests {
             count += 1;
             Ok(())
         })? {
-            Read::Whole => Ok(count),
-            Read::UpTo(mistake) => Err(mistake.into()),
+            Read::Complete => Ok(count),
+            Read::StoppedAt(syntax_error) => Err(syntax_error.into()),
         }
     }
 
     #[test]
-    fn a_batch_is_a_whole_or_lines() {
+    fn input_is_a_batch_body_or_single_items() {
         assert_eq!(
             items(r#"{"items":[{"op":"get","key":"a"},{"op":"get","key":"b"}]}"#).unwrap(),
             2
@@ -185,14 +189,14 @@ mod tests {
     }
 
     #[test]
-    fn parts_stay_small() {
+    fn chunks_respect_size_and_count_limits() {
         let get = json!({ "op": "get" });
-        let mut part = Part::of(Limits::default());
-        part.add(json!({ "op": "put", "value": "x".repeat(BATCH_BYTES / 2) }));
-        assert!(part.has_room_for(&get));
-        assert!(!part.has_room_for(&json!({ "op": "put", "value": "x".repeat(BATCH_BYTES / 2) })));
-        let mut part = Part::of(Limits::default());
-        (0..BATCH_ITEMS).for_each(|_| part.add(get.clone()));
-        assert!(!part.has_room_for(&get));
+        let mut chunk = Chunk::of(Limits::default());
+        chunk.add(json!({ "op": "put", "value": "x".repeat(BATCH_BYTES / 2) }));
+        assert!(chunk.fits(&get));
+        assert!(!chunk.fits(&json!({ "op": "put", "value": "x".repeat(BATCH_BYTES / 2) })));
+        let mut chunk = Chunk::of(Limits::default());
+        (0..BATCH_ITEMS).for_each(|_| chunk.add(get.clone()));
+        assert!(!chunk.fits(&get));
     }
 }

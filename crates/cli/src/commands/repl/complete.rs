@@ -1,29 +1,29 @@
-//! What may come next on a line, as the parser of the command line knows it.
+//! Determines the kind of word to complete at the cursor by walking the clap grammar.
 
 use clap::{Arg, Command, ValueHint};
 
-/// What may stand where the cursor is.
+/// The kind of word that is expected at the cursor.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
-    /// One of these.
+pub(super) enum Expected {
+    /// One of these fixed words.
     OneOf(Vec<String>),
     Key,
     Namespace,
     File,
-    /// Something that nobody can guess.
+    /// Free text, which has no completions.
     Anything,
 }
 
-/// What may come after the words `before`, where `partial` has been typed.
-pub(super) fn wanted(root: &Command, before: &[String], partial: &str) -> Wanted {
-    let mut place = Place::new(root);
+/// Returns the expected word after the words `before`, given its typed prefix `partial`.
+pub(super) fn wanted(root: &Command, before: &[String], partial: &str) -> Expected {
+    let mut place = ParseState::new(root);
     for word in before {
         place.pass(word);
     }
     place.wanted(partial)
 }
 
-/// The namespace that a line names, if it does.
+/// Returns the namespace that the line selects with `-n` or `--namespace`.
 pub(super) fn namespace(before: &[String]) -> Option<&str> {
     let pairs = before.windows(2);
     let spaced = pairs.filter(|pair| pair[0] == "-n" || pair[0] == "--namespace");
@@ -33,21 +33,21 @@ pub(super) fn namespace(before: &[String]) -> Option<&str> {
     spaced.map(|pair| pair[1].as_str()).chain(joined).last()
 }
 
-/// Where in the grammar a line has come to.
-struct Place<'a> {
+/// The parser state after some words of a line.
+struct ParseState<'a> {
     root: &'a Command,
     command: &'a Command,
-    /// The names that led to the command.
+    /// The subcommand names seen so far.
     path: Vec<&'a str>,
-    /// Positional arguments that are there already.
+    /// Number of positional arguments seen so far.
     positionals: usize,
-    /// The option whose value comes next.
+    /// The option that still needs a value.
     option: Option<&'a Arg>,
     /// Whether `--` ended the options.
     only_positionals: bool,
 }
 
-impl<'a> Place<'a> {
+impl<'a> ParseState<'a> {
     fn new(root: &'a Command) -> Self {
         Self {
             root,
@@ -70,7 +70,7 @@ impl<'a> Place<'a> {
             self.option =
                 found.filter(|arg| arg.get_action().takes_values() && !word.contains('='));
         } else if self.path.is_empty() && word == "help" {
-            // What follows are commands again.
+            // `help` takes command names, so stay at the root.
         } else if let Some(command) = self.command.find_subcommand(word) {
             self.command = command;
             self.path.push(command.get_name());
@@ -90,15 +90,15 @@ impl<'a> Place<'a> {
         let name = word.split('=').next().unwrap_or(word);
         self.options().find(|arg| match name.strip_prefix("--") {
             Some(long) => arg.get_long() == Some(long),
-            // Of several letters the last one's value comes next.
+            // In a group of short flags, only the last can take a value.
             None => arg.get_short() == name.chars().last(),
         })
     }
 
-    fn wanted(&self, partial: &str) -> Wanted {
+    fn wanted(&self, partial: &str) -> Expected {
         let beginning = |names: Vec<String>| {
             let fits = names.into_iter().filter(|name| name.starts_with(partial));
-            Wanted::OneOf(fits.collect())
+            Expected::OneOf(fits.collect())
         };
         if let Some(option) = self.option {
             return self.value_of(option, partial);
@@ -120,11 +120,11 @@ impl<'a> Place<'a> {
         let next = positionals.get(self.positionals);
         match next.or_else(|| positionals.last().filter(several)) {
             Some(arg) => self.value_of(arg, partial),
-            None => Wanted::Anything,
+            None => Expected::Anything,
         }
     }
 
-    fn value_of(&self, arg: &Arg, partial: &str) -> Wanted {
+    fn value_of(&self, arg: &Arg, partial: &str) -> Expected {
         let values: Vec<_> = arg
             .get_possible_values()
             .iter()
@@ -133,17 +133,17 @@ impl<'a> Place<'a> {
             .filter(|value| value.starts_with(partial))
             .collect();
         if !values.is_empty() {
-            return Wanted::OneOf(values);
+            return Expected::OneOf(values);
         }
         let of_data = matches!(
             self.path.first(),
             Some(&("get" | "put" | "delete" | "scan" | "export"))
         );
         match (self.path.as_slice(), arg.get_id().as_str()) {
-            (_, "namespace") | (["namespace", "set" | "drop"], "name") => Wanted::Namespace,
-            (_, "key" | "keys" | "prefix" | "start" | "end") if of_data => Wanted::Key,
-            _ if is_path(arg) => Wanted::File,
-            _ => Wanted::Anything,
+            (_, "namespace") | (["namespace", "set" | "drop"], "name") => Expected::Namespace,
+            (_, "key" | "keys" | "prefix" | "start" | "end") if of_data => Expected::Key,
+            _ if is_path(arg) => Expected::File,
+            _ => Expected::Anything,
         }
     }
 }
@@ -192,9 +192,9 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_next_is_what_the_parser_would_take() {
+    fn completion_follows_the_grammar() {
         let one_of =
-            |names: &[&str]| Wanted::OneOf(names.iter().map(|name| (*name).to_owned()).collect());
+            |names: &[&str]| Expected::OneOf(names.iter().map(|name| (*name).to_owned()).collect());
         for (line, expected) in [
             (
                 "|",
@@ -202,22 +202,22 @@ mod tests {
             ),
             ("|g", one_of(&["get"])),
             ("help |p", one_of(&["put"])),
-            ("get |", Wanted::Key),
-            ("get a |", Wanted::Anything),
+            ("get |", Expected::Key),
+            ("get a |", Expected::Anything),
             ("get |--f", one_of(&["--file"])),
             ("get |-", one_of(&["--file", "--namespace", "--output"])),
-            ("get --file |", Wanted::File),
-            ("get --file=x |", Wanted::Key),
-            ("get -- |-", Wanted::Key),
-            ("put a |", Wanted::Anything),
-            ("delete a b |", Wanted::Key),
-            ("scan --reverse |", Wanted::Key),
-            ("scan -n |", Wanted::Namespace),
-            ("scan -n pets |", Wanted::Key),
+            ("get --file |", Expected::File),
+            ("get --file=x |", Expected::Key),
+            ("get -- |-", Expected::Key),
+            ("put a |", Expected::Anything),
+            ("delete a b |", Expected::Key),
+            ("scan --reverse |", Expected::Key),
+            ("scan -n |", Expected::Namespace),
+            ("scan -n pets |", Expected::Key),
             ("-o |j", one_of(&["json"])),
             ("namespace |", one_of(&["create", "drop"])),
-            ("namespace drop |", Wanted::Namespace),
-            ("namespace create |", Wanted::Anything),
+            ("namespace drop |", Expected::Namespace),
+            ("namespace create |", Expected::Anything),
             (
                 "nonsense |",
                 one_of(&["get", "put", "delete", "scan", "namespace", "help"]),

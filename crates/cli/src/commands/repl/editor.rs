@@ -1,4 +1,4 @@
-//! The prompt on a terminal: lines are edited, completed, and remembered.
+//! The interactive loop of `repl`: line editing, Tab completion and history, built on `rustyline`.
 
 use anyhow::{Context as _, Result};
 use rustyline::completion::{Completer, FilenameCompleter, Pair};
@@ -12,17 +12,17 @@ use rustyline::{CompletionType, Config, Context, Editor, Helper};
 use crate::ui::output::{self, Format};
 use crate::ui::terminal::{self, Line, Style, wrap};
 
-use super::complete::{self, Wanted};
+use super::complete::{self, Expected};
 use super::history::{self, History};
 use super::{End, Session, Stdin, lookup, words};
 
-/// Columns of a name in a list of them.
+/// Maximum display width of a completion candidate.
 const SHOWN: usize = 60;
 
-/// Reads and runs lines until there are no more, or one says `exit`.
+/// Reads and runs lines until Ctrl-D or `exit`.
 ///
 /// # Errors
-/// When the terminal cannot be read.
+/// If the terminal cannot be read.
 pub(super) fn run(session: Session) -> Result<()> {
     let config = Config::builder()
         .completion_type(CompletionType::List)
@@ -44,7 +44,7 @@ pub(super) fn run(session: Session) -> Result<()> {
             .map_or(String::new(), |helper| helper.text());
         let entered = match editor.readline(&prompt) {
             Ok(entered) => entered,
-            // Ctrl-C: the line is gone, the prompt comes again.
+            // Ctrl-C discards the line and shows a new prompt.
             Err(ReadlineError::Interrupted) => continue,
             Err(ReadlineError::Eof) => return Ok(()),
             Err(error) => return Err(error).context("cannot read the terminal"),
@@ -58,7 +58,7 @@ pub(super) fn run(session: Session) -> Result<()> {
             if let (Some((history, place)), Some(keep)) = (&mut kept, &ran.keep)
                 && let Err(error) = history.add(keep)
             {
-                output::tell(format_args!(
+                output::diagnostic(format_args!(
                     "warning: cannot write the history to {place}: {error}"
                 ));
                 kept = None;
@@ -70,7 +70,7 @@ pub(super) fn run(session: Session) -> Result<()> {
     }
 }
 
-/// Without a history there is still a prompt.
+/// Loads the history file. If it is unusable, warns and continues without it.
 fn open_history(editor: &mut Editor<Prompt, DefaultHistory>) -> Result<Option<(History, String)>> {
     let Some(path) = history::path() else {
         return Ok(None);
@@ -84,8 +84,8 @@ fn open_history(editor: &mut Editor<Prompt, DefaultHistory>) -> Result<Option<(H
             Ok(Some((history, place)))
         }
         Err(error) => {
-            output::tell(format_args!(
-                "warning: no history: cannot use {place}: {error}"
+            output::diagnostic(format_args!(
+                "warning: history is disabled: cannot use {place}: {error}"
             ));
             Ok(None)
         }
@@ -99,17 +99,17 @@ fn greet(session: &Session, history: Option<&str>) {
             env!("CARGO_PKG_VERSION"),
             session.target.url.join(", ")
         ),
-        "`help` lists the commands, Tab completes, Ctrl-D leaves.".to_owned(),
+        "`help` lists the commands, Tab completes, and Ctrl-D exits.".to_owned(),
     ];
     if let Some(place) = history {
-        lines.push(format!("History is in {place}, without values."));
+        lines.push(format!("History is saved in {place}, without values."));
     }
     for line in lines.iter().flat_map(|line| wrap(line, terminal::width())) {
-        output::say(Format::Table, line);
+        output::info(Format::Table, line);
     }
 }
 
-/// What the editor asks while a line is typed.
+/// The `rustyline` helper that provides completions.
 struct Prompt {
     session: Session,
     files: FilenameCompleter,
@@ -123,17 +123,17 @@ impl Prompt {
         }
     }
 
-    /// Names that the server knows; none where it does not answer in time.
-    fn names(&self, wanted: &Wanted, before: &[String], partial: &str) -> Vec<String> {
+    /// Fetches matching keys or namespaces. Returns none if the server does not respond in time.
+    fn names(&self, wanted: &Expected, before: &[String], partial: &str) -> Vec<String> {
         let mut target = self.session.target.clone();
         if let Some(namespace) = complete::namespace(before) {
             namespace.clone_into(&mut target.namespace);
         }
-        let Ok(client) = target.client().map(lookup::hurried) else {
+        let Ok(client) = target.client().map(lookup::with_short_timeout) else {
             return Vec::new();
         };
         match wanted {
-            Wanted::Namespace => {
+            Expected::Namespace => {
                 let mut names = lookup::namespaces(&client).unwrap_or_default();
                 names.retain(|name| name.starts_with(partial));
                 names
@@ -154,28 +154,28 @@ impl Completer for Prompt {
     ) -> rustyline::Result<(usize, Vec<Pair>)> {
         let typed = words::typed(&line[..pos]);
         let names = match complete::wanted(&self.session.command, &typed.before, &typed.partial) {
-            Wanted::File => return self.files.complete(line, pos, context),
-            Wanted::Anything => Vec::new(),
-            Wanted::OneOf(names) => names,
+            Expected::File => return self.files.complete(line, pos, context),
+            Expected::Anything => Vec::new(),
+            Expected::OneOf(names) => names,
             wanted => self.names(&wanted, &typed.before, &typed.partial),
         };
-        // Where options may stand, a word that begins as one does would be taken for one.
+        // A candidate that starts with `-` would be parsed as an option, unless `--` precedes it.
         let takes_dashes =
             typed.partial.starts_with('-') || typed.before.iter().any(|word| word == "--");
         let names = names
             .into_iter()
             .filter(|name| takes_dashes || !name.starts_with('-'));
-        Ok((typed.start, names.map(|name| offered(&name)).collect()))
+        Ok((typed.start, names.map(|name| candidate(&name)).collect()))
     }
 }
 
-/// A name as it is shown and typed.
-fn offered(name: &str) -> Pair {
+/// Builds the displayed and the inserted text of a candidate.
+fn candidate(name: &str) -> Pair {
     Pair {
-        // What ends in a slash goes on.
+        // A name that ends in a slash is a prefix, so add no space after it.
         replacement: words::escape(name) + if name.ends_with('/') { "" } else { " " },
         display: Line::new()
-            .with(Style::Plain, output::plain(name))
+            .with(Style::Plain, output::sanitize(name))
             .fitted(SHOWN)
             .render(false),
     }
@@ -200,11 +200,11 @@ mod tests {
     #[test]
     fn long_names_are_shown_shortened_and_typed_whole() {
         for name in ["x".repeat(1000), "漢".repeat(300)] {
-            let pair = offered(&name);
+            let pair = candidate(&name);
             assert!(pair.display.width() <= SHOWN && pair.display.ends_with('…'));
             assert_eq!(pair.replacement, format!("{name} "));
         }
-        let pair = offered("a b\u{9b}/");
+        let pair = candidate("a b\u{9b}/");
         assert_eq!(pair.replacement, "a\\ b\u{9b}/");
         assert!(pair.display.starts_with("a b") && !pair.display.contains('\u{9b}'));
     }

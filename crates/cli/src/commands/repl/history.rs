@@ -1,7 +1,8 @@
-//! What was typed, kept in a file for the next time.
+//! The history file of `repl`.
 //!
-//! The file is its owner's alone (0600). Values are nobody's business: of a `put` the key is kept. What
-//! is no command is not kept, as it may be half a value, and neither is a line that begins with a space.
+//! The file has mode 0600 and never contains values: for `put`, only the key is saved. A line that
+//! does not parse is not saved, because it may contain part of a value. A line that starts with a
+//! space is not saved either.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -12,18 +13,18 @@ use clap::ArgMatches;
 
 use super::words;
 
-/// Lines that are read back.
+/// Number of lines loaded at startup.
 const LINES: usize = 1000;
-/// With more, the file is written anew.
+/// A file with more lines than this is trimmed when it is opened.
 const LINES_MAX: usize = 2 * LINES;
 
-/// The file.
+/// The open history file.
 pub(super) struct History {
     path: PathBuf,
     file: File,
 }
 
-/// What of a line may be written down.
+/// Returns the part of a line that may be saved.
 pub(super) fn keep(line: &str, parsed: &ArgMatches) -> Option<String> {
     if line.starts_with(char::is_whitespace) {
         return None;
@@ -37,7 +38,7 @@ pub(super) fn keep(line: &str, parsed: &ArgMatches) -> Option<String> {
     }
 }
 
-/// Where it is, as the XDG base directories say.
+/// Returns the file's path according to the XDG Base Directory specification.
 pub(super) fn path() -> Option<PathBuf> {
     let absolute = |name| {
         let path = PathBuf::from(std::env::var_os(name)?);
@@ -49,10 +50,10 @@ pub(super) fn path() -> Option<PathBuf> {
 }
 
 impl History {
-    /// Opens the file, and returns what was kept, the oldest first.
+    /// Opens the file and returns the saved lines, oldest first.
     ///
     /// # Errors
-    /// When it cannot be read or written.
+    /// If the file cannot be read or written.
     pub(super) fn open(path: &Path) -> io::Result<(Self, Vec<String>)> {
         if let Some(parent) = path.parent() {
             DirBuilder::new()
@@ -61,7 +62,7 @@ impl History {
                 .create(parent)?;
         }
         let file = open(path)?;
-        // It may have been made by somebody else, with other rights.
+        // An existing file may have wider permissions.
         file.set_permissions(fs::Permissions::from_mode(0o600))?;
         let bytes = fs::read(path)?;
         let text = String::from_utf8_lossy(&bytes);
@@ -77,12 +78,12 @@ impl History {
         Ok((history, last))
     }
 
-    /// Adds a line.
+    /// Appends a line.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// If the file cannot be written.
     pub(super) fn add(&mut self, line: &str) -> io::Result<()> {
-        // In one write: another prompt may do the same.
+        // Use a single write, because another prompt may append concurrently.
         self.file
             .write_all(format!("{}\n", line.replace('\n', " ")).as_bytes())
     }
@@ -117,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_is_its_owners_and_does_not_grow_for_ever() {
+    fn history_file_is_private_and_bounded() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("state").join("history");
         let (mut history, kept) = History::open(&path).unwrap();

@@ -1,4 +1,4 @@
-//! Names that the server knows, for completion: few of them, and quickly or not at all.
+//! Fetches key and namespace names for Tab completion, within limits on time and count.
 
 use std::time::{Duration, Instant};
 
@@ -7,25 +7,25 @@ use anyhow::Result;
 use crate::client::{Client, Range};
 use crate::ui::output;
 
-/// A person who pressed Tab waits so long for a request, and for all of them.
+/// Timeouts of one request and of a whole completion.
 const REQUEST: Duration = Duration::from_millis(250);
 const ALL: Duration = Duration::from_millis(500);
-/// So many names are shown.
+/// Maximum number of candidates.
 const NAMES: usize = 100;
-/// Longer ones would fill the screen, and more than one.
+/// Longer keys are not offered, because they would fill the screen.
 const NAME_LEN_MAX: usize = 1024;
-/// Keys of a request.
+/// Page size of the scans.
 const PAGE: usize = 50;
 
-/// A client for completion.
-pub(super) fn hurried(client: Client) -> Client {
-    client.within(REQUEST)
+/// Applies the completion timeout to a client.
+pub(super) fn with_short_timeout(client: Client) -> Client {
+    client.with_timeout(REQUEST)
 }
 
-/// All namespaces.
+/// Returns the names of all namespaces.
 ///
 /// # Errors
-/// When the server cannot be asked.
+/// If the request fails.
 pub(super) fn namespaces(client: &Client) -> Result<Vec<String>> {
     let all = client.namespaces(usize::MAX)?;
     Ok(all
@@ -34,9 +34,10 @@ pub(super) fn namespaces(client: &Client) -> Result<Vec<String>> {
         .collect())
 }
 
-/// Keys that begin with `typed`, up to the next `/` behind it: what lies below is for the next Tab.
+/// Returns the keys that start with `typed`, each cut after the next `/`, like file names in a
+/// shell.
 ///
-/// Each group takes one request, so that millions of keys below one cost as much as one.
+/// The scan skips past each such group, so a group of a million keys costs at most one request.
 pub(super) fn keys(client: &Client, typed: &str) -> Vec<String> {
     let begun = Instant::now();
     let prefix = Some(typed.as_bytes().to_vec()).filter(|prefix| !prefix.is_empty());
@@ -50,7 +51,7 @@ pub(super) fn keys(client: &Client, typed: &str) -> Vec<String> {
             page: PAGE,
             ..Range::default()
         };
-        // Without an answer there is nothing to complete.
+        // On an error, offer the candidates found so far.
         let Ok(page) = client.page(&range, None) else {
             break;
         };
@@ -77,12 +78,12 @@ pub(super) fn keys(client: &Client, typed: &str) -> Vec<String> {
     names
 }
 
-/// What cannot be typed, and what nobody types, is not offered.
+/// Rejects names that are too long or contain control characters.
 fn can_be_typed(name: &str) -> bool {
-    name.len() <= NAME_LEN_MAX && !name.chars().any(output::is_command)
+    name.len() <= NAME_LEN_MAX && !name.chars().any(output::is_control)
 }
 
-/// What stands for a key, and the first key behind all that it stands for.
+/// Returns the candidate for a key, and the first key after all keys that share this candidate.
 fn group(key: &[u8], typed: usize) -> (Vec<u8>, Vec<u8>) {
     let rest = key.get(typed..).unwrap_or_default();
     match rest.iter().position(|byte| *byte == b'/') {
@@ -101,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_typed_is_not_offered() {
+    fn long_and_control_character_names_are_not_offered() {
         for name in ["a", "photos/", "漢字 \\'\"", &"x".repeat(1024)] {
             assert!(can_be_typed(name), "{name}");
         }

@@ -1,28 +1,29 @@
-//! Lines as words, quoted as in a shell: `'…'` as it stands, `"…"` and bare words with `\`.
+//! Splits a line into words with shell quoting. Single quotes are literal; a backslash escapes in
+//! double quotes and in bare words.
 
-/// A quote that is not closed.
+/// The error for an unterminated quote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Unclosed(pub(super) char);
 
-/// A word, and where in the line it begins.
+/// A word and its byte offset in the line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Word {
     start: usize,
     text: String,
 }
 
-/// A line up to the cursor.
+/// A line up to the cursor, split for completion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Typed {
-    /// The words before the one that the cursor stands in.
+    /// The complete words before the cursor.
     pub(super) before: Vec<String>,
-    /// Where that one begins.
+    /// Byte offset of the word at the cursor.
     pub(super) start: usize,
-    /// What there is of it.
+    /// The typed part of that word.
     pub(super) partial: String,
 }
 
-/// The words of a line; none of one that begins with `#`.
+/// Splits a line into words. A line that starts with `#` is a comment and has none.
 pub(super) fn split(line: &str) -> Result<Vec<String>, Unclosed> {
     if line.trim_start().starts_with('#') {
         return Ok(Vec::new());
@@ -34,8 +35,7 @@ pub(super) fn split(line: &str) -> Result<Vec<String>, Unclosed> {
     }
 }
 
-/// The commands of what was entered: many lines come at once where they are pasted. A line that ends
-/// inside of quotes goes on in the next one.
+/// Splits pasted input into commands, one per line. A quoted string may span lines.
 pub(super) fn commands(entered: &str) -> Vec<String> {
     let mut commands = Vec::new();
     let mut begun = String::new();
@@ -54,7 +54,7 @@ pub(super) fn commands(entered: &str) -> Vec<String> {
     commands
 }
 
-/// What stands before the cursor at the end of `line`.
+/// Splits a line that ends at the cursor.
 pub(super) fn typed(line: &str) -> Typed {
     let (mut words, open) = read(line);
     let last = match open {
@@ -69,7 +69,7 @@ pub(super) fn typed(line: &str) -> Typed {
     }
 }
 
-/// A word as it must be typed.
+/// Escapes a word so that [`split`] reads it back unchanged.
 pub(super) fn escape(word: &str) -> String {
     let mut text = String::with_capacity(word.len());
     for (at, one) in word.chars().enumerate() {
@@ -84,7 +84,7 @@ pub(super) fn escape(word: &str) -> String {
     text
 }
 
-/// What a line ends in.
+/// The tokenizer's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Open {
     Nothing,
@@ -107,7 +107,7 @@ fn read(line: &str) -> (Vec<Word>, Open) {
             });
             open = Open::Word;
         }
-        let text = &mut words.last_mut().expect("one was begun").text;
+        let text = &mut words.last_mut().expect("a word was pushed above").text;
         match (open, one) {
             (Open::Quote(quote), one) if one == quote => open = Open::Word,
             (Open::Quote('"'), '\\') => match chars.next() {
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn the_word_at_the_cursor_is_told_apart() {
+    fn word_at_the_cursor_is_split_off() {
         let typed = |line| {
             let typed = typed(line);
             (typed.before.join("|"), typed.start, typed.partial)
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_escaped_is_one_word_again() {
+    fn escape_round_trips_through_split() {
         for word in ["a", "", "a b", "#x", "it's \"\\", "ü 漢"] {
             assert_eq!(
                 split(&format!("get {}", escape(word))).unwrap(),

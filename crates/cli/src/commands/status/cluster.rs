@@ -1,4 +1,4 @@
-//! The nodes of a cluster, as the page shows them: one line for all, and one for each.
+//! The cluster section of the status page: a summary, background work, and one line per node.
 
 use std::time::Duration;
 
@@ -8,19 +8,19 @@ use crate::ui::terminal::{Line, Style};
 use super::items::{LABEL, plural};
 use super::reading::{Cluster, Member, Progress, Reading};
 
-/// Nodes that have a line; those that need attention come first.
+/// Maximum number of nodes listed. Unhealthy nodes come first.
 const NODES_SHOWN: usize = 16;
-/// The state in words that has nothing bad to tell.
+/// The API's name for the healthy state.
 const HEALTHY: &str = "healthy";
 
-/// Nothing where there is no cluster.
+/// Lays out the section. It is empty for a standalone node.
 pub(super) fn lines(now: &Reading, width: usize) -> Vec<Line> {
     let mut members: Vec<&Member> = now.members.iter().collect();
     members.retain(|member| member.state != "removed");
     if members.is_empty() {
         return Vec::new();
     }
-    members.sort_by_key(|member| (is_well(member), &member.name));
+    members.sort_by_key(|member| (is_healthy(member), &member.name));
     let about = Line::new()
         .with(Style::Bold, format!("{:<LABEL$}", "cluster"))
         .then(summary(&now.cluster, &members));
@@ -43,15 +43,15 @@ pub(super) fn lines(now: &Reading, width: usize) -> Vec<Line> {
     lines
 }
 
-fn is_well(member: &Member) -> bool {
+fn is_healthy(member: &Member) -> bool {
     member.state == HEALTHY && !member.leaving && member.trouble.is_none()
 }
 
-/// How many there are and how many are well.
+/// Summarizes node health and replication.
 fn summary(cluster: &Cluster, members: &[&Member]) -> Line {
     let (all, well) = (
         members.len(),
-        members.iter().filter(|one| is_well(one)).count(),
+        members.iter().filter(|one| is_healthy(one)).count(),
     );
     let nodes = plural(all as u64, "node");
     let line = match well == all {
@@ -73,9 +73,9 @@ fn summary(cluster: &Cluster, members: &[&Member]) -> Line {
     line.then(short)
 }
 
-/// What is being done, if anything is to be said of that.
+/// Summarizes moves, rebuilds, hints and repair age, if there is anything to report.
 fn work(cluster: &Cluster, nodes: usize) -> Option<Line> {
-    let span = |seconds| human::span(Duration::from_secs(seconds));
+    let span = |seconds| human::duration(Duration::from_secs(seconds));
     let waits = cluster
         .hint_age_seconds
         .filter(|&age| age > 0)
@@ -89,7 +89,7 @@ fn work(cluster: &Cluster, nodes: usize) -> Option<Line> {
     let counts = counts
         .iter()
         .filter(|(count, _)| *count > 0)
-        .map(|(count, what)| format!("{} {what}", human::count(*count)));
+        .map(|(count, message)| format!("{} {message}", human::count(*count)));
     let repaired = cluster
         .repair_age_seconds
         .filter(|_| nodes > 1)
@@ -105,14 +105,17 @@ fn copying(progress: &Progress) -> Line {
         .bytes_left
         .zip(progress.seconds_left)
         .map(|(bytes, seconds)| {
-            let time = human::span(Duration::from_secs(seconds));
+            let time = human::duration(Duration::from_secs(seconds));
             format!(", about {} and {time} left", human::bytes(bytes))
         });
     let left = left.unwrap_or_default();
-    Line::new().with(Style::Plain, format!("{:LABEL$}copying {rate}/s{left}", ""))
+    Line::new().with(
+        Style::Plain,
+        format!("{:LABEL$}streaming {rate}/s{left}", ""),
+    )
 }
 
-/// Columns of name, state and zone.
+/// Returns the widths of the name, state and zone columns.
 fn columns(members: &[&Member]) -> [usize; 3] {
     let widest = |text: fn(&Member) -> String| {
         let widths = members.iter().map(|member| text(member).chars().count());
@@ -130,7 +133,7 @@ fn columns(members: &[&Member]) -> [usize; 3] {
 fn state(member: &Member) -> String {
     let state = member.state.replace('_', " ");
     match member.leaving && member.state == HEALTHY {
-        _ if member.trouble.is_some() => "in trouble".to_owned(),
+        _ if member.trouble.is_some() => "degraded".to_owned(),
         true => "leaving".to_owned(),
         false => state,
     }
@@ -148,12 +151,12 @@ fn row(now: &Reading, member: &Member, columns: &[usize; 3]) -> Line {
         human::count(member.partitions),
         plural(member.partitions, "partition")
     );
-    let votes = if member.votes { "votes" } else { "" };
+    let votes = if member.votes { "voter" } else { "" };
     let since = member.since.map(|since| {
-        let lasted = Duration::from_millis(now.unix_ms.saturating_sub(since));
-        format!("for {}", human::span(lasted))
+        let elapsed = Duration::from_millis(now.unix_ms.saturating_sub(since));
+        format!("for {}", human::duration(elapsed))
     });
-    let why = match is_well(member) {
+    let why = match is_healthy(member) {
         true => String::new(),
         false => format!(": {}", member.trouble.as_ref().unwrap_or(&member.why)),
     };

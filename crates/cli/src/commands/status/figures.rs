@@ -1,21 +1,21 @@
-//! What two readings say together: rates, and latencies between them.
+//! Derives request rates, latencies and cache hits from the difference between two readings.
 
 use super::reading::{KINDS, Kind, Latencies, Reading, since};
 
-/// What two readings, or one, say together.
+/// Statistics over the interval between two readings, or since the server started.
 #[derive(Clone, Debug)]
 pub(super) struct Figures {
-    /// Seconds between the readings; `None`: there was one.
+    /// Seconds between the readings, or `None` for a single reading.
     seconds: Option<f64>,
-    /// Whether latencies and hits are those since the start of the server.
-    all_along: bool,
+    /// Whether latencies and cache hits cover the server's whole uptime.
+    since_start: bool,
     pub(super) requests: Vec<Requests>,
     pub(super) hits: f64,
     pub(super) misses: f64,
     pub(super) syncs: Latencies,
 }
 
-/// Requests of one kind.
+/// Statistics for one kind of request.
 #[derive(Clone, Debug)]
 pub(super) struct Requests {
     pub(super) kind: Kind,
@@ -27,8 +27,8 @@ pub(super) struct Requests {
 }
 
 impl Figures {
-    /// Rates and latencies from `before` to `now`; since the server started where there is no `before`,
-    /// or another server answered then.
+    /// Computes the statistics from `before` to `now`. They cover the whole uptime if `before` is
+    /// missing or comes from another server process.
     pub(super) fn of(now: &Reading, before: Option<&Reading>) -> Self {
         let before = before.filter(|before| before.node.started_at == now.node.started_at);
         let seconds = before.map(|before| (now.at - before.at).as_secs_f64().max(1e-3));
@@ -53,7 +53,7 @@ impl Figures {
         let syncs = now.sync_latencies();
         Self {
             seconds,
-            all_along: before.is_none(),
+            since_start: before.is_none(),
             requests,
             hits: more("ringwood_cache_hits_total"),
             misses: more("ringwood_cache_misses_total"),
@@ -61,23 +61,24 @@ impl Figures {
         }
     }
 
-    /// With latencies since the start: in a moment there may be too few requests to tell.
-    pub(super) fn since_the_start(mut self, now: &Reading) -> Self {
+    /// Uses the whole uptime for latencies and cache hits, because a short sample may have too few
+    /// requests.
+    pub(super) fn over_uptime(mut self, now: &Reading) -> Self {
         for requests in &mut self.requests {
             requests.latencies = requests.all_latencies.clone();
         }
         self.hits = now.value("ringwood_cache_hits_total");
         self.misses = now.value("ringwood_cache_misses_total");
         self.syncs = now.sync_latencies();
-        self.all_along = true;
+        self.since_start = true;
         self
     }
 
-    /// What latencies are over, in words.
+    /// Describes the period that the latencies cover.
     pub(super) fn over(&self) -> String {
-        match (self.all_along, self.seconds) {
+        match (self.since_start, self.seconds) {
             (false, Some(seconds)) => format!("over the last {seconds:.1} s"),
-            _ => "since the start".to_owned(),
+            _ => "since the server started".to_owned(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The figures of a page that stand below its table: data, disk, memory, cache, levels, log, clients.
+//! The resource section of the status page: data, disk, memory, cache, levels, log and clients.
 
 use crate::ui::human;
 use crate::ui::terminal::{Line, Style, wrap};
@@ -7,20 +7,20 @@ use super::figures::Figures;
 use super::reading::{NAMESPACES_MAX, Reading, quantile};
 use super::warnings;
 
-/// Columns of the names before figures.
+/// Width of the label column.
 pub(super) const LABEL: usize = 12;
-/// Columns of a bar.
+/// Width of a usage bar.
 const BAR: usize = 16;
 
-/// A figure with its name.
+/// One labelled entry.
 struct Item {
     name: &'static str,
     text: String,
-    /// How much of it is taken, drawn as a bar.
+    /// The fraction in use, drawn as a bar.
     bar: Option<f64>,
 }
 
-/// All of them, one below the other.
+/// Lays out the section.
 pub(super) fn lines(now: &Reading, figures: &Figures, width: usize) -> Vec<Line> {
     items(now, figures)
         .iter()
@@ -37,14 +37,14 @@ fn items(now: &Reading, figures: &Figures) -> Vec<Item> {
     let used = warnings::disk_used(now);
     let levels = now.levels();
     let tables: u64 = levels.iter().map(|(_, bytes)| bytes).sum();
-    let log = now.whole("ringwood_log_disk_bytes");
+    let log = now.integer("ringwood_log_disk_bytes");
     let free = now
         .metrics
         .get("ringwood_disk_available_bytes")
-        .map(|free| format!(", {} free", human::bytes(human::whole(*free))));
+        .map(|free| format!(", {} free", human::bytes(human::round(*free))));
     let garbage = match now.of_data("ringwood_value_log_garbage_bytes") {
         0 => String::new(),
-        bytes => format!(", {} to be collected", human::bytes(bytes)),
+        bytes => format!(", {} of garbage", human::bytes(bytes)),
     };
     let budget = now.value("ringwood_memory_budget_bytes");
     let memory = now.memory();
@@ -72,10 +72,10 @@ fn items(now: &Reading, figures: &Figures) -> Vec<Item> {
         item(
             "clients",
             format!(
-                "{} {}, {} requests at work",
-                human::count(now.whole("ringwood_http_connections")),
-                plural(now.whole("ringwood_http_connections"), "connection"),
-                human::count(now.whole("ringwood_http_requests_at_work"))
+                "{} {}, {} requests in flight",
+                human::count(now.integer("ringwood_http_connections")),
+                plural(now.integer("ringwood_http_connections"), "connection"),
+                human::count(now.integer("ringwood_http_requests_at_work"))
             ),
         ),
     ];
@@ -115,7 +115,7 @@ fn data(now: &Reading, tables: u64) -> String {
     if keys == 0 {
         return format!("no keys yet{names}");
     }
-    // What was replaced or deleted counts until it is merged away.
+    // The count is an upper bound: it includes old versions and tombstones until compaction.
     format!(
         "at most {} {}, {}{names}",
         human::count(keys),
@@ -126,34 +126,31 @@ fn data(now: &Reading, tables: u64) -> String {
 
 fn memory_text(held: u64, budget: f64, mut memory: Vec<(String, u64)>) -> String {
     memory.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
-    // What is less than a hundredth of the budget interests nobody.
+    // Omit consumers below 1 % of the budget.
     let large = memory
         .iter()
         .filter(|(_, bytes)| lossy(*bytes) * 100.0 >= budget && *bytes > 0);
     let large: Vec<_> = large
         .map(|(name, bytes)| format!("{name} {}", human::bytes(*bytes)))
         .collect();
-    let who = if large.is_empty() {
+    let consumers = if large.is_empty() {
         String::new()
     } else {
         format!(": {}", large.join(", "))
     };
     format!(
-        "{} of {}{who}",
+        "{} of {}{consumers}",
         human::bytes(held),
-        human::bytes(human::whole(budget))
+        human::bytes(human::round(budget))
     )
 }
 
 fn cache(figures: &Figures) -> String {
     let all = figures.hits + figures.misses;
     if all == 0.0 {
-        return "no table was read".to_owned();
+        return "no table reads yet".to_owned();
     }
-    format!(
-        "{} of the blocks wanted were in it",
-        human::percent(figures.hits, all)
-    )
+    format!("{} hit rate", human::percent(figures.hits, all))
 }
 
 fn levels_text(levels: &[(u64, u64)], now: &Reading) -> String {
@@ -171,24 +168,24 @@ fn levels_text(levels: &[(u64, u64)], now: &Reading) -> String {
         })
         .collect();
     let debt = match now.of_data("ringwood_compaction_debt_bytes") {
-        0 => "nothing to merge".to_owned(),
-        debt => format!("{} to merge", human::bytes(debt)),
+        0 => "no compaction debt".to_owned(),
+        debt => format!("{} of compaction debt", human::bytes(debt)),
     };
     if filled.is_empty() {
-        "no tables yet: all is in memory and in the log".to_owned()
+        "no tables yet: all data is in memory and in the log".to_owned()
     } else {
         format!("{}; {debt}", filled.join(", "))
     }
 }
 
 fn log_text(now: &Reading, figures: &Figures, bytes: u64) -> String {
-    let segments = now.whole("ringwood_log_segments");
+    let segments = now.integer("ringwood_log_segments");
     let times = [0.5, 0.99].map(|share| quantile(&figures.syncs, share));
     let syncs = match times {
         [Some(p50), Some(p99)] => format!(
-            "; a sync takes {}, p99 {}",
-            human::took(p50),
-            human::took(p99)
+            "; sync p50 {}, p99 {}",
+            human::latency(p50),
+            human::latency(p99)
         ),
         _ => String::new(),
     };
@@ -200,7 +197,7 @@ fn log_text(now: &Reading, figures: &Figures, bytes: u64) -> String {
     )
 }
 
-/// The word for so many.
+/// Returns the singular or plural of a noun.
 pub(super) fn plural(count: u64, one: &str) -> String {
     if count == 1 {
         one.to_owned()
@@ -211,7 +208,7 @@ pub(super) fn plural(count: u64, one: &str) -> String {
 
 fn item_lines(item: &Item, width: usize) -> Vec<Line> {
     let room = width.saturating_sub(LABEL);
-    // On a narrow terminal the words are worth more.
+    // On a narrow terminal, leave the space to the text.
     let bar = item.bar.filter(|_| room >= 2 * BAR).map(bar);
     let indent = bar.as_ref().map_or(0, |_| BAR + 3);
     let texts = wrap(&item.text, room.saturating_sub(indent));
@@ -231,9 +228,9 @@ fn item_lines(item: &Item, width: usize) -> Vec<Line> {
         .collect()
 }
 
-/// A bar of [`BAR`] columns in brackets, and a gap.
+/// Draws a bracketed bar of [`BAR`] columns, followed by a space.
 fn bar(share: f64) -> Line {
-    let full = human::whole(share.clamp(0.0, 1.0) * lossy(BAR as u64));
+    let full = human::round(share.clamp(0.0, 1.0) * lossy(BAR as u64));
     let full = usize::try_from(full).unwrap_or(BAR).min(BAR);
     Line::new()
         .with(Style::Plain, "[")
@@ -242,15 +239,18 @@ fn bar(share: f64) -> Line {
         .with(Style::Plain, "] ")
 }
 
-fn share(part: u64, whole: f64) -> f64 {
-    if whole > 0.0 {
-        lossy(part) / whole
+fn share(part: u64, total: f64) -> f64 {
+    if total > 0.0 {
+        lossy(part) / total
     } else {
         0.0
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "for people: three digits count")]
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "only a few digits are displayed"
+)]
 fn lossy(number: u64) -> f64 {
     number as f64
 }

@@ -1,4 +1,4 @@
-//! Lays a reading out for a number of columns. Nothing here asks or waits.
+//! Lays out the status page for a given width. These functions do no I/O.
 
 use crate::client::ClientError;
 use crate::config::units::Span;
@@ -9,30 +9,30 @@ use super::cluster;
 use super::figures::Figures;
 use super::items::{self, LABEL};
 use super::reading::{Reading, State, quantile};
-use super::warnings::Notice;
+use super::warnings::Warning;
 
-/// Columns from which on there are more quantiles.
+/// Width from which the request table also shows p90 and p99.9.
 const WIDE: usize = 110;
-/// Columns of a cell of the table of requests.
+/// Width of a cell in the request table.
 const CELL: usize = 11;
 
-/// The page.
+/// Lays out the whole page.
 pub(super) fn lines(
     now: &Reading,
     figures: &Figures,
-    notices: &[Notice],
+    warnings: &[Warning],
     width: usize,
 ) -> Vec<Line> {
-    let mut lines = head(now, notices.is_empty(), width);
-    for notice in notices {
-        lines.extend(notice_lines(notice, width));
+    let mut lines = head(now, warnings.is_empty(), width);
+    for warning in warnings {
+        lines.extend(warning_lines(warning, width));
     }
     lines.extend(cluster::lines(now, width));
     lines.push(Line::new());
     lines.extend(requests(figures, width));
     lines.push(Line::new());
     lines.extend(items::lines(now, figures, width));
-    let over = format!("Times and shares are {}.", figures.over());
+    let over = format!("Latencies and hit rate are measured {}.", figures.over());
     lines.push(Line::new());
     lines.extend(
         wrap(&over, width)
@@ -42,27 +42,28 @@ pub(super) fn lines(
     lines
 }
 
-/// The page where nobody answers.
-pub(super) fn away(url: &str, error: &ClientError, width: usize) -> Vec<Line> {
+/// Lays out the page for a server that does not respond.
+pub(super) fn unreachable(url: &str, error: &ClientError, width: usize) -> Vec<Line> {
     let mut lines = vec![
         Line::new()
-            .with(Style::Bad, "NO ANSWER")
+            .with(Style::Bad, "NO RESPONSE")
             .with(Style::Plain, format!(" from {url}"))
             .fitted(width),
     ];
-    let todo = "It may be starting, or be stopped: see its log, or start it with `ringwood serve`.";
-    lines.extend(notice_lines(
-        &Notice {
-            grave: true,
-            what: error.to_string(),
-            todo: todo.to_owned(),
+    let action =
+        "The server may be starting or stopped. Check its log, or start it with `ringwood serve`.";
+    lines.extend(warning_lines(
+        &Warning {
+            severe: true,
+            message: error.to_string(),
+            action: action.to_owned(),
         },
         width,
     ));
     lines
 }
 
-/// Every metric that is not 0, as the server names it.
+/// Lists all non-zero metrics.
 pub(super) fn metrics(now: &Reading, width: usize) -> Vec<Line> {
     let happened = now.metrics.iter().filter(|(_, value)| **value != 0.0);
     let lines = happened.map(|(name, value)| {
@@ -76,7 +77,7 @@ pub(super) fn metrics(now: &Reading, width: usize) -> Vec<Line> {
     });
     [
         Line::new(),
-        Line::new().with(Style::Bold, "metrics, those of 0 left out"),
+        Line::new().with(Style::Bold, "non-zero metrics"),
     ]
     .into_iter()
     .chain(lines)
@@ -84,49 +85,55 @@ pub(super) fn metrics(now: &Reading, width: usize) -> Vec<Line> {
     .collect()
 }
 
-/// What stands below a page that is drawn again and again.
+/// Returns the footer of `--watch`.
 pub(super) fn footer(every: Span) -> Line {
-    Line::new().with(Style::Dim, format!("every {every}; Ctrl-C ends it"))
+    Line::new().with(
+        Style::Dim,
+        format!("refreshing every {every}; press Ctrl-C to exit"),
+    )
 }
 
-/// How it is, in words, and who it is.
-fn head(now: &Reading, all_is_well: bool, width: usize) -> Vec<Line> {
-    let lasted = human::span(now.lasted());
+/// Lays out the server's state, version, URL and data directory.
+fn head(now: &Reading, healthy: bool, width: usize) -> Vec<Line> {
+    let elapsed = human::duration(now.elapsed());
     let (style, state, rest) = match now.node.state {
         State::Ready => (
             Style::Good,
             "ready",
-            format!(" since {} ({lasted})", human::moment(now.node.state_since)),
+            format!(
+                " since {} ({elapsed})",
+                human::timestamp(now.node.state_since)
+            ),
         ),
         State::DiskFull => (
             Style::Bad,
             "THE DISK IS FULL",
-            format!(" for {lasted}: puts are refused, reads and deletes go on"),
+            format!(" for {elapsed}: puts are rejected; reads and deletes still work"),
         ),
         State::Failed => (
             Style::Bad,
             "THE STORE FAILED",
-            format!(" {lasted} ago: writes are refused, reads go on"),
+            format!(" {elapsed} ago: writes are rejected; reads still work"),
         ),
         State::Waiting if now.cluster.awaits.is_some() => (
             Style::Bad,
-            "NOT IN ITS CLUSTER YET",
-            format!(" for {lasted}: it answers for no data"),
+            "WAITING FOR THE CLUSTER",
+            format!(" for {elapsed}: this node serves no data yet"),
         ),
         State::Waiting => (
             Style::Bad,
-            "NO OTHER MEMBER ANSWERS",
-            format!(" for {lasted}: this node serves once it hears from its cluster"),
+            "NO OTHER MEMBER RESPONDS",
+            format!(" for {elapsed}: this node serves once it reaches one"),
         ),
         State::Stopping => (
             Style::Warning,
             "stopping",
-            format!(" for {lasted}: it answers what was asked, and ends"),
+            format!(" for {elapsed}: finishing the requests in flight"),
         ),
         State::Unknown => (Style::Plain, "serving", String::new()),
     };
     let mut first = Line::new().with(style, state).with(Style::Plain, rest);
-    if all_is_well {
+    if healthy {
         first = first
             .with(Style::Plain, ", ")
             .with(Style::Good, "nothing needs attention");
@@ -145,30 +152,30 @@ fn head(now: &Reading, all_is_well: bool, width: usize) -> Vec<Line> {
     lines
 }
 
-fn notice_lines(notice: &Notice, width: usize) -> Vec<Line> {
-    let style = if notice.grave {
+fn warning_lines(warning: &Warning, width: usize) -> Vec<Line> {
+    let style = if warning.severe {
         Style::Bad
     } else {
         Style::Warning
     };
     let mut lines = vec![Line::new()];
-    for (number, line) in wrap(&notice.what, width.saturating_sub(2))
+    for (number, line) in wrap(&warning.message, width.saturating_sub(2))
         .into_iter()
         .enumerate()
     {
         let mark = if number == 0 { "! " } else { "  " };
         lines.push(Line::new().with(style, format!("{mark}{line}")));
     }
-    for line in wrap(&notice.todo, width.saturating_sub(2)) {
+    for line in wrap(&warning.action, width.saturating_sub(2)) {
         lines.push(Line::new().with(Style::Plain, format!("  {line}")));
     }
     lines
 }
 
-/// Requests by kind: how many, how long, how many failed.
+/// Lays out the table of request rates, latencies and failures.
 fn requests(figures: &Figures, width: usize) -> Vec<Line> {
     if figures.requests.is_empty() {
-        let none = "no requests yet; `ringwood put KEY VALUE` makes one";
+        let none = "no requests yet; try `ringwood put KEY VALUE`";
         return vec![
             Line::new()
                 .with(Style::Bold, format!("{:<LABEL$}", "requests"))
@@ -189,12 +196,12 @@ fn requests(figures: &Figures, width: usize) -> Vec<Line> {
     };
     let cell = |text: String| format!("{text:>CELL$}");
     let label = |name: &str| format!("{name:<LABEL$}");
-    let mut head = cell("a second".to_owned());
+    let mut head = cell("per second".to_owned());
     for (name, _) in columns {
         head += &cell((*name).to_owned());
     }
     head += &cell("failed".to_owned());
-    head += &format!("{:>1$}", "all", CELL + 4);
+    head += &format!("{:>1$}", "total", CELL + 4);
     let head = Line::new()
         .with(Style::Bold, label("requests"))
         .with(Style::Dim, head);
@@ -204,9 +211,9 @@ fn requests(figures: &Figures, width: usize) -> Vec<Line> {
         let mut figures = cell(rate);
         for (_, share) in columns {
             let took = share.and_then(|share| quantile(&row.latencies, share));
-            figures += &cell(took.map_or("–".to_owned(), human::took));
+            figures += &cell(took.map_or("–".to_owned(), human::latency));
         }
-        let failed = human::whole(row.failed);
+        let failed = human::round(row.failed);
         let line = Line::new()
             .with(Style::Plain, label(&format!("  {}", row.kind.name)))
             .with(Style::Plain, figures)
@@ -220,7 +227,7 @@ fn requests(figures: &Figures, width: usize) -> Vec<Line> {
             )
             .with(
                 Style::Plain,
-                format!("{:>1$}", human::count(human::whole(row.total)), CELL + 4),
+                format!("{:>1$}", human::count(human::round(row.total)), CELL + 4),
             );
         lines.push(line.fitted(width));
     }

@@ -1,4 +1,5 @@
-//! What a server says about itself at one moment, and how its metrics are understood.
+//! Fetches a snapshot of a server's state and metrics, and provides queries over the Prometheus
+//! samples.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -8,37 +9,37 @@ use serde_json::Value;
 
 use crate::client::{Client, ClientError};
 
-/// So many namespaces are counted; a page that comes every two seconds reads no more.
+/// Maximum number of namespaces fetched, which bounds the cost of each refresh.
 pub(super) const NAMESPACES_MAX: usize = 10_000;
 
-/// What a server says about itself.
+/// A snapshot of a server. Its serialized form is the output of `status -o json`.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Reading {
     pub(super) url: String,
-    /// Whether it answers for data; on a full disk it does for all but puts.
+    /// Whether the node serves data. A node with a full disk is ready but rejects puts.
     pub(super) ready: bool,
     #[serde(flatten)]
     pub(super) node: Node,
     pub(super) namespaces: Vec<String>,
     pub(super) cluster: Cluster,
     pub(super) members: Vec<Member>,
-    /// The metrics, by name and labels as they stand in `/metrics`; histograms without buckets.
+    /// Samples from `/metrics`, keyed by name and labels, without histogram buckets.
     pub(super) metrics: BTreeMap<String, f64>,
-    /// The buckets of histograms, likewise.
+    /// The histogram buckets, keyed in the same way.
     #[serde(skip)]
     pub(super) buckets: BTreeMap<String, f64>,
-    /// When it was asked.
+    /// When the reading was taken.
     #[serde(skip)]
     pub(super) at: Instant,
     #[serde(skip)]
     pub(super) unix_ms: u64,
 }
 
-/// What `/v1/cluster/nodes/self` says.
+/// The response of `/v1/cluster/nodes/self`.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct Node {
-    /// Its id.
+    /// The node's id.
     pub(super) node: String,
     pub(super) version: String,
     pub(super) data_dir: String,
@@ -51,11 +52,11 @@ pub(super) struct Node {
     pub(super) checkpoint: Option<Checkpoint>,
 }
 
-/// What `/v1/cluster` says.
+/// The response of `/v1/cluster`.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct Cluster {
-    /// None: the node belongs to no cluster.
+    /// The cluster's id, or `None` on a standalone node.
     pub(super) cluster: Option<String>,
     pub(super) epoch: u64,
     pub(super) partitions: u64,
@@ -81,7 +82,7 @@ pub(super) struct Cluster {
     pub(super) progress: Option<Progress>,
 }
 
-/// How far moves and rebuilding are.
+/// Progress of moves and rebuilds.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(super) struct Progress {
     pub(super) bytes_left: Option<u64>,
@@ -89,7 +90,7 @@ pub(super) struct Progress {
     pub(super) seconds_left: Option<u64>,
 }
 
-/// A node, as `/v1/cluster/nodes` lists it.
+/// An entry of `/v1/cluster/nodes`.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct Member {
@@ -107,14 +108,14 @@ pub(super) struct Member {
     pub(super) client_address: String,
 }
 
-/// How far a checkpoint is.
+/// Progress of a checkpoint.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(super) struct Checkpoint {
     pub(super) bytes: u64,
     pub(super) bytes_done: u64,
 }
 
-/// How a server is.
+/// The state of a server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum State {
@@ -123,21 +124,21 @@ pub(super) enum State {
     Failed,
     Waiting,
     Stopping,
-    /// It says something that we do not know.
+    /// A state that this version does not know.
     #[default]
     #[serde(other)]
     Unknown,
 }
 
-/// Requests of one kind.
+/// A row of the request table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Kind {
     pub(super) name: &'static str,
-    /// Operations as metrics name them.
+    /// The values of the `operation` label that the row adds up.
     operations: &'static [&'static str],
 }
 
-/// The kinds that a person tells apart. Looking at a server is none of them.
+/// The rows of the request table. Monitoring requests are not counted.
 pub(super) const KINDS: [Kind; 6] = [
     Kind {
         name: "get",
@@ -170,23 +171,20 @@ pub(super) const KINDS: [Kind; 6] = [
     },
 ];
 
-/// How long something took: upper bounds of buckets in seconds, and how often it took at most that.
+/// A cumulative histogram: each bucket's upper bound in seconds, and its count.
 pub(super) type Latencies = Vec<(f64, f64)>;
 
 impl Reading {
-    /// Asks the server.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Fetches a reading from the server.
     pub(super) fn take(client: &Client) -> Result<Self, ClientError> {
         let node: Node = client.get_json("/v1/cluster/nodes/self")?;
         let namespaces = match client.namespaces(NAMESPACES_MAX) {
             Ok(listed) => names(&listed),
-            // So busy that it lists none: that is told by other figures.
-            Err(ClientError::Refused(_)) => Vec::new(),
+            // An overloaded server may reject the listing. The metrics show the overload.
+            Err(ClientError::Rejected(_)) => Vec::new(),
             Err(error) => return Err(error),
         };
-        let (cluster, members) = ask_cluster(client)?;
+        let (cluster, members) = fetch_cluster(client)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let unix_ms = now.unwrap_or_default().as_millis();
         let mut reading = Self {
@@ -205,7 +203,7 @@ impl Reading {
         Ok(reading)
     }
 
-    /// Reads Prometheus text.
+    /// Parses the Prometheus text format.
     pub(super) fn read_metrics(&mut self, text: &str) {
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             let Some((name, value)) = line.rsplit_once(' ') else {
@@ -229,45 +227,45 @@ impl Reading {
         self.ready
     }
 
-    /// Whether data was ever asked for.
+    /// Returns whether the server has handled any data request.
     pub(super) fn has_requests(&self) -> bool {
         KINDS.iter().any(|kind| self.requests(*kind) > 0.0)
     }
 
-    /// How long the state has lasted.
-    pub(super) fn lasted(&self) -> Duration {
+    /// Returns how long the server has been in its current state.
+    pub(super) fn elapsed(&self) -> Duration {
         Duration::from_millis(self.unix_ms.saturating_sub(self.node.state_since))
     }
 
-    /// A metric without labels; 0 where the server does not have it.
+    /// Returns a metric without labels, or 0 if the server does not export it.
     pub(super) fn value(&self, name: &str) -> f64 {
         self.metrics.get(name).copied().unwrap_or(0.0)
     }
 
-    /// The same in whole numbers.
-    pub(super) fn whole(&self, name: &str) -> u64 {
-        crate::ui::human::whole(self.value(name))
+    /// Like [`Self::value`], rounded to an integer.
+    pub(super) fn integer(&self, name: &str) -> u64 {
+        crate::ui::human::round(self.value(name))
     }
 
-    /// A metric's samples whose label `label` has the value `value`.
+    /// Returns the samples of a metric that have the given label value.
     fn labelled(&self, name: &str, label: &str, value: &str) -> impl Iterator<Item = (&str, f64)> {
         let wanted = format!("{label}=\"{value}\"");
         samples(&self.metrics, name).filter(move |(labels, _)| has(labels, &wanted))
     }
 
-    /// A gauge of the keyspace that holds the data.
+    /// Returns a gauge of the `data` keyspace.
     pub(super) fn of_data(&self, name: &str) -> u64 {
         let found = self.labelled(name, "keyspace", "data").next();
-        crate::ui::human::whole(found.map_or(0.0, |(_, value)| value))
+        crate::ui::human::round(found.map_or(0.0, |(_, value)| value))
     }
 
-    /// Tables and bytes of the data's levels, level by level.
+    /// Returns the table count and size of each level of the `data` keyspace.
     pub(super) fn levels(&self) -> Vec<(u64, u64)> {
         let of = |name, level: usize| {
             let wanted = format!("level=\"{level}\"");
             self.labelled(name, "keyspace", "data")
                 .find(|(labels, _)| has(labels, &wanted))
-                .map(|(_, value)| crate::ui::human::whole(value))
+                .map(|(_, value)| crate::ui::human::round(value))
         };
         (0..)
             .map_while(|level| {
@@ -279,27 +277,27 @@ impl Reading {
             .collect()
     }
 
-    /// Who holds how much of the memory budget.
+    /// Returns the bytes that each consumer uses of the memory budget.
     pub(super) fn memory(&self) -> Vec<(String, u64)> {
         samples(&self.metrics, "ringwood_memory_bytes")
             .filter_map(|(labels, value)| {
                 let name = labels.strip_prefix("consumer=\"")?.strip_suffix('"')?;
-                Some((name.replace('_', " "), crate::ui::human::whole(value)))
+                Some((name.replace('_', " "), crate::ui::human::round(value)))
             })
             .collect()
     }
 
-    /// Requests of a kind that were answered.
+    /// Returns the number of completed requests of a kind.
     pub(super) fn requests(&self, kind: Kind) -> f64 {
-        self.answered(kind, |_| true)
+        self.count_requests(kind, |_| true)
     }
 
-    /// Those that failed, for whatever reason: a key that is not there is no failure.
+    /// Returns the number of requests of a kind that ended with a 5xx status.
     pub(super) fn failed(&self, kind: Kind) -> f64 {
-        self.answered(kind, |labels| has(labels, "status=\"5xx\""))
+        self.count_requests(kind, |labels| has(labels, "status=\"5xx\""))
     }
 
-    fn answered(&self, kind: Kind, counts: impl Fn(&str) -> bool) -> f64 {
+    fn count_requests(&self, kind: Kind, counts: impl Fn(&str) -> bool) -> f64 {
         let operations = kind.operations.iter();
         operations
             .flat_map(|operation| {
@@ -310,7 +308,7 @@ impl Reading {
             .sum()
     }
 
-    /// How long requests of a kind took.
+    /// Returns the latency histogram of a kind of request.
     pub(super) fn latencies(&self, kind: Kind) -> Latencies {
         let name = "ringwood_http_request_duration_seconds_bucket";
         let wanted: Vec<_> = kind
@@ -321,12 +319,12 @@ impl Reading {
         self.histogram(name, |labels| wanted.iter().any(|one| has(labels, one)))
     }
 
-    /// How long writing and syncing the log took.
+    /// Returns the latency histogram of WAL writes and syncs.
     pub(super) fn sync_latencies(&self) -> Latencies {
         self.histogram("ringwood_log_sync_duration_seconds_bucket", |_| true)
     }
 
-    /// Adds up the histograms whose labels count.
+    /// Sums the histograms whose labels match.
     fn histogram(&self, name: &str, counts: impl Fn(&str) -> bool) -> Latencies {
         let mut sums: Latencies = Vec::new();
         for (labels, count) in samples(&self.buckets, name) {
@@ -346,7 +344,7 @@ impl Reading {
         sums
     }
 
-    /// Errors that were told to clients, by code.
+    /// Returns the number of error responses by code.
     pub(super) fn errors(&self) -> BTreeMap<&str, f64> {
         samples(&self.metrics, "ringwood_http_errors_total")
             .filter_map(|(labels, count)| {
@@ -356,8 +354,9 @@ impl Reading {
     }
 }
 
-/// The cluster as the node sees it. One that is alone, or older, says nothing of any.
-fn ask_cluster(client: &Client) -> Result<(Cluster, Vec<Member>), ClientError> {
+/// Fetches the cluster summary and members. Both are empty for a standalone node, and for an older
+/// server without the cluster API.
+fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<Member>), ClientError> {
     #[derive(Deserialize)]
     struct Members {
         nodes: Vec<Member>,
@@ -366,10 +365,10 @@ fn ask_cluster(client: &Client) -> Result<(Cluster, Vec<Member>), ClientError> {
     struct Moves {
         progress: Option<Progress>,
     }
-    let asked = client.get_json::<Cluster>("/v1/cluster");
-    let mut cluster = match asked {
+    let response = client.get_json::<Cluster>("/v1/cluster");
+    let mut cluster = match response {
         Ok(cluster) if cluster.cluster.is_some() => cluster,
-        Ok(_) | Err(ClientError::Refused(_)) => return Ok(Default::default()),
+        Ok(_) | Err(ClientError::Rejected(_)) => return Ok(Default::default()),
         Err(error) => return Err(error),
     };
     if cluster.moves + cluster.rebuilding > 0 {
@@ -385,7 +384,7 @@ fn names(listed: &[Value]) -> Vec<String> {
         .collect()
 }
 
-/// A metric's samples: what stands between the braces, and the value.
+/// Returns the label string and value of each sample of a metric.
 fn samples<'a>(
     all: &'a BTreeMap<String, f64>,
     name: &str,
@@ -397,12 +396,13 @@ fn samples<'a>(
     })
 }
 
-/// Whether one of the labels is `wanted`.
+/// Returns whether the label string contains `wanted`.
 fn has(labels: &str, wanted: &str) -> bool {
     labels.split(',').any(|label| label == wanted)
 }
 
-/// What a share of all did not exceed, between the bounds of its bucket in proportion; nothing of nothing.
+/// Estimates a quantile by linear interpolation in its bucket. Returns `None` for an empty
+/// histogram.
 pub(super) fn quantile(latencies: &Latencies, share: f64) -> Option<f64> {
     let total = latencies.last()?.1;
     let wanted = total * share;
@@ -419,7 +419,7 @@ pub(super) fn quantile(latencies: &Latencies, share: f64) -> Option<f64> {
     None
 }
 
-/// What came to `now` since `before`.
+/// Subtracts an earlier histogram from a later one.
 pub(super) fn since(now: &Latencies, before: &Latencies) -> Latencies {
     let count_before = |bound| {
         let found = before.iter().find(|(known, _)| *known == bound);

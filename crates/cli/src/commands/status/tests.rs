@@ -1,4 +1,4 @@
-//! Pages of servers in every state, at 80 and at 120 columns.
+//! Tests of the status page in every server state, at 80 and 120 columns.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use crate::ui::terminal::Style;
 
 const NOW_MS: u64 = 1_767_225_600_000;
 
-/// A server that has served a while.
+/// Metrics of a server under load.
 const BUSY: &str = r#"
 ringwood_http_requests_total{operation="raw_put",status="2xx"} 1203332
 ringwood_http_requests_total{operation="put",status="2xx"} 8
@@ -81,7 +81,7 @@ fn reading(state: State, metrics: &str) -> Reading {
 
 fn page(now: &Reading, before: Option<&Reading>, width: usize) -> Vec<String> {
     let figures = Figures::of(now, before);
-    let lines = page::lines(now, &figures, &warnings::notices(now, before), width);
+    let lines = page::lines(now, &figures, &warnings::detect(now, before), width);
     for line in &lines {
         assert!(
             line.width() <= width,
@@ -93,7 +93,7 @@ fn page(now: &Reading, before: Option<&Reading>, width: usize) -> Vec<String> {
     lines.iter().map(|line| line.render(false)).collect()
 }
 
-/// The page in one text, where no line is broken.
+/// Renders the page as one unwrapped line.
 fn text(now: &Reading, before: Option<&Reading>, width: usize) -> String {
     let lines = page(now, before, width);
     let words = lines.iter().flat_map(|line| line.split_whitespace());
@@ -106,7 +106,7 @@ fn a_busy_server_fits_80_columns() {
 ready since 2025-12-31 20:48 UTC (3 h 12 min), nothing needs attention
 ringwood 0.1.0 at http://127.0.0.1:7400, data in /var/lib/ringwood
 
-requests       a second        p50        p99     failed            all
+requests     per second        p50        p99     failed          total
   get                 –      36 µs     467 µs          0     22,222,262
   put                 –     1.0 ms     8.0 ms          0      1,203,340
   scan                –          –          –          3             15
@@ -115,13 +115,13 @@ data        at most 1,203,332 keys, 1.3 GiB, in 2 namespaces: default, pets
 disk        1.5 GiB used: 1.3 GiB of tables, 192 MiB of log, 31.0 GiB free
 memory      [######----------] 191 MiB of 512 MiB: cache 150 MiB, memtables
                                40.0 MiB
-cache       98.2 % of the blocks wanted were in it
+cache       98.2 % hit rate
 levels      L0 12.0 MiB in 2 tables, L1 60.0 MiB in 1 table, L3 1.2 GiB in 21
-            tables; 120 MiB to merge
-log         192 MiB in 3 segments; a sync takes 400 µs, p99 3.1 ms
-clients     41 connections, 3 requests at work
+            tables; 120 MiB of compaction debt
+log         192 MiB in 3 segments; sync p50 400 µs, p99 3.1 ms
+clients     41 connections, 3 requests in flight
 
-Times and shares are since the start.";
+Latencies and hit rate are measured since the server started.";
     let found = page(&reading(State::Ready, BUSY), None, 80).join("\n");
     assert_eq!(found, expected, "\n{found}");
 }
@@ -148,7 +148,7 @@ fn rates_and_latencies_lie_between_two_readings() {
     let lines = page(&now, Some(&before), 80);
     let get = lines.iter().find(|line| line.starts_with("  get")).unwrap();
     let cells: Vec<_> = get.split_whitespace().collect();
-    // All hundred took between 64 µs and 512 µs.
+    // All 100 new requests took between 64 µs and 512 µs.
     assert_eq!(
         cells,
         ["get", "50", "288", "µs", "508", "µs", "0", "22,222,362"]
@@ -160,24 +160,24 @@ fn rates_and_latencies_lie_between_two_readings() {
         "{put}"
     );
     assert!(text(&now, Some(&before), 80).contains("over the last 2.0 s"));
-    // Another start counts anew.
+    // A restart resets the counters.
     let mut other = before.clone();
     other.node.started_at -= 1;
-    assert!(text(&now, Some(&other), 80).contains("since the start"));
+    assert!(text(&now, Some(&other), 80).contains("since the server started"));
 }
 
 #[test]
-fn a_server_without_figures_says_so() {
+fn missing_metrics_show_placeholders() {
     for metrics in ["", "ringwood_http_connections 1\n"] {
         for width in [80, 120] {
             let page = text(&reading(State::Ready, metrics), None, width);
-            for told in [
+            for expected in [
                 "no requests yet",
                 "no keys yet",
                 "no tables yet",
-                "no table was read",
+                "no table reads yet",
             ] {
-                assert!(page.contains(told), "{told} is missing in {page}");
+                assert!(page.contains(expected), "{expected} is missing in {page}");
             }
             assert!(!page.contains("NaN") && !page.contains("inf"), "{page}");
         }
@@ -187,7 +187,7 @@ fn a_server_without_figures_says_so() {
 #[test]
 fn every_state_is_the_first_line_in_words() {
     for width in [80, 120] {
-        for (state, first, todo) in [
+        for (state, first, action) in [
             (
                 State::Ready,
                 "ready since 2025-12-31 20:48 UTC (3 h 12 min), nothing needs attention",
@@ -195,22 +195,22 @@ fn every_state_is_the_first_line_in_words() {
             ),
             (
                 State::DiskFull,
-                "THE DISK IS FULL for 3 h 12 min: puts are refused, reads and deletes go on",
-                "Delete keys, or make room on the disk",
+                "THE DISK IS FULL for 3 h 12 min: puts are rejected; reads and deletes still work",
+                "Delete keys or free disk space",
             ),
             (
                 State::Failed,
-                "THE STORE FAILED 3 h 12 min ago: writes are refused, reads go on",
-                "The disk failed the store: write 000012.log: I/O error. Look at the disk",
+                "THE STORE FAILED 3 h 12 min ago: writes are rejected; reads still work",
+                "The store failed with a disk error: write 000012.log: I/O error. Check the disk",
             ),
             (
                 State::Waiting,
-                "NO OTHER MEMBER ANSWERS for 3 h 12 min: this node serves once it hears",
+                "NO OTHER MEMBER RESPONDS for 3 h 12 min: this node serves once it reaches one",
                 "",
             ),
             (
                 State::Stopping,
-                "stopping for 3 h 12 min: it answers what was asked, and ends",
+                "stopping for 3 h 12 min: finishing the requests in flight",
                 "",
             ),
             (State::Unknown, "serving", ""),
@@ -218,7 +218,7 @@ fn every_state_is_the_first_line_in_words() {
             let now = reading(state, BUSY);
             let lines = page(&now, None, width);
             assert!(lines[0].starts_with(first), "{}", lines[0]);
-            assert!(text(&now, None, width).contains(todo), "{lines:#?}");
+            assert!(text(&now, None, width).contains(action), "{lines:#?}");
         }
     }
     let url = "http://127.0.0.1:7400".to_owned();
@@ -226,62 +226,62 @@ fn every_state_is_the_first_line_in_words() {
         url: url.clone(),
         why: "connection refused".to_owned(),
     };
-    let lines = page::away(&url, &error, 80);
+    let lines = page::unreachable(&url, &error, 80);
     assert!(lines.iter().all(|line| line.width() <= 80));
     assert_eq!(
         lines[0].render(false),
-        "NO ANSWER from http://127.0.0.1:7400"
+        "NO RESPONSE from http://127.0.0.1:7400"
     );
 }
 
 #[test]
-fn a_disk_is_nearly_full_by_its_own_measure() {
+fn nearly_full_warning_scales_with_the_disk() {
     let with_free = |free: u64| {
         let more = format!("{BUSY}ringwood_disk_available_bytes {free}\n");
         text(&reading(State::Ready, &more), None, 80).contains("nearly full")
     };
-    // Beside 1.5 GiB of the store, an eighth of all is kept free: puts are refused from 0.2 GiB on.
+    // The store uses 1.5 GiB and reserves an eighth of its space, so puts fail below 0.2 GiB free.
     assert!(with_free(480 << 20));
     assert!(!with_free(520 << 20));
-    // A small disk with next to nothing on it, whatever memory there is.
+    // A small, nearly empty disk causes no warning, regardless of the memory budget.
     let small = "ringwood_memory_budget_bytes 536870912\nringwood_disk_available_bytes 18000000\n";
     let page = text(&reading(State::Ready, small), None, 80);
     assert!(!page.contains("nearly full"), "{page}");
 }
 
 #[test]
-fn what_needs_attention_says_what_to_do() {
+fn warnings_include_an_action() {
     let before = reading(State::Ready, BUSY);
-    for (more, what, todo) in [
+    for (more, message, action) in [
         (
             "ringwood_damaged_tables 2\n",
-            "is damaged: found in 2 files",
+            "is corrupt. Files affected: 2",
             "ringwood verify /var/lib/ringwood",
         ),
         (
             "ringwood_disk_available_bytes 1000\n",
             "nearly full: 1000 B",
-            "Make room, 386 MiB",
+            "Keep at least 386 MiB",
         ),
         (
             "ringwood_write_stalls_total 7\n",
-            "7 writes were held back",
+            "7 writes were stalled",
             "storage.background_rate",
         ),
         (
             "ringwood_job_failures_total 1\n",
-            "1 jobs in the background",
-            "log says why",
+            "1 background jobs",
+            "log for the cause",
         ),
         (
             "ringwood_http_errors_total{code=\"OVERLOADED\"} 4\n",
-            "4 requests were refused",
+            "4 requests were rejected",
             "limits.requests",
         ),
         (
             "ringwood_clock_held_back_milliseconds 315360000000\n",
-            "clock leapt ahead by 3650 d",
-            "Set the clock right",
+            "clock jumped ahead by 3650 d",
+            "Correct the clock",
         ),
         (
             "ringwood_clock_silence_milliseconds 315360000000\n",
@@ -295,19 +295,19 @@ fn what_needs_attention_says_what_to_do() {
         ),
         (
             "ringwood_cluster_clock_behind_milliseconds 90000\n",
-            "clock is 1 min 30 s behind most others'",
+            "clock is 1 min 30 s behind most peers",
             "NTP",
         ),
         (
             "ringwood_puts_over_quota_total 9\n",
-            "9 requests were refused",
+            "9 requests were rejected",
             "ringwood namespace set",
         ),
     ] {
         let now = reading(State::Ready, &format!("{BUSY}{more}"));
         for width in [80, 120] {
             let page = text(&now, Some(&before), width);
-            assert!(page.contains(what) && page.contains(todo), "{page}");
+            assert!(page.contains(message) && page.contains(action), "{page}");
             assert!(!page.contains("nothing needs attention"), "{page}");
         }
     }
@@ -328,17 +328,14 @@ fn long_names_break_and_metrics_are_cut() {
         assert!(text(&now, None, width).contains("512 MiB of 1.0 GiB"));
         let metrics = page::metrics(&now, width);
         assert!(metrics.iter().all(|line| line.width() <= width));
-        assert!(
-            metrics.len() > 20,
-            "those that are 0 are left out, and no others"
-        );
+        assert!(metrics.len() > 20, "only zero metrics are omitted");
     }
     let colours = Line::new().with(Style::Bad, "x").render(true);
     assert_eq!(colours, "\x1b[1;31mx\x1b[0m");
 }
 
 #[test]
-fn a_cluster_says_who_needs_attention_first() {
+fn unhealthy_nodes_are_listed_first() {
     let member = |name: &str, state: &str, why: &str| Member {
         name: name.to_owned(),
         state: state.to_owned(),
@@ -362,7 +359,7 @@ fn a_cluster_says_who_needs_attention_first() {
     let lines = page(&now, None, 80);
     let expected = [
         "cluster     2 nodes, all healthy, 3 replicas",
-        "  n1        healthy     154 partitions  votes  for 42 s",
+        "  n1        healthy     154 partitions  voter  for 42 s",
         "  n2        healthy     154 partitions         for 42 s",
     ];
     assert_eq!(lines[3..6], expected, "{lines:#?}");
@@ -387,20 +384,20 @@ fn a_cluster_says_who_needs_attention_first() {
         bytes_per_second: 20 << 20,
         seconds_left: Some(30),
     });
-    let told = text(&now, None, 120);
+    let expected = text(&now, None, 120);
     for part in [
-        "n1 answers, but its disk is full.",
-        "n1 in trouble",
-        "who is right: 2.",
+        "n1 is reachable, but its disk is full.",
+        "n1 degraded",
+        "cannot resolve: 2.",
         "MiB/s, about 600 MiB and 30 s left",
     ] {
-        assert!(told.contains(part), "{part}: {told}");
+        assert!(expected.contains(part), "{part}: {expected}");
     }
     now.cluster.partitions_stuck = 49;
-    let told = text(&now, None, 80);
+    let expected = text(&now, None, 80);
     assert!(
-        told.contains("49 of 256 partitions lost too many replicas")
-            && told.contains("`ringwood cluster accept-loss`"),
-        "{told}"
+        expected.contains("49 of 256 partitions lost too many replicas")
+            && expected.contains("`ringwood cluster accept-loss`"),
+        "{expected}"
     );
 }

@@ -1,40 +1,43 @@
-//! What clients send and get: values, items, ranges and their pages.
+//! Arguments and results of the client's key-value operations.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
 
-/// A value as it is read.
+/// A value and its metadata, as returned by the raw API.
 #[derive(Debug)]
 pub(crate) struct Value {
     pub(crate) bytes: Vec<u8>,
     pub(crate) content_type: Option<String>,
     pub(crate) version: Option<String>,
     pub(crate) expires_at: Option<u64>,
-    /// To be sent with what replaces it.
+    /// Causal context to send with a write that replaces this value.
     pub(crate) context: Option<String>,
 }
 
-/// The values that concurrent writes have left of a key.
+/// The concurrent values of a key.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Siblings {
     #[serde(flatten)]
     pub(crate) item: Item,
-    /// To be sent with what replaces all of them.
+    /// Causal context to send with a write that replaces all siblings.
     pub(crate) context: String,
 }
 
-/// What a write may say besides its value.
+/// Options of a put.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PutOptions {
     pub(crate) ttl: Option<String>,
     pub(crate) content_type: Option<String>,
     pub(crate) buffered: bool,
-    /// What was read of the key.
+    /// Causal context from an earlier read.
     pub(crate) context: Option<String>,
 }
 
-/// A key that was found, and its value unless only keys were asked for.
+/// A key with an optional value, in the JSON form of scans, batches and NDJSON files.
+///
+/// Every field is optional and omitted when absent, so an item can be built from partial input and
+/// printed as it was received.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct Item {
@@ -52,13 +55,13 @@ pub(crate) struct Item {
     pub(crate) version: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) expires_at: Option<u64>,
-    /// Where concurrent writes have left several values: all of them.
+    /// The siblings, if the key has several concurrent values.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) values: Vec<Self>,
 }
 
 impl Item {
-    /// An item for each value that the key has.
+    /// Returns one item per sibling, or the item itself if it has none.
     pub(crate) fn each_value(self) -> Vec<Self> {
         if self.values.is_empty() {
             return vec![self];
@@ -74,7 +77,7 @@ impl Item {
         values.into_iter().map(of_key).collect()
     }
 
-    /// The key's bytes.
+    /// Decodes the key. Returns `None` unless exactly one valid key field is set.
     pub(crate) fn key_bytes(&self) -> Option<Vec<u8>> {
         match (&self.key, &self.key64) {
             (Some(key), None) => Some(key.clone().into_bytes()),
@@ -83,7 +86,7 @@ impl Item {
         }
     }
 
-    /// The value's bytes.
+    /// Decodes the value. Returns `None` if it is missing or malformed.
     pub(crate) fn value_bytes(&self) -> Option<Vec<u8>> {
         let value = self.value.as_deref()?;
         match self.encoding.as_deref() {
@@ -93,7 +96,7 @@ impl Item {
         }
     }
 
-    /// An item with this key and nothing else.
+    /// Creates an item that holds only a key.
     pub(crate) fn of_key(key: &[u8]) -> Self {
         match std::str::from_utf8(key) {
             Ok(text) => Self {
@@ -108,22 +111,22 @@ impl Item {
     }
 }
 
-/// What a server holds requests to.
+/// The request limits of a server.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(default)]
 pub(crate) struct Limits {
-    /// Most items of a page.
+    /// Maximum number of items in a page.
     pub(crate) page_items: usize,
-    /// Most items of a batch.
+    /// Maximum number of items in a batch.
     pub(crate) batch_items: usize,
-    /// Longest body of a batch.
+    /// Maximum size of a batch body, in bytes.
     pub(crate) batch_len: usize,
-    /// Longest value.
+    /// Maximum size of a value, in bytes.
     pub(crate) value_len: usize,
 }
 
 impl Default for Limits {
-    /// Of a server that does not say.
+    /// The limits assumed for an older server that does not report them.
     fn default() -> Self {
         Self {
             page_items: 10_000,
@@ -134,14 +137,14 @@ impl Default for Limits {
     }
 }
 
-/// A page of a range.
+/// One page of a scan.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Page {
     pub(crate) items: Vec<Item>,
     pub(crate) cursor: Option<String>,
 }
 
-/// A range of keys.
+/// The parameters of a scan.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Range {
     pub(crate) start: Option<Vec<u8>>,
@@ -149,9 +152,9 @@ pub(crate) struct Range {
     pub(crate) prefix: Option<Vec<u8>>,
     pub(crate) reverse: bool,
     pub(crate) keys_only: bool,
-    /// Values as text, where they are.
+    /// Requests UTF-8 values as text instead of base64.
     pub(crate) text: bool,
-    /// Most items of a page.
+    /// Maximum number of items in a page.
     pub(crate) page: usize,
 }
 

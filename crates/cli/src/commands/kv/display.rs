@@ -1,4 +1,4 @@
-//! How keys with their values are printed, wherever they come from.
+//! Prints keys and values in the same way for `scan` and `batch`.
 
 use std::io::Write;
 
@@ -11,28 +11,28 @@ use serde_json::Value;
 use crate::client::Item;
 use crate::ui::output::{self, Format};
 
-/// How much of a value a line of a table shows.
-const SHOWN: usize = 60;
+/// Bytes of a value that are printed without `--full`.
+const PREVIEW_LEN: usize = 60;
 
-/// How values of many keys are printed.
+/// The options that control how values are printed.
 #[derive(Args, Clone, Copy, Debug, Default)]
-pub(crate) struct Shown {
-    /// Print values in base64, not as text where they are text.
+pub(crate) struct ValueDisplay {
+    /// Print values in base64 instead of as text.
     #[arg(long)]
     pub(crate) base64: bool,
-    /// Print whole values, not how long ones begin.
+    /// Print whole values instead of their first 60 bytes.
     #[arg(long)]
     full: bool,
 }
 
-impl Shown {
-    /// Prints a key that was found.
+impl ValueDisplay {
+    /// Prints one item of a scan.
     pub(crate) fn item(self, out: &mut impl Write, format: Format, item: &Item) -> Result<()> {
         if format == Format::Json {
             output::json(out, item)?;
             return Ok(());
         }
-        // A key with several values stands there with each.
+        // A key with siblings gets one line for each.
         for item in item.clone().each_value() {
             out.write_all(output::printable(&item.key_bytes().unwrap_or_default()).as_bytes())?;
             if let Some(value) = item.value_bytes() {
@@ -43,7 +43,7 @@ impl Shown {
         Ok(())
     }
 
-    /// Prints what became of an item of a batch.
+    /// Prints the result of one batch item.
     pub(crate) fn result(self, out: &mut impl Write, format: Format, result: &Value) -> Result<()> {
         if format == Format::Json {
             output::json(out, result)?;
@@ -52,7 +52,7 @@ impl Shown {
         let text = |name: &str| result[name].as_str().unwrap_or_default();
         let item = serde_json::from_value::<Item>(result.clone()).unwrap_or_default();
         let key = item.key_bytes().unwrap_or_default();
-        let told = match text("status") {
+        let summary = match text("status") {
             "failed" => format!("{}: {}", text("code"), text("detail")),
             _ => {
                 let values = item.each_value().into_iter();
@@ -63,18 +63,18 @@ impl Shown {
         writeln!(
             out,
             "{}\t{}\t{}",
-            output::plain(text("status")),
+            output::sanitize(text("status")),
             output::printable(&key),
-            output::plain(&told)
+            output::sanitize(&summary)
         )?;
         Ok(())
     }
 
-    /// A value on one line.
+    /// Formats a value on one line.
     pub(super) fn value(self, value: &[u8]) -> String {
         let cut = match self.full {
             true => value,
-            false => &value[..value.len().min(SHOWN)],
+            false => &value[..value.len().min(PREVIEW_LEN)],
         };
         let more = if cut.len() < value.len() { "…" } else { "" };
         match self.base64 {
@@ -83,8 +83,9 @@ impl Shown {
         }
     }
 
-    /// Has a get of a batch answered as a range is: as text where that is wanted and nothing else said.
-    pub(crate) fn ask(self, item: &mut Value) {
+    /// Makes a get item request a text value, as a scan does, unless `--base64` or the item selects
+    /// an encoding.
+    pub(crate) fn request_text(self, item: &mut Value) {
         if !self.base64 && item["op"] == "get" && item.get("encoding").is_none() {
             item["encoding"] = "utf8".into();
         }
@@ -97,30 +98,35 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn values_look_the_same_wherever_they_come_from() {
+    fn scan_and_batch_print_values_alike() {
         let item = |value: &[u8]| json!({ "status": "found", "key": "k", "value": STANDARD.encode(value) });
-        let lines = |shown: Shown, value: &[u8]| {
+        let lines = |display: ValueDisplay, value: &[u8]| {
             let (mut scanned, mut got) = (Vec::new(), Vec::new());
             let scan = serde_json::from_value(item(value)).unwrap();
-            shown.item(&mut scanned, Format::Table, &scan).unwrap();
-            shown.result(&mut got, Format::Table, &item(value)).unwrap();
+            display.item(&mut scanned, Format::Table, &scan).unwrap();
+            display
+                .result(&mut got, Format::Table, &item(value))
+                .unwrap();
             let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
             let (scanned, got) = (text(scanned), text(got));
             assert_eq!(format!("found\t{scanned}"), got);
             scanned
         };
-        let (base64, full) = (Shown::default(), Shown::default());
+        let (base64, full) = (ValueDisplay::default(), ValueDisplay::default());
         let (base64, full) = (
-            Shown {
+            ValueDisplay {
                 base64: true,
                 ..base64
             },
-            Shown { full: true, ..full },
+            ValueDisplay { full: true, ..full },
         );
-        assert_eq!(lines(Shown::default(), b"a\xff\x1b"), "k\ta\\xff\\u{1b}\n");
+        assert_eq!(
+            lines(ValueDisplay::default(), b"a\xff\x1b"),
+            "k\ta\\xff\\u{1b}\n"
+        );
         assert_eq!(lines(base64, b"a\xff\x1b"), "k\tYf8b\n");
-        let long = [b'x'; SHOWN + 1];
-        assert!(lines(Shown::default(), &long).ends_with("x…\n"));
+        let long = [b'x'; PREVIEW_LEN + 1];
+        assert!(lines(ValueDisplay::default(), &long).ends_with("x…\n"));
         assert!(lines(full, &long).ends_with("xx\n"));
         assert!(lines(base64, &long).ends_with("…\n"));
     }

@@ -1,0 +1,179 @@
+//! Client errors, with their retry classification, exit code and help text.
+
+use ringwood_server::ProblemBody;
+
+use crate::outcome::Outcome;
+
+/// The reason why a request failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ClientError {
+    /// No connection could be made, so the request was not sent.
+    #[error("cannot reach {url}: {why}")]
+    Unreachable { url: String, why: String },
+    /// The connection broke or timed out. The outcome of a write is unknown.
+    #[error("lost the connection to {url}: {why}; the request may or may not have been applied")]
+    Lost { url: String, why: String },
+    /// The server returned an error response.
+    #[error("{0}")]
+    Rejected(Box<ProblemBody>),
+    /// The response did not come from a Ringwood server.
+    #[error("{url} does not seem to be a Ringwood server: it returned {response}")]
+    UnexpectedResponse {
+        url: String,
+        /// A description of the response.
+        response: String,
+    },
+    /// The value of `--url` is invalid.
+    #[error("--url {url:?} {why}; use an address such as localhost:7400 or http://127.0.0.1:7400")]
+    BadUrl { url: String, why: String },
+    /// The token file cannot be read or is invalid.
+    #[error("cannot use the token file {0}")]
+    BadToken(String),
+}
+
+impl ClientError {
+    /// Builds the error that a server returns for a value above its size limit.
+    pub(crate) fn value_too_large(longest: usize) -> Self {
+        Self::Rejected(Box::new(ProblemBody {
+            status: 413,
+            code: "VALUE_TOO_LARGE".to_owned(),
+            title: "The value is too large".to_owned(),
+            detail: format!("the value is too large: the limit is {longest} bytes"),
+            outcome: Some("not_applied".to_owned()),
+            ..ProblemBody::default()
+        }))
+    }
+
+    /// Returns whether the same request may succeed later. The caller decides whether a write is
+    /// safe to repeat.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::Unreachable { .. } | Self::Lost { .. } => true,
+            Self::Rejected(problem) if problem.code == "QUOTA_EXCEEDED" => false,
+            Self::Rejected(problem) => problem.retryable || problem.status >= 500,
+            Self::UnexpectedResponse { .. } | Self::BadUrl { .. } | Self::BadToken(_) => false,
+        }
+    }
+
+    /// Returns whether the server is down or shutting down, so that another node may succeed.
+    pub(super) fn is_server_down(&self) -> bool {
+        match self {
+            Self::Unreachable { .. } | Self::Lost { .. } => true,
+            Self::Rejected(problem) => problem.code == "UNAVAILABLE",
+            Self::UnexpectedResponse { .. } | Self::BadUrl { .. } | Self::BadToken(_) => false,
+        }
+    }
+
+    /// Returns whether the request certainly had no effect and never will.
+    pub(super) fn had_no_effect(&self) -> bool {
+        match self {
+            Self::Unreachable { .. } | Self::BadUrl { .. } | Self::BadToken(_) => true,
+            Self::Rejected(problem) => {
+                let outcome = problem.outcome.as_deref();
+                outcome.is_none_or(|outcome| outcome == "not_applied")
+            }
+            Self::Lost { .. } | Self::UnexpectedResponse { .. } => false,
+        }
+    }
+
+    /// Returns the stable error code, if the server sent one.
+    pub(crate) fn code(&self) -> Option<&str> {
+        match self {
+            Self::Rejected(problem) => Some(&problem.code),
+            _ => None,
+        }
+    }
+
+    /// Maps the error to an exit code.
+    pub(crate) fn outcome(&self) -> Outcome {
+        match self {
+            Self::Unreachable { .. } | Self::Lost { .. } => Outcome::Unavailable,
+            Self::UnexpectedResponse { .. } => Outcome::Error,
+            Self::BadUrl { .. } | Self::BadToken(_) => Outcome::Usage,
+            Self::Rejected(problem) => match problem.status {
+                404 if problem.code != "ROUTE_NOT_FOUND" => Outcome::NotFound,
+                409 | 412 => Outcome::Precondition,
+                408 | 429 | 503 | 504 | 507 => Outcome::Unavailable,
+                _ if problem.code == "CONDITION_UNSUPPORTED" => Outcome::Precondition,
+                // The request is invalid on any server, or its token is missing or wrong.
+                400 | 401 | 413 | 414 | 416 | 422 | 431 => Outcome::Usage,
+                _ => Outcome::Error,
+            },
+        }
+    }
+
+    /// Suggests a next action to the user.
+    pub(crate) fn help(&self) -> Option<&'static str> {
+        match self {
+            Self::Unreachable { .. } => {
+                Some("start a server with `ringwood dev`, or select another one with --url")
+            }
+            Self::UnexpectedResponse { .. } => Some("check the address given with --url"),
+            Self::Lost { .. } => Some("read the key to check its state before you repeat a write"),
+            Self::BadUrl { .. } | Self::BadToken(_) => None,
+            Self::Rejected(problem) => match problem.code.as_str() {
+                "NAMESPACE_NOT_FOUND" => Some("`ringwood namespace list` lists the namespaces"),
+                "SIBLINGS" => Some(
+                    "`ringwood get KEY -o json` shows the siblings and their context; `ringwood \
+                     put KEY VALUE --context CONTEXT` replaces them with one value",
+                ),
+                "TOO_MANY_SIBLINGS" => {
+                    Some("read the key, then write it with the returned context")
+                }
+                "DISK_FULL" => {
+                    Some("free space on the server's disk; writes resume without a restart")
+                }
+                "STORE_FAILED" => {
+                    Some("check the server's log and its disk, then restart the server")
+                }
+                "CORRUPT_DATA" => {
+                    Some("run `ringwood verify` on the data directory before you stop the server")
+                }
+                "OVERLOADED" | "WRITES_STALLED" | "UNAVAILABLE" | "RATE_LIMITED" => {
+                    Some("try again in a moment")
+                }
+                "QUOTA_EXCEEDED" => Some(
+                    "delete keys, or raise the quota with `ringwood namespace set NAME \
+                     --bytes-max SIZE`",
+                ),
+                "NAMESPACES_EXHAUSTED" => Some(
+                    "drop an unused namespace, or raise limits.namespaces in the server's \
+                     configuration",
+                ),
+                "UNAUTHORIZED" => {
+                    Some("provide a valid token with --token-file or RINGWOOD_TOKEN_FILE")
+                }
+                "HOST_FORBIDDEN" => Some(
+                    "use 127.0.0.1 or localhost, or start the server with --allowed-host for this \
+                     host name",
+                ),
+                _ => None,
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn problems_become_exit_codes() {
+        let outcome = |status, code: &str| {
+            let problem = ProblemBody {
+                status,
+                code: code.to_owned(),
+                ..ProblemBody::default()
+            };
+            ClientError::Rejected(Box::new(problem)).outcome()
+        };
+        assert_eq!(outcome(404, "KEY_NOT_FOUND"), Outcome::NotFound);
+        assert_eq!(outcome(409, "NAMESPACE_EXISTS"), Outcome::Precondition);
+        assert_eq!(outcome(422, "CONDITION_UNSUPPORTED"), Outcome::Precondition);
+        assert_eq!(outcome(422, "TTL_INVALID"), Outcome::Usage);
+        assert_eq!(outcome(401, "UNAUTHORIZED"), Outcome::Usage);
+        assert_eq!(outcome(404, "ROUTE_NOT_FOUND"), Outcome::Error);
+        assert_eq!(outcome(507, "DISK_FULL"), Outcome::Unavailable);
+        assert_eq!(outcome(500, "IO_ERROR"), Outcome::Error);
+    }
+}

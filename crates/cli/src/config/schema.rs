@@ -1,0 +1,236 @@
+//! The keys of the configuration file and their defaults.
+//!
+//! The doc comment of each field is also its description in `docs/reference/configuration.md`.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+use ringwood_server::object;
+use serde::{Deserialize, Serialize};
+
+use crate::config::units::{ByteRate, Bytes, Names, OptionalText, Span};
+
+/// The contents of a configuration file, before validation.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct Raw {
+    /// Directory that holds the node's data. Only one server can use it at a time.
+    pub(super) data_dir: PathBuf,
+    /// Address of the HTTP API. An address beyond loopback requires `http.token_file` or
+    /// `insecure`.
+    pub(super) listen: SocketAddr,
+    /// Allows the HTTP and peer ports to listen beyond loopback without authentication. The node
+    /// logs a warning at every start.
+    pub(super) insecure: bool,
+    /// How long requests in flight may continue after a shutdown signal.
+    pub(super) grace: Span,
+    #[serde(deserialize_with = "object")]
+    pub(super) cluster: RawCluster,
+    #[serde(deserialize_with = "object")]
+    pub(super) http: RawHttp,
+    #[serde(deserialize_with = "object")]
+    pub(super) storage: RawStorage,
+    #[serde(deserialize_with = "object")]
+    pub(super) limits: RawLimits,
+    #[serde(deserialize_with = "object")]
+    pub(super) log: RawLog,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct RawCluster {
+    /// Address for connections from other nodes, such as `127.0.0.1:7410`. With it, the node is a
+    /// cluster member: it joins through `cluster.join` or creates a new cluster.
+    pub(super) peer_listen: OptionalText,
+    /// Address (`host:port`) at which other nodes reach this one, if it differs from
+    /// `cluster.peer_listen`. Required when listening on all addresses (`0.0.0.0`).
+    pub(super) peer_advertise: OptionalText,
+    /// Peer addresses of existing members, as a list or a comma-separated string. A member does not
+    /// join again; it only uses these addresses to find peers that have moved.
+    pub(super) join: Names,
+    /// Name of the node. The default is derived from the node's id.
+    pub(super) name: OptionalText,
+    /// Failure domain of the node, such as a rack or a building.
+    pub(super) zone: OptionalText,
+    /// Share of the data that the node stores, relative to other nodes.
+    pub(super) weight: u32,
+    /// File with the secret that all nodes of the cluster share, at least 16 bytes long. A
+    /// `cluster.peer_listen` beyond loopback requires it or `insecure`.
+    pub(super) peer_secret_file: OptionalText,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct RawHttp {
+    /// Host names and addresses that clients may use besides loopback and `localhost`, on any port.
+    /// A list or a comma-separated string.
+    pub(super) allowed_hosts: Names,
+    /// File of bearer tokens, one per line. Clients must send one of them. The server reloads the
+    /// file when it changes.
+    pub(super) token_file: OptionalText,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct RawStorage {
+    /// Total memory of the storage engine: memtables, block cache, open tables and compactions.
+    pub(super) memory_budget: Bytes,
+    /// Number of threads for flushes and compactions.
+    pub(super) background_threads: usize,
+    /// Combined write rate of flushes and compactions, such as `20MiB/s`. 0 means no limit.
+    pub(super) background_rate: ByteRate,
+    /// Size of a data block before compression. Applies to new stores only.
+    pub(super) block_len: Bytes,
+    /// Compression of all levels except the lowest: `none`, `lz4`, or `zstd:1` to `zstd:19`.
+    /// Applies to new stores only.
+    pub(super) compression: String,
+    /// Compression of the lowest level, which holds most data. Takes the same values as
+    /// `storage.compression`. Applies to new stores only.
+    pub(super) bottom_compression: String,
+    /// Filter bits per key. 10 bits give about 1 % false positives. Applies to new stores only.
+    pub(super) filter_bits_per_key: u8,
+    /// Target size of an SSTable. Applies to new stores only.
+    pub(super) table_len: Bytes,
+    /// Values of at least this size are stored in value logs, apart from their keys. This roughly
+    /// halves the bytes written and slows down range scans (decision 35). 0 disables it. Applies to
+    /// new stores only.
+    pub(super) separate_values_from: Bytes,
+    /// Percentage of the store that overwritten or deleted values in value logs may occupy before
+    /// they are garbage collected. Applies to new stores only.
+    pub(super) value_garbage_percent: u8,
+    /// Largest size of a write-ahead log segment, a multiple of 4 KiB. Segments start at 256 KiB
+    /// and grow with the write rate. A batch, or a value with its key, must fit in half a segment.
+    pub(super) log_segment_len: Bytes,
+    /// Maximum number of open SSTables and value logs.
+    pub(super) open_tables_max: usize,
+    /// Largest forward jump of the machine's clock that the store follows, beyond the time that has
+    /// passed since it last trusted the clock.
+    pub(super) clock_leap_max: Span,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct RawLimits {
+    /// Maximum size of a value. It is clamped to half of `storage.log_segment_len` minus 4 KiB.
+    pub(super) value_len: Bytes,
+    /// Maximum size of the body of a batch request.
+    pub(super) batch_len: Bytes,
+    /// Maximum number of items in a batch.
+    pub(super) batch_items: usize,
+    /// Maximum number of items in one page of a scan.
+    pub(super) page_items: usize,
+    /// Maximum number of namespaces. Existing namespaces above the limit are kept.
+    pub(super) namespaces: usize,
+    /// Maximum number of client connections. The default for `dev` is 1000.
+    pub(super) connections: usize,
+    /// Maximum number of requests in flight.
+    pub(super) requests: usize,
+    /// Memory for request bodies, over all connections. A body is charged as it arrives.
+    pub(super) body_bytes: Bytes,
+    /// Memory for responses that have not been sent yet, over all connections. A quarter is
+    /// reserved for responses of up to 16 KiB.
+    pub(super) answer_bytes: Bytes,
+    /// Time from receiving a complete request to its response. In a cluster, a read that takes more
+    /// than 20 s may miss a delete made in the meantime.
+    pub(super) request_timeout: Span,
+    /// Time after which an idle connection is closed.
+    pub(super) idle_timeout: Span,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct RawLog {
+    /// Log filter in `tracing` syntax, such as `warn` or `info,ringwood_lsm=debug`. The default for
+    /// `dev` is `warn`.
+    pub(super) filter: String,
+    /// Log format: `text`, or `json` for one object per line.
+    pub(super) format: LogFormat,
+}
+
+/// The format of log lines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum LogFormat {
+    /// Human-readable text.
+    #[default]
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+impl Default for Raw {
+    fn default() -> Self {
+        Self {
+            data_dir: "ringwood-data".into(),
+            listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 7400)),
+            insecure: false,
+            grace: Span(10_000),
+            cluster: RawCluster::default(),
+            http: RawHttp::default(),
+            storage: RawStorage::default(),
+            limits: RawLimits::default(),
+            log: RawLog::default(),
+        }
+    }
+}
+
+impl Default for RawCluster {
+    fn default() -> Self {
+        Self {
+            peer_listen: OptionalText::default(),
+            peer_advertise: OptionalText::default(),
+            join: Names::default(),
+            name: OptionalText::default(),
+            zone: OptionalText::default(),
+            weight: 100,
+            peer_secret_file: OptionalText::default(),
+        }
+    }
+}
+
+impl Default for RawStorage {
+    fn default() -> Self {
+        Self {
+            memory_budget: Bytes(512 << 20),
+            background_threads: 2,
+            background_rate: ByteRate(0),
+            block_len: Bytes(4 << 10),
+            compression: "lz4".into(),
+            bottom_compression: "lz4".into(),
+            filter_bits_per_key: 10,
+            table_len: Bytes(64 << 20),
+            separate_values_from: Bytes(4 << 10),
+            value_garbage_percent: 20,
+            log_segment_len: Bytes(64 << 20),
+            open_tables_max: 4096,
+            clock_leap_max: Span(3_600_000),
+        }
+    }
+}
+
+impl Default for RawLimits {
+    fn default() -> Self {
+        Self {
+            value_len: Bytes(1 << 20),
+            batch_len: Bytes(8 << 20),
+            batch_items: 10_000,
+            page_items: 10_000,
+            namespaces: 1024,
+            connections: 20_000,
+            requests: 4096,
+            body_bytes: Bytes(128 << 20),
+            answer_bytes: Bytes(128 << 20),
+            request_timeout: Span(10_000),
+            idle_timeout: Span(300_000),
+        }
+    }
+}
+
+impl Default for RawLog {
+    fn default() -> Self {
+        Self {
+            filter: "info".into(),
+            format: LogFormat::Text,
+        }
+    }
+}
