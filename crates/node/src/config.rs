@@ -1,4 +1,4 @@
-//! What can be chosen when a node is brought up.
+//! The configuration of a node: engine options, request limits and the cluster to join.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,17 +10,18 @@ use crate::bootstrap_state::Welcome;
 use crate::cursor::Secret;
 use crate::error::OpenError;
 
-/// What a cluster fixed when it was made.
+/// The parameters that are fixed when a cluster is created and that every member shares.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: ClusterParams
 pub struct Fixed {
     pub(crate) ring: Ring,
     pub(crate) secret: Secret,
-    /// With the start that the node has told of itself.
+    /// The join response, and the boot id that this node sent in its join request.
     pub(crate) welcome: Option<(Welcome, u64)>,
 }
 
 impl Fixed {
-    /// Where its keys belong, and what it signs cursors with.
+    /// Creates the parameters from the hash ring and the secret that signs cursors.
     #[must_use]
     pub const fn new(ring: Ring, cursor_secret: [u8; 32]) -> Self {
         Self {
@@ -30,7 +31,8 @@ impl Fixed {
         }
     }
 
-    /// Of a cluster that has welcomed the node, which had told it of this start.
+    /// Takes the parameters from a join response. `start` is the boot id that the node sent in its
+    /// join request.
     #[must_use]
     pub const fn of(welcome: Welcome, start: u64) -> Self {
         Self {
@@ -40,52 +42,64 @@ impl Fixed {
         }
     }
 
-    /// Whether the cluster has heard of an earlier start of the node, which has lost its disk since.
+    /// Returns whether the cluster knows an earlier boot of this node, which means that the node
+    /// has lost its disk.
+    // rename: is_rejoining
     pub(crate) fn is_of_known_node(&self) -> bool {
         (self.welcome.as_ref()).is_some_and(|(welcome, _)| welcome.generation > 0)
     }
 }
 
 const VALUE_LEN_GREATEST: usize = MAX_VALUE_LEN - RecordHead::OVERHEAD_MAX;
-const _: () = assert!(VALUE_LEN_GREATEST == 16_776_933, "as it is told below");
-/// Room beside a value in the log, for its key and what is known of it.
-const BESIDES_VALUE: usize = 4 << 10;
+const _: () = assert!(
+    VALUE_LEN_GREATEST == 16_776_933,
+    "this number appears in an error message"
+);
+/// Log space reserved beside a value for its key and metadata, in bytes.
+const VALUE_OVERHEAD: usize = 4 << 10;
 
-/// How a node is brought up. Sizes are in bytes.
+/// The options for [`Node::open`](crate::Node::open). Sizes are in bytes.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// The engine below: directory, memory budget, threads, disk, clock and
-    /// random source, which ids and secrets are drawn from.
+    /// Options of the storage engine: directory, memory budget, threads, disk and clock. The node
+    /// also draws its ids and secrets from the engine's random source.
     pub engine: Options,
-    /// How the data is laid out, when the store is made.
+    /// Options of the data keyspace, applied when the store is created.
     pub data: KeyspaceOptions,
-    /// The number of partitions. `None`: as the store has it, 256 for a new one.
+    /// The number of partitions. `None` accepts the number in an existing store and uses 256 for a
+    /// new one.
     pub partitions: Option<PartitionCount>,
-    /// For a new store: the cluster that it is to be a part of. `None`: it is the first of its own.
+    /// The cluster that a new store joins. With `None`, a new store draws its own parameters.
     pub joins: Option<Fixed>,
-    /// Longest value that is taken, up to 16 MiB less 283 bytes; see [`NodeConfig::value_len_greatest`].
+    /// The maximum size of a value. Default: 1 MiB. At most 16 MiB minus 283 bytes; see also
+    /// [`NodeConfig::value_len_greatest`].
     pub value_len_max: usize,
-    /// Most items of a batch.
+    /// The maximum number of items in a batch. Default: 10,000.
     pub batch_items_max: usize,
-    /// Most namespaces; those that are there already stay. Each is held in memory.
+    /// The maximum number of namespaces, each of which is held in memory. Lowering it does not
+    /// remove existing namespaces. Default: 1,024.
     pub namespaces_max: usize,
-    /// Most entries of a page.
+    /// The maximum number of entries in a scan page. Default: 10,000.
     pub page_entries_max: usize,
-    /// A page ends when its keys and values are longer than this.
+    /// A scan page ends once its keys and values reach this size. Default: 8 MiB.
     pub page_len_max: usize,
-    /// Most memory that scans between two pages hold together, on top of the engine's budget.
+    /// The total memory for scans that are parked between two pages, in addition to the engine's
+    /// budget. Default: 16 MiB.
     pub parked_scans_len: usize,
-    /// How long a scan is kept warm for its next page; it keeps deleted data from being freed.
+    /// How long a scan stays parked for its next page. A parked scan keeps deleted data from being
+    /// freed. Default: 10 seconds.
     pub parked_scans_time: Duration,
-    /// Called when nothing was written for a while and memtables are written out: the time to hand
-    /// memory back to the system. Which allocator there is, the program knows.
+    /// Called after an idle node has flushed its memtables. The program can use it to make its
+    /// allocator return memory to the operating system.
+    // rename: on_idle
     pub on_rest: fn(),
-    /// How far ahead of this node's clock another node's may be.
+    /// The maximum time by which another node's clock may be ahead of this node's clock. Default:
+    /// 500 ms.
     pub clock_skew_max: Duration,
 }
 
 impl NodeConfig {
-    /// Defaults for a node in `path` on the real disk.
+    /// Returns the default configuration for a node stored in `path` on the real disk.
     #[must_use]
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self {
@@ -105,24 +119,26 @@ impl NodeConfig {
         }
     }
 
-    /// The greatest [`NodeConfig::value_len_max`] with which values of that length can be stored, and their keys
-    /// where those are of some hundred bytes. A node comes up with a greater one too, and refuses what does not fit.
+    /// Returns the largest [`NodeConfig::value_len_max`] for which a value of that size can be
+    /// stored with a key of a few hundred bytes. A node also opens with a larger limit, and then
+    /// rejects the writes that do not fit.
     #[must_use]
     pub fn value_len_greatest(&self) -> usize {
-        let of_log = self.batch_len_max().saturating_sub(BESIDES_VALUE);
-        of_log.min(VALUE_LEN_GREATEST)
+        let log_limit = self.batch_len_max().saturating_sub(VALUE_OVERHEAD);
+        log_limit.min(VALUE_LEN_GREATEST)
     }
 
-    /// Most bytes that the writes of a batch take in the log.
+    /// Returns the maximum number of bytes that the writes of one batch may occupy in the log.
     pub(crate) fn batch_len_max(&self) -> usize {
-        // A batch must fit one log segment, with what the log adds; half leaves room.
+        // A batch must fit in one log segment. Using half leaves space for the log's framing.
         usize::try_from(self.engine.log_segment_len).unwrap_or(usize::MAX) / 2
     }
 
-    /// Checks what bringing a node up refuses before it touches the disk.
+    /// Checks the options without touching the disk. [`Node::open`](crate::Node::open) runs the
+    /// same checks.
     ///
     /// # Errors
-    /// [`OpenError::InvalidOption`], or the engine's of that name.
+    /// [`OpenError::InvalidOption`], or the engine's error of the same name.
     pub fn validate(&self) -> Result<(), OpenError> {
         self.engine.validate()?;
         self.data.validate()?;
@@ -130,7 +146,7 @@ impl NodeConfig {
         if self.value_len_max > VALUE_LEN_GREATEST {
             return fail(
                 "value_len_max",
-                "must be at most 16776933 bytes, 16 MiB less 283",
+                "must be at most 16776933 bytes, which is 16 MiB minus 283 bytes",
             );
         }
         if self.batch_items_max == 0 {
@@ -139,7 +155,7 @@ impl NodeConfig {
         if self.namespaces_max == 0 {
             return fail(
                 "namespaces_max",
-                "must be at least 1, the default namespace",
+                "must be at least 1, for the default namespace",
             );
         }
         if self.page_entries_max == 0 {

@@ -1,48 +1,50 @@
-//! Rare states, counted where they are reached: a simulation that finds nothing wrong shows by them that it has been there.
+//! Coverage probes: counters for rare states that only faults lead to.
 //!
-//! Counts are each thread's own, and nothing depends on them.
+//! A simulation run that finds no bug proves little unless it reached these states, so the
+//! simulator reports the counts. They are thread-local and never affect behaviour.
 
 use std::cell::Cell;
 
 macro_rules! states {
     ($($(#[$doc:meta])* $state:ident,)*) => {
-        /// A state that only faults lead to.
+        /// A rare state whose occurrences are counted.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        // rename: CoverageProbe
         pub enum Rare {
             $($(#[$doc])* $state,)*
         }
 
         impl Rare {
-            /// All of them.
+            /// Every probe.
             pub const ALL: &[Self] = &[$(Self::$state),*];
         }
     };
 }
 
 states! {
-    /// A replica refuses a request of an earlier epoch.
+    /// A replica rejects a request from an earlier epoch.
     Fenced,
-    /// A replica is asked in an epoch that it has not heard of.
+    /// A replica receives a request from an epoch that it has not applied yet.
     AskedEarly,
-    /// A write arrives behind a later one of its key that is on its way to the log.
+    /// A write arrives while a newer write to the same key is still being logged.
     Overtaken,
-    /// A write is minted above a version whose time has not come.
+    /// A write is versioned above a version with a future timestamp.
     MintedAhead,
-    /// An increment comes again, and counts once.
+    /// A retried increment is recognised and not applied again.
     CountedBefore,
-    /// Repair finds that its source has purged what it has not seen.
+    /// Anti-entropy finds that the source has purged tombstones that the destination has not seen.
     PurgeFence,
-    /// A full compare removes what its source has seen and has no more.
+    /// A full comparison removes a version that the source has seen and does not store.
     RemovedByAbsence,
-    /// A page waits for a write of one of its keys.
+    /// A streamed chunk waits for a pending write to one of its keys.
     PageBehindWrite,
-    /// A purge comes after the replicas have changed.
+    /// A tombstone purge arrives after the replica set has changed.
     PurgeOutdated,
-    /// A disk is found to be an older copy by what others know.
+    /// The rollback check finds that the data directory is stale.
     OlderDisk,
-    /// Nobody can say whether a copied directory lacks anything.
+    /// No peer can confirm that a copied data directory is up to date.
     CopyDistrusted,
-    /// Other nodes confirm a leap of the clock.
+    /// Peers confirm a forward jump of the clock.
     ClockConfirmed,
 }
 
@@ -51,7 +53,7 @@ thread_local! {
 }
 
 impl Rare {
-    /// How often this thread has reached it since this was last asked.
+    /// Returns how often this thread has reached the state, and resets the count.
     #[must_use]
     pub fn take_count(self) -> u64 {
         REACHED.with(|all| all[self as usize].take())
@@ -62,7 +64,7 @@ impl Rare {
     }
 }
 
-/// Says that a [`Rare`] state is reached here.
+/// Counts one occurrence of a [`CoverageProbe`] state.
 macro_rules! sometimes {
     ($state:ident) => {
         $crate::coverage::Rare::$state.reach()

@@ -1,259 +1,263 @@
-//! Why a node did not do what was asked, and what the caller may do about it.
+//! The errors of a node, and the outcome that each one implies for a write.
+//!
+//! Every message is a complete statement that can be shown to a client. Unless a variant's
+//! documentation states otherwise, the request had no effect.
 
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use ringwood_lsm as lsm;
-use ringwood_protocol::coordinator::{Failure, read, write};
+use ringwood_protocol::quorum::{Failure, read, write};
 use ringwood_types::{ContextError, PartitionCount, PartitionId, RecordError};
 
 use crate::cursor::CursorError;
 
-/// What became of a write that was answered with an error.
+/// The outcome of a write that returned an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It did not happen and never will.
+    /// The write was not applied and never will be.
     NotApplied,
-    /// It happened; something after it failed.
+    /// The write was applied, and a later step failed.
     Applied,
-    /// It may have happened, or may show after a restart.
+    /// The write may have been applied, or may become visible after a restart.
     Unknown,
 }
 
-/// Why a request was not done.
+/// The reason why a request failed. [`NodeError::outcome`] tells whether a write may still have
+/// been applied.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeError {
-    /// A key of no bytes. Nothing was done; give the key a name.
+    /// The key is empty.
     #[error("the key is empty")]
     EmptyKey,
 
-    /// The key is too long. Nothing was done.
-    #[error("key of {len} bytes; the limit is {limit}")]
+    /// The key exceeds the size limit.
+    #[error("the key is {len} bytes long, but the limit is {limit}")]
     KeyTooLarge {
-        /// Its length in bytes.
+        /// The key's size in bytes.
         len: usize,
         /// The limit in bytes.
         limit: usize,
     },
 
-    /// The value is too long. Nothing was done; the limit is the namespace's or the node's.
-    #[error("value of {len} bytes; the limit is {limit}")]
+    /// The value exceeds the size limit of the namespace or the node.
+    #[error("the value is {len} bytes long, but the limit is {limit}")]
     ValueTooLarge {
-        /// Its length in bytes.
+        /// The value's size in bytes.
         len: usize,
         /// The limit in bytes.
         limit: usize,
     },
 
-    /// The content type is too long, or not printable ASCII. Nothing was done.
-    #[error("a content type is at most {limit} bytes of printable ASCII")]
+    /// The content type is too long or is not printable ASCII.
+    #[error("the content type must be at most {limit} bytes of printable ASCII")]
     InvalidContentType {
         /// The limit in bytes.
         limit: usize,
     },
 
-    /// The time to live is not one. Nothing was done.
-    #[error("a time to live of {seconds} s; it must be from 1 to {limit} s")]
+    /// The time to live is out of range.
+    #[error("the TTL must be from 1 to {limit} seconds, but is {seconds}")]
     InvalidTtl {
-        /// What was asked for.
+        /// The requested TTL in seconds.
         seconds: i64,
-        /// The longest.
+        /// The maximum TTL in seconds.
         limit: i64,
     },
 
-    /// The causal context was not given out for this key. Nothing was done; read the key again.
+    /// The causal context is malformed or was issued for another key. Read the key again.
     #[error(transparent)]
     InvalidContext(#[from] ContextError),
 
-    /// No such namespace, or it was dropped. Nothing was done.
+    /// The namespace does not exist or was dropped.
     #[error("there is no namespace {name:?}")]
     NoSuchNamespace {
-        /// Its name.
+        /// The namespace's name.
         name: String,
     },
 
-    /// The disk failed while the namespace was dropped. Nothing was done; whether it is gone shows
-    /// when the store is opened again.
+    /// The disk failed while the namespace was being dropped. Whether it still exists is known only
+    /// after the store is reopened.
     #[error(
-        "the disk failed while namespace {name:?} was dropped; open the store again to see whether it is gone"
+        "the disk failed while namespace {name:?} was being dropped; restart the node to see whether it still exists"
     )]
     NamespaceInDoubt {
-        /// Its name.
+        /// The namespace's name.
         name: String,
     },
 
-    /// A namespace of that name exists. Nothing was done.
-    #[error("namespace {name:?} exists already")]
+    /// A namespace with this name already exists.
+    #[error("namespace {name:?} already exists")]
     NamespaceExists {
-        /// Its name.
+        /// The namespace's name.
         name: String,
     },
 
-    /// The name does not fit. Nothing was done.
+    /// The name is not valid for a namespace.
     #[error(
-        "{name:?} is no name for a namespace: 1 to 63 of a-z, 0-9, '.', '_', '-', beginning with a letter or digit"
+        "{name:?} is not a valid namespace name; use 1 to 63 characters from a-z, 0-9, '.', '_' and '-', starting with a letter or digit"
     )]
     InvalidNamespaceName {
-        /// What was asked for.
+        /// The requested name.
         name: String,
     },
 
-    /// The default namespace stays. Nothing was done.
+    /// The default namespace cannot be dropped.
     #[error("the default namespace cannot be dropped")]
     DefaultNamespace,
 
-    /// Every id that a namespace can have was used up. Nothing was done.
-    #[error("no namespace can be created any more: all 4 billion ids were used")]
+    /// Every namespace id has been used.
+    #[error("no more namespaces can be created because all 4 billion namespace ids have been used")]
     NamespacesExhausted,
 
-    /// The node has as many namespaces as it may. Nothing was done; drop one, or have the limit raised.
-    #[error("the node has {count} namespaces; it may have {limit}")]
+    /// The node has the maximum number of namespaces. Drop one or raise the limit.
+    #[error("the node already has {count} namespaces, and the limit is {limit}")]
     TooManyNamespaces {
-        /// How many there are.
+        /// The current number of namespaces.
         count: usize,
-        /// How many there may be.
+        /// The maximum number of namespaces.
         limit: usize,
     },
 
-    /// The policy asks for what this node cannot keep. Nothing was done.
+    /// The namespace policy has an unsupported value.
     #[error("policy {field}: {why}")]
     UnsupportedPolicy {
         /// The policy's field.
         field: &'static str,
-        /// Why not, and what works.
+        /// The reason, and the values that are supported.
         why: &'static str,
     },
 
-    /// The range ends before it starts. Nothing was done.
-    #[error("the range's start lies behind its end")]
+    /// The start of the range is greater than its end.
+    #[error("the start of the range is greater than its end")]
     InvertedRange,
 
-    /// Too many or too few results asked for. Nothing was done.
-    #[error("a page of {limit} entries; it must be from 1 to {limit_max}")]
+    /// The requested page size is out of range.
+    #[error("the page size must be from 1 to {limit_max} entries, but is {limit}")]
     InvalidLimit {
-        /// What was asked for.
+        /// The requested number of entries.
         limit: usize,
-        /// The most.
+        /// The maximum number of entries.
         limit_max: usize,
     },
 
-    /// The cursor is not one of this scan. Nothing was done; begin the scan anew.
+    /// The cursor is malformed or belongs to another scan. Restart the scan.
     #[error(transparent)]
     InvalidCursor(#[from] CursorError),
 
-    /// Too many items in one batch. Nothing was done; send fewer at a time.
-    #[error("batch of {items} items; the limit is {limit}")]
+    /// The batch has too many items. Send smaller batches.
+    #[error("the batch has {items} items, but the limit is {limit}")]
     BatchTooLarge {
-        /// How many came.
+        /// The number of items in the batch.
         items: usize,
-        /// The limit.
+        /// The maximum number of items.
         limit: usize,
     },
 
-    /// The batch's writes to one partition are too long to be applied together. Nothing was done;
-    /// send fewer at a time.
-    #[error("the batch writes {len} bytes to the partition of this key; the limit is {limit}")]
+    /// The batch's writes to one partition are too large to apply atomically. Send smaller batches.
+    #[error("the batch writes {len} bytes to the partition of this key, but the limit is {limit}")]
     BatchTooLong {
-        /// Their length in bytes, with what the log adds.
+        /// The size of the writes in the log, in bytes.
         len: usize,
         /// The limit in bytes.
         limit: usize,
     },
 
-    /// This item of a batch was not looked at. Nothing was done; send it again as it is.
+    /// This batch item was skipped. Send it again unchanged.
     #[error("the item was not processed; send it again")]
     Unprocessed,
 
-    /// The namespace is over its rate. Nothing was done; send it again after the time.
-    #[error("namespace {name:?} may make {limit} requests a second")]
+    /// The namespace exceeded its rate limit. Retry after the given time.
+    #[error("namespace {name:?} exceeded its rate limit of {limit} requests per second")]
     RateLimited {
         /// The namespace.
         name: String,
-        /// Its rate.
+        /// The limit in requests per second.
         limit: u64,
-        /// When the next request may pass.
+        /// The time until the next request can be admitted.
         retry_after: Duration,
     },
 
-    /// The namespace has as many bytes as it may. Nothing was done; reads and deletes go on, and puts
-    /// once enough was deleted and cleaned up.
-    #[error("namespace {name:?} holds about {bytes} bytes; it may hold {limit}")]
+    /// The namespace has reached its storage quota. Reads and deletes still work. Puts work again
+    /// after enough data is deleted and compacted.
+    #[error(
+        "namespace {name:?} stores about {bytes} bytes and has reached its quota of {limit} bytes"
+    )]
     QuotaExceeded {
         /// The namespace.
         name: String,
-        /// What it holds, roughly.
+        /// The approximate stored size in bytes.
         bytes: u64,
-        /// What it may hold.
+        /// The quota in bytes.
         limit: u64,
     },
 
-    /// This node is a member of a cluster and was not told yet what it holds. Nothing was done; try again soon, or
-    /// ask another node.
-    #[error("this node has not heard from its cluster yet; try again soon, or ask another node")]
+    /// This node is a cluster member but has not received the topology yet. Retry shortly or use
+    /// another node.
+    #[error("this node has not heard from its cluster yet; retry shortly or use another node")]
     NoView,
 
-    /// The key's partition has replicas on other nodes too, and this way leads to none of them. Nothing was done.
-    #[error("the key has replicas on other nodes, which have to take part")]
+    /// The request needs replicas on other nodes, and the caller cannot reach other nodes.
+    #[error("the key has replicas on other nodes, so this node cannot complete the request alone")]
     HasReplicas,
 
-    /// The request asks for several replicas, and this node is the only one. Nothing was done.
-    #[error("several replicas are asked for, and there is 1")]
+    /// The consistency level needs several replicas, but this node is the only one.
+    #[error("the consistency level requires several replicas, but this node is the only one")]
     TooFewReplicas,
 
-    /// The key's replicas did not do it, or not enough of them.
+    /// The request did not reach its quorum. A write may have an unknown outcome.
     #[error(transparent)]
     Replicas(Box<ReplicasError>),
 
-    /// The key has as many values that do not know of each other as it may, or the context names too many. Nothing was
-    /// done; read the key, and write with the context that came with it.
-    #[error(
-        "the key has too many siblings; read it, and write with the context that comes with it"
-    )]
+    /// The key has the maximum number of siblings, or the context covers too many versions. Read
+    /// the key and write with the returned context.
+    #[error("the key has too many siblings; read it and write with the returned context")]
     TooManySiblings,
 
-    /// The counter would be beyond 64 bits, or is set to what lies too far from what it says to be told at once. Nothing was
-    /// done.
-    #[error("counters are 64 bits wide, and this is beyond")]
+    /// The counter's value, or the increment needed to set it, does not fit in 64 bits.
+    #[error("counter overflow: the value or the change does not fit in a signed 64-bit integer")]
     CounterOverflow,
 
-    /// The actor that a count names is no replica of its key. Nothing was done now; whether an earlier try was counted,
-    /// nobody knows any more.
+    /// The actor named by an increment is not a replica of the key any more. This attempt had no
+    /// effect, but the outcome of earlier attempts is unknown.
     #[error(
-        "the actor that was to count this is no replica of the key any more: nobody knows whether an earlier try was counted"
+        "the actor named in this increment is no longer a replica of the key, so it is unknown whether an earlier attempt was applied"
     )]
     ActorGone,
 
-    /// The namespace keeps values of another kind: counters, sets, or plain ones. Nothing was done.
-    #[error("namespace {name:?} {keeps}")]
+    /// The operation does not match the namespace's type: counters, sets or plain values.
+    #[error("namespace {name:?} {reason}")]
+    // rename: WrongNamespaceType
     OtherKind {
         /// The namespace.
         name: String,
-        /// What it keeps, and what that means for the request.
-        keeps: &'static str,
+        /// The rest of the message: the namespace's type and its consequence for the request.
+        reason: &'static str,
     },
 
-    /// A stored record cannot be read. Other keys can; `verify` says more.
-    #[error("a record of partition {partition} is damaged: {cause}")]
+    /// A stored record is corrupt. Other keys remain readable, and `ringwood verify` reports
+    /// details.
+    #[error("a record of partition {partition} is corrupt: {cause}")]
     DamagedRecord {
-        /// Where it lies.
+        /// The record's partition.
         partition: PartitionId,
-        /// What is wrong with it.
+        /// The decoding error.
         cause: RecordError,
     },
 
-    /// The engine did not do it; see there for each cause.
+    /// The storage engine failed. The outcome depends on the engine's error.
     #[error(transparent)]
     Engine(#[from] lsm::Error),
 }
 
 impl NodeError {
-    /// What became of a write that was answered with this.
+    /// Returns the outcome of a write that failed with this error.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         match self {
-            // Had a record of it been begun, this would be OutcomeUnknown.
+            // If the engine had started to write the record, it would report `OutcomeUnknown`.
             Self::Engine(error) if error.is_disk_full() => Outcome::NotApplied,
             Self::Engine(lsm::Error::OutcomeUnknown { .. } | lsm::Error::Io { .. }) => {
                 Outcome::Unknown
@@ -264,7 +268,12 @@ impl NodeError {
         }
     }
 
-    /// How long to wait before the same request, where that is known.
+    /// Returns whether a read from memory has to be repeated on a thread that may wait for the disk.
+    pub(crate) fn would_block(&self) -> bool {
+        matches!(self, Self::Engine(lsm::Error::WouldBlock))
+    }
+
+    /// Returns how long to wait before retrying, if that is known.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
@@ -273,7 +282,7 @@ impl NodeError {
         }
     }
 
-    /// Whether the same request may succeed later, with nothing else changed.
+    /// Returns whether the same request may succeed later without any change.
     #[must_use]
     pub fn retryable(&self) -> bool {
         match self {
@@ -285,42 +294,51 @@ impl NodeError {
     }
 }
 
-/// What the replicas of a key did not do.
+/// The details of a request that did not reach its quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: QuorumError
 pub struct ReplicasError {
-    /// What was in the way.
+    /// The reason.
     pub why: ReplicasWhy,
-    /// What became of it, if it was a write.
+    /// The outcome, if the request was a write.
     pub outcome: Outcome,
-    /// How many have it, or have answered.
+    /// The number of replicas that answered the read or stored the write.
     pub answered: usize,
-    /// How many replicas there are.
+    /// The size of the replica set.
     pub of: usize,
-    /// Those that did not do what they were asked, by name, and why.
+    /// The names of the replicas that failed, with the reason.
     pub failures: Vec<(String, Failure)>,
 }
 
-/// What was in the way of a request over replicas.
+/// The reason why a request did not reach its quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: QuorumFailure
 pub enum ReplicasWhy {
-    /// Of a read.
+    /// A read failed.
     Read(read::Why),
-    /// Of a write.
+    /// A write failed.
     Write(write::Why),
 }
 
 impl fmt::Display for ReplicasError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { answered, of, .. } = self;
+        // Too few answers need no reason beyond the count.
         match self.why {
-            ReplicasWhy::Read(why) => write!(f, "{why}: {answered} of {of} replicas answered")?,
+            ReplicasWhy::Read(read::Why::TooFewAnswered) => {
+                write!(f, "only {answered} of {of} replicas answered")?;
+            }
+            ReplicasWhy::Write(write::Why::TooFewAnswered) => {
+                write!(f, "only {answered} of {of} replicas confirmed the write")?;
+            }
+            ReplicasWhy::Read(why) => write!(f, "{why}; {answered} of {of} replicas answered")?,
             ReplicasWhy::Write(why) => {
-                write!(f, "{why}: by now {answered} of {of} replicas have it")?
+                write!(f, "{why}; {answered} of {of} replicas confirmed the write")?;
             }
         }
-        for (place, (node, failure)) in self.failures.iter().enumerate() {
-            let gap = if place == 0 { " (" } else { "; " };
-            write!(f, "{gap}{node}: {failure}")?;
+        for (index, (node, failure)) in self.failures.iter().enumerate() {
+            let separator = if index == 0 { " (" } else { "; " };
+            write!(f, "{separator}{node}: {failure}")?;
         }
         f.write_str(if self.failures.is_empty() { "" } else { ")" })
     }
@@ -328,22 +346,22 @@ impl fmt::Display for ReplicasError {
 
 impl std::error::Error for ReplicasError {}
 
-/// Why a node does not come up. Nothing was changed.
+/// The reason why a node could not be opened. The stored data is unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// The engine does not open the directory.
+    /// The storage engine could not open the directory.
     #[error(transparent)]
     Engine(#[from] lsm::Error),
 
-    /// The directory holds a store that no node made.
-    #[error("{} holds a store of something else, not of a Ringwood node", path.display())]
+    /// The directory contains a store that was not created by a node.
+    #[error("{} contains a store that does not belong to a Ringwood node", path.display())]
     NotANode {
         /// The directory.
         path: PathBuf,
     },
 
-    /// The directory belongs to a newer version.
+    /// The directory was written by a newer version.
     #[error(
         "{} was written by a newer version (node format {found}, this build reads {supported})",
         path.display()
@@ -353,49 +371,49 @@ pub enum OpenError {
         path: PathBuf,
         /// The format found.
         found: u32,
-        /// The newest that is read.
+        /// The newest format that this build reads.
         supported: u32,
     },
 
-    /// The cluster was made with another number of partitions; it cannot be changed.
+    /// The configured number of partitions differs from the store's, which cannot be changed.
     #[error(
         "this store has {stored} partitions, fixed when it was made; the configuration asks for {asked}"
     )]
     PartitionsMismatch {
-        /// What the store has.
+        /// The number in the store.
         stored: PartitionCount,
-        /// What the configuration asks for.
+        /// The number in the configuration.
         asked: PartitionCount,
     },
 
-    /// What the node wrote about itself cannot be read.
-    #[error("the node's own record {record:?} is damaged")]
+    /// A record in the system keyspace is corrupt.
+    #[error("the system record {record:?} is corrupt")]
     DamagedSystemRecord {
         /// Its key in the system keyspace.
         record: String,
     },
 
-    /// The store belongs to no cluster, or was removed from it, or was never told what it is.
-    #[error("{} knows of no cluster that it belongs to", path.display())]
+    /// The store never joined a cluster, was removed from it, or never received its topology.
+    #[error("{} belongs to no cluster", path.display())]
     NoCluster {
         /// The directory.
         path: PathBuf,
     },
 
-    /// The node is a member of a cluster, and its disk was repaired, with losses.
+    /// The node is a cluster member, and an offline repair of its directory lost data.
     #[error(
-        "this disk was repaired and has lost entries that the other nodes of the cluster have: start the node with an \
-         empty data directory, under its name and address, and they give it all of them. If they are lost too, \
-         `ringwood recover` goes on with what is left here"
+        "this data directory lost data in a repair and cannot rejoin its cluster. Start the node with an \
+         empty data directory and the same name and address; the other nodes then rebuild it. If they are lost too, \
+         run `ringwood recover` to continue with the data that is left here"
     )]
     LostEntries,
 
-    /// An option's value cannot work.
+    /// An option has an invalid value.
     #[error("option {option}: {why}")]
     InvalidOption {
-        /// Its name.
+        /// The option's name.
         option: &'static str,
-        /// What is wrong and what would do.
+        /// The problem and the accepted values.
         why: &'static str,
     },
 }

@@ -1,4 +1,4 @@
-//! What fuzz targets call: the parser of cursors, which is no part of the interface.
+//! Entry points that give fuzz targets access to the private cursor parser.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -9,15 +9,18 @@ use crate::cursor::{CursorError, Position, Secret, sign};
 const SECRET: Secret = Secret([7; 32]);
 const NAMESPACE: NamespaceId = NamespaceId::new(1);
 
-/// Reads arbitrary bytes as a cursor, as they came and as if they had been signed here: refused, or
-/// a position that is written as it was read.
+/// Parses arbitrary bytes as a cursor, both as they are and with a valid signature.
 ///
 /// # Panics
-/// Where neither is so.
+/// If an unsigned cursor is accepted, or an accepted cursor does not encode to the same text.
 pub fn cursor(bytes: &[u8]) {
     if let Ok(text) = std::str::from_utf8(bytes) {
         let read = Position::decode(text, &SECRET, NAMESPACE, 2);
-        assert_eq!(read, Err(CursorError::Malformed), "nobody guesses a tag");
+        assert_eq!(
+            read,
+            Err(CursorError::Malformed),
+            "an unsigned cursor must be rejected"
+        );
     }
     let range = bytes.get(5..13).and_then(|range| range.try_into().ok());
     let range = range.map_or(0, u64::from_le_bytes);

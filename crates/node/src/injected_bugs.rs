@@ -1,23 +1,25 @@
-//! Defects planted on purpose, which show that simulated worlds find what they are there for. Those with a row are the refuted
-//! shortcuts of CAUSALITY, by the row of its table.
+//! Bugs that tests inject on purpose, to check that the simulator detects them.
 //!
-//! Without the feature `plant` the question is a constant, and nothing of it is in the program.
+//! A row number refers to the table of refuted shortcuts in `models/CAUSALITY.md`. Without the
+//! cargo feature `plant`, `is_planted` is a constant `false` and the compiler removes the buggy
+//! branches.
 
-/// A defect of a replica.
-#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // the tests' way in is closed then
+/// A bug that can be injected into a replica.
+#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // Only the feature exports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
-    /// Requests of earlier epochs are carried out.
+    /// The replica executes requests from earlier epochs.
     FenceIgnored,
-    /// Row 17: compactions drop what has expired.
+    /// Row 17: compaction drops expired values.
     ExpiredDropped,
-    /// Row 54: a replica counts what another incarnation was to count.
+    /// Row 54: a replica applies an increment that was addressed to another incarnation.
     AnyActorCounts,
-    /// Rows 67 and 68: what a replica says that it has seen is not on its disk.
+    /// Rows 67 and 68: a replica reports a seen-clock that is not yet durable.
     SaidUnwritten,
-    /// Row 72: a minter does not look whether its key is ahead.
+    /// Row 72: the origin replica does not check whether the key has a version with a future
+    /// timestamp.
     AheadIgnored,
-    /// After a start a minter counts from the beginning, and not from its mark.
+    /// After a restart, the dot counter starts from zero instead of its stored high-water mark.
     CountsFromZero,
 }
 
@@ -26,19 +28,19 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<Plant>> = const { std::cell::Cell::new(None) };
 }
 
-/// Plants a defect in every node that this thread runs, or takes it out.
+/// Injects a bug into every node that runs on this thread. `None` removes it.
 #[cfg(feature = "plant")]
-pub fn plant(defect: Option<Plant>) {
-    PLANTED.set(defect);
+pub fn plant(bug: Option<Plant>) {
+    PLANTED.set(bug);
 }
 
 #[cfg(feature = "plant")]
-pub(crate) fn is_planted(defect: Plant) -> bool {
-    PLANTED.get() == Some(defect)
+pub(crate) fn is_planted(bug: Plant) -> bool {
+    PLANTED.get() == Some(bug)
 }
 
 #[cfg(not(feature = "plant"))]
 #[inline]
-pub(crate) const fn is_planted(_defect: Plant) -> bool {
+pub(crate) const fn is_planted(_bug: Plant) -> bool {
     false
 }

@@ -1,13 +1,30 @@
-//! One Ringwood node: namespaces and partitions over the storage engine.
+//! One Ringwood node: namespaces, partitions and replication on top of the storage engine.
 //!
-//! How to read it: [`Node::open`] (in `node`) brings a node up; [`Node::step`] (in `step`) takes a
-//! [`Request`] and says how its answer comes: at once from memory, when a write is durable
-//! (`persisting`), from a thread that may wait for the disk, or from other nodes (`coordinate`). `batch` and `page` do what is more than
-//! one key. Three rooms lie below: `scan` finds keys in one order over all partitions, `namespace` is
-//! what a tenant was promised and what it has taken of it, and `store` is how keys lie in the engine
-//! and which versions they have. `catalog` holds the namespaces. [`Cluster`] is a node's part among others.
+//! This crate does no network I/O. A server passes requests and peer messages in, and performs the
+//! effects that come out, so the simulator can run the same code.
 //!
-//! Time is an argument: read [`Node::now`] once per request, or batch of requests.
+//! [`Node::open`] opens a data directory. [`Node::execute`] starts a [`Request`] and returns an
+//! [`Execution`] that tells the caller how to complete it. Requests take their time as an argument:
+//! read [`Node::now`] once per request or per group of requests. [`Cluster`] is the control plane
+//! that makes the node a member of a cluster.
+//!
+//! # Modules
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `node` | The [`Node`] handle, replica placement, namespace administration, maintenance |
+//! | `request`, `validate` | The client API, and the checks that all paths share |
+//! | `dispatch` | Chooses the standalone or the eventually consistent path for a request |
+//! | `local` | The standalone path, for a node that is the only replica |
+//! | `eventual` | Quorum coordinators, read repair, replica handlers, hinted handoff |
+//! | `anti_entropy` | Partition streaming, repair, Merkle tree scrub, tombstone GC |
+//! | `cluster` | The control plane: bootstrap, admission, voters, partition moves, health |
+//! | `metadata` | The Raft group that commits the topology |
+//! | `storage` | Key layout, versions, seen-clocks, the catalog and the hint store |
+//! | `namespace` | Namespace policies, rate limits and storage quotas |
+//! | `scan`, `cursor` | The ordered merge of partitions, and signed scan cursors |
+//! | `identity` | The node's identity, boot ids and durability watermarks |
+//! | `offline` | Tools for the directory of a stopped node |
 
 #[cfg(fuzzing)]
 #[doc(hidden)]
@@ -22,6 +39,7 @@ mod cursor;
 mod dispatch;
 mod error;
 mod eventual;
+mod forwarders;
 mod identity;
 mod injected_bugs;
 mod local;
@@ -61,19 +79,22 @@ pub use eventual::coordinator::{
     RangeOutcome, RangePage, ReadOf, Replicated, ReplicatedBatch, ReplicatedPage, ScanOf, Tag,
     WriteOf,
 };
-pub use eventual::handoff::{HandOver, HandedOver, HandingOver};
+pub use eventual::handoff::{HandOver, HandedOver, HandingOver, HintedHandoff};
 pub use eventual::replica::{
     Deferred, Found, GroupRequest, Keep, KeyRequest, Marked, Payload, PeerReply, PeerRequest,
-    RangePart, RangeRequest, ReplicaRequest, Serving, WriteGroup,
+    RangePart, RangeRequest, ReplicaHandler, ReplicaRequest, Serving, WriteGroup,
 };
 pub use identity::Identity;
 pub use identity::watermark::DiskMark;
-pub use local::pending_write::Persisting;
+pub use local::Persisting;
 pub use metadata::{
     Decided, Effect as MetadataEffect, Input as MetadataInput, Metadata, MetadataLog,
 };
 pub use namespace::{ConflictPolicy, Mode, Namespace, Policy, PolicyChange, TTL_SECONDS_MAX};
 pub use node::Node;
+pub use node::maintenance::Maintenance;
+pub use node::namespace_admin::NamespaceAdmin;
+pub use node::placement::Placement;
 pub use node::slow_peers::Work;
 pub use node::statistics::NodeStatistics;
 pub use offline::force_new_cluster::Survivor;

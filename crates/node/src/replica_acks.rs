@@ -1,51 +1,54 @@
-//! Who has answered a request.
+//! The list of replicas that acknowledged a request, as reported to the client.
 
 use std::sync::Arc;
 
-/// The replicas that have answered, of those that there are. A node that is alone names nobody.
+/// The replicas that answered a request, and the size of the replica set.
+///
+/// The default value stands for a sole replica and needs no allocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answered(Option<Arc<Named>>);
+// rename: ReplicaAcks
+pub struct Answered(Option<Arc<Acks>>);
 
 #[derive(Debug, PartialEq, Eq)]
-struct Named {
+struct Acks {
     names: Vec<String>,
     of: usize,
-    /// Copies that others keep for replicas which did not answer.
+    /// The number of hints that fallback nodes stored for replicas that did not answer.
     hints: usize,
 }
 
 impl Answered {
-    /// The nodes of these names, of so many.
-    pub(crate) fn by(names: Vec<String>, of: usize) -> Self {
+    /// Records that the acks nodes answered, out of `of` replicas.
+    pub(crate) fn new(names: Vec<String>, of: usize) -> Self {
         let hints = 0;
-        Self(Some(Arc::new(Named { names, of, hints })))
+        Self(Some(Arc::new(Acks { names, of, hints })))
     }
 
-    /// The same, with so many copies that other nodes keep for the replicas that are missing.
-    pub(crate) fn and_hints(mut self, hints: usize) -> Self {
-        if let Some(named) = self.0.as_mut().and_then(Arc::get_mut) {
-            named.hints = hints;
+    /// Adds the number of hints that counted towards a sloppy quorum.
+    pub(crate) fn with_hints(mut self, hints: usize) -> Self {
+        if let Some(acks) = self.0.as_mut().and_then(Arc::get_mut) {
+            acks.hints = hints;
         }
         self
     }
 
-    /// Copies that other nodes keep for replicas which did not answer. They were counted.
+    /// Returns the number of hints that counted towards the quorum in place of replicas.
     #[must_use]
     pub fn hints(&self) -> usize {
-        self.0.as_ref().map_or(0, |named| named.hints)
+        self.0.as_ref().map_or(0, |acks| acks.hints)
     }
 
-    /// By name; `None`: the node that was asked is the only replica.
+    /// Returns the names of the replicas that answered, or `None` if this node is the sole replica.
     #[must_use]
     pub fn names(&self) -> Option<&[String]> {
-        self.0.as_ref().map(|named| &named.names[..])
+        self.0.as_ref().map(|acks| &acks.names[..])
     }
 
-    /// How many, and of how many.
+    /// Returns the number of replicas that answered and the total number of replicas.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
         match &self.0 {
-            Some(named) => (named.names.len(), named.of),
+            Some(acks) => (acks.names.len(), acks.of),
             None => (1, 1),
         }
     }

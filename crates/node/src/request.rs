@@ -1,4 +1,8 @@
-//! What a node is asked, and what it answers.
+//! The client API of a node: requests, replies and their options.
+//!
+//! These types do not depend on a transport or on the path that executes the request. The child
+//! modules hold the size limits, the client's view of multi-value keys, and signed causal context
+//! tokens.
 
 pub(crate) mod context_token;
 pub(crate) mod limits;
@@ -8,8 +12,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_lsm::Durability;
-use ringwood_protocol::coordinator::Level;
+use ringwood_lsm::{Durability, ReadTier};
+use ringwood_protocol::quorum::Level;
 use ringwood_types::{ContextToken, Incarnation, NamespaceId, PartitionId, Version};
 
 use crate::error::NodeError;
@@ -17,83 +21,89 @@ use crate::namespace::Namespace;
 use crate::replica_acks::Answered;
 use crate::storage::{Entry, Written};
 
-/// A request to [`Node::step`](crate::Node::step).
+/// A client request, executed by [`Node::execute`](crate::Node::execute).
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// A key's value. Answered by [`KeyReply::Entry`] or [`KeyReply::Missing`].
+    /// Reads a key. The reply is [`KeyReply::Entry`], [`KeyReply::Siblings`] or
+    /// [`KeyReply::Missing`].
     Get {
-        /// Where; see [`Node::namespace`](crate::Node::namespace).
+        /// The namespace, from [`Node::namespace`](crate::Node::namespace).
         namespace: Arc<Namespace>,
         /// The key.
         key: Bytes,
     },
-    /// As [`Request::Get`], by someone who only wants to know about the value.
+    /// Like [`Request::Get`], for a caller that needs only the value's metadata.
     Head {
-        /// Where.
+        /// The namespace.
         namespace: Arc<Namespace>,
         /// The key.
         key: Bytes,
     },
-    /// Sets a key. Answered by [`KeyReply::Stored`].
+    /// Sets a key. The reply is [`KeyReply::Stored`].
     Put {
-        /// Where.
+        /// The namespace.
         namespace: Arc<Namespace>,
-        /// What.
+        /// The key, the value and their options.
         put: Put,
-        /// When it is acknowledged. `None`: as the namespace says.
+        /// The durability to reach before replying. `None` uses the namespace's policy.
         durability: Option<Durability>,
     },
-    /// Removes a key, whether it is there or not. Answered by [`KeyReply::Deleted`].
+    /// Deletes a key, whether or not it exists. The reply is [`KeyReply::Deleted`].
     Delete {
-        /// Where.
+        /// The namespace.
         namespace: Arc<Namespace>,
         /// The key.
         key: Bytes,
-        /// The causal context of the value to remove, as it was read.
+        /// The causal context token from the read of the value to delete.
         context: Option<String>,
-        /// When it is acknowledged. `None`: as the namespace says.
+        /// The durability to reach before replying. `None` uses the namespace's policy.
         durability: Option<Durability>,
     },
-    /// Counts more of a counter, or less. Answered by [`KeyReply::Entry`], which has the text of what it says then.
+    /// Adds to a counter. The reply is [`KeyReply::Entry`], with the new total as decimal text.
+    // rename: Increment
     Count {
-        /// Where: its policy keeps counters.
+        /// A namespace whose conflict policy is a counter type.
         namespace: Arc<Namespace>,
         /// The key.
         key: Bytes,
-        /// How much.
+        /// The amount to add, which may be negative.
         by: i64,
-        /// Names it: asked for again, by whomever, it counts once. The replica that counts it remembers that for an
-        /// hour, and nobody else may count it: while that one is down, it is refused.
+        /// An idempotency id. Increments with the same id are applied once, regardless of the
+        /// client or coordinator.
+        ///
+        /// The replica that applies the increment remembers the id for an hour. No other replica
+        /// may apply it, so the request fails while that replica is down.
         id: Option<Bytes>,
-        /// Who is to count it, as [`Node::actor`](crate::Node::actor) has named it before the first try. Without, another
-        /// may count it again once the replicas have changed.
+        /// The incarnation that must apply the increment, chosen with
+        /// [`Placement::actor`](crate::Placement::actor) before the first attempt. Without it, a
+        /// retry can be applied twice if the replica set changes in between.
         actor: Option<Incarnation>,
-        /// When it is acknowledged. `None`: as the namespace says.
+        /// The durability to reach before replying. `None` uses the namespace's policy.
         durability: Option<Durability>,
     },
-    /// A page of a range. Answered by [`Reply::Page`].
+    /// Reads one page of a key range. The reply is [`Reply::Page`].
     Scan {
-        /// Where.
+        /// The namespace.
         namespace: Arc<Namespace>,
-        /// Which range.
+        /// The range and the page size.
         scan: Scan,
     },
-    /// Several items, each with a result of its own. Answered by [`Reply::Batch`].
+    /// Executes several items, each with its own result. The reply is [`Reply::Batch`].
     ///
-    /// Items take effect in their order. Writes to one partition that are taken at all are applied
-    /// together or not at all; those to different partitions may be cut apart.
+    /// Items take effect in order. The accepted writes to one partition are applied atomically.
+    /// There is no atomicity across partitions.
     Batch {
-        /// Where.
+        /// The namespace.
         namespace: Arc<Namespace>,
         /// The items.
         items: Vec<BatchItem>,
-        /// When the writes are acknowledged. `None`: as the namespace says.
+        /// The durability to reach before replying. `None` uses the namespace's policy.
         durability: Option<Durability>,
     },
 }
 
 impl Request {
-    /// Which namespace it is about.
+    /// Returns the namespace that the request addresses.
     #[must_use]
     pub fn namespace(&self) -> &Namespace {
         match self {
@@ -107,7 +117,19 @@ impl Request {
         }
     }
 
-    /// What it counts against its namespace's rate.
+    /// Returns the key of a single-key request.
+    pub(crate) fn key(&self) -> Option<&[u8]> {
+        match self {
+            Self::Get { key, .. }
+            | Self::Head { key, .. }
+            | Self::Delete { key, .. }
+            | Self::Count { key, .. } => Some(key),
+            Self::Put { put, .. } => Some(&put.key),
+            Self::Scan { .. } | Self::Batch { .. } => None,
+        }
+    }
+
+    /// Returns the number of operations charged against the namespace's rate limit.
     pub(crate) fn cost(&self) -> u64 {
         match self {
             Self::Batch { items, .. } => items.len().max(1) as u64,
@@ -116,20 +138,34 @@ impl Request {
     }
 }
 
-/// How many replicas a request is to hear from. Numbers are for a partition of its own each; where a node is
-/// the only replica, it is one of one.
+/// The parameters of one attempt to execute a [`Request`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ExecutionContext {
+    pub(crate) consistency: Consistency,
+    /// The time of the request.
+    pub(crate) now: UnixMillis,
+    /// Whether the attempt may wait for the disk.
+    pub(crate) tier: ReadTier,
+}
+
+/// The number of replicas that must take part in a request (R and W).
+///
+/// The levels apply to each partition separately. On a standalone node they are relative to one
+/// replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Consistency {
-    /// Of a read: how many have to answer. Of a write: how many have to vouch that nothing later was there.
+    /// The number of replicas that must answer a read, including the read that precedes some writes
+    /// to multi-value keys.
     pub read: Level,
-    /// Of a write: at how many it has to be durable.
+    /// The number of replicas that must store a write durably.
     pub write: Level,
-    /// Of a write: whether copies count that other nodes keep for a replica. `None`: as the namespace has it.
+    /// Whether hints stored on fallback nodes count towards `write` (sloppy quorum). `None` uses
+    /// the namespace's policy.
     pub sloppy: Option<bool>,
 }
 
 impl Default for Consistency {
-    /// What a read finds is what was last acknowledged.
+    /// Quorum reads and writes, so that a read returns the last acknowledged write.
     fn default() -> Self {
         Self {
             read: Level::Quorum,
@@ -140,130 +176,146 @@ impl Default for Consistency {
 }
 
 impl Consistency {
-    /// Whether one replica is enough where there is one.
-    pub(crate) fn is_one(self) -> bool {
-        self.read.of(1).is_ok() && self.write.of(1).is_ok()
+    /// Checks that a single replica can satisfy both levels.
+    pub(crate) fn check_sole_replica(self) -> Result<(), NodeError> {
+        match self.read.of(1).is_ok() && self.write.of(1).is_ok() {
+            true => Ok(()),
+            false => Err(NodeError::TooFewReplicas),
+        }
     }
 }
 
-/// What to set a key to.
+/// A value to store under a key.
 #[derive(Clone, Debug, Default)]
 pub struct Put {
     /// The key.
     pub key: Bytes,
-    /// The bytes.
+    /// The value.
     pub value: Bytes,
-    /// What the bytes are, as in HTTP.
+    /// The media type of the value, as in the HTTP `Content-Type` header.
     pub content_type: Option<String>,
-    /// How long the value lives.
+    /// The value's time to live.
     pub ttl: Ttl,
-    /// The causal context of what is replaced, as it was read. It must fit the key. Where concurrent writes stay,
-    /// exactly that is replaced, and nothing without one.
+    /// The causal context token from an earlier read of this key. In a multi-value namespace the
+    /// put replaces exactly the versions that the token covers, and none without a token.
     pub context: Option<String>,
 }
 
-/// How long a value lives.
+/// The time to live of a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Ttl {
-    /// As the namespace says.
+    /// Use the namespace's default TTL.
     #[default]
     Default,
-    /// For ever.
+    /// The value never expires.
     Never,
-    /// So many seconds, from 1 to [`TTL_SECONDS_MAX`](crate::TTL_SECONDS_MAX).
+    /// The value expires after this many seconds, from 1 to
+    /// [`TTL_SECONDS_MAX`](crate::TTL_SECONDS_MAX).
     Seconds(i64),
 }
 
 /// One item of a [`Request::Batch`].
 #[derive(Clone, Debug)]
 pub enum BatchItem {
-    /// As [`Request::Get`].
+    /// Reads a key, like [`Request::Get`].
     Get {
         /// The key.
         key: Bytes,
     },
-    /// As [`Request::Put`].
+    /// Sets a key, like [`Request::Put`].
     Put(Put),
-    /// As [`Request::Delete`].
+    /// Deletes a key, like [`Request::Delete`].
     Delete {
         /// The key.
         key: Bytes,
-        /// As in [`Request::Delete`].
+        /// The causal context token from the read of the value to delete.
         context: Option<String>,
     },
 }
 
-/// Which part of a namespace to list. Keys are in byte order.
+impl BatchItem {
+    /// Returns the key that the item addresses.
+    #[must_use]
+    pub fn key(&self) -> &[u8] {
+        match self {
+            Self::Get { key } | Self::Delete { key, .. } => key,
+            Self::Put(put) => &put.key,
+        }
+    }
+}
+
+/// The range and page size of a scan. Keys are ordered bytewise.
 #[derive(Clone, Debug, Default)]
 pub struct Scan {
-    /// First key; `None`: from the beginning.
+    /// The inclusive lower bound. `None` starts at the first key.
     pub start: Option<Bytes>,
-    /// The key before which the range ends; `None`: to the end.
+    /// The exclusive upper bound. `None` continues to the last key.
     pub end: Option<Bytes>,
-    /// Only keys that begin like this.
+    /// Restricts the scan to keys with this prefix.
     pub prefix: Option<Bytes>,
-    /// Most entries in the page.
+    /// The maximum number of entries in the page.
     pub limit: usize,
-    /// From the end to the start.
+    /// Whether to return keys in descending order.
     pub reverse: bool,
-    /// Leave the values out.
+    /// Whether to omit the values.
     pub keys_only: bool,
-    /// The page ends when its keys and values are longer than this, or than the node's limit, in bytes.
+    /// The page ends once its keys and values reach this many bytes. The node's own limit also
+    /// applies.
     pub len_max: Option<usize>,
-    /// Where the page before ended: go on behind it. The range must be the same.
+    /// The cursor of the previous page. The range and direction must be unchanged.
     pub cursor: Option<String>,
 }
 
-/// What a node answers.
+/// The successful result of a [`Request`].
 #[derive(Clone, Debug)]
 pub enum Reply {
-    /// About one key.
+    /// The result of a single-key request.
     Key(KeyReply),
-    /// Part of a range.
+    /// One page of a scan.
     Page(Page),
-    /// About each item of a batch, in their order.
+    /// One result per batch item, in item order.
     Batch(Vec<Result<KeyReply, NodeError>>),
 }
 
-/// What a node answers about one key.
+/// The result of an operation on one key.
 #[derive(Clone, Debug)]
 pub enum KeyReply {
-    /// It has this value.
+    /// The key has one value.
     Entry(Entry),
-    /// Concurrent writes have left it several, the latest first. One that is put with their context takes the place
-    /// of all of them.
+    /// The key has several concurrent values, newest first. A put with their context replaces all
+    /// of them.
     Siblings(Vec<Entry>),
-    /// It has no value.
+    /// The key has no value.
     Missing {
-        /// The causal context to send with what is set in its place, where anything is known of the key.
+        /// The causal context to send with the next put, if the key has a known history.
         context: Option<ContextToken>,
-        /// Who has answered.
+        /// The replicas that answered.
         answered: Answered,
     },
-    /// It was set.
+    /// The put succeeded.
     Stored {
-        /// Which write it is.
+        /// The version assigned to the write.
         version: Version,
-        /// The causal context to send with what replaces it.
+        /// The causal context to send with the write that replaces this value.
         context: ContextToken,
         /// When the value expires.
         deadline: Option<UnixMillis>,
-        /// Who has it.
+        /// The replicas that stored the write.
         answered: Answered,
     },
-    /// It has no value any more.
+    /// The delete succeeded.
     Deleted {
-        /// Which write that was.
+        /// The version assigned to the tombstone.
         version: Version,
-        /// The causal context to send with what is set in its place.
+        /// The causal context to send with the next put.
         context: ContextToken,
-        /// Who has it.
+        /// The replicas that stored the tombstone.
         answered: Answered,
     },
 }
 
 impl KeyReply {
-    /// There is nothing, as far as this node knows, which is alone.
+    /// Returns the reply of a sole replica for a key without a value.
     pub(crate) fn missing() -> Self {
         Self::Missing {
             context: None,
@@ -271,7 +323,7 @@ impl KeyReply {
         }
     }
 
-    /// What a write is answered with, that these have.
+    /// Returns the reply to a last-write-wins write that the replicas in `answered` stored.
     pub(crate) fn of_write(
         (namespace, partition): (NamespaceId, PartitionId),
         written: &Written,
@@ -294,33 +346,34 @@ impl KeyReply {
     }
 }
 
-/// A page of a range.
+/// One page of a scan.
 #[derive(Clone, Debug, Default)]
 pub struct Page {
-    /// What was found, in order.
+    /// The entries, in scan order.
     pub entries: Vec<PageEntry>,
-    /// Where to go on; `None`: this was the last page.
+    /// The cursor for the next page, or `None` on the last page.
     pub cursor: Option<String>,
-    /// Of sets: to be sent with elements that are removed as they were read. `None`: they are too many for that.
+    /// In a namespace of sets, the causal context for removing the elements as they were read.
+    /// `None` if the page has more versions than a context can hold.
     pub context: Option<ContextToken>,
 }
 
-/// A page of the namespaces.
+/// One page of the namespace list.
 #[derive(Clone, Debug)]
 pub struct NamespacePage {
-    /// In the order of their names.
+    /// The namespaces, ordered by name.
     pub namespaces: Vec<Arc<Namespace>>,
-    /// Where to go on; `None`: this was the last page.
+    /// The cursor for the next page, or `None` on the last page.
     pub cursor: Option<String>,
 }
 
-/// A key of a page.
+/// One key of a [`Page`].
 #[derive(Clone, Debug)]
 pub struct PageEntry {
     /// The key.
     pub key: Bytes,
-    /// Its value; `None` where only keys were asked for.
+    /// The value, or `None` in a keys-only scan.
     pub entry: Option<Entry>,
-    /// Further values, as in [`KeyReply::Siblings`].
+    /// Any further concurrent values, as in [`KeyReply::Siblings`].
     pub siblings: Vec<Entry>,
 }

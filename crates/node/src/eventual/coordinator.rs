@@ -1,11 +1,14 @@
-//! One client's request, over the replicas of its keys: a coordinator, which decides, and the bytes, which it
-//! does not need to know.
+//! Quorum coordinators: they execute one client request on the replicas of its keys.
 //!
-//! How to read it: a [`Coordinate`] is a value that the task of the request owns. Whoever drives it does what
-//! its [`Effect`]s say, gives answers back with their [`Tag`], and wakes it at its deadline. Questions to
-//! this node itself go to [`Node::serve`](crate::Node::serve), all others over the network. [`WriteOf`] and
-//! [`ReadOf`] translate between that and the machines of `ringwood_protocol`; [`ScanOf`] joins what replicas have
-//! of a range.
+//! A [`Coordinator`] is a sans-I/O state machine owned by the request's task. The driver performs
+//! its [`Effect`]s, passes each response back with its [`Tag`], and wakes it at its deadline.
+//! Requests for this node go to [`ReplicaHandler::serve`](crate::ReplicaHandler::serve), and all
+//! others go over the network.
+//!
+//! There are two layers. [`QuorumRead`] and [`QuorumWrite`] attach keys and values to the quorum
+//! state machines of `ringwood_protocol`, and [`QuorumScan`] merges ranges from several replicas.
+//! Above them, `key`, `batch` and `scan_request` start these for a client request and build the
+//! client's reply.
 
 mod batch;
 mod key;
@@ -18,14 +21,14 @@ mod write;
 
 use bytes::Bytes;
 use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::{Attempt, Failure, Standing};
+use ringwood_protocol::quorum::{Attempt, Failure, Standing};
 use ringwood_types::{Epoch, NamespaceId, NodeId, PartitionId};
 
 use crate::eventual::replica::{PeerReply, PeerRequest};
 use crate::node::slow_peers::Work;
 
 pub use batch::{BatchOverReplicas, ReplicatedBatch};
-pub(crate) use key::Wanted;
+pub(crate) use key::KeyOp;
 pub use key::{OverReplicas, Replicated};
 pub use read::ReadOf;
 pub use scan::{Gap, RangeOutcome, RangePage, ScanOf};
@@ -34,82 +37,91 @@ pub use state::KeyState;
 pub use write::WriteOf;
 pub(crate) use write::Writes;
 
-/// A request on its way to its replicas and back.
+/// A state machine that executes one request on a set of replicas.
+// rename: Coordinator
 pub trait Coordinate {
-    /// What the client is told.
+    /// The result for the client.
     type Outcome;
 
-    /// A replica has answered.
+    /// Handles a replica's response to the request with this tag.
+    // rename: on_reply
     fn told(&mut self, now: Time, tag: Tag, reply: PeerReply);
 
-    /// What it waited for has not come by its deadline.
+    /// Handles the expiry of the time returned by [`Coordinator::next_deadline`].
     fn wake(&mut self, now: Time);
 
-    /// The replicas of a partition in a later epoch, as [`Effect::Renew`] wanted them.
-    fn renewed(&mut self, now: Time, partition: PartitionId, standing: Standing);
+    /// Supplies the replica set of a later epoch, in response to [`Effect::Renew`].
+    // rename: on_renewed
+    fn renewed(&mut self, now: Time, partition: PartitionId, targets: Standing);
 
-    /// The client is gone.
+    /// Reports that the client has stopped waiting for the reply.
+    // rename: on_abandoned
     fn abandoned(&mut self, now: Time);
 
-    /// What it wants done next, in order.
+    /// Returns the next effect to perform. Effects must be performed in order.
     fn poll_effect(&mut self) -> Option<Effect<Self::Outcome>>;
 
-    /// When to wake it, if nothing happens before. `None` once it is over: what it has asked by then is
-    /// still to be carried out.
+    /// Returns when to call [`Coordinator::wake`] if nothing else happens, or `None` once the
+    /// coordinator has finished. Requests that it has already emitted must still be sent.
     fn next_deadline(&self) -> Option<Time>;
 
-    /// Bytes of values that it holds on to.
+    /// Returns the size of the values that the coordinator keeps in memory, in bytes.
     fn bytes_held(&self) -> usize;
 
-    /// No answer will come.
+    /// Reports that the request with this tag will get no response.
+    // rename: on_failure
     fn failed(&mut self, now: Time, tag: Tag, failure: Failure) {
         self.told(now, tag, PeerReply::Failed(failure));
     }
 }
 
-/// Where a key is.
+/// A key with its namespace and partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: KeyLocation
 pub struct Place {
-    /// In this namespace,
+    /// The namespace of the key.
     pub namespace: NamespaceId,
-    /// in this partition.
+    /// The partition of the key.
     pub partition: PartitionId,
     /// The key.
     pub key: Bytes,
 }
 
-/// Says which question an answer is to.
+/// Matches a replica's response to the request that caused it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tag {
     to: NodeId,
     attempt: Attempt,
-    about: About,
-    /// Of a batch: which part of it has asked.
+    kind: RequestKind,
+    /// In a batch, the number of the part that sent the request.
     part: usize,
 }
 
 impl Tag {
-    const fn new(to: NodeId, attempt: Attempt, about: About) -> Self {
+    const fn new(to: NodeId, attempt: Attempt, kind: RequestKind) -> Self {
         Self {
             to,
             attempt,
-            about,
+            kind,
             part: 0,
         }
     }
 
-    /// What the question asks for.
+    /// Returns whether the request is a read or a write.
     #[must_use]
+    // rename: op_class
     pub const fn work(&self) -> Work {
-        match self.about {
-            About::Read | About::Range => Work::Read,
-            About::Mint | About::Store | About::Hint | About::Repair => Work::Write,
+        match self.kind {
+            RequestKind::Read | RequestKind::Range => Work::Read,
+            RequestKind::Mint | RequestKind::Store | RequestKind::Hint | RequestKind::Repair => {
+                Work::Write
+            }
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum About {
+enum RequestKind {
     Mint,
     Store,
     Hint,
@@ -118,36 +130,38 @@ enum About {
     Range,
 }
 
-/// What a request wants done.
+/// An action that a coordinator needs its driver to perform.
 #[derive(Debug)]
 pub enum Effect<O> {
-    /// Ask a replica, which may be this node itself.
+    /// Send a request to a replica, which may be this node.
+    // rename: Send
     Ask {
-        /// This one.
+        /// The replica.
         to: NodeId,
-        /// Comes back.
+        /// The tag to pass back with the response.
         tag: Tag,
-        /// What.
+        /// The request.
         request: PeerRequest,
     },
-    /// The replicas of a later epoch are wanted: [`Coordinate::renewed`].
+    /// Fetch the replica set of a later epoch and pass it to [`Coordinator::on_renewed`].
     Renew {
-        /// Of this partition.
+        /// The partition.
         partition: PartitionId,
-        /// At least this one.
+        /// The minimum epoch.
         epoch: Epoch,
     },
-    /// The client's answer, once. What is left to be done goes on behind it.
+    /// Reply to the client. This is emitted once. Replication and read repair may continue in the
+    /// background afterwards.
     Reply(O),
 }
 
 impl<O> Effect<O> {
-    /// The same, with what the client is told in another form.
-    pub(crate) fn map<P>(self, told: impl FnOnce(O) -> P) -> Effect<P> {
+    /// Converts the outcome of a `Reply` effect and leaves other effects unchanged.
+    pub(crate) fn map<P>(self, convert: impl FnOnce(O) -> P) -> Effect<P> {
         match self {
             Self::Ask { to, tag, request } => Effect::Ask { to, tag, request },
             Self::Renew { partition, epoch } => Effect::Renew { partition, epoch },
-            Self::Reply(outcome) => Effect::Reply(told(outcome)),
+            Self::Reply(outcome) => Effect::Reply(convert(outcome)),
         }
     }
 }

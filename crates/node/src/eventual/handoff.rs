@@ -1,25 +1,28 @@
-//! Hands over what is kept for replicas, and takes what others have kept for this one.
+//! Hinted handoff: delivers stored hints to their replicas, and receives hints for this replica.
 //!
-//! [`Node::hand_over`] reads a page of hints, [`Node::take_over`] stores it at the replica, and
-//! [`Node::handed_over`] lets go of what that has. Either side may stop at any time: what is handed over twice is
-//! known. An empty page says that hints were dropped: the replica gets what it lacks from others.
+//! A hint is a write that a replica missed and that another node stored for it. The holder reads a
+//! page of its hint queue with [`HintedHandoff::next_page`]. The replica stores the page with
+//! [`HintedHandoff::receive`], and the holder deletes the delivered hints in
+//! [`HintedHandoff::acknowledge`]. Either side may stop at any time, because storing a hint twice
+//! has no effect. An empty page reports that hints were dropped, so that the replica fetches the
+//! missing writes through anti-entropy.
 //!
 //! # Invariants
-//! - `handoff-node-1` (14, 15): hints go to whoever is a replica now. Where their node is none any more, all that are get
-//!   them.
-//! - `handoff-node-2`: what a replica refuses that knows as much of the cluster as this node is refused for good, if its
-//!   store takes writes at all.
+//! - `handoff-node-1` (14, 15): hints go to the current replicas. If their target is not a replica
+//!   any more, they are queued for every current replica.
+//! - `handoff-node-2`: a replica rejects a hint permanently only if its topology is at least as new
+//!   as the holder's and its store accepts writes.
 //!
 //! # Format
 //! ```text
-//! HandOver    epoch varint | partition u16 | PeerRequest …: count u32, bytes …
-//! HandedOver  flag, [whether it has each, of the first so many: count u32, flags] | DiskMark
+//! HintDelivery          epoch varint | partition u16 | PeerRequest …: count u32, bytes …
+//! HintDeliveryResponse  flag, [one result per processed hint: count u32, flags] | watermark
 //! ```
 
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{ReadTier, Ticket};
-use ringwood_protocol::coordinator::Failure;
 use ringwood_protocol::handoff::{Handed, Pile};
+use ringwood_protocol::quorum::Failure;
 use ringwood_types::{Epoch, NodeId, PartitionId};
 use ringwood_wire::{Encoded, Kind, Question, encoded_fields};
 
@@ -29,23 +32,26 @@ use crate::identity::watermark::DiskMark;
 use crate::node::Node;
 use crate::storage::hint_store::{Hint, HintsWaiting};
 
-/// Hints for a replica, the oldest first; none: some were dropped.
+/// A request that delivers hints to their replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: HintDelivery
 pub struct HandOver {
-    /// What their holder has applied of the topology.
+    /// The topology epoch that the holder has applied.
     pub epoch: Epoch,
-    /// Where their keys are.
+    /// The partition of the hints' keys.
     pub partition: PartitionId,
-    /// What coordinators have asked, each a [`PeerRequest`].
+    /// The hints as encoded [`PeerRequest`]s, oldest first. An empty list reports dropped hints.
     pub hints: Vec<Box<[u8]>>,
 }
 
-/// What a replica has done with them.
+/// A replica's response to a [`HintDelivery`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+// rename: HintDeliveryResponse
 pub struct HandedOver {
-    /// Of the first so many: whether it has it, durably, or never will. `None`: it takes nothing now.
+    /// The results for a prefix of the hints: `true` if the hint is durable, `false` if it is
+    /// rejected permanently. `None` if the replica cannot accept hints at the moment.
     pub taken: Option<Vec<bool>>,
-    /// How far its disk has come.
+    /// The replica's durability watermark.
     pub mark: DiskMark,
 }
 
@@ -57,12 +63,13 @@ encoded_fields!(HandOver {
 encoded_fields!(HandedOver { taken, mark });
 
 impl HandedOver {
-    /// Whether the replica lacks something for good, unless repair brings that: hints were dropped before `asked`, or it
-    /// has refused some. `None`: it takes nothing now.
+    /// Returns whether the replica is missing writes that only anti-entropy can supply, because the
+    /// holder dropped hints or the replica rejected some. `None` if it accepted no hints.
     #[must_use]
-    pub fn is_gap(&self, asked: &HandOver) -> Option<bool> {
+    // rename: needs_repair
+    pub fn is_gap(&self, delivery: &HandOver) -> Option<bool> {
         let taken = self.taken.as_ref()?;
-        Some(asked.hints.is_empty() || taken.contains(&false))
+        Some(delivery.hints.is_empty() || taken.contains(&false))
     }
 }
 
@@ -72,130 +79,149 @@ impl Question for HandOver {
     const ANSWER: Kind = Kind::HandedOver;
 }
 
-/// A page of a pile that is being handed over.
+/// A page of a hint queue whose delivery is in progress.
 #[derive(Clone, Debug)]
+// rename: HintPage
 pub struct HandingOver {
-    pile: Pile,
+    queue: Pile,
     hints: Vec<Hint>,
+    /// The number of dropped hints that the replica has not been informed of.
     dropped: u64,
     epoch: Epoch,
 }
 
 impl HandingOver {
-    /// Who is to take it.
+    /// Returns the replica to deliver the page to.
     #[must_use]
+    // rename: target
     pub const fn to(&self) -> NodeId {
-        self.pile.target
+        self.queue.target
     }
 
-    /// What it is asked.
+    /// Returns the request that delivers the page.
     #[must_use]
+    // rename: request
     pub fn question(&self) -> HandOver {
         HandOver {
             epoch: self.epoch,
-            partition: self.pile.partition,
+            partition: self.queue.partition,
             hints: self.hints.iter().map(|hint| hint.request.clone()).collect(),
         }
     }
 }
 
+/// Delivers and receives hints. See [`Node::hints`].
+#[derive(Clone, Copy, Debug)]
+pub struct HintedHandoff<'a> {
+    node: &'a Node,
+}
+
 impl Node {
-    /// What this node keeps for others.
+    /// Returns the interface for hinted handoff.
     #[must_use]
-    pub fn hints_waiting(&self) -> HintsWaiting {
-        self.shared.hints.waiting()
+    pub fn hints(&self) -> HintedHandoff<'_> {
+        HintedHandoff { node: self }
+    }
+}
+
+impl HintedHandoff<'_> {
+    /// Returns the number, size and age of the hints that this node stores for others.
+    #[must_use]
+    pub fn backlog(self) -> HintsWaiting {
+        self.node.shared.hints.waiting()
     }
 
-    /// The next page of a pile. Waits for the disk.
+    /// Reads the next page of a hint queue. Waits for the disk.
     ///
     /// # Errors
-    /// [`Handed`] where nobody has to be asked.
-    pub fn hand_over(&self, now: UnixMillis, pile: Pile) -> Result<HandingOver, Handed> {
-        let view = self.view().ok_or(Handed::NotNow)?;
-        let (hints, dropped) = self.shared.hints.next(pile).map_err(not_now)?;
+    /// The final result of this delivery attempt, if there is nothing to send.
+    pub fn next_page(self, now: UnixMillis, queue: Pile) -> Result<HandingOver, Handed> {
+        let view = self.node.view().ok_or(Handed::NotNow)?;
+        let (hints, dropped) = self.node.shared.hints.next(queue).map_err(postpone)?;
         if hints.is_empty() && dropped == 0 {
             return Err(Handed::All);
         }
-        let handing = HandingOver {
-            pile,
+        let page = HandingOver {
+            queue,
             hints,
             dropped,
             epoch: view.epoch(),
         };
-        let replicas = view.replicas(pile.partition);
-        match replicas.contains(pile.target) {
-            true => Ok(handing),
-            false => Err(self.turn_over(now, &handing, replicas.nodes())),
+        let replicas = view.replicas(queue.partition);
+        match replicas.contains(queue.target) {
+            true => Ok(page),
+            false => Err(self.requeue(now, &page, replicas.nodes())),
         }
     }
 
-    /// INVARIANT handoff-node-1.
-    fn turn_over(&self, now: UnixMillis, handing: &HandingOver, replicas: &[NodeId]) -> Handed {
-        let hints = &self.shared.hints;
-        let Pile { partition, .. } = handing.pile;
+    /// INVARIANT handoff-node-1: moves a page to the queues of all current replicas.
+    fn requeue(self, now: UnixMillis, page: &HandingOver, replicas: &[NodeId]) -> Handed {
+        let hints = &self.node.shared.hints;
+        let Pile { partition, .. } = page.queue;
         for &target in replicas {
-            let pile = Pile { target, partition };
-            if handing.hints.is_empty() {
-                hints.drop_for(pile);
+            let queue = Pile { target, partition };
+            if page.hints.is_empty() {
+                hints.drop_for(queue);
             }
-            for hint in &handing.hints {
-                if let Err(error) = hints.keep(pile, &hint.request, now, || false) {
-                    return not_now(error);
+            for hint in &page.hints {
+                if let Err(error) = hints.keep(queue, &hint.request, now, || false) {
+                    return postpone(error);
                 }
             }
         }
-        let taken = vec![true; handing.hints.len()];
-        let answer = HandedOver {
-            taken: Some(taken),
+        let response = HandedOver {
+            taken: Some(vec![true; page.hints.len()]),
             mark: DiskMark::default(),
         };
-        self.handed_over(handing, answer)
+        self.acknowledge(page, response)
     }
 
-    /// Takes note of what a replica has answered.
-    pub fn handed_over(&self, handing: &HandingOver, answer: HandedOver) -> Handed {
-        let hints = &self.shared.hints;
-        let HandingOver { pile, dropped, .. } = *handing;
-        self.shared.disk_marks.hear(answer.mark);
-        let Some(taken) = answer.taken else {
+    /// Deletes the hints of a page that the replica has stored or rejected permanently.
+    pub fn acknowledge(self, page: &HandingOver, response: HandedOver) -> Handed {
+        let shared = &self.node.shared;
+        let HandingOver { queue, dropped, .. } = *page;
+        shared.disk_marks.hear(response.mark);
+        let Some(results) = response.taken else {
             return Handed::NotNow;
         };
-        let gone = match handing.hints.is_empty() {
-            true => hints.told(pile, dropped),
+        let removed = match page.hints.is_empty() {
+            true => shared.hints.told(queue, dropped),
             false => {
-                let known = handing.hints.len().min(taken.len());
-                let refused = taken[..known].iter().filter(|&&has_it| !has_it).count();
-                hints.let_go(pile, &handing.hints[..known], refused as u64)
+                let done = page.hints.len().min(results.len());
+                let rejected = results[..done].iter().filter(|&&stored| !stored).count();
+                shared
+                    .hints
+                    .let_go(queue, &page.hints[..done], rejected as u64)
             }
         };
-        match gone {
-            Ok(0) if !handing.hints.is_empty() => Handed::NotNow,
+        match removed {
+            Ok(0) if !page.hints.is_empty() => Handed::NotNow,
             Ok(len) => Handed::Some(len),
-            Err(error) => not_now(error),
+            Err(error) => postpone(error),
         }
     }
 
-    /// Stores what another node has kept for this one, in order. Waits for the disk.
-    pub fn take_over(&self, now: UnixMillis, asked: &HandOver) -> HandedOver {
-        let me = self.identity().node;
-        let view = self.view().filter(|view| {
+    /// Stores, in order, the hints that another node delivers to this one. Waits for the disk.
+    pub fn receive(self, now: UnixMillis, delivery: &HandOver) -> HandedOver {
+        let (me, partition) = (self.node.identity().node, delivery.partition);
+        let view = self.node.view().filter(|view| {
             // INVARIANT handoff-node-2.
-            view.epoch() >= asked.epoch
-                && asked.partition.index() < view.ring().partitions().get() as usize
-                && view.replicas(asked.partition).contains(me)
+            view.epoch() >= delivery.epoch
+                && partition.index() < view.ring().partitions().get() as usize
+                && view.replicas(partition).contains(me)
         });
         let Some(view) = view else {
             return HandedOver::default();
         };
-        let epoch = view.replicas(asked.partition).epoch();
-        let stored = asked
+        let epoch = view.replicas(partition).epoch();
+        // Submit all hints before waiting for the first, so that they share a group commit.
+        let submit = delivery
             .hints
             .iter()
-            .map(|hint| self.store_hint(now, hint, epoch));
-        // All are on their way to the disk before the first is waited for.
-        let stored: Vec<_> = stored.collect();
-        let db = self.shared.store.db();
-        let known = stored.into_iter().map(|(ticket, reply)| {
+            .map(|hint| self.submit(now, hint, epoch));
+        let submitted: Vec<_> = submit.collect();
+        let db = self.node.engine();
+        let results = submitted.into_iter().map(|(ticket, reply)| {
             let written = ticket.map_or(Ok(()), |ticket| db.finish(ticket).map(drop));
             match reply.once(written) {
                 PeerReply::Stored(_) => Some(true),
@@ -205,30 +231,28 @@ impl Node {
             }
         });
         HandedOver {
-            taken: Some(known.map_while(|known| known).collect()),
-            mark: self.disk_mark(),
+            taken: Some(results.map_while(|result| result).collect()),
+            mark: self.node.replica().watermark(),
         }
     }
 
-    /// Hints are not fenced: whoever keeps them may not know the partition's epoch, and nobody counts them.
-    fn store_hint(
-        &self,
-        now: UnixMillis,
-        hint: &[u8],
-        epoch: Epoch,
-    ) -> (Option<Ticket>, PeerReply) {
+    /// Submits one hint as a store request in the partition's current epoch.
+    ///
+    /// Hints are not fenced. Their holder may not know the partition's epoch, and no quorum counts
+    /// their delivery.
+    fn submit(self, now: UnixMillis, hint: &[u8], epoch: Epoch) -> (Option<Ticket>, PeerReply) {
         let request = PeerRequest::decode(hint).ok();
-        let Some(request) = request.and_then(|request| request.store_in(epoch)) else {
+        let Some(request) = request.and_then(|request| request.with_store_epoch(epoch)) else {
             return (None, PeerReply::Failed(Failure::Refused));
         };
-        let mut serving = self.serve_from(now, request, ReadTier::Disk);
+        let mut execution = self.node.replica().serve_from(now, request, ReadTier::Disk);
         loop {
-            serving = match serving {
+            execution = match execution {
                 Serving::Reply(reply) => return (None, reply),
                 Serving::Persisting(ticket, reply) => return (Some(ticket), reply),
                 Serving::Behind(ticket, deferred) => {
-                    // Whatever has become of it, the question can be answered now.
-                    let _ = self.shared.store.db().finish(ticket);
+                    // The request can be retried whether the pending write succeeded or failed.
+                    let _ = self.node.engine().finish(ticket);
                     deferred.run(now)
                 }
                 Serving::Blocking(deferred) => deferred.run(now),
@@ -238,8 +262,9 @@ impl Node {
     }
 }
 
-fn not_now(error: impl Into<NodeError>) -> Handed {
+/// Logs a local error and leaves the hints for a later attempt.
+fn postpone(error: impl Into<NodeError>) -> Handed {
     let error = error.into();
-    tracing::warn!(%error, "what is kept for other nodes cannot be handed over");
+    tracing::warn!(%error, "hinted handoff failed and will be retried");
     Handed::NotNow
 }

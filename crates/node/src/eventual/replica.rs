@@ -1,9 +1,12 @@
-//! This node as one of the replicas of a partition: what coordinators ask of it.
+//! This node as a replica: executes the requests that quorum coordinators send to it.
 //!
-//! How to read it: `message` is what is asked and answered, `serve` is how, and `range` where it is about more
-//! than a key; `encode` is how it travels.
+//! `message` defines the requests and responses, and `encode` their wire format. `serve` is the
+//! entry point. `admission` decides whether to accept a request, `execute` runs reads, writes and
+//! hints against the store, and `range` serves scans.
 
+mod admission;
 mod encode;
+mod execute;
 mod message;
 mod range;
 mod serve;
@@ -12,4 +15,4 @@ pub use message::{
     Found, GroupRequest, Keep, KeyRequest, Marked, Payload, PeerReply, PeerRequest, RangePart,
     RangeRequest, ReplicaRequest, WriteGroup,
 };
-pub use serve::{Deferred, Serving};
+pub use serve::{Deferred, ReplicaHandler, Serving};

@@ -1,191 +1,97 @@
-//! Several items in one request, each with a result of its own, by a node that is alone. What they are checked for is
-//! the same where there are [others](crate::ReplicatedBatch).
+//! Batches on a standalone node.
 //!
-//! Items take effect in their order: a get behind a write of the same key answers what that write
-//! makes of it, other gets what was stored before the batch.
-//!
-//! # Invariants
-//! - `batch-1` (24): the valid writes to one partition are applied together or not at all. All that
-//!   are taken share one engine batch; where they would be too long for one, whole partitions are
-//!   left unprocessed.
+//! The gets are read first. All accepted writes are then submitted as one engine batch, so that
+//! they share one log record and one sync. [`BatchPlan`] decides which items are accepted.
 
-use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use ringwood_env::UnixMillis;
-use ringwood_lsm::{Durability, Error, ReadTier, Ticket};
-use ringwood_types::{PartitionId, Record, RecordHead, Version};
+use ringwood_lsm::{Durability, ReadTier, Ticket};
+use ringwood_types::{Record, Version};
 
+use super::Progress;
+use super::pending_write::{BatchReply, DurableReply, Persisting};
 use crate::error::NodeError;
-use crate::local::pending_write::{Answer, BatchReply, DurableReply, Persisting};
 use crate::namespace::Namespace;
 use crate::node::Shared;
 use crate::replica_acks::Answered;
-use crate::request::limits::check_key;
-use crate::request::{BatchItem, KeyReply, Reply};
+use crate::request::{BatchItem, ExecutionContext, KeyReply, Reply};
 use crate::storage::{Change, Entry, Write, Written};
+use crate::validate::{BatchPlan, ItemResult};
 
-pub(crate) type ItemResult = Result<KeyReply, NodeError>;
+/// The number of gets per multi-get. The response budget is checked between groups, so one group
+/// may read more than the budget allows.
+const MULTI_GET_KEYS: usize = 16;
 
-/// Most bytes that a write takes in the log beyond its key and value.
-const WRITE_OVERHEAD: usize = RecordHead::OVERHEAD_MAX + 64;
-
-/// Gets that are read together: what they find may go beyond the room for it.
-const READ_TOGETHER: usize = 16;
-
-/// Does a batch. `Err` gives the items back untouched: `tier` does not suffice for a read.
-pub(crate) fn run(
+/// Executes a batch. An error rejects the batch as a whole.
+pub(super) fn execute(
     shared: &Arc<Shared>,
     namespace: &Namespace,
-    items: Vec<BatchItem>,
-    durability: Durability,
-    now: UnixMillis,
-    tier: ReadTier,
-) -> Result<Answer, Vec<BatchItem>> {
-    let answer = match Plan::new(shared, namespace, &items, now, tier) {
-        Err(refused) => Some(Answer::Now(Err(refused))),
-        Ok(plan) => plan.and_then(|mut plan| {
-            let has_read = plan.read(shared, namespace, tier);
-            has_read.then(|| plan.write(shared, namespace, durability, now))
-        }),
+    items: &[BatchItem],
+    durability: Option<Durability>,
+    cx: ExecutionContext,
+) -> Result<Progress, NodeError> {
+    cx.consistency.check_sole_replica()?;
+    let Some(plan) = BatchPlan::new(shared, namespace, items, cx.now, cx.tier)? else {
+        return Ok(Progress::NeedsDisk);
     };
-    answer.ok_or(items)
-}
-
-/// Whether a read has to wait for the disk.
-fn is_blocked<T>(result: &Result<T, NodeError>) -> bool {
-    matches!(result, Err(NodeError::Engine(Error::WouldBlock)))
-}
-
-/// Whether a value of `len` bytes is answered: the last one may go beyond the room.
-pub(crate) fn take_room(room: &mut usize, len: usize) -> bool {
-    let fits = len == 0 || *room > 0;
-    *room = room.saturating_sub(len);
-    fits
-}
-
-/// What a batch is going to do, and what is known of its results.
-pub(crate) struct Plan<'a> {
-    pub(crate) results: Vec<Option<ItemResult>>,
-    pub(crate) writes: Vec<Write<'a>>,
-    /// The item of each write.
-    pub(crate) write_items: Vec<usize>,
-    /// Gets that the store answers: item and key.
-    pub(crate) reads: Vec<(usize, &'a [u8])>,
-    /// Gets that a write of this batch answers: item and index of the write.
-    pub(crate) echoes: Vec<(usize, usize)>,
-    /// Bytes of values that gets may still answer.
-    pub(crate) room: usize,
-}
-
-impl<'a> Plan<'a> {
-    /// Checks all items; `None` where `tier` does not suffice.
-    pub(crate) fn new(
-        shared: &Shared,
-        namespace: &Namespace,
-        items: &'a [BatchItem],
-        now: UnixMillis,
-        tier: ReadTier,
-    ) -> Result<Option<Self>, NodeError> {
-        check_size(shared, namespace, items)?;
-        let mut checked: Vec<Result<Option<Write<'a>>, NodeError>> = items
-            .iter()
-            .map(|item| match item {
-                BatchItem::Get { key } => check_key(key).map(|()| None),
-                BatchItem::Put(put) => shared.check_put(namespace, put, now, tier).map(Some),
-                BatchItem::Delete { key, context } => shared
-                    .check_delete(namespace, key, context.as_deref())
-                    .map(Some),
-            })
-            .collect();
-        if checked.iter().any(is_blocked) {
-            return Ok(None);
-        }
-        leave_out(&mut checked, shared.limits.batch_len_max);
-        let room = shared.limits.page_len_max;
-        Ok(Some(Self::arrange(items, checked, room)))
+    let mut batch = LocalBatch {
+        shared,
+        namespace,
+        plan,
+    };
+    if !batch.read(cx.tier) {
+        return Ok(Progress::NeedsDisk);
     }
+    let durability = durability.unwrap_or(namespace.policy().durability);
+    Ok(batch.write(durability, cx.now))
+}
 
-    /// Sorts out who answers what.
-    fn arrange(
-        items: &'a [BatchItem],
-        checked: Vec<Result<Option<Write<'a>>, NodeError>>,
-        room: usize,
-    ) -> Self {
-        let mut plan = Self {
-            results: Vec::with_capacity(items.len()),
-            writes: Vec::new(),
-            write_items: Vec::new(),
-            reads: Vec::new(),
-            echoes: Vec::new(),
-            room,
-        };
-        // The last write of each key so far; `None`: one that is left unprocessed.
-        let mut written: HashMap<&[u8], Option<usize>> = HashMap::new();
-        for (index, (item, checked)) in items.iter().zip(checked).enumerate() {
-            let result = match checked {
-                Ok(Some(write)) => {
-                    written.insert(write.key, Some(plan.writes.len()));
-                    plan.writes.push(write);
-                    plan.write_items.push(index);
-                    None
-                }
-                Ok(None) => match written.get(item.key()) {
-                    None => {
-                        plan.reads.push((index, item.key()));
-                        None
-                    }
-                    Some(Some(write)) => {
-                        plan.echoes.push((index, *write));
-                        None
-                    }
-                    Some(None) => Some(Err(NodeError::Unprocessed)),
-                },
-                Err(refused) => {
-                    if matches!(refused, NodeError::Unprocessed) {
-                        written.insert(item.key(), None);
-                    }
-                    Some(Err(refused))
-                }
-            };
-            plan.results.push(result);
-        }
-        plan
-    }
+struct LocalBatch<'a> {
+    shared: &'a Arc<Shared>,
+    namespace: &'a Namespace,
+    plan: BatchPlan<'a>,
+}
 
-    /// Answers the gets that the store answers; `false` where `tier` does not suffice.
-    fn read(&mut self, shared: &Shared, namespace: &Namespace, tier: ReadTier) -> bool {
-        let mut found: Vec<Result<Option<Entry>, NodeError>> = Vec::with_capacity(self.reads.len());
-        for some in self.reads.chunks(READ_TOGETHER) {
-            if self.room == 0 {
-                found.extend(some.iter().map(|_| Err(NodeError::Unprocessed)));
+impl LocalBatch<'_> {
+    /// Executes the gets that read stored data. Returns `false` if one needs more than `tier`.
+    fn read(&mut self, tier: ReadTier) -> bool {
+        let (shared, namespace) = (self.shared, self.namespace);
+        let mut found: Vec<Result<Option<Entry>, NodeError>> =
+            Vec::with_capacity(self.plan.reads.len());
+        for group in self.plan.reads.chunks(MULTI_GET_KEYS) {
+            if self.plan.budget.is_exhausted() {
+                found.extend(group.iter().map(|_| Err(NodeError::Unprocessed)));
                 continue;
             }
             let before = found.len();
             match tier {
                 ReadTier::Disk => {
-                    let keys: Vec<&[u8]> = some.iter().map(|&(_, key)| key).collect();
+                    let keys: Vec<&[u8]> = group.iter().map(|&(_, key)| key).collect();
                     found.extend(shared.store.multi_get(namespace, &keys));
                 }
                 ReadTier::Memory => {
                     let get = |&(_, key): &(usize, &[u8])| shared.store.get(namespace, key, tier);
-                    found.extend(some.iter().map(get));
+                    found.extend(group.iter().map(get));
                 }
             }
             for one in &mut found[before..] {
                 let len = one.as_ref().ok().and_then(Option::as_ref);
                 let len = len.map_or(0, |entry| entry.value().len());
-                if !take_room(&mut self.room, len) {
+                if !self.plan.budget.charge(len) {
                     *one = Err(NodeError::Unprocessed);
                 }
             }
         }
-        if found.iter().any(is_blocked) {
+        if found
+            .iter()
+            .any(|one| one.as_ref().is_err_and(NodeError::would_block))
+        {
             return false;
         }
-        for (&(item, _), found) in self.reads.iter().zip(found) {
+        for (&(item, _), found) in self.plan.reads.iter().zip(found) {
             shared.counters.keys_read.add(1);
-            self.results[item] = Some(found.map(|entry| match entry {
+            self.plan.results[item] = Some(found.map(|entry| match entry {
                 Some(entry) => {
                     shared.counters.keys_found.add(1);
                     KeyReply::Entry(entry)
@@ -196,128 +102,69 @@ impl<'a> Plan<'a> {
         true
     }
 
-    fn write(
-        mut self,
-        shared: &Arc<Shared>,
-        namespace: &Namespace,
-        durability: Durability,
-        now: UnixMillis,
-    ) -> Answer {
-        self.count(shared);
-        if self.writes.is_empty() {
-            return Answer::Now(Ok(Reply::Batch(complete(self.results))));
+    /// Submits the accepted writes as one engine batch.
+    fn write(mut self, durability: Durability, now: UnixMillis) -> Progress {
+        let (shared, namespace) = (self.shared, self.namespace);
+        self.plan.record_statistics(shared);
+        if self.plan.writes.is_empty() {
+            return Progress::Done(Ok(Reply::Batch(complete(self.plan.results))));
         }
         match shared
             .store
-            .submit(namespace, &self.writes, durability, now)
+            .submit(namespace, &self.plan.writes, durability, now)
         {
-            Ok((ticket, written)) => self.persist(shared, namespace, ticket, &written),
+            Ok((ticket, written)) => self.pending(ticket, &written),
             Err(
                 error @ (NodeError::NoSuchNamespace { .. } | NodeError::NamespaceInDoubt { .. }),
-            ) => Answer::Now(Err(error)),
+            ) => Progress::Done(Err(error)),
             Err(error) => {
                 shared.counters.writes_failed.add(1);
                 for item in self.dependents() {
-                    self.results[item] = Some(Err(error.clone()));
+                    self.plan.results[item] = Some(Err(error.clone()));
                 }
-                Answer::Now(Ok(Reply::Batch(complete(self.results))))
+                Progress::Done(Ok(Reply::Batch(complete(self.plan.results))))
             }
         }
     }
 
-    fn persist(
-        mut self,
-        shared: &Arc<Shared>,
-        namespace: &Namespace,
-        ticket: Ticket,
-        written: &[Written],
-    ) -> Answer {
+    /// Builds the reply that is released once the submitted writes are durable.
+    fn pending(mut self, ticket: Ticket, written: &[Written]) -> Progress {
+        let (shared, namespace) = (self.shared, self.namespace);
         let dependents = self.dependents();
-        for &(item, write) in &self.echoes {
-            let write_of = &self.writes[write];
-            let len = match &write_of.change {
+        for &(item, write) in &self.plan.echoes {
+            let source = &self.plan.writes[write];
+            let len = match &source.change {
                 Change::Put { value, .. } => value.len(),
                 Change::Delete => 0,
             };
-            self.results[item] = Some(match take_room(&mut self.room, len) {
-                true => echo(namespace, write_of, &written[write]),
+            self.plan.results[item] = Some(match self.plan.budget.charge(len) {
+                true => echo(namespace, source, &written[write]),
                 false => Err(NodeError::Unprocessed),
             });
         }
-        let writes = self.writes.iter().zip(written);
-        for (&item, (write, written)) in self.write_items.iter().zip(writes) {
-            let place = (namespace.id(), write.partition);
-            let reply = KeyReply::of_write(place, written, Answered::default());
-            self.results[item] = Some(Ok(reply));
+        let writes = self.plan.writes.iter().zip(written);
+        for (&item, (write, written)) in self.plan.write_items.iter().zip(writes) {
+            let location = (namespace.id(), write.partition);
+            let reply = KeyReply::of_write(location, written, Answered::default());
+            self.plan.results[item] = Some(Ok(reply));
         }
         let reply = BatchReply {
-            results: complete(self.results),
+            results: complete(self.plan.results),
             dependents,
         };
         let reply = DurableReply::Batch(reply);
-        Answer::Durable(Persisting::new(Arc::clone(shared), ticket, reply))
+        Progress::Pending(Persisting::new(Arc::clone(shared), ticket, reply))
     }
 
-    /// Items whose results hold only if the writes do.
+    /// Returns the indexes of the items that fail if the write fails.
     fn dependents(&self) -> Vec<usize> {
-        let echoes = self.echoes.iter().map(|&(item, _)| item);
-        self.write_items.iter().copied().chain(echoes).collect()
-    }
-
-    pub(crate) fn count(&self, shared: &Shared) {
-        let counters = &shared.counters;
-        let is_put = |write: &&Write<'_>| matches!(write.change, Change::Put { .. });
-        let puts = self.writes.iter().filter(is_put).count();
-        let unprocessed =
-            |result: &&Option<ItemResult>| matches!(result, Some(Err(NodeError::Unprocessed)));
-        counters.batches.add(1);
-        counters.keys_put.add(puts as u64);
-        counters.keys_deleted.add((self.writes.len() - puts) as u64);
-        let unprocessed = self.results.iter().filter(unprocessed).count();
-        counters.items_unprocessed.add(unprocessed as u64);
-    }
-}
-
-/// Whether there is anything at all to do about a batch.
-pub(crate) fn check_size(
-    shared: &Shared,
-    namespace: &Namespace,
-    items: &[BatchItem],
-) -> Result<(), NodeError> {
-    let limit = shared.limits.batch_items_max;
-    if items.len() > limit {
-        return Err(NodeError::BatchTooLarge {
-            items: items.len(),
-            limit,
-        });
-    }
-    namespace.check_alive()
-}
-
-/// INVARIANT batch-1: leaves whole partitions out where the writes are too long for one engine batch.
-fn leave_out(checked: &mut [Result<Option<Write<'_>>, NodeError>], len_max: usize) {
-    let mut lens: BTreeMap<PartitionId, usize> = BTreeMap::new();
-    for write in checked.iter().flatten().flatten() {
-        *lens.entry(write.partition).or_default() += write.len();
-    }
-    let mut room = len_max;
-    let mut refusals: BTreeMap<PartitionId, NodeError> = BTreeMap::new();
-    for (partition, len) in lens {
-        if len > len_max {
-            let limit = len_max;
-            refusals.insert(partition, NodeError::BatchTooLong { len, limit });
-        } else if len > room {
-            refusals.insert(partition, NodeError::Unprocessed);
-        } else {
-            room -= len;
-        }
-    }
-    for item in checked {
-        if let Ok(Some(write)) = item
-            && let Some(refusal) = refusals.get(&write.partition)
-        {
-            *item = Err(refusal.clone());
-        }
+        let echoes = self.plan.echoes.iter().map(|&(item, _)| item);
+        self.plan
+            .write_items
+            .iter()
+            .copied()
+            .chain(echoes)
+            .collect()
     }
 }
 
@@ -326,7 +173,7 @@ fn complete(results: Vec<Option<ItemResult>>) -> Vec<ItemResult> {
     results.into_iter().map(complete).collect()
 }
 
-/// What a get finds behind a write.
+/// Returns the result of a get that follows `write` in the same batch.
 fn echo(namespace: &Namespace, write: &Write<'_>, written: &Written) -> ItemResult {
     let (
         Change::Put {
@@ -345,31 +192,9 @@ fn echo(namespace: &Namespace, write: &Write<'_>, written: &Written) -> ItemResu
         content_type,
         value,
     };
-    let place = (namespace.id(), write.partition);
-    let entry = Entry::decode(place, record.to_vec().into(), *deadline)
-        .expect("a record that was just made")
-        .expect("it has a value");
+    let location = (namespace.id(), write.partition);
+    let entry = Entry::decode(location, record.to_vec().into(), *deadline)
+        .expect("the record was just encoded")
+        .expect("a put is not a tombstone");
     Ok(KeyReply::Entry(entry))
-}
-
-impl Write<'_> {
-    /// Most bytes it takes in the log.
-    fn len(&self) -> usize {
-        let value_len = match self.change {
-            Change::Put { value, .. } => value.len(),
-            Change::Delete => 0,
-        };
-        self.key.len() + value_len + WRITE_OVERHEAD
-    }
-}
-
-impl BatchItem {
-    /// The key it is about.
-    #[must_use]
-    pub fn key(&self) -> &[u8] {
-        match self {
-            Self::Get { key } | Self::Delete { key, .. } => key,
-            Self::Put(put) => &put.key,
-        }
-    }
 }

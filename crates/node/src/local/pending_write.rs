@@ -1,4 +1,4 @@
-//! Replies that wait for their writes.
+//! Replies to standalone writes, held back until the write is durable.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -11,10 +11,13 @@ use crate::error::NodeError;
 use crate::node::Shared;
 use crate::request::{KeyReply, Reply};
 
-/// A reply that is true once its write is durable. Wait for it or await it (it needs no particular
-/// runtime). Dropping it forgets the reply; the write happens all the same.
+/// A reply that becomes available when its write is durable.
+///
+/// Call [`PendingWrite::wait`], or await it on any runtime. Dropping it discards the reply but does
+/// not cancel the write.
 #[derive(Debug)]
 #[must_use = "the write is not acknowledged before this completes"]
+// rename: PendingWrite
 pub struct Persisting {
     ticket: Ticket,
     /// Taken when the ticket completes.
@@ -22,15 +25,15 @@ pub struct Persisting {
     shared: Arc<Shared>,
 }
 
-/// A reply that waits for a ticket.
+/// The reply to send if the write succeeds.
 #[derive(Debug)]
-pub(crate) enum DurableReply {
+pub(super) enum DurableReply {
     Key(KeyReply),
     Batch(BatchReply),
 }
 
 impl Persisting {
-    pub(crate) fn new(shared: Arc<Shared>, ticket: Ticket, reply: DurableReply) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, ticket: Ticket, reply: DurableReply) -> Self {
         Self {
             ticket,
             reply: Some(reply),
@@ -38,10 +41,10 @@ impl Persisting {
         }
     }
 
-    /// Waits on this thread.
+    /// Blocks this thread until the write is durable.
     ///
     /// # Errors
-    /// As the write; see [`NodeError::outcome`].
+    /// The error of the write; see [`NodeError::outcome`].
     pub fn wait(self) -> Result<Reply, NodeError> {
         let reply = self.reply.expect("taken only on completion");
         finish(&self.shared, self.ticket.wait().map(drop), reply)
@@ -74,12 +77,12 @@ fn finish(
     }
 }
 
-/// The results of a batch whose writes are on their way.
+/// The results of a batch whose writes are not durable yet.
 #[derive(Debug)]
-pub(crate) struct BatchReply {
-    pub(crate) results: Vec<Result<KeyReply, NodeError>>,
-    /// Items whose results hold only if the writes do.
-    pub(crate) dependents: Vec<usize>,
+pub(super) struct BatchReply {
+    pub(super) results: Vec<Result<KeyReply, NodeError>>,
+    /// The indexes of the items that fail if the write fails.
+    pub(super) dependents: Vec<usize>,
 }
 
 impl BatchReply {
@@ -91,10 +94,4 @@ impl BatchReply {
         }
         self.results
     }
-}
-
-/// An answer for which nothing need be read any more.
-pub(crate) enum Answer {
-    Now(Result<Reply, NodeError>),
-    Durable(Persisting),
 }

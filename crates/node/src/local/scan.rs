@@ -1,12 +1,15 @@
-//! Lists a range of a namespace, page by page.
+//! Scans on a standalone node, one page at a time.
 //!
-//! Where the range lies in one routing group, one partition is visited, else all of them.
+//! A range within one routing group is read from one partition. Any other range is merged from all
+//! partitions. The merge is parked between pages so that the next page can continue without seeking
+//! again.
 //!
 //! # Invariants
-//! - `scan-1` (23): a key that is present throughout a scan appears exactly once, in order: it lives
-//!   in one partition, and each page goes on strictly behind the last key of the one before.
-//! - `scan-2`: a page shows one moment, and that is when it was asked for, whatever was kept for it:
-//!   a warm scan goes on only where nothing was written since it began.
+//! - `scan-1` (23): a key that is present throughout a scan appears exactly once, in order. It is
+//!   stored in one partition, and each page starts strictly after the last key of the previous
+//!   page.
+//! - `scan-2`: a page is a snapshot taken when the page was requested. A parked scan is resumed
+//!   only if nothing was written since it began.
 
 use ringwood_env::UnixMillis;
 
@@ -16,56 +19,21 @@ use crate::namespace::Namespace;
 use crate::node::Shared;
 use crate::request::{Page, Scan};
 use crate::scan::{Bounds, Merge, Range, Shown};
+use crate::validate::ValidatedScan;
 
-/// What a scan asks for.
-#[derive(Debug)]
-pub(crate) struct Checked {
-    pub(crate) bounds: Bounds,
-    /// Hash of the scan's bounds and direction.
-    pub(crate) range: u64,
-    /// Where the page before ended.
-    pub(crate) at: Option<Position>,
-    /// Bytes of keys and values at which the page ends.
-    pub(crate) len_max: usize,
-}
-
-impl Checked {
-    /// # Errors
-    /// What is wrong with the scan.
-    pub(crate) fn new(
-        shared: &Shared,
-        namespace: &Namespace,
-        scan: &Scan,
-    ) -> Result<Self, NodeError> {
-        namespace.check_alive()?;
-        shared.limits.check_page(scan.limit)?;
-        let bounds = Bounds::of(scan)?;
-        let range = bounds.fingerprint();
-        let secret = &shared.identity.secret;
-        let at = |cursor| Position::decode(cursor, secret, namespace.id(), range);
-        let len_max = shared.limits.page_len_max;
-        Ok(Self {
-            bounds,
-            range,
-            at: scan.cursor.as_deref().map(at).transpose()?,
-            len_max: scan.len_max.map_or(len_max, |len| len.min(len_max)),
-        })
-    }
-}
-
-/// Answers a scan. May wait for the disk.
-pub(crate) fn answer(
+/// Reads one page. May wait for the disk.
+pub(crate) fn read_page(
     shared: &Shared,
     namespace: &Namespace,
     scan: &Scan,
     now: UnixMillis,
 ) -> Result<Page, NodeError> {
-    let Checked {
+    let ValidatedScan {
         bounds,
         range,
         at,
         len_max,
-    } = Checked::new(shared, namespace, scan)?;
+    } = ValidatedScan::new(shared, namespace, scan)?;
     if bounds.is_empty() {
         return Ok(Page::default());
     }

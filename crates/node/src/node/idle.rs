@@ -1,38 +1,41 @@
-//! When a node rests: nothing was written for a while. Then it writes its memtables out, which gives
-//! their memory back and leaves nothing to be replayed at the next start.
+//! Detects that a node has become idle.
+//!
+//! An idle node flushes its memtables. This frees their memory and leaves no log to replay at the
+//! next start.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// Without a write for so long, a node rests.
-pub(crate) const REST_AFTER: Duration = Duration::from_secs(30);
+/// A node is idle after this long without a write.
+pub(super) const IDLE_AFTER: Duration = Duration::from_secs(30);
 
-/// What was seen of writes.
+/// Tracks the time since the write count last changed.
 #[derive(Debug, Default)]
-pub(crate) struct Rest {
-    seen: Mutex<Seen>,
+pub(super) struct IdleTracker {
+    state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct State {
     writes: u64,
     since: Option<Duration>,
-    told: bool,
+    is_reported: bool,
 }
 
-impl Rest {
-    /// Whether a rest has begun: once for each. `writes` counts all writes ever, `now` is monotonic.
-    pub(crate) fn begins(&self, writes: u64, now: Duration) -> bool {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if seen.writes != writes || seen.since.is_none() {
-            *seen = Seen {
+impl IdleTracker {
+    /// Returns `true` once per idle period. `writes` is the total number of writes so far, and
+    /// `now` is monotonic time.
+    pub(super) fn became_idle(&self, writes: u64, now: Duration) -> bool {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.writes != writes || state.since.is_none() {
+            *state = State {
                 writes,
                 since: Some(now),
-                told: false,
+                is_reported: false,
             };
         }
-        let rested = now.saturating_sub(seen.since.unwrap_or(now));
-        rested >= REST_AFTER && !std::mem::replace(&mut seen.told, rested >= REST_AFTER)
+        let idle_for = now.saturating_sub(state.since.unwrap_or(now));
+        idle_for >= IDLE_AFTER && !std::mem::replace(&mut state.is_reported, idle_for >= IDLE_AFTER)
     }
 }
 
@@ -41,20 +44,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rest_begins_once_after_the_last_write() {
-        let rest = Rest::default();
-        let begins = |writes, second| rest.begins(writes, Duration::from_secs(second));
+    fn idle_is_reported_once_after_the_last_write() {
+        let tracker = IdleTracker::default();
+        let became_idle = |writes, second| tracker.became_idle(writes, Duration::from_secs(second));
         assert!(
-            !begins(0, 100),
-            "what a start replayed counts from when it is seen"
+            !became_idle(0, 100),
+            "the idle time starts at the first observation"
         );
-        assert!(!begins(0, 129));
-        assert!(begins(0, 130));
-        assert!(!begins(0, 131), "once");
-        assert!(!begins(5, 132));
-        assert!(!begins(6, 160), "a write begins it anew");
-        assert!(!begins(6, 189));
-        assert!(begins(6, 190));
-        assert!(!begins(6, 1000));
+        assert!(!became_idle(0, 129));
+        assert!(became_idle(0, 130));
+        assert!(!became_idle(0, 131), "once");
+        assert!(!became_idle(5, 132));
+        assert!(!became_idle(6, 160), "a write restarts the idle time");
+        assert!(!became_idle(6, 189));
+        assert!(became_idle(6, 190));
+        assert!(!became_idle(6, 1000));
     }
 }

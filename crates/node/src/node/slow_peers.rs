@@ -1,38 +1,40 @@
-//! Nodes that let requests wait. Others are asked first.
+//! The set of nodes that currently respond slowly. Coordinators try other replicas first.
 
 use std::collections::BTreeSet;
 
 use arc_swap::ArcSwap;
 use ringwood_types::NodeId;
 
-/// What a node may be slow at, and quick at the other: a disk that lets writes wait leaves what is in memory to be read.
+/// The class of an operation. Slowness is tracked per class, because a node with a slow disk can
+/// still serve reads from memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+// rename: OpClass
 pub enum Work {
-    /// Saying what it holds.
+    /// Reading stored data.
     Read,
-    /// Making it durable.
+    /// Storing data durably.
     Write,
 }
 
-/// Who is slow, and at what. Most of the time, nobody.
+/// The slow nodes per operation class. The set is usually empty, and reading it takes no lock.
 #[derive(Debug, Default)]
-pub(crate) struct Slow(ArcSwap<BTreeSet<(NodeId, Work)>>);
+pub(crate) struct SlowPeers(ArcSwap<BTreeSet<(NodeId, Work)>>);
 
-impl Slow {
-    pub(crate) fn has(&self, node: NodeId, work: Work) -> bool {
-        self.0.load().contains(&(node, work))
+impl SlowPeers {
+    pub(crate) fn contains(&self, node: NodeId, class: Work) -> bool {
+        self.0.load().contains(&(node, class))
     }
 
-    /// Returns whether that is new.
-    pub(crate) fn set(&self, node: NodeId, work: Work, is_slow: bool) -> bool {
-        if self.has(node, work) == is_slow {
+    /// Returns whether the state changed.
+    pub(crate) fn set(&self, node: NodeId, class: Work, is_slow: bool) -> bool {
+        if self.contains(node, class) == is_slow {
             return false;
         }
         self.0.rcu(|known| {
             let mut known = BTreeSet::clone(known);
             match is_slow {
-                true => known.insert((node, work)),
-                false => known.remove(&(node, work)),
+                true => known.insert((node, class)),
+                false => known.remove(&(node, class)),
             };
             known
         });

@@ -1,25 +1,26 @@
-//! What a node counts about itself.
+//! The counters that a node exports as metrics.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use ringwood_env::Counter;
-use ringwood_protocol::coordinator::{read, write};
+use ringwood_protocol::quorum::{read, write};
 
 use crate::error::ReplicasWhy;
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
-        /// Counts since the node came up.
+        /// A snapshot of a node's counters. Totals start at zero when the node opens.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         #[non_exhaustive]
         pub struct NodeStatistics {
             $($(#[$doc])* pub $name: u64,)*
-            /// Writes that came here when a later one of their key had, where the last write wins.
+            /// Last-write-wins writes that were discarded because a newer version was already
+            /// stored.
             pub writes_discarded: u64,
-            /// Scans that are kept warm between two pages, now.
+            /// The current number of scans parked between two pages.
             pub parked_scans: u64,
-            /// Bytes that they hold, now.
+            /// The memory that parked scans currently hold, in bytes.
             pub parked_scans_len: u64,
         }
 
@@ -41,47 +42,47 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Keys read, by gets, heads and batches.
+    /// Keys read by gets, heads and batches.
     keys_read,
-    /// Of these, keys that had a value.
+    /// Keys read that had a value.
     keys_found,
-    /// Requests that had to leave their thread for the disk.
+    /// Requests that moved to a blocking thread to wait for the disk.
     requests_blocked,
     /// Keys set.
     keys_put,
     /// Keys deleted.
     keys_deleted,
-    /// Writes that the engine did not take or could not finish.
+    /// Writes that were rejected by the engine or could not be completed.
     writes_failed,
-    /// Pages that were served from a warm scan.
+    /// Scan pages served from a parked scan.
     pages_warm,
-    /// Pages that sought their place anew.
+    /// Scan pages that needed a new seek.
     pages_cold,
-    /// Entries in pages.
+    /// Entries returned in scan pages.
     entries_listed,
-    /// Batches.
+    /// Batch requests.
     batches,
-    /// Items of batches that were sent back unprocessed.
+    /// Batch items that were returned unprocessed.
     items_unprocessed,
-    /// Requests refused because their namespace was over its rate.
+    /// Requests rejected by a namespace's rate limit.
     requests_limited,
-    /// Keys read of which concurrent writes had left several values.
+    /// Keys read that had several concurrent values.
     siblings_found,
-    /// Writes refused because concurrent ones had left as many values as a key may have.
+    /// Writes rejected because the key had the maximum number of siblings.
     siblings_refused,
-    /// Writes that left their key with more than a fourth of the values that it may have.
+    /// Writes that left their key with more than a quarter of the maximum number of siblings.
     siblings_crowded,
-    /// Pages of a set that had no context, as they had more versions than one names.
+    /// Pages of a set returned without a context because they had too many versions.
     contexts_withheld,
-    /// Writes that were given a second version, as a replica had something later.
+    /// Writes that were given a new version because a replica held a newer one.
     writes_minted_again,
-    /// Puts refused because their namespace had as many bytes as it may.
+    /// Puts rejected by a namespace's storage quota.
     puts_over_quota,
-    /// Keys of which this node had lost versions without a sign, and an audit has put them back.
+    /// Keys for which a scrub restored versions that this node had silently lost.
     keys_mended,
 }
 
-/// Requests that did not get enough replicas, by operation and reason.
+/// Counts the requests that missed their quorum, by operation and reason.
 #[derive(Debug, Default)]
 pub(crate) struct QuorumFailures(Mutex<BTreeMap<(&'static str, &'static str), u64>>);
 

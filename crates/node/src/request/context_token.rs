@@ -1,13 +1,17 @@
-//! What clients have read of a key where concurrent writes all stay, as they are given it and bring it back. A write
-//! removes what its context names, also what is written later under such a name: so a context is signed.
+//! Signed causal context tokens for multi-value keys.
+//!
+//! A client receives a token with a read and sends it back with its next write. The write
+//! supersedes every dot that the context covers, including dots that are assigned later. A forged
+//! context could therefore erase future writes, so tokens are signed.
 //!
 //! # Format
-//! The context as ringwood_types::context writes it, a dot, and base64url without padding of a tag: HMAC-SHA-256 under
-//! the cluster's secret, cut in half, over that text and the routed part of the key.
+//! The context as encoded by `ringwood_types::context`, a `.`, and a tag in unpadded base64url. The
+//! tag is the first half of an HMAC-SHA-256, keyed with the cluster's secret, over the encoded
+//! context and the routing part of the key.
 //!
 //! # Invariants
-//! - `history-1` (25): a context is only accepted for the key that it was given out for, or one that is routed by the
-//!   same part.
+//! - `history-1` (25): a token is accepted only for the key that it was issued for, or for a key
+//!   with the same routing part.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -16,8 +20,8 @@ use ringwood_types::{Context, ContextError, ContextToken, PartitionId, Past, con
 use crate::cursor::{Secret, equal, tag};
 use crate::namespace::Namespace;
 
-/// Gives out what someone knows who has read `past` of `key`.
-pub(crate) fn give_out(
+/// Issues a token for a client that has read the versions `past` of `key`.
+pub(crate) fn issue(
     secret: &Secret,
     namespace: &Namespace,
     partition: PartitionId,
@@ -31,8 +35,8 @@ pub(crate) fn give_out(
     text.into()
 }
 
-/// Reads what a client has brought for `key`.
-pub(crate) fn take_back(
+/// Verifies a token that a client sent for `key` and returns its causal history.
+pub(crate) fn verify(
     secret: &Secret,
     namespace: &Namespace,
     partition: PartitionId,
@@ -76,11 +80,11 @@ mod tests {
     }
 
     #[test]
-    fn history_1_contexts_are_for_the_keys_that_they_were_given_out_for() {
+    fn history_1_token_is_accepted_only_for_its_key() {
         let namespace = Namespace::new(NamespaceId::new(7), "carts".into(), Policy::default());
-        let token = give_out(&SECRET, &namespace, PARTITION, b"a", past(4));
+        let token = issue(&SECRET, &namespace, PARTITION, b"a", past(4));
         let take = |secret: &Secret, key: &[u8], token: &str| {
-            take_back(secret, &namespace, PARTITION, key, token)
+            verify(secret, &namespace, PARTITION, key, token)
         };
         assert_eq!(take(&SECRET, b"a", token.as_str()), Ok(past(4)));
         assert!(take(&SECRET, b"b", token.as_str()).is_err());
@@ -88,7 +92,7 @@ mod tests {
         for cut in 0..token.as_str().len() {
             assert!(take(&SECRET, b"a", &token.as_str()[..cut]).is_err());
         }
-        // Made up by someone who knows the format, and not the secret.
+        // A forgery with the right format but without the secret.
         let forged = Context::Past(past(u64::MAX));
         let forged = context::encode(namespace.id(), PARTITION, &forged);
         let (_, tag) = token.as_str().rsplit_once('.').unwrap();
@@ -103,8 +107,8 @@ mod tests {
             ..Policy::default()
         };
         let sets = Namespace::new(NamespaceId::new(7), "sets".into(), policy);
-        let token = give_out(&SECRET, &sets, PARTITION, b"set", past(4));
-        let take = |key: &[u8]| take_back(&SECRET, &sets, PARTITION, key, token.as_str());
+        let token = issue(&SECRET, &sets, PARTITION, b"set", past(4));
+        let take = |key: &[u8]| verify(&SECRET, &sets, PARTITION, key, token.as_str());
         assert_eq!(take(b"set\0element"), Ok(past(4)));
         assert!(take(b"other\0element").is_err());
     }

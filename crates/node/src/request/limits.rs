@@ -1,20 +1,20 @@
-//! What requests are held to.
+//! Size limits on keys, values, batches and pages.
 
 use crate::config::NodeConfig;
 use crate::error::NodeError;
 use crate::storage::PREFIX_LEN;
 
-/// Longest key in bytes.
+/// The maximum size of a key, in bytes.
 pub const KEY_LEN_MAX: usize = 64 << 10;
 
 const _: () = assert!(KEY_LEN_MAX + PREFIX_LEN <= ringwood_lsm::MAX_KEY_LEN);
 
-/// Limits that are configured.
+/// The configurable limits, copied from [`NodeConfig`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) value_len_max: usize,
     pub(crate) batch_items_max: usize,
-    /// Most bytes that the writes of a batch take in the log.
+    /// The maximum number of bytes that the writes of one batch may occupy in the log.
     pub(crate) batch_len_max: usize,
     pub(crate) namespaces_max: usize,
     pub(crate) page_entries_max: usize,
@@ -34,6 +34,7 @@ impl Limits {
     }
 }
 
+/// Rejects a key that is empty or larger than [`KEY_LEN_MAX`].
 pub(crate) fn check_key(key: &[u8]) -> Result<(), NodeError> {
     match key.len() {
         0 => Err(NodeError::EmptyKey),
@@ -46,7 +47,7 @@ pub(crate) fn check_key(key: &[u8]) -> Result<(), NodeError> {
 }
 
 impl Limits {
-    /// Checks how many entries a page may have.
+    /// Checks the requested number of entries per page.
     pub(crate) fn check_page(&self, limit: usize) -> Result<(), NodeError> {
         let limit_max = self.page_entries_max;
         match (1..=limit_max).contains(&limit) {

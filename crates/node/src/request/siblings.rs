@@ -1,5 +1,8 @@
-//! Keys where concurrent writes all stay, as clients change and see them: of several versions a counter makes a number,
-//! and whoever reads any other key gets them all.
+//! The client's view of multi-value keys: siblings, counters and sets (CRDTs).
+//!
+//! A multi-value key keeps every concurrent version. A read returns the live versions, or their
+//! total if the key is a counter. This module turns the stored versions into reply entries, and a
+//! validated client write into the draft that the origin replica assigns a version to.
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
@@ -13,32 +16,34 @@ use crate::namespace::{ConflictPolicy, Namespace};
 use crate::request::context_token;
 use crate::storage::{Draft, Entry};
 
-/// What a client wants a key to become.
+/// A validated write to a multi-value key.
 #[derive(Clone, Debug)]
-pub(crate) struct Change {
-    pub(crate) what: What,
-    /// What it has read of the key; `None`: it does not say.
-    pub(crate) read: Option<Past>,
-    /// Names what is counted, however often it is asked for.
+pub(crate) struct MultiValueWrite {
+    pub(crate) partition: PartitionId,
+    pub(crate) operation: Operation,
+    /// The causal context that the client sent, if any.
+    pub(crate) context: Option<Past>,
+    /// The hashed idempotency id of an increment.
     pub(crate) id: Option<u128>,
 }
 
+/// The operation of a [`MultiValueWrite`].
 #[derive(Clone, Debug)]
-pub(crate) enum What {
+pub(crate) enum Operation {
     Put {
         value: Bytes,
         content_type: String,
         deadline: Option<UnixMillis>,
     },
     Delete,
-    /// So much more, of a counter; and who alone may count it.
-    Count(i64, Option<Incarnation>),
-    /// That a counter says this, but for what others count meanwhile.
-    Set(i64),
+    /// Adds to a counter. If an incarnation is given, only that incarnation may apply it.
+    Increment(i64, Option<Incarnation>),
+    /// Sets a counter to a total. Concurrent increments are added to that total.
+    SetCounter(i64),
 }
 
-/// A version that has no name yet.
-const UNNAMED: Version = Version {
+/// The placeholder version of a draft, which the origin replica replaces.
+const UNASSIGNED: Version = Version {
     time: Hlc::ZERO,
     dot: Dot {
         incarnation: Incarnation::new(0),
@@ -46,37 +51,40 @@ const UNNAMED: Version = Version {
     },
 };
 
-impl Change {
-    /// Whether whoever asks for it is told what the counter says then.
-    pub(crate) fn counts(&self) -> bool {
-        matches!(self.what, What::Count(..))
+impl MultiValueWrite {
+    /// Returns whether this is an increment, whose reply carries the new total.
+    pub(crate) fn is_increment(&self) -> bool {
+        matches!(self.operation, Operation::Increment(..))
     }
 
-    /// Whether the key is to be read before, from several replicas where `is_strict`: a delete takes what was
-    /// acknowledged before it, and a counter tells what it says (CAUSALITY rules 6 and 19).
+    /// Returns whether the coordinator must read the key before it writes.
+    ///
+    /// A delete must cover the writes that were acknowledged before it, and a counter operation
+    /// needs the current total (`models/CAUSALITY.md`, rules 6 and 19). `is_strict` is true if the
+    /// write level is more than one replica.
     pub(crate) fn reads_first(&self, conflicts: ConflictPolicy, is_strict: bool) -> bool {
-        let is_delete = matches!(self.what, What::Delete);
-        let is_of_set = conflicts.has_sets() && self.read.is_some();
-        conflicts.counts() || is_delete && (is_strict && self.read.is_none() || is_of_set)
+        let is_delete = matches!(self.operation, Operation::Delete);
+        let is_set_removal = conflicts.has_sets() && self.context.is_some();
+        conflicts.counts() || is_delete && (is_strict && self.context.is_none() || is_set_removal)
     }
 
-    /// Whether it can be done to a key of which that is known.
+    /// Checks the write against `known`, the versions that the coordinator has read.
     ///
     /// # Errors
-    /// A counter cannot be set to it.
+    /// If a counter cannot be set to the requested total.
     pub(crate) fn check_known(
         &self,
         namespace: &Namespace,
         known: &Object,
     ) -> Result<(), NodeError> {
-        let What::Set(to) = self.what else {
+        let Operation::SetCounter(to) = self.operation else {
             return Ok(());
         };
         let by = distance(known, to);
         if by < 0 && namespace.policy().conflicts == ConflictPolicy::GCounter {
             return Err(NodeError::OtherKind {
                 name: namespace.name().into(),
-                keeps: "keeps counters that only grow, and this one says more",
+                reason: "stores grow-only counters, and this counter is already greater",
             });
         }
         match i64::try_from(by) {
@@ -85,21 +93,23 @@ impl Change {
         }
     }
 
-    /// As its minter is asked for it, with what was read before.
+    /// Builds the draft for the origin replica. `known` is the result of the preceding read, if
+    /// there was one.
     pub(crate) fn draft(&self, conflicts: ConflictPolicy, known: Option<&Object>) -> Draft {
-        let read = match (known, &self.read) {
+        let read = match (known, &self.context) {
             (None, read) => read.clone(),
             (Some(known), None) => Some(known.context()),
-            // A set's context names the versions of its elements, and not what those have replaced.
+            // A set's context lists the versions of its elements, but not the versions that those
+            // superseded.
             (Some(known), Some(read)) => Some(known.context_of_those(|one| read.covers(one.dot()))),
         };
-        let is_delete = matches!(self.what, What::Delete);
-        // An element that is added again is the same element.
+        let is_delete = matches!(self.operation, Operation::Delete);
+        // Adding an element again supersedes the stored versions of that element.
         let takes_held = read.is_none() && (is_delete || conflicts.has_sets());
-        let blank = Sibling::tombstone(UNNAMED, read.unwrap_or_default());
+        let blank = Sibling::tombstone(UNASSIGNED, read.unwrap_or_default());
         let known = known.map_or_else(Object::new, Object::clone);
-        let sibling = match &self.what {
-            What::Put {
+        let sibling = match &self.operation {
+            Operation::Put {
                 value,
                 content_type,
                 deadline,
@@ -110,44 +120,48 @@ impl Change {
                 deadline: *deadline,
                 ..blank
             },
-            What::Delete => Sibling {
+            Operation::Delete => Sibling {
                 value: counter::take(&known).into(),
                 ..blank
             },
-            &What::Count(by, _) => counted(by),
-            &What::Set(to) => {
+            &Operation::Increment(by, _) => increment(by),
+            &Operation::SetCounter(to) => {
                 let by = distance(&known, to);
-                counted(i64::try_from(by).expect("check_known has refused more"))
+                increment(i64::try_from(by).expect("check_known rejects larger differences"))
             }
         };
         Draft {
             sibling,
             takes_held,
             id: self.id,
-            actor: match self.what {
-                What::Count(_, actor) => actor,
+            actor: match self.operation {
+                Operation::Increment(_, actor) => actor,
                 _ => None,
             },
         }
     }
 }
 
-/// How far a counter is from saying something.
+/// Returns the increment that takes the counter to `to`.
 fn distance(known: &Object, to: i64) -> i128 {
     i128::from(to) - counter::value(known).unwrap_or(0)
 }
 
-fn counted(by: i64) -> Sibling {
-    let value = counter::count(&Object::new(), UNNAMED.dot.incarnation, 0, by);
+/// Returns the draft version of an increment.
+fn increment(by: i64) -> Sibling {
+    let value = counter::count(&Object::new(), UNASSIGNED.dot.incarnation, 0, by);
     Sibling {
         kind: Kind::Counted,
-        value: value.expect("nothing was counted before").into(),
-        ..Sibling::tombstone(UNNAMED, Past::new())
+        value: value.expect("a first increment cannot overflow").into(),
+        ..Sibling::tombstone(UNASSIGNED, Past::new())
     }
 }
 
-/// What someone has read of a set who has read these elements: each version by itself, for one that stands for all
-/// before it would claim other elements' too. `None`: they are more than a context names.
+/// Returns the causal context for a page of set elements, or `None` if they have more versions than
+/// a context can hold.
+///
+/// Each dot is listed individually. A version vector entry would also cover versions of elements
+/// outside the page.
 pub(crate) fn context_of_set<'a>(elements: impl Iterator<Item = &'a Object>) -> Option<Past> {
     let mut context = Past::new();
     for one in elements.flat_map(|element| element.siblings()) {
@@ -159,7 +173,8 @@ pub(crate) fn context_of_set<'a>(elements: impl Iterator<Item = &'a Object>) -> 
     Some(context)
 }
 
-/// The same as entries, and the context of all that is known of the key.
+/// Returns a context token that covers all versions of the key, and its visible values as reply
+/// entries.
 pub(crate) fn entries(
     secret: &Secret,
     (namespace, partition): (&Namespace, PartitionId),
@@ -167,19 +182,19 @@ pub(crate) fn entries(
     object: &Object,
     now: UnixMillis,
 ) -> (ContextToken, Vec<Entry>) {
-    let context = context_token::give_out(secret, namespace, partition, key, object.context());
-    let place = (namespace.id(), partition);
-    let siblings = shown(object, now);
-    let entry = |one: &Sibling| Entry::of_sibling(place, one, context.clone());
+    let context = context_token::issue(secret, namespace, partition, key, object.context());
+    let location = (namespace.id(), partition);
+    let siblings = visible(object, now);
+    let entry = |one: &Sibling| Entry::of_sibling(location, one, context.clone());
     let entries = siblings.iter().map(entry).collect();
     (context, entries)
 }
 
-/// The values that whoever reads a key is shown, the latest first. What says the same is shown once; a counter is the
-/// text of its number.
-pub(crate) fn shown(object: &Object, now: UnixMillis) -> Vec<Sibling> {
+/// Returns the values that a reader sees, newest first. Equal values appear once, and a counter
+/// appears as its total in decimal text.
+pub(crate) fn visible(object: &Object, now: UnixMillis) -> Vec<Sibling> {
     if let Some(value) = counter::value(object) {
-        let latest = object.latest().expect("somebody has counted");
+        let latest = object.latest().expect("a counter has a version");
         return vec![Sibling {
             kind: Kind::Live,
             value: value.to_string().into(),
@@ -190,10 +205,10 @@ pub(crate) fn shown(object: &Object, now: UnixMillis) -> Vec<Sibling> {
     let mut all: Vec<&Sibling> = object.siblings().iter().collect();
     all.sort_unstable_by_key(|one| std::cmp::Reverse(one.version));
     for one in all.into_iter().filter(|one| !one.is_dead(now)) {
-        let says = |other: &Sibling| {
+        let is_equal = |other: &Sibling| {
             (&other.value, &other.content_type) == (&one.value, &one.content_type)
         };
-        if !siblings.iter().any(says) {
+        if !siblings.iter().any(is_equal) {
             siblings.push(one.clone());
         }
     }

@@ -2,7 +2,7 @@
 
 use ringwood_env::faulty::CrashMode;
 use ringwood_node::{BatchItem, Payload, PeerReply, ReplicaRequest, reset_clock};
-use ringwood_protocol::coordinator::Failure;
+use ringwood_protocol::quorum::Failure;
 use ringwood_types::{Dot, Hlc, RecordHead, Version};
 
 use crate::replicated::{Cluster, store};

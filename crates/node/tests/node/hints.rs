@@ -9,8 +9,8 @@ use ringwood_node::{
     KeyReply, NodeError, PeerReply, PeerRequest, Reply, Request, Step,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::Failure;
 use ringwood_protocol::handoff::{Handed, Pile};
+use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::Command;
 use ringwood_types::{Incarnation, PartitionId};
 

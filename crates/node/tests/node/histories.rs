@@ -9,7 +9,7 @@ use ringwood_env::faulty::CrashMode;
 use ringwood_env::{Random, SeededRandom};
 use ringwood_node::{Payload, PeerReply, Pull, Pulled, ReplicaRequest};
 use ringwood_protocol::causality::Path;
-use ringwood_protocol::transfer::{Failure, Task};
+use ringwood_protocol::streaming::{Failure, Task};
 use ringwood_types::{PartitionId, RecordHead, Routing, Version};
 
 use crate::replicated::{Cluster, store};

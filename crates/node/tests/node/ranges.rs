@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use proptest::prelude::*;
 use ringwood_node::{Found, Payload, PeerReply, PeerRequest, RangePart, RangeRequest, Serving};
-use ringwood_protocol::coordinator::Failure;
+use ringwood_protocol::quorum::Failure;
 use ringwood_types::{Epoch, PartitionId, RecordHead, Routing};
 
 use crate::replicas::{FIRST, mint, replica, serve, settle};

@@ -8,8 +8,8 @@ use ringwood_node::{
     PeerRequest, PolicyChange, Put, ReplicaRequest, Request, Scan, Serving, Site,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::Failure;
-use ringwood_protocol::coordinator::write::Answer;
+use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::quorum::write::Answer;
 use ringwood_protocol::topology::{
     self, Command, CommandId, NewNode, NodeChange, Origin, Topology, View,
 };

@@ -12,10 +12,10 @@ use ringwood_node::{
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::{Path, Views};
+use ringwood_protocol::streaming::{Effect, Failure, Input, Page, Source, Task, Transfer};
 use ringwood_protocol::topology::{
     Command, CommandId, NewNode, Origin, Request, Topology, View, Wanted, Witness,
 };
-use ringwood_protocol::transfer::{Effect, Failure, Input, Page, Source, Task, Transfer};
 use ringwood_types::{
     ClusterId, Epoch, Hlc, NamespaceId, NodeId, PartitionCount, PartitionId, Record, Routing,
     Version,

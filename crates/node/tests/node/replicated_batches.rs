@@ -10,7 +10,7 @@ use ringwood_node::{
     Put, Reply, Request, Step,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::Failure;
+use ringwood_protocol::quorum::Failure;
 
 use crate::replicated::Cluster;
 

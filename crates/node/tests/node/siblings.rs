@@ -12,8 +12,8 @@ use ringwood_node::{
     Policy, Put, Reply, Request, Scan, Step, reset_clock,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::{Failure, Level};
-use ringwood_protocol::transfer::Task;
+use ringwood_protocol::quorum::{Failure, Level};
+use ringwood_protocol::streaming::Task;
 use ringwood_types::PartitionId;
 
 use crate::replicated::Cluster;

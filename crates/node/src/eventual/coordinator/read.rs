@@ -1,65 +1,69 @@
-//! A read of one key.
+//! A quorum read of one key, with read repair.
+//!
+//! The quorum state machine in `ringwood_protocol` decides which replicas to read and repair. This
+//! module converts its effects into replica requests, and the responses into its inputs.
 
 use bytes::Bytes;
 use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::read::{self, Input, Outcome, Tuning};
-use ringwood_protocol::coordinator::{Failure, Read, Standing};
+use ringwood_protocol::quorum::read::{self, Input, Outcome, Tuning};
+use ringwood_protocol::quorum::{Failure, Read, Standing};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::state::KeyState;
-use super::{About, Coordinate, Effect, Place, Tag};
+use super::{Coordinate, Effect, Place, RequestKind, Tag};
 use crate::eventual::replica::{Found, KeyRequest, PeerReply, PeerRequest, ReplicaRequest};
 
-/// A read of one key on its way to its replicas.
+/// A quorum read of one key.
+// rename: QuorumRead
 pub struct ReadOf {
     machine: Read<KeyState>,
-    place: Place,
-    /// As replicas were last asked: repairs go out under it too.
+    location: Place,
+    /// The epoch of the latest read request. Read repairs are sent in the same epoch.
     epoch: Epoch,
 }
 
 impl ReadOf {
-    /// Begins to read; what is to be done first is there at once.
+    /// Starts a read. Its first effects can be polled immediately.
     #[must_use]
-    pub fn new(request: read::Request, tuning: Tuning, now: Time, place: Place) -> Self {
-        Self::of(Read::new(request, tuning, now), place)
+    pub fn new(request: read::Request, tuning: Tuning, now: Time, location: Place) -> Self {
+        Self::of(Read::new(request, tuning, now), location)
     }
 
-    /// The same, of a coordinator that has just begun.
+    /// Wraps a quorum state machine that has just been created.
     #[must_use]
-    pub fn of(machine: Read<KeyState>, place: Place) -> Self {
+    pub fn of(machine: Read<KeyState>, location: Place) -> Self {
         Self {
             epoch: Epoch::default(),
             machine,
-            place,
+            location,
         }
     }
 
     pub(super) fn key(&self) -> &Bytes {
-        &self.place.key
+        &self.location.key
     }
 
-    /// Replicas that did not do what they were last asked, and why.
+    /// Returns the replicas whose latest request failed, with the reason.
     pub fn failures(&self) -> impl Iterator<Item = (NodeId, Failure)> + '_ {
         self.machine.failures()
     }
 
-    fn ask(&self, tag: Tag, request: ReplicaRequest) -> Effect<Outcome<KeyState>> {
+    fn send(&self, tag: Tag, request: ReplicaRequest) -> Effect<Outcome<KeyState>> {
         Effect::Ask {
             to: tag.to,
             tag,
             request: PeerRequest::Key(KeyRequest {
                 epoch: self.epoch,
-                namespace: self.place.namespace,
-                key: self.place.key.clone(),
+                namespace: self.location.namespace,
+                key: self.location.key.clone(),
                 request,
             }),
         }
     }
 }
 
-/// What a reply to a read of a replica's state is to the machine.
-fn answer(tag: Tag, found: Option<Found>) -> Input<KeyState> {
+/// Converts a replica's response to a read into an input for the state machine.
+fn read_input(tag: Tag, found: Option<Found>) -> Input<KeyState> {
     let Tag { to, attempt, .. } = tag;
     match KeyState::new(found) {
         Ok(state) => Input::Answered {
@@ -81,7 +85,7 @@ impl Coordinate for ReadOf {
 
     fn told(&mut self, now: Time, tag: Tag, reply: PeerReply) {
         let Tag {
-            to, attempt, about, ..
+            to, attempt, kind, ..
         } = tag;
         let failure = match &reply {
             PeerReply::Failed(failure) => *failure,
@@ -89,10 +93,12 @@ impl Coordinate for ReadOf {
         };
         self.machine.handle(
             now,
-            match (about, reply) {
-                (About::Read, PeerReply::Found(found)) => answer(tag, found),
-                (About::Repair, PeerReply::Stored(_)) => Input::Repaired { from: to, attempt },
-                (About::Repair, _) => Input::NotRepaired {
+            match (kind, reply) {
+                (RequestKind::Read, PeerReply::Found(found)) => read_input(tag, found),
+                (RequestKind::Repair, PeerReply::Stored(_)) => {
+                    Input::Repaired { from: to, attempt }
+                }
+                (RequestKind::Repair, _) => Input::NotRepaired {
                     from: to,
                     attempt,
                     failure,
@@ -110,8 +116,8 @@ impl Coordinate for ReadOf {
         self.machine.handle(now, Input::Wake);
     }
 
-    fn renewed(&mut self, now: Time, _: PartitionId, standing: Standing) {
-        self.machine.handle(now, Input::Renewed(standing));
+    fn renewed(&mut self, now: Time, _: PartitionId, targets: Standing) {
+        self.machine.handle(now, Input::Renewed(targets));
     }
 
     fn abandoned(&mut self, now: Time) {
@@ -124,20 +130,23 @@ impl Coordinate for ReadOf {
                 to, attempt, epoch, ..
             } => {
                 self.epoch = epoch;
-                self.ask(Tag::new(to, attempt, About::Read), ReplicaRequest::Read)
+                self.send(
+                    Tag::new(to, attempt, RequestKind::Read),
+                    ReplicaRequest::Read,
+                )
             }
             read::Effect::Repair { to, attempt } => {
                 let found = self.machine.state().stored();
-                let found = found.expect("what is repaired is there");
+                let found = found.expect("a repair has a version to send");
                 let request = ReplicaRequest::Store {
                     record: found.record,
                     deadline: found.deadline,
                 };
-                let tag = Tag::new(to, attempt, About::Repair);
-                self.ask(tag, request)
+                let tag = Tag::new(to, attempt, RequestKind::Repair);
+                self.send(tag, request)
             }
             read::Effect::Renew { epoch } => Effect::Renew {
-                partition: self.place.partition,
+                partition: self.location.partition,
                 epoch,
             },
             read::Effect::Reply(outcome) => Effect::Reply(outcome),

@@ -1,16 +1,20 @@
-//! A page of a range, over the replicas of all its partitions.
+//! A quorum scan: reads one page of a range from the replicas of all its partitions.
 //!
-//! Each partition is read from as many replicas as the level asks for, and few nodes are asked: each is a *source*
-//! of several partitions. What sources have is merged by key, and of each key the latest version counts. A source
-//! of which nothing is left is asked for more. One that fails gives its partitions to others, which begin where
-//! the merge stands.
+//! Each partition must be read from as many replicas as the consistency level requires. To keep the
+//! number of requests low, one node serves as a *source* for many partitions. The sources' keys are
+//! merged in scan order, and the versions of each key are joined. A source whose buffer is empty is
+//! asked for more. The partitions of a failed source move to other nodes, which start at the
+//! current position of the merge.
+//!
+//! `cover` chooses the sources. The conversion from and to the
+//! client's page is in `scan_request`.
 //!
 //! # Invariants
-//! - `coordinate-scan-1` (23): a key is told once every source has said all that it has up to there.
-//! - `coordinate-scan-2` (23): for each partition speak as many readers as its level needs, all in one epoch of
-//!   it, each of what it holds when it is asked.
-//!
-//! *Not here*: which partitions a range is in, and what clients are shown (`page`).
+//! - `coordinate-scan-1` (23): a key is emitted only after every source has returned all its keys
+//!   up to that key.
+//! - `coordinate-scan-2` (23): each partition is read from as many replicas as the level requires,
+//!   all in one epoch of the partition. Each replica returns the data that it holds at the time of
+//!   the request.
 
 mod cover;
 
@@ -20,105 +24,107 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::read::{Joinable, Why};
-use ringwood_protocol::coordinator::{Attempt, Failure, Level, Standing};
+use ringwood_protocol::quorum::read::{Joinable, Why};
+use ringwood_protocol::quorum::{Attempt, Failure, Level, Standing};
 use ringwood_types::{NamespaceId, NodeId, PartitionId, Ring, Routing};
 
-use super::{About, Coordinate, Effect, KeyState, Tag};
+use super::{Coordinate, Effect, KeyState, RequestKind, Tag};
 use crate::eventual::replica::{Found, PeerReply, PeerRequest, RangePart, RangeRequest};
 
 pub use cover::Gap;
-use cover::{Cover, Lack};
+use cover::{Cover, Shortfall};
 
-/// How long a source may be silent before others speak in its place, if there are any.
-const PATIENCE: Duration = Duration::from_millis(300);
-/// Fewest bytes that a source is asked for.
-const ASKED_LEN_LEAST: usize = 64 << 10;
+/// How long to wait for a source before replacing it, if a replacement exists.
+const SOURCE_TIMEOUT: Duration = Duration::from_millis(300);
+/// The minimum byte limit of a request to a source.
+const REQUEST_LEN_MIN: usize = 64 << 10;
 
-/// A page as it is asked for.
+/// The parameters of one page of a quorum scan.
 #[derive(Clone, Debug)]
+// rename: RangeQuery
 pub struct RangePage {
-    /// This node: asked first, for whatever it has.
+    /// This node, which is the preferred source for the partitions that it holds.
     pub me: NodeId,
-    /// Where the range is.
+    /// The namespace.
     pub namespace: NamespaceId,
-    /// Where keys belong.
+    /// The hash ring that maps keys to partitions.
     pub ring: Ring,
-    /// By which part of them.
+    /// The part of a key that determines its partition.
     pub routing: Routing,
-    /// How many replicas have to speak for each partition.
+    /// The number of replicas to read for each partition.
     pub level: Level,
-    /// The first key.
+    /// The inclusive lower bound.
     pub lower: Bytes,
-    /// The key before which it ends; `None`: with the last one.
+    /// The exclusive upper bound, or `None` for no bound.
     pub upper: Option<Bytes>,
-    /// From the end to the beginning.
+    /// Whether to return keys in descending order.
     pub reverse: bool,
-    /// Leave the values out.
+    /// Whether to omit the values.
     pub keys_only: bool,
-    /// Most keys to tell, at least one.
+    /// The maximum number of keys to return, at least 1.
     pub limit: usize,
-    /// The page ends when it has so many bytes; the last value may go beyond.
+    /// The page ends once it reaches this many bytes. The last value may exceed the limit.
     pub len_max: usize,
-    /// What has expired by then is not told.
+    /// Values that have expired at this time are omitted.
     pub now: UnixMillis,
-    /// When it ends at the latest.
+    /// The time by which the scan must reply.
     pub deadline: Time,
 }
 
-/// What became of a scan.
+/// The result of a quorum scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RangeOutcome {
     /// The keys that have a value.
     Page {
-        /// In the order of the scan.
+        /// The keys with their records, in scan order.
         keys: Vec<(Bytes, Found)>,
-        /// The last key that was looked at; `None`: there are no more.
+        /// The last key that was examined, or `None` if the range is exhausted.
         up_to: Option<Bytes>,
     },
-    /// Nothing can be said at this level.
+    /// A partition could not be read at the requested level.
     Refused(Gap),
 }
 
-/// A page of a range on its way to its replicas and back.
+/// A quorum scan of one page.
 #[derive(Debug)]
+// rename: QuorumScan
 pub struct ScanOf {
     page: RangePage,
     cover: Cover,
     sources: Vec<Source>,
-    /// Nodes that did not do what they were asked, and why.
+    /// The nodes whose requests failed, with the reason.
     failures: Vec<(NodeId, Failure)>,
     /// The last key that was merged.
     last: Option<Bytes>,
     keys: Vec<(Bytes, Found)>,
     len: usize,
     attempt: Attempt,
-    /// Waits for the replicas of this partition in a later epoch.
+    /// The partition whose replica set is being fetched for a later epoch.
     renewing: Option<PartitionId>,
     effects: VecDeque<Effect<RangeOutcome>>,
-    is_over: bool,
+    is_finished: bool,
 }
 
-/// A node that speaks for some partitions.
+/// A node from which the scan reads some partitions.
 #[derive(Debug)]
 struct Source {
     node: NodeId,
-    /// In their order.
+    /// In ascending order.
     partitions: Vec<PartitionId>,
-    /// What it has behind the last key that was merged, as far as it has said.
-    ahead: VecDeque<(Bytes, KeyState)>,
-    /// It has nothing more behind that.
-    is_at_end: bool,
-    /// Keys that it was last asked for; none yet: 0.
+    /// The keys received from the node that are not merged yet.
+    buffer: VecDeque<(Bytes, KeyState)>,
+    /// Whether the node has no keys beyond the buffered ones.
+    is_exhausted: bool,
+    /// The key limit of the latest request, or 0 before the first.
     limit: usize,
-    asked: Option<Asked>,
+    in_flight: Option<InFlight>,
 }
 
 #[derive(Debug)]
-struct Asked {
+struct InFlight {
     attempt: Attempt,
-    /// Until when it is waited for, if others can take its place.
-    patience: Time,
+    /// The time after which the source is replaced, if a replacement exists.
+    timeout_at: Time,
 }
 
 impl RangePage {
@@ -128,13 +134,14 @@ impl RangePage {
 }
 
 impl Source {
-    fn speaks_for(&self, partition: PartitionId) -> bool {
+    fn serves(&self, partition: PartitionId) -> bool {
         self.partitions.binary_search(&partition).is_ok()
     }
 }
 
 impl ScanOf {
-    /// Begins to read from these partitions, which are in their order; what is to be done first is there at once.
+    /// Starts a scan of `partitions`, which must be in ascending order. Its first effects can be
+    /// polled immediately.
     #[must_use]
     pub fn new(
         page: RangePage,
@@ -152,11 +159,11 @@ impl ScanOf {
             attempt: Attempt::default(),
             renewing: None,
             effects: VecDeque::new(),
-            is_over: false,
+            is_finished: false,
         };
         let mut partitions = partitions.into_iter();
-        match partitions.try_for_each(|(partition, standing)| scan.cover.add(partition, standing)) {
-            Ok(()) => scan.proceed(now),
+        match partitions.try_for_each(|(partition, targets)| scan.cover.add(partition, targets)) {
+            Ok(()) => scan.advance(now),
             Err(gap) => scan.end(RangeOutcome::Refused(gap)),
         }
         scan
@@ -166,56 +173,56 @@ impl ScanOf {
         &self.page
     }
 
-    /// Nodes that did not do what they were asked, and why.
+    /// Returns the nodes whose requests failed, with the reason.
     pub fn failures(&self) -> impl Iterator<Item = (NodeId, Failure)> + '_ {
         self.failures.iter().copied()
     }
 
-    /// Has all partitions spoken for, and merges what is there.
-    fn proceed(&mut self, now: Time) {
-        if self.is_over {
+    /// Adds sources until every partition is covered, then merges the buffered keys.
+    fn advance(&mut self, now: Time) {
+        if self.is_finished {
             return;
         }
         while let Some((node, partitions)) = self.cover.choose() {
             self.sources.push(Source {
                 node,
                 partitions,
-                ahead: VecDeque::new(),
-                is_at_end: false,
+                buffer: VecDeque::new(),
+                is_exhausted: false,
                 limit: 0,
-                asked: None,
+                in_flight: None,
             });
         }
-        match self.cover.lack() {
+        match self.cover.shortfall() {
             None => self.merge(now),
             Some(_) if self.renewing.is_some() => {}
-            Some(Lack::Epoch(partition, epoch)) => {
+            Some(Shortfall::Epoch(partition, epoch)) => {
                 self.renewing = Some(partition);
                 self.effects.push_back(Effect::Renew { partition, epoch });
             }
-            Some(Lack::Readers(gap)) => self.refuse(gap),
+            Some(Shortfall::Readers(gap)) => self.refuse(gap),
         }
     }
 
     fn merge(&mut self, now: Time) {
         while self.keys.len() < self.page.limit && self.len < self.page.len_max {
-            // INVARIANT coordinate-scan-1: whoever has nothing at hand may have the next key.
-            let silent = |source: &Source| source.ahead.is_empty() && !source.is_at_end;
-            if self.sources.iter().any(silent) {
-                return self.ask_for_more(now);
+            // INVARIANT coordinate-scan-1: a source with an empty buffer may hold the next key.
+            let needs_refill = |source: &Source| source.buffer.is_empty() && !source.is_exhausted;
+            if self.sources.iter().any(needs_refill) {
+                return self.refill_sources(now);
             }
             let Some((key, state)) = self.next_key() else {
                 break;
             };
             self.last = Some(key.clone());
-            self.tell(key, &state);
+            self.emit(key, &state);
         }
         self.end_merged();
     }
 
-    /// The next key of any source, with all that sources have of it.
+    /// Removes the next key in scan order from all buffers and joins its versions.
     fn next_key(&mut self) -> Option<(Bytes, KeyState)> {
-        let heads = self.sources.iter().filter_map(|one| one.ahead.front());
+        let heads = self.sources.iter().filter_map(|one| one.buffer.front());
         let heads = heads.map(|(key, _)| key);
         let key = match self.page.reverse {
             true => heads.max(),
@@ -224,8 +231,8 @@ impl ScanOf {
         let key = key?.clone();
         let mut joined = KeyState::default();
         for source in &mut self.sources {
-            if source.ahead.front().is_some_and(|(head, _)| *head == key) {
-                let (_, state) = source.ahead.pop_front().expect("it was there");
+            if source.buffer.front().is_some_and(|(head, _)| *head == key) {
+                let (_, state) = source.buffer.pop_front().expect("the buffer has a head");
                 joined.join(&state);
             }
         }
@@ -233,7 +240,7 @@ impl ScanOf {
     }
 
     /// Adds a key to the page, if it has a value.
-    fn tell(&mut self, key: Bytes, state: &KeyState) {
+    fn emit(&mut self, key: Bytes, state: &KeyState) {
         if state.has_value(self.page.now)
             && let Some(found) = state.stored()
         {
@@ -242,26 +249,26 @@ impl ScanOf {
         }
     }
 
-    /// Asks those of whom nothing is left, and who were not asked yet.
-    fn ask_for_more(&mut self, now: Time) {
-        for at in 0..self.sources.len() {
-            let source = &self.sources[at];
-            if source.ahead.is_empty() && !source.is_at_end && source.asked.is_none() {
-                self.ask(now, at);
+    /// Sends a request to every source that has an empty buffer and no request in flight.
+    fn refill_sources(&mut self, now: Time) {
+        for index in 0..self.sources.len() {
+            let source = &self.sources[index];
+            if source.buffer.is_empty() && !source.is_exhausted && source.in_flight.is_none() {
+                self.request_keys(now, index);
             }
         }
     }
 
-    fn ask(&mut self, now: Time, at: usize) {
+    fn request_keys(&mut self, now: Time, index: usize) {
         self.attempt.0 += 1;
-        let limit = self.limit_of(at);
-        let len_max = self.len_of(at);
+        let limit = self.key_limit(index);
+        let len_max = self.byte_limit(index);
         let Self { page, last, .. } = self;
-        let source = &mut self.sources[at];
+        let source = &mut self.sources[index];
         source.limit = limit;
-        source.asked = Some(Asked {
+        source.in_flight = Some(InFlight {
             attempt: self.attempt,
-            patience: now.after(PATIENCE),
+            timeout_at: now.after(SOURCE_TIMEOUT),
         });
         let (lower, upper) = match (last, page.reverse) {
             (None, _) => (page.lower.clone(), page.upper.clone()),
@@ -279,7 +286,7 @@ impl ScanOf {
             limit: u32::try_from(limit).unwrap_or(u32::MAX),
             len_max: u32::try_from(len_max).unwrap_or(u32::MAX),
         });
-        let tag = Tag::new(source.node, self.attempt, About::Range);
+        let tag = Tag::new(source.node, self.attempt, RequestKind::Range);
         self.effects.push_back(Effect::Ask {
             to: source.node,
             tag,
@@ -287,49 +294,52 @@ impl ScanOf {
         });
     }
 
-    /// How many keys a source is to send: what the page may need of it, or more where that was not enough.
-    fn limit_of(&self, at: usize) -> usize {
-        let source = &self.sources[at];
-        let left = self.page.limit - self.keys.len() + 1; // one more says whether it was the last page
+    /// Returns the number of keys to request from a source: its likely share of the rest of the
+    /// page, and at least twice the previous request.
+    fn key_limit(&self, index: usize) -> usize {
+        let source = &self.sources[index];
+        let left = self.page.limit - self.keys.len() + 1; // One extra key shows whether more follow.
         let share = left * source.partitions.len() / self.cover.len();
-        // Keys are spread by chance: rarely has a source more than this.
+        // Keys are distributed randomly, so allow three standard deviations above the mean.
         let likely = share + 3 * share.isqrt() + 2;
         likely.min(left).max(2 * source.limit)
     }
 
-    fn len_of(&self, at: usize) -> usize {
+    fn byte_limit(&self, index: usize) -> usize {
         let left = self.page.len_max.saturating_sub(self.len);
-        let share = left / self.cover.len() * self.sources[at].partitions.len();
-        (2 * share).clamp(ASKED_LEN_LEAST.min(left), left)
+        let share = left / self.cover.len() * self.sources[index].partitions.len();
+        (2 * share).clamp(REQUEST_LEN_MIN.min(left), left)
     }
 
-    fn take(&mut self, at: usize, part: RangePart) {
-        if !self.is_sound(&part) {
-            return self.lose(at, Failure::Refused);
+    fn buffer_response(&mut self, index: usize, part: RangePart) {
+        if !self.is_valid(&part) {
+            return self.remove_source(index, Failure::Refused);
         }
         let Self { page, cover, .. } = self;
-        let source = &mut self.sources[at];
+        let source = &mut self.sources[index];
         for (partition, failure) in part.left_out {
-            if let Ok(place) = source.partitions.binary_search(&partition) {
-                source.partitions.remove(place);
-                cover.refused(source.node, partition, failure);
+            if let Ok(position) = source.partitions.binary_search(&partition) {
+                source.partitions.remove(position);
+                cover.record_failure(source.node, partition, failure);
             }
         }
-        source.asked = None;
-        source.is_at_end = !part.has_more;
-        // What it spoke for when it was asked, and does no more, is read in another epoch by now.
+        source.in_flight = None;
+        source.is_exhausted = !part.has_more;
+        // Drop keys of partitions that were taken from this source after the request was sent. They
+        // are being read in another epoch.
         let keys = part.keys.into_iter();
-        let keys = keys.filter(|(key, _)| source.speaks_for(page.partition(key)));
+        let keys = keys.filter(|(key, _)| source.serves(page.partition(key)));
         let states = keys.map(|(key, found)| Some((key, KeyState::new(Some(found)).ok()?)));
         let states: Option<VecDeque<_>> = states.collect();
         match states {
-            Some(ahead) => source.ahead = ahead,
-            None => self.lose(at, Failure::Refused),
+            Some(buffer) => source.buffer = buffer,
+            None => self.remove_source(index, Failure::Refused),
         }
     }
 
-    /// Whether these are keys behind the last one, in order: another node may send anything.
-    fn is_sound(&self, part: &RangePart) -> bool {
+    /// Returns whether the keys are in order, in range and past the last merged key. Responses from
+    /// peers are not trusted.
+    fn is_valid(&self, part: &RangePart) -> bool {
         let RangePage {
             lower,
             upper,
@@ -349,46 +359,51 @@ impl ScanOf {
         in_order && keys().all(in_range) && !(part.has_more && part.keys.is_empty())
     }
 
-    /// Nobody speaks for a partition any more: it is read anew, in another epoch.
-    fn forget(&mut self, partition: PartitionId) {
+    /// Removes a partition from all sources, so that it can be read again in another epoch.
+    fn reset_partition(&mut self, partition: PartitionId) {
         for source in &mut self.sources {
             source.partitions.retain(|&one| one != partition);
             let page = &self.page;
             source
-                .ahead
+                .buffer
                 .retain(|(key, _)| page.partition(key) != partition);
         }
         self.sources.retain(|source| !source.partitions.is_empty());
     }
 
-    /// A source says nothing more: others speak for its partitions, if there are any.
-    fn lose(&mut self, at: usize, failure: Failure) {
-        let source = self.sources.swap_remove(at);
+    /// Removes a failed source. Its partitions become available to other nodes.
+    fn remove_source(&mut self, index: usize, failure: Failure) {
+        let source = self.sources.swap_remove(index);
         for partition in source.partitions {
-            self.cover.refused(source.node, partition, failure);
+            self.cover.record_failure(source.node, partition, failure);
         }
         self.failures.retain(|(node, _)| *node != source.node);
         self.failures.push((source.node, failure));
     }
 
-    /// Where those who are silent can be replaced, they are.
-    fn replace_silent(&mut self, now: Time) {
-        for at in (0..self.sources.len()).rev() {
+    /// Removes the sources that have timed out and can be replaced.
+    fn replace_timed_out(&mut self, now: Time) {
+        for index in (0..self.sources.len()).rev() {
             let Source {
-                partitions, asked, ..
-            } = &mut self.sources[at];
-            let Some(asked) = asked.as_mut().filter(|asked| asked.patience <= now) else {
+                partitions,
+                in_flight,
+                ..
+            } = &mut self.sources[index];
+            let Some(in_flight) = in_flight
+                .as_mut()
+                .filter(|in_flight| in_flight.timeout_at <= now)
+            else {
                 continue;
             };
-            match self.cover.can_spare(partitions) {
-                true => self.lose(at, Failure::Silent),
-                false => asked.patience = self.page.deadline,
+            match self.cover.can_replace(partitions) {
+                true => self.remove_source(index, Failure::Silent),
+                false => in_flight.timeout_at = self.page.deadline,
             }
         }
     }
 
     fn end_merged(&mut self) {
-        let has_more = |source: &Source| !source.is_at_end || !source.ahead.is_empty();
+        let has_more = |source: &Source| !source.is_exhausted || !source.buffer.is_empty();
         let has_more = self.sources.iter().any(has_more);
         let last = self.last.clone();
         self.end_page(last.filter(|_| has_more));
@@ -399,24 +414,28 @@ impl ScanOf {
         self.end(RangeOutcome::Page { keys, up_to });
     }
 
-    /// What was merged by now is a page, if it is anything at all.
+    /// Returns the keys merged so far as a short page, or fails if nothing was merged.
     fn deadline_passed(&mut self) {
-        // Whoever is waited for may have more, also where all others are at their end.
+        // Always return a cursor: a pending source may have more keys even if all others are
+        // exhausted.
         if let Some(last) = self.last.clone() {
             return self.end_page(Some(last));
         }
-        let silent = self.sources.iter().filter(|source| source.asked.is_some());
-        let late = silent.flat_map(|source| &source.partitions).next();
+        let pending = self
+            .sources
+            .iter()
+            .filter(|source| source.in_flight.is_some());
+        let late = pending.flat_map(|source| &source.partitions).next();
         let partition = late.copied().or(self.renewing);
-        let partition = partition.expect("it waits for an answer, or for another epoch");
+        let partition = partition.expect("the scan waits for a response or a new epoch");
         self.refuse(self.cover.gap(partition, Why::Deadline));
     }
 
     fn refuse(&mut self, gap: Gap) {
-        let has_answered = |source: &&Source| source.limit > 0 && source.asked.is_none();
+        let has_answered = |source: &&Source| source.limit > 0 && source.in_flight.is_none();
         let sources = self.sources.iter().filter(has_answered);
         let answered = sources
-            .filter(|source| source.speaks_for(gap.partition))
+            .filter(|source| source.serves(gap.partition))
             .count();
         self.end(RangeOutcome::Refused(Gap { answered, ..gap }));
     }
@@ -427,7 +446,7 @@ impl ScanOf {
     }
 
     fn stop(&mut self) {
-        self.is_over = true;
+        self.is_finished = true;
         self.sources.clear();
     }
 }
@@ -436,39 +455,39 @@ impl Coordinate for ScanOf {
     type Outcome = RangeOutcome;
 
     fn told(&mut self, now: Time, tag: Tag, reply: PeerReply) {
-        let asked = |source: &Source| {
-            let asked = source.asked.as_ref();
-            asked.is_some_and(|asked| asked.attempt == tag.attempt)
+        let in_flight = |source: &Source| {
+            let in_flight = source.in_flight.as_ref();
+            in_flight.is_some_and(|in_flight| in_flight.attempt == tag.attempt)
         };
-        let Some(at) = self.sources.iter().position(asked) else {
+        let Some(index) = self.sources.iter().position(in_flight) else {
             return;
         };
         match reply {
-            PeerReply::Range(part) => self.take(at, part),
-            PeerReply::Failed(failure) => self.lose(at, failure),
-            _ => self.lose(at, Failure::Refused),
+            PeerReply::Range(part) => self.buffer_response(index, part),
+            PeerReply::Failed(failure) => self.remove_source(index, failure),
+            _ => self.remove_source(index, Failure::Refused),
         }
-        self.proceed(now);
+        self.advance(now);
     }
 
     fn wake(&mut self, now: Time) {
-        if now >= self.page.deadline && !self.is_over {
+        if now >= self.page.deadline && !self.is_finished {
             return self.deadline_passed();
         }
-        self.replace_silent(now);
-        self.proceed(now);
+        self.replace_timed_out(now);
+        self.advance(now);
     }
 
-    fn renewed(&mut self, now: Time, partition: PartitionId, standing: Standing) {
-        if self.is_over || self.renewing != Some(partition) {
+    fn renewed(&mut self, now: Time, partition: PartitionId, targets: Standing) {
+        if self.is_finished || self.renewing != Some(partition) {
             return;
         }
         self.renewing = None;
-        match self.cover.renew(partition, standing) {
+        match self.cover.renew(partition, targets) {
             Err(gap) => self.end(RangeOutcome::Refused(gap)),
             Ok(()) => {
-                self.forget(partition);
-                self.proceed(now);
+                self.reset_partition(partition);
+                self.advance(now);
             }
         }
     }
@@ -482,18 +501,18 @@ impl Coordinate for ScanOf {
     }
 
     fn next_deadline(&self) -> Option<Time> {
-        let patience = self
+        let in_flight = self
             .sources
             .iter()
-            .filter_map(|source| source.asked.as_ref());
-        let patience = patience.map(|asked| asked.patience);
-        let first = patience.chain([self.page.deadline]).min();
-        first.filter(|_| !self.is_over)
+            .filter_map(|source| source.in_flight.as_ref());
+        let timeouts = in_flight.map(|in_flight| in_flight.timeout_at);
+        let first = timeouts.chain([self.page.deadline]).min();
+        first.filter(|_| !self.is_finished)
     }
 
     fn bytes_held(&self) -> usize {
-        let ahead = self.sources.iter().flat_map(|source| &source.ahead);
-        self.len + ahead.map(|(_, state)| state.len()).sum::<usize>()
+        let buffer = self.sources.iter().flat_map(|source| &source.buffer);
+        self.len + buffer.map(|(_, state)| state.len()).sum::<usize>()
     }
 }
 

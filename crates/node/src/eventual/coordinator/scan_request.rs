@@ -1,5 +1,7 @@
-//! A client's page of a range, over the replicas of its partitions: checked, begun, and answered as a node
-//! answers.
+//! Coordinates a client's scan request across replicas.
+//!
+//! This module starts a [`QuorumScan`] for a validated request and converts its outcome into the
+//! client's page, with entries, a signed cursor and, for sets, a causal context.
 
 use std::sync::Arc;
 
@@ -7,7 +9,7 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::Slice;
 use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::{Level, Standing};
+use ringwood_protocol::quorum::{Level, Standing};
 use ringwood_types::{ContextToken, Object, PartitionId, Past};
 
 use super::scan::{Gap, RangeOutcome, RangePage, ScanOf};
@@ -15,22 +17,23 @@ use super::{Coordinate, Effect, Tag};
 use crate::cursor::Position;
 use crate::error::{NodeError, Outcome, ReplicasError, ReplicasWhy};
 use crate::eventual::replica::{Found, PeerReply};
-use crate::local::scan::Checked;
 use crate::namespace::Namespace;
 use crate::node::Node;
 use crate::request::context_token;
 use crate::request::siblings::{context_of_set, entries};
 use crate::request::{Page, PageEntry, Reply, Scan};
 use crate::storage::Entry;
+use crate::validate::ValidatedScan;
 
-/// A page of a range that is on other nodes too: it was checked, and nothing was done yet.
+/// A validated scan for the replicas of its partitions. Nothing has been sent yet.
 #[derive(Debug)]
 #[must_use = "the request is not answered yet"]
+// rename: PreparedScan
 pub struct ReplicatedPage {
     node: Node,
     namespace: Arc<Namespace>,
     scan: Scan,
-    checked: Checked,
+    validated: ValidatedScan,
     level: Level,
     now: UnixMillis,
 }
@@ -39,7 +42,7 @@ impl ReplicatedPage {
     pub(crate) fn new(
         node: Node,
         namespace: Arc<Namespace>,
-        (scan, checked): (Scan, Checked),
+        (scan, validated): (Scan, ValidatedScan),
         level: Level,
         now: UnixMillis,
     ) -> Self {
@@ -47,7 +50,7 @@ impl ReplicatedPage {
             node,
             namespace,
             scan,
-            checked,
+            validated,
             level,
             now,
         }
@@ -57,29 +60,29 @@ impl ReplicatedPage {
         &self.node
     }
 
-    /// Begins it; the client is answered by `deadline`.
+    /// Starts the coordinator, which replies by `deadline`.
     #[must_use]
     pub fn begin(self, now: Time, deadline: Time) -> PageOverReplicas {
         let Self {
             node,
             namespace,
             scan,
-            checked,
+            validated,
             ..
         } = self;
-        let Checked {
+        let ValidatedScan {
             bounds,
             range,
             at,
             len_max,
-        } = checked;
+        } = validated;
         let store = &node.shared.store;
         let mut partitions = bounds.partitions(store, &namespace);
         partitions.sort_unstable();
-        let standing = |partition| {
-            let standing = node.standing(partition);
-            let standing = standing.expect("only a view says that there are replicas");
-            (partition, standing)
+        let targets = |partition| {
+            let targets = node.placement().targets(partition);
+            let targets = targets.expect("the placement was known when the scan was prepared");
+            (partition, targets)
         };
         let (lower, upper) = bounds.behind(at.as_ref().map(|at| &at.last[..]));
         let page = RangePage {
@@ -97,7 +100,7 @@ impl ReplicatedPage {
             now: self.now,
             deadline,
         };
-        let scan = ScanOf::new(page, partitions.into_iter().map(standing), now);
+        let scan = ScanOf::new(page, partitions.into_iter().map(targets), now);
         PageOverReplicas {
             node,
             namespace,
@@ -107,8 +110,9 @@ impl ReplicatedPage {
     }
 }
 
-/// The coordinator of a client's page.
+/// The coordinator of one page of a client's scan.
 #[derive(Debug)]
+// rename: ScanCoordinator
 pub struct PageOverReplicas {
     node: Node,
     namespace: Arc<Namespace>,
@@ -118,7 +122,7 @@ pub struct PageOverReplicas {
 }
 
 impl PageOverReplicas {
-    fn answer(&self, outcome: RangeOutcome) -> Result<Reply, NodeError> {
+    fn reply(&self, outcome: RangeOutcome) -> Result<Reply, NodeError> {
         let (keys, up_to) = match outcome {
             RangeOutcome::Page { keys, up_to } => (keys, up_to),
             RangeOutcome::Refused(gap) => return Err(self.error(gap)),
@@ -140,7 +144,7 @@ impl PageOverReplicas {
         }))
     }
 
-    /// What whoever reads the page knows of a set.
+    /// Returns the causal context of the page, if the namespace stores sets.
     fn context(&self, keys: &[(Bytes, Found)]) -> Result<Option<ContextToken>, NodeError> {
         let Some((first, _)) = keys
             .first()
@@ -155,20 +159,19 @@ impl PageOverReplicas {
         let elements = elements.collect::<Result<Vec<_>, _>>();
         let elements = elements.map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
         let secret = &self.node.identity().secret;
-        let give_out =
-            |past| context_token::give_out(secret, &self.namespace, partition, first, past);
+        let issue = |past| context_token::issue(secret, &self.namespace, partition, first, past);
         let context = context_of_set(elements.iter());
         if context.is_none() {
-            self.note_withheld(first, keys);
+            self.warn_context_withheld(first, keys);
         }
-        Ok(context.map(give_out))
+        Ok(context.map(issue))
     }
 
-    /// Warns of a set that is too long for a context, and ever more seldom.
-    fn note_withheld(&self, first: &[u8], keys: &[(Bytes, Found)]) {
+    /// Warns about a set that is too large for a context. The warnings back off exponentially.
+    fn warn_context_withheld(&self, first: &[u8], keys: &[(Bytes, Found)]) {
         let routing = self.namespace.policy().routing;
         let set = routing.group(first);
-        // A range over several sets has no use for one.
+        // A page that spans several sets does not need a context.
         if keys.iter().any(|(key, _)| routing.group(key) != set) {
             return;
         }
@@ -177,7 +180,7 @@ impl PageOverReplicas {
         if withheld.get().is_power_of_two() {
             tracing::warn!(
                 namespace = %self.namespace.name(), set = %set.escape_ascii(), elements = keys.len(), limit = Past::DOTS_MAX,
-                "a set has more versions than a context names: read it in parts, with `limit`, or removals take what was added since"
+                "a set has too many versions for one causal context, so a removal can also remove concurrent additions; read it in smaller pages with `limit`"
             );
         }
     }
@@ -198,8 +201,8 @@ impl PageOverReplicas {
             let object = Object::decode(&found.record, None)
                 .map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
             let secret = &self.node.identity().secret;
-            let place = (&*self.namespace, partition);
-            let (_, entries) = entries(secret, place, &key, &object, page.now);
+            let location = (&*self.namespace, partition);
+            let (_, entries) = entries(secret, location, &key, &object, page.now);
             let mut entries = entries.into_iter();
             return Ok(PageEntry {
                 key,
@@ -224,7 +227,7 @@ impl PageOverReplicas {
             answered,
             ..
         } = gap;
-        let replicas = self.node.standing(partition);
+        let replicas = self.node.placement().targets(partition);
         let failures = self.scan.failures();
         let why = ReplicasWhy::Read(why);
         self.node.shared.counters.quorum_failures.add(why);
@@ -232,9 +235,9 @@ impl PageOverReplicas {
             why,
             outcome: Outcome::NotApplied,
             answered,
-            of: replicas.map_or(0, |standing| standing.replicas().nodes().len()),
+            of: replicas.map_or(0, |targets| targets.replicas().nodes().len()),
             failures: failures
-                .map(|(node, failure)| (self.node.name_of(node), failure))
+                .map(|(node, failure)| (self.node.placement().name_of(node), failure))
                 .collect(),
         }))
     }
@@ -251,8 +254,8 @@ impl Coordinate for PageOverReplicas {
         self.scan.wake(now);
     }
 
-    fn renewed(&mut self, now: Time, partition: PartitionId, standing: Standing) {
-        self.scan.renewed(now, partition, standing);
+    fn renewed(&mut self, now: Time, partition: PartitionId, targets: Standing) {
+        self.scan.renewed(now, partition, targets);
     }
 
     fn abandoned(&mut self, now: Time) {
@@ -261,7 +264,7 @@ impl Coordinate for PageOverReplicas {
 
     fn poll_effect(&mut self) -> Option<Effect<Self::Outcome>> {
         let effect = self.scan.poll_effect()?;
-        Some(effect.map(|outcome| self.answer(outcome)))
+        Some(effect.map(|outcome| self.reply(outcome)))
     }
 
     fn next_deadline(&self) -> Option<Time> {

@@ -1,9 +1,12 @@
-//! What coordinators want where this node is the only one: done on the thread that waits for the answer.
+//! A blocking driver for coordinators on a standalone node.
+//!
+//! Multi-value namespaces use the quorum coordinators even without a cluster. This driver serves
+//! their requests on the calling thread, for callers that have no asynchronous runtime.
 
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::Failure;
+use ringwood_protocol::quorum::Failure;
 
 use super::{Coordinate, Effect};
 use crate::error::NodeError;
@@ -11,19 +14,20 @@ use crate::eventual::replica::{PeerReply, PeerRequest, Serving};
 use crate::node::Node;
 use crate::request::Reply;
 
-/// How long a coordinator is told that it has. Nobody looks at a clock: what it asks for is done when it goes on.
-const TIME: Duration = Duration::from_secs(60);
+/// The coordinator's time budget. Time is virtual here: every request completes before the
+/// coordinator continues, so no clock is read.
+const TIME_BUDGET: Duration = Duration::from_secs(60);
 
-/// Begins a coordinator and waits for its answer.
+/// Starts a coordinator and drives it until it replies.
 pub(crate) fn wait<C>(node: Node, begin: impl FnOnce(Time, Time) -> C) -> Result<Reply, NodeError>
 where
     C: Coordinate<Outcome = Result<Reply, NodeError>>,
 {
-    if !node.shared.is_alone() {
+    if !node.shared.is_standalone() {
         return Err(NodeError::HasReplicas);
     }
     let mut now = Time::ZERO;
-    let mut coordinator = begin(now, now.after(TIME));
+    let mut coordinator = begin(now, now.after(TIME_BUDGET));
     loop {
         match coordinator.poll_effect() {
             Some(Effect::Reply(outcome)) => return outcome,
@@ -38,7 +42,7 @@ where
             None => {
                 now = coordinator
                     .next_deadline()
-                    .expect("a coordinator answers before it is over");
+                    .expect("a coordinator replies before it finishes");
                 coordinator.wake(now);
             }
         }
@@ -46,13 +50,13 @@ where
 }
 
 fn serve(node: &Node, request: PeerRequest) -> PeerReply {
-    let mut serving = node.serve(node.now(), request);
+    let mut execution = node.replica().serve(node.now(), request);
     loop {
-        serving = match serving {
+        execution = match execution {
             Serving::Reply(reply) => return reply,
             Serving::Persisting(ticket, reply) => return reply.once(ticket.wait().map(drop)),
             Serving::Behind(ticket, deferred) => {
-                // Whatever has become of it, the question can be answered now.
+                // The request can be retried whether the pending write succeeded or failed.
                 let _ = ticket.wait();
                 deferred.run(node.now())
             }

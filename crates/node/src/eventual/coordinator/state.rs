@@ -1,15 +1,15 @@
-//! What replicas hold of a key, as far as a read has to know.
+//! The state of one key as a quorum read merges it from several replicas.
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_protocol::coordinator::read::Joinable;
+use ringwood_protocol::quorum::read::Joinable;
 use ringwood_types::{Dot, Object, RecordError, RecordHead, Sibling, Version};
 
 use crate::eventual::replica::Found;
 use crate::request::siblings;
 
-/// All that was met of a key: the latest version, or where concurrent writes stay every one that nothing has
-/// replaced. A tombstone is one too.
+/// The merged versions of a key, including tombstones: the newest version under last-write-wins, or
+/// every version that is not superseded for a multi-value key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyState(State);
 
@@ -21,22 +21,22 @@ enum State {
     Siblings(Object),
 }
 
-/// Which state a replica has.
+/// Identifies a replica's state of a key without the values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Digest {
-    /// It has nothing.
+    /// The replica has no version.
     Nothing,
-    /// It has this version.
+    /// The replica has this last-write-wins version.
     Latest(Version),
-    /// It has these.
+    /// The replica has the siblings with these dots.
     Siblings(Vec<Dot>),
 }
 
 impl KeyState {
-    /// What one replica holds.
+    /// Decodes the record that one replica returned.
     ///
     /// # Errors
-    /// [`RecordError`]: it is no record.
+    /// [`RecordError`] if the record is malformed.
     pub fn new(found: Option<Found>) -> Result<Self, RecordError> {
         Ok(Self(match found {
             None => State::Nothing,
@@ -47,7 +47,8 @@ impl KeyState {
         }))
     }
 
-    /// As it is stored where the last write wins, a tombstone and what has expired too.
+    /// Returns the newest version of a last-write-wins key, even if it is a tombstone or has
+    /// expired.
     #[must_use]
     pub fn latest(&self) -> Option<(Version, &Found)> {
         match &self.0 {
@@ -56,7 +57,7 @@ impl KeyState {
         }
     }
 
-    /// All versions, where concurrent writes stay.
+    /// Returns all versions of a multi-value key.
     #[must_use]
     pub fn object(&self) -> Option<&Object> {
         match &self.0 {
@@ -65,7 +66,7 @@ impl KeyState {
         }
     }
 
-    /// As it is stored; `None`: there is nothing.
+    /// Returns the state in its stored encoding, or `None` if the key has no version.
     #[must_use]
     pub fn stored(&self) -> Option<Found> {
         match &self.0 {
@@ -78,19 +79,19 @@ impl KeyState {
         }
     }
 
-    /// Whether a client that reads it at `now` finds anything.
+    /// Returns whether a client that reads the key at `now` sees a value.
     pub(crate) fn has_value(&self, now: UnixMillis) -> bool {
         match &self.0 {
             State::Nothing => false,
             State::Latest(_, found) => {
-                let is_over = found.deadline.is_some_and(|deadline| deadline <= now);
-                !is_over && !RecordHead::is_tombstone_stored(&found.record)
+                let is_expired = found.deadline.is_some_and(|deadline| deadline <= now);
+                !is_expired && !RecordHead::is_tombstone_stored(&found.record)
             }
-            State::Siblings(object) => !siblings::shown(object, now).is_empty(),
+            State::Siblings(object) => !siblings::visible(object, now).is_empty(),
         }
     }
 
-    /// Bytes that it holds, about.
+    /// Returns the approximate size in bytes.
     pub(crate) fn len(&self) -> usize {
         match &self.0 {
             State::Nothing => 0,
@@ -134,7 +135,8 @@ impl Joinable for KeyState {
         matches!(self.0, State::Nothing)
     }
 
-    /// Replicas tell no exact states: purges wait until reads are over instead (`cluster/purges.rs`, decision 26).
+    /// Always `false`, because replicas do not report exact states. Tombstone GC instead waits
+    /// until running reads have finished (decision 26).
     fn in_doubt(&self, _: &Digest) -> bool {
         false
     }

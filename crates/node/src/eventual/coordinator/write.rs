@@ -1,22 +1,28 @@
-//! A write of one key, or of several in one partition, with the bytes.
+//! A quorum write of one key, or of several keys in one partition.
+//!
+//! One replica, the origin, *mints* the write: it assigns a dot and a hybrid timestamp and stores
+//! the result. The other replicas then store that version, and fallback nodes store hints for those
+//! that do not. The quorum state machine in `ringwood_protocol` decides these steps. This module
+//! adds the keys and values to its effects.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::write::{self, Input, Outcome, Tuning};
-use ringwood_protocol::coordinator::{Failure, Standing, Write};
+use ringwood_protocol::quorum::write::{self, Input, Outcome, Tuning};
+use ringwood_protocol::quorum::{Failure, Standing, Write};
 use ringwood_types::{Epoch, Hlc, NamespaceId, NodeId, Object, PartitionId, Version};
 use ringwood_wire::Encoded;
 
-use super::{About, Coordinate, Effect, Place, Tag};
+use super::{Coordinate, Effect, Place, RequestKind, Tag};
 use crate::eventual::replica::{
     GroupRequest, Keep, KeyRequest, Payload, PeerReply, PeerRequest, ReplicaRequest, WriteGroup,
 };
 use crate::storage::Draft;
 
-/// A write on its way to its replicas.
+/// A quorum write to one partition.
 #[derive(Debug)]
+// rename: QuorumWrite
 pub struct WriteOf {
     machine: Write,
     namespace: NamespaceId,
@@ -24,43 +30,43 @@ pub struct WriteOf {
     writes: Writes,
 }
 
-/// What is written.
+/// The data of a quorum write.
 #[derive(Clone, Debug)]
 pub(crate) enum Writes {
-    /// One key.
+    /// One last-write-wins key.
     Key(Bytes, Payload),
-    /// Keys of one partition, all or none: at least one, in their order.
+    /// One or more last-write-wins keys of one partition, applied atomically and in order.
     Group(Arc<[(Bytes, Payload)]>),
-    /// A key where concurrent writes all stay.
-    Sibling {
+    /// One multi-value key.
+    MultiValue {
         key: Bytes,
         draft: Box<Draft>,
-        /// All that its minter holds of the key, once it was minted.
+        /// All of the origin replica's versions of the key. Empty until the write is minted.
         object: Bytes,
     },
 }
 
 impl WriteOf {
-    /// Begins to write; what is to be done first is there at once.
+    /// Starts a write of one key. Its first effects can be polled immediately.
     #[must_use]
     pub fn new(
         request: write::Request,
         tuning: Tuning,
         now: Time,
-        place: Place,
+        location: Place,
         payload: Payload,
     ) -> Self {
-        Self::of(Write::new(request, tuning, now), place, payload)
+        Self::of(Write::new(request, tuning, now), location, payload)
     }
 
-    /// The same, of a coordinator that has just begun.
+    /// Wraps a quorum state machine that has just been created, for a write of one key.
     #[must_use]
-    pub fn of(machine: Write, place: Place, payload: Payload) -> Self {
-        let writes = Writes::Key(place.key, payload);
-        Self::of_writes(machine, (place.namespace, place.partition), writes)
+    pub fn of(machine: Write, location: Place, payload: Payload) -> Self {
+        let writes = Writes::Key(location.key, payload);
+        Self::of_writes(machine, (location.namespace, location.partition), writes)
     }
 
-    /// The same, of whatever is written there.
+    /// Wraps a quorum state machine that has just been created, for any kind of write.
     pub(crate) fn of_writes(
         machine: Write,
         (namespace, partition): (NamespaceId, PartitionId),
@@ -78,12 +84,12 @@ impl WriteOf {
         &self.writes
     }
 
-    /// Replicas that did not do what they were last asked, and why.
+    /// Returns the replicas whose latest request failed, with the reason.
     pub fn failures(&self) -> impl Iterator<Item = (NodeId, Failure)> + '_ {
         self.machine.failures()
     }
 
-    pub(super) fn was_minted_again(&self) -> bool {
+    pub(super) fn was_reversioned(&self) -> bool {
         self.machine.mintings() > 1
     }
 
@@ -96,14 +102,14 @@ impl WriteOf {
                     above,
                     limit,
                 };
-                self.about_key(epoch, key, request)
+                self.key_request(epoch, key, request)
             }
             Writes::Group(writes) => {
-                self.about_group(epoch, writes, WriteGroup::Mint { above, limit })
+                self.group_request(epoch, writes, WriteGroup::Mint { above, limit })
             }
-            // It is beside whatever is there: its time decides nothing.
-            Writes::Sibling { key, draft, .. } => {
-                self.about_key(epoch, key, ReplicaRequest::MintSibling(draft.clone()))
+            // A sibling is stored beside concurrent versions, so its timestamp needs no bounds.
+            Writes::MultiValue { key, draft, .. } => {
+                self.key_request(epoch, key, ReplicaRequest::MintSibling(draft.clone()))
             }
         }
     }
@@ -115,23 +121,24 @@ impl WriteOf {
                     record: payload.record(version),
                     deadline: payload.deadline(),
                 };
-                self.about_key(epoch, key, request)
+                self.key_request(epoch, key, request)
             }
             Writes::Group(writes) => {
-                self.about_group(epoch, writes, WriteGroup::Store { last: version })
+                self.group_request(epoch, writes, WriteGroup::Store { last: version })
             }
-            // Whoever knows a version knows all that its minter knew of the key (rule 2).
-            Writes::Sibling { key, object, .. } => {
+            // A replica that has a version must also have everything that the origin replica knew
+            // of the key (`models/CAUSALITY.md`, rule 2).
+            Writes::MultiValue { key, object, .. } => {
                 let request = ReplicaRequest::Store {
                     record: object.clone(),
                     deadline: None,
                 };
-                self.about_key(epoch, key, request)
+                self.key_request(epoch, key, request)
             }
         }
     }
 
-    fn about_key(&self, epoch: Epoch, key: &Bytes, request: ReplicaRequest) -> PeerRequest {
+    fn key_request(&self, epoch: Epoch, key: &Bytes, request: ReplicaRequest) -> PeerRequest {
         PeerRequest::Key(KeyRequest {
             epoch,
             namespace: self.namespace,
@@ -140,7 +147,7 @@ impl WriteOf {
         })
     }
 
-    fn about_group(
+    fn group_request(
         &self,
         epoch: Epoch,
         writes: &Arc<[(Bytes, Payload)]>,
@@ -161,13 +168,13 @@ impl Coordinate for WriteOf {
 
     fn told(&mut self, now: Time, tag: Tag, reply: PeerReply) {
         let Tag {
-            to, attempt, about, ..
+            to, attempt, kind, ..
         } = tag;
-        let input = match (about, reply) {
-            (About::Mint, PeerReply::Minted(version)) => Input::Minted { attempt, version },
-            (About::Mint, PeerReply::MintedSibling { version, object }) => {
+        let input = match (kind, reply) {
+            (RequestKind::Mint, PeerReply::Minted(version)) => Input::Minted { attempt, version },
+            (RequestKind::Mint, PeerReply::MintedSibling { version, object }) => {
                 let is_purged = Object::is_stored_empty(&object);
-                if let Writes::Sibling { object: minted, .. } = &mut self.writes {
+                if let Writes::MultiValue { object: minted, .. } = &mut self.writes {
                     *minted = object;
                 }
                 match is_purged {
@@ -175,12 +182,12 @@ impl Coordinate for WriteOf {
                     false => Input::Minted { attempt, version },
                 }
             }
-            (About::Store, PeerReply::Stored(answer)) => Input::Answered {
+            (RequestKind::Store, PeerReply::Stored(answer)) => Input::Answered {
                 from: to,
                 attempt,
                 answer,
             },
-            (About::Hint, PeerReply::Kept) => Input::Hinted {
+            (RequestKind::Hint, PeerReply::Kept) => Input::Hinted {
                 holder: to,
                 attempt,
             },
@@ -189,7 +196,7 @@ impl Coordinate for WriteOf {
                 attempt,
                 failure,
             },
-            // No answer to what it was asked: nobody knows what it has done.
+            // The response does not match the request, so the replica's outcome is unknown.
             _ => Input::Failed {
                 from: to,
                 attempt,
@@ -203,8 +210,8 @@ impl Coordinate for WriteOf {
         self.machine.handle(now, Input::Wake);
     }
 
-    fn renewed(&mut self, now: Time, _: PartitionId, standing: Standing) {
-        self.machine.handle(now, Input::Renewed(standing));
+    fn renewed(&mut self, now: Time, _: PartitionId, targets: Standing) {
+        self.machine.handle(now, Input::Renewed(targets));
     }
 
     fn abandoned(&mut self, now: Time) {
@@ -219,10 +226,10 @@ impl Coordinate for WriteOf {
                 epoch,
                 above,
                 limit,
-                guest_for: _, // whoever is no replica refuses
+                guest_for: _, // A node that is not a replica refuses to mint.
             } => {
                 let request = self.mint(epoch, above, limit);
-                let tag = Tag::new(to, attempt, About::Mint);
+                let tag = Tag::new(to, attempt, RequestKind::Mint);
                 Effect::Ask { to, tag, request }
             }
             write::Effect::Store {
@@ -232,7 +239,7 @@ impl Coordinate for WriteOf {
                 version,
             } => {
                 let request = self.store(epoch, version);
-                let tag = Tag::new(to, attempt, About::Store);
+                let tag = Tag::new(to, attempt, RequestKind::Store);
                 Effect::Ask { to, tag, request }
             }
             write::Effect::Hint {
@@ -241,7 +248,7 @@ impl Coordinate for WriteOf {
                 attempt,
                 version,
             } => {
-                // Whoever hands it over says in which epoch.
+                // The epoch is filled in when the hint is delivered.
                 let request = self.store(Epoch::default(), version).to_vec().into();
                 let partition = self.partition;
                 let request = PeerRequest::Keep(Keep {
@@ -250,7 +257,7 @@ impl Coordinate for WriteOf {
                     minter: version.dot.incarnation,
                     request,
                 });
-                let tag = Tag::new(holder, attempt, About::Hint);
+                let tag = Tag::new(holder, attempt, RequestKind::Hint);
                 Effect::Ask {
                     to: holder,
                     tag,
@@ -273,7 +280,7 @@ impl Coordinate for WriteOf {
         match &self.writes {
             Writes::Key(_, payload) => payload.value_len(),
             Writes::Group(writes) => writes.iter().map(|(_, payload)| payload.value_len()).sum(),
-            Writes::Sibling { draft, object, .. } => draft.sibling.value.len() + object.len(),
+            Writes::MultiValue { draft, object, .. } => draft.sibling.value.len() + object.len(),
         }
     }
 }

@@ -1,34 +1,37 @@
-//! What a coordinator asks of a replica, and what that answers.
+//! The requests that a coordinator sends to a replica, and the responses.
+//!
+//! To *mint* a write is to assign its version: a dot and a hybrid timestamp. One replica, the
+//! origin, mints each write, and the others store the result.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_protocol::coordinator::Failure;
-use ringwood_protocol::coordinator::write::Answer;
+use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::quorum::write::Answer;
 use ringwood_types::{Epoch, Hlc, Incarnation, NamespaceId, NodeId, PartitionId, Record, Version};
 
 use crate::identity::watermark::DiskMark;
 use crate::storage::{Draft, Written};
 
-/// What a key is to become.
+/// The content of a last-write-wins write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// This value.
+    /// Sets the value.
     Put {
-        /// The bytes.
+        /// The value.
         value: Bytes,
-        /// What they are; empty for nothing.
+        /// The media type, or an empty string for none.
         content_type: String,
-        /// When they expire.
+        /// The expiry time.
         deadline: Option<UnixMillis>,
     },
-    /// Nothing.
+    /// Deletes the value.
     Delete,
 }
 
 impl Payload {
-    /// As it is stored under `version`.
+    /// Encodes the payload as a stored record with this version.
     pub(crate) fn record(&self, version: Version) -> Bytes {
         match self {
             Self::Put {
@@ -47,7 +50,7 @@ impl Payload {
         }
     }
 
-    /// What it has become, once it has a version.
+    /// Describes the completed write with this version.
     pub(crate) fn written(&self, version: Version) -> Written {
         match self {
             Self::Put { deadline, .. } => Written::Put {
@@ -73,201 +76,209 @@ impl Payload {
     }
 }
 
-/// A question to a replica.
+/// A request to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerRequest {
-    /// About one key.
+    /// Reads or writes one key.
     Key(KeyRequest),
-    /// To write keys of one partition together.
+    /// Writes several keys of one partition atomically.
     Group(GroupRequest),
-    /// For a part of a range. Answered by [`PeerReply::Range`].
+    /// Reads part of a range. The response is [`PeerReply::Range`].
     Range(RangeRequest),
-    /// To keep a write for a replica that does not have it. Answered by [`PeerReply::Kept`].
+    /// Stores a hint for another node. The response is [`PeerReply::HintStored`].
+    // rename: StoreHint
     Keep(Keep),
 }
 
 impl PeerRequest {
-    /// Whether a write is to be given its version: then it must not be carried out twice.
+    /// Returns whether the request assigns a version. Such a request must not be executed twice.
     #[must_use]
     pub const fn is_mint(&self) -> bool {
         match self {
-            Self::Key(asked) => matches!(
-                asked.request,
+            Self::Key(inner) => matches!(
+                inner.request,
                 ReplicaRequest::Mint { .. } | ReplicaRequest::MintSibling(_)
             ),
-            Self::Group(asked) => matches!(asked.request, WriteGroup::Mint { .. }),
+            Self::Group(inner) => matches!(inner.request, WriteGroup::Mint { .. }),
             Self::Range(_) | Self::Keep(_) => false,
         }
     }
 
-    /// The same question to store something, for a partition that is in this epoch by now. `None`: it is another one.
-    pub(crate) fn store_in(self, epoch: Epoch) -> Option<Self> {
+    /// Moves a store request to `epoch`. Returns `None` for any other kind of request.
+    pub(crate) fn with_store_epoch(self, epoch: Epoch) -> Option<Self> {
         match self {
-            Self::Key(asked) if matches!(asked.request, ReplicaRequest::Store { .. }) => {
-                Some(Self::Key(KeyRequest { epoch, ..asked }))
+            Self::Key(inner) if matches!(inner.request, ReplicaRequest::Store { .. }) => {
+                Some(Self::Key(KeyRequest { epoch, ..inner }))
             }
-            Self::Group(asked) if matches!(asked.request, WriteGroup::Store { .. }) => {
-                Some(Self::Group(GroupRequest { epoch, ..asked }))
+            Self::Group(inner) if matches!(inner.request, WriteGroup::Store { .. }) => {
+                Some(Self::Group(GroupRequest { epoch, ..inner }))
             }
             _ => None,
         }
     }
 }
 
-/// A question to a replica about one key.
+/// A request to a replica for one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRequest {
-    /// As its coordinator knows the partition.
+    /// The partition's epoch as the coordinator knows it.
     pub epoch: Epoch,
-    /// Where the key is.
+    /// The namespace of the key.
     pub namespace: NamespaceId,
     /// The key.
     pub key: Bytes,
-    /// What to do.
+    /// The operation.
     pub request: ReplicaRequest,
 }
 
-/// What a replica is to do.
+/// An operation on one key at a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaRequest {
-    /// Give a write its version and store it. Must not be carried out twice. Answered by
-    /// [`PeerReply::Minted`].
+    /// Assigns a version to a last-write-wins write and stores it. Must not be executed twice. The
+    /// response is [`PeerReply::Minted`].
     Mint {
         /// The write.
         payload: Payload,
-        /// The version is to be later than this,
+        /// The version's timestamp must be later than this.
         above: Hlc,
-        /// and not later than this.
+        /// The version's timestamp must not be later than this.
         limit: Hlc,
     },
-    /// The same where concurrent writes all stay. Answered by [`PeerReply::MintedSibling`].
+    /// Assigns a version to a multi-value write and stores it. The response is
+    /// [`PeerReply::MintedSibling`].
     MintSibling(Box<Draft>),
-    /// Store what another replica minted. Answered by [`PeerReply::Stored`].
+    /// Stores a version that another replica minted. The response is [`PeerReply::Stored`].
     Store {
-        /// As it is stored there.
+        /// The encoded record.
         record: Bytes,
-        /// When it expires.
+        /// The expiry time.
         deadline: Option<UnixMillis>,
     },
-    /// Say what is stored. Answered by [`PeerReply::Found`].
+    /// Reads the stored record. The response is [`PeerReply::Found`].
     Read,
 }
 
-/// A question to write keys of one partition, all of them or none.
+/// A request to write several keys of one partition atomically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupRequest {
-    /// As its coordinator knows the partition.
+    /// The partition's epoch as the coordinator knows it.
     pub epoch: Epoch,
-    /// Where the keys are.
+    /// The namespace of the keys.
     pub namespace: NamespaceId,
-    /// All of them.
+    /// The partition of all the keys.
     pub partition: PartitionId,
-    /// At least one. Of those to one key the last one stays.
+    /// One or more writes. Of several writes to one key, the last one wins.
     pub writes: Arc<[(Bytes, Payload)]>,
-    /// What is wanted.
+    /// The operation.
     pub request: WriteGroup,
 }
 
-/// What is wanted with a group of writes.
+/// An operation on a group of writes at a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteGroup {
-    /// As [`ReplicaRequest::Mint`]; answered by the last version. Times and dots of all are in a row.
+    /// Like [`ReplicaRequest::Mint`]. The writes get consecutive timestamps and dots, and the
+    /// response carries the last version.
     Mint {
-        /// Later than this.
+        /// The timestamps must be later than this.
         above: Hlc,
-        /// Not later than this.
+        /// The timestamps must not be later than this.
         limit: Hlc,
     },
-    /// As [`ReplicaRequest::Store`].
+    /// Like [`ReplicaRequest::Store`].
     Store {
         /// The version of the last write.
         last: Version,
     },
 }
 
-/// A question for the first keys of a range, in the order of a scan, as far as they are in some partitions.
+/// A request for the first keys of a range, in scan order, from a set of partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeRequest {
-    /// Where the range is.
+    /// The namespace.
     pub namespace: NamespaceId,
-    /// The partitions in their order, each in the epoch as its coordinator knows it.
+    /// The partitions in ascending order, each with the epoch that the coordinator knows.
     pub partitions: Vec<(PartitionId, Epoch)>,
-    /// The least key.
+    /// The inclusive lower bound.
     pub lower: Bytes,
-    /// The key before which the range ends; `None`: with the last one.
+    /// The exclusive upper bound, or `None` for no bound.
     pub upper: Option<Bytes>,
-    /// From the end to the beginning.
+    /// Whether to return keys in descending order.
     pub reverse: bool,
-    /// Leave the values out.
+    /// Whether to omit the values.
     pub keys_only: bool,
-    /// Most keys to answer, at least one.
+    /// The maximum number of keys to return, at least 1.
     pub limit: u32,
-    /// The answer ends when it has so many bytes; the last key may go beyond.
+    /// The response ends once it reaches this many bytes. The last key may exceed the limit.
     pub len_max: u32,
 }
 
-/// A write for a replica that did not take it: a hint.
+/// A request to store a hint: a write for a replica that did not acknowledge it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: StoreHint
 pub struct Keep {
-    /// The replica.
+    /// The replica to deliver the write to.
     pub target: NodeId,
-    /// Where the write belongs.
+    /// The partition of the write.
     pub partition: PartitionId,
-    /// Under which it was minted.
+    /// The incarnation that minted the write.
     pub minter: Incarnation,
-    /// What the replica was to be asked: an encoded [`PeerRequest`] to store something.
+    /// The encoded [`PeerRequest`] that stores the write.
     pub request: Bytes,
 }
 
-/// What a replica has of a key.
+/// A replica's stored record of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: ReplicaRecord
 pub struct Found {
-    /// As it is stored.
+    /// The encoded record.
     pub record: Bytes,
-    /// When it expires.
+    /// The expiry time.
     pub deadline: Option<UnixMillis>,
 }
 
-/// What a replica has of a range.
+/// A replica's response to a [`RangeRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangePart {
-    /// Every key up to the last one, in the order of the scan: tombstones and what has expired too.
+    /// Every stored key up to the last one listed, in scan order, including tombstones and expired
+    /// values.
     pub keys: Vec<(Bytes, Found)>,
-    /// Whether there may be more behind the last one.
+    /// Whether more keys may follow the last one.
     pub has_more: bool,
-    /// Partitions of which it says nothing, and why.
+    /// The requested partitions that the replica did not read, with the reason.
     pub left_out: Vec<(PartitionId, Failure)>,
 }
 
-/// A replica's answer, as another node gets it.
+/// A replica's response as it is sent to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: ReplyEnvelope
 pub struct Marked {
-    /// How far the replica's disk had come.
+    /// The replica's durability watermark at the time of the response.
     pub mark: DiskMark,
-    /// The answer.
+    /// The response.
     pub reply: PeerReply,
 }
 
-/// A replica's answer.
+/// A replica's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerReply {
-    /// It is durable here, under this version.
+    /// The write is durable on this replica with this version.
     Minted(Version),
-    /// It is durable here, under this version.
+    /// The multi-value write is durable on this replica.
     MintedSibling {
-        /// This one.
+        /// The version assigned to the write.
         version: Version,
-        /// All that is held of the key, as it is stored: what the other replicas are to store.
+        /// All of the replica's versions of the key, encoded. The other replicas store this.
         object: Bytes,
     },
-    /// It is durable here, or was; whether it won.
+    /// The version, or one that supersedes it, is durable on this replica.
     Stored(Answer),
-    /// What is stored, a tombstone and what has expired too.
+    /// The stored record, even if it is a tombstone or has expired.
     Found(Option<Found>),
-    /// What is stored in a range. Without values that were not asked for.
+    /// The stored records of a range. Values are omitted in a keys-only request.
     Range(RangePart),
-    /// It is kept, durably.
+    /// The hint is durable on this node.
+    // rename: HintStored
     Kept,
-    /// It was not done, or nobody knows.
+    /// The request failed. The [`Failure`] tells whether it may still have taken effect.
     Failed(Failure),
 }

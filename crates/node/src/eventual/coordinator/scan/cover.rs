@@ -1,68 +1,71 @@
-//! Who speaks for which partitions: as few nodes as will do, this one first.
+//! Chooses the nodes from which a quorum scan reads each partition.
+//!
+//! This is a greedy set cover: it uses few nodes, and prefers this node and then healthy nodes.
 
 use std::collections::BTreeMap;
 
-use ringwood_protocol::coordinator::read::Why;
-use ringwood_protocol::coordinator::{Failure, Level, Members, ReadQuorum, Standing};
+use ringwood_protocol::quorum::read::Why;
+use ringwood_protocol::quorum::{Failure, Level, Members, ReadQuorum, Standing};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
-/// The partitions of a range, and the nodes that speak for each.
+/// The partitions of a range and the replicas chosen to read each one.
 #[derive(Debug)]
 pub(super) struct Cover {
     me: NodeId,
     level: Level,
-    /// In their order.
+    /// In ascending order of partition.
     parts: Vec<Part>,
 }
 
 #[derive(Debug)]
 struct Part {
     partition: PartitionId,
-    standing: Standing,
-    /// How many have to speak for it.
+    targets: Standing,
+    /// The number of replicas that must be read.
     needed: usize,
-    /// Those that do, or are asked to.
-    speaking: Members,
-    /// Those that were silent once: asked again when nobody else is left.
-    late: Members,
-    /// Those that would not.
-    out: Members,
-    /// One of them has applied this later epoch.
+    /// The replicas that are being read.
+    reading: Members,
+    /// The replicas that timed out once. They are retried only when no other replica is left.
+    timed_out: Members,
+    /// The replicas that failed and are not retried.
+    failed: Members,
+    /// The latest epoch with which a replica has fenced the scan.
     fenced: Option<Epoch>,
 }
 
-/// Why a range cannot be read as it should.
+/// A partition that a scan cannot read at the requested consistency level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: CoverageGap
 pub struct Gap {
-    /// A partition for which too few speak.
+    /// The partition.
     pub partition: PartitionId,
-    /// Why.
+    /// The reason.
     pub why: Why,
-    /// How many do.
+    /// The number of replicas that answered.
     pub answered: usize,
-    /// How many should.
+    /// The number of replicas required.
     pub needed: usize,
 }
 
-/// What is in the way of reading all partitions.
+/// The reason why the partitions are not all covered.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Lack {
-    /// The replicas of this partition in at least this epoch are not known here.
+pub(super) enum Shortfall {
+    /// The scan needs this partition's replica set for at least this epoch.
     Epoch(PartitionId, Epoch),
-    /// There are too few.
+    /// Too few replicas are available.
     Readers(Gap),
 }
 
 impl Part {
-    fn new(partition: PartitionId, standing: Standing, level: Level) -> Result<Self, Gap> {
-        let up = standing.readers().len();
+    fn new(partition: PartitionId, targets: Standing, level: Level) -> Result<Self, Gap> {
+        let up = targets.readers().len();
         let gap = |why, needed| Gap {
             partition,
             why,
             answered: 0,
             needed,
         };
-        let needed = match ReadQuorum::of(standing.replicas(), level) {
+        let needed = match ReadQuorum::of(targets.replicas(), level) {
             Ok(quorum) => quorum.answers(),
             Err(impossible) => return Err(gap(Why::Impossible(impossible), 0)),
         };
@@ -71,139 +74,145 @@ impl Part {
         }
         Ok(Self {
             partition,
-            standing,
+            targets,
             needed,
-            speaking: Members::default(),
-            late: Members::default(),
-            out: Members::default(),
+            reading: Members::default(),
+            timed_out: Members::default(),
+            failed: Members::default(),
             fenced: None,
         })
     }
 
-    fn place(&self, node: NodeId) -> Option<usize> {
-        let mut nodes = self.standing.replicas().nodes().iter();
+    fn index(&self, node: NodeId) -> Option<usize> {
+        let mut nodes = self.targets.replicas().nodes().iter();
         nodes.position(|&one| one == node)
     }
 
-    fn lacks(&self) -> bool {
-        self.speaking.len() < self.needed
+    fn is_uncovered(&self) -> bool {
+        self.reading.len() < self.needed
     }
 
-    /// Those that could speak for it as well, and were not asked yet.
-    fn fresh(&self) -> Members {
-        let readers = self.standing.readers().without(self.speaking);
-        readers.without(self.out).without(self.late)
+    /// Returns the readable replicas that have not been tried yet.
+    fn untried(&self) -> Members {
+        let readers = self.targets.readers().without(self.reading);
+        readers.without(self.failed).without(self.timed_out)
     }
 
-    /// Those to be asked next.
-    fn left(&self) -> Members {
-        match self.fresh() {
-            fresh if fresh.is_empty() => self.late.without(self.speaking).without(self.out),
-            fresh => fresh,
+    /// Returns the replicas to try next.
+    fn candidates(&self) -> Members {
+        match self.untried() {
+            untried if untried.is_empty() => {
+                self.timed_out.without(self.reading).without(self.failed)
+            }
+            untried => untried,
         }
     }
 }
 
 impl Cover {
-    /// Of no partitions yet.
+    /// Creates a cover without partitions.
     pub(super) const fn new(me: NodeId, level: Level) -> Self {
         let parts = Vec::new();
         Self { me, level, parts }
     }
 
-    /// Adds a partition behind the others.
+    /// Appends a partition, which must be greater than those already added.
     ///
     /// # Errors
-    /// [`Gap`]: it certainly cannot be read at the level.
-    pub(super) fn add(&mut self, partition: PartitionId, standing: Standing) -> Result<(), Gap> {
+    /// [`CoverageGap`] if too few replicas are up to read it at the level.
+    pub(super) fn add(&mut self, partition: PartitionId, targets: Standing) -> Result<(), Gap> {
         debug_assert!(
             self.parts
                 .last()
                 .is_none_or(|last| last.partition < partition)
         );
-        self.parts.push(Part::new(partition, standing, self.level)?);
+        self.parts.push(Part::new(partition, targets, self.level)?);
         Ok(())
     }
 
-    /// How many partitions there are.
+    /// Returns the number of partitions.
     pub(super) fn len(&self) -> usize {
         self.parts.len()
     }
 
-    /// The epoch in which a partition is read.
+    /// Returns the epoch in which a partition is read.
     pub(super) fn epoch(&self, partition: PartitionId) -> Epoch {
-        let part = &self.parts[self.place(partition).expect("it is one of the range's")];
-        part.standing.replicas().epoch()
+        let part = &self.parts[self
+            .index(partition)
+            .expect("the partition is in the range")];
+        part.targets.replicas().epoch()
     }
 
-    /// The node that is to speak next, and for what: whoever adds most; this one before all, and those that have
-    /// not been heard for a while behind all.
+    /// Chooses the next source and its partitions. The order of preference is this node, then
+    /// healthy nodes, then the node that covers the most partitions.
     pub(super) fn choose(&mut self) -> Option<(NodeId, Vec<PartitionId>)> {
         let mut gains: BTreeMap<NodeId, (bool, usize)> = BTreeMap::new();
-        for part in self.parts.iter().filter(|part| part.lacks()) {
-            for place in part.left().iter() {
-                let node = part.standing.replicas().nodes()[place];
+        for part in self.parts.iter().filter(|part| part.is_uncovered()) {
+            for index in part.candidates().iter() {
+                let node = part.targets.replicas().nodes()[index];
                 let (is_healthy, count) = gains.entry(node).or_default();
-                *is_healthy = part.standing.healthy().contains(place);
+                *is_healthy = part.targets.healthy().contains(index);
                 *count += 1;
             }
         }
-        // Whoever asks prefers others than the next one does.
+        // Break ties differently on each coordinator, to spread the load.
         let rank = |&(&node, &(is_healthy, count)): &(&NodeId, &(bool, usize))| {
             let order = node.get() ^ self.me.get();
             (node == self.me, is_healthy, count, order)
         };
         let (&node, _) = gains.iter().max_by_key(rank)?;
         let mut partitions = Vec::new();
-        for part in self.parts.iter_mut().filter(|part| part.lacks()) {
-            let place = part.place(node);
-            if let Some(place) = place.filter(|&place| part.left().contains(place)) {
-                part.speaking.insert(place);
+        for part in self.parts.iter_mut().filter(|part| part.is_uncovered()) {
+            let index = part.index(node);
+            if let Some(index) = index.filter(|&index| part.candidates().contains(index)) {
+                part.reading.insert(index);
                 partitions.push(part.partition);
             }
         }
         Some((node, partitions))
     }
 
-    /// What is in the way, once nobody is left to be chosen.
-    pub(super) fn lack(&self) -> Option<Lack> {
-        let part = self.parts.iter().find(|part| part.lacks())?;
+    /// Returns the reason why a partition is still uncovered after `choose` has returned `None`.
+    pub(super) fn shortfall(&self) -> Option<Shortfall> {
+        let part = self.parts.iter().find(|part| part.is_uncovered())?;
         Some(match part.fenced {
-            Some(epoch) => Lack::Epoch(part.partition, epoch),
-            None => Lack::Readers(self.gap(part.partition, Why::TooFewAnswered)),
+            Some(epoch) => Shortfall::Epoch(part.partition, epoch),
+            None => Shortfall::Readers(self.gap(part.partition, Why::TooFewAnswered)),
         })
     }
 
-    /// Why a partition cannot be read.
+    /// Describes a partition that cannot be read.
     pub(super) fn gap(&self, partition: PartitionId, why: Why) -> Gap {
-        let part = &self.parts[self.place(partition).expect("it is one of the range's")];
+        let part = &self.parts[self
+            .index(partition)
+            .expect("the partition is in the range")];
         Gap {
             partition,
             why,
-            answered: part.speaking.len(),
+            answered: part.reading.len(),
             needed: part.needed,
         }
     }
 
-    /// Whether others could speak for all of these in a node's place.
-    pub(super) fn can_spare(&self, partitions: &[PartitionId]) -> bool {
-        let parts = partitions.iter().filter_map(|&one| self.place(one));
+    /// Returns whether each of these partitions has an untried replica.
+    pub(super) fn can_replace(&self, partitions: &[PartitionId]) -> bool {
+        let parts = partitions.iter().filter_map(|&one| self.index(one));
         parts
             .into_iter()
-            .all(|at| !self.parts[at].fresh().is_empty())
+            .all(|at| !self.parts[at].untried().is_empty())
     }
 
-    /// A node will not speak for a partition.
-    pub(super) fn refused(&mut self, node: NodeId, partition: PartitionId, why: Failure) {
-        let Some(at) = self.place(partition) else {
+    /// Records that a node failed to serve a partition.
+    pub(super) fn record_failure(&mut self, node: NodeId, partition: PartitionId, why: Failure) {
+        let Some(at) = self.index(partition) else {
             return;
         };
         let part = &mut self.parts[at];
-        if let Some(place) = part.place(node) {
-            part.speaking.remove(place);
-            match why == Failure::Silent && !part.late.contains(place) {
-                true => part.late.insert(place),
-                false => part.out.insert(place),
+        if let Some(index) = part.index(node) {
+            part.reading.remove(index);
+            match why == Failure::Silent && !part.timed_out.contains(index) {
+                true => part.timed_out.insert(index),
+                false => part.failed.insert(index),
             }
         }
         if let Failure::Fenced(epoch) = why {
@@ -211,18 +220,18 @@ impl Cover {
         }
     }
 
-    /// The replicas of a partition in a later epoch: all begin anew to speak for it.
+    /// Replaces a partition's replica set with that of a later epoch and resets its sources.
     ///
     /// # Errors
-    /// As [`add`](Self::add).
-    pub(super) fn renew(&mut self, partition: PartitionId, standing: Standing) -> Result<(), Gap> {
-        if let Some(at) = self.place(partition) {
-            self.parts[at] = Part::new(partition, standing, self.level)?;
+    /// The same as [`add`](Self::add).
+    pub(super) fn renew(&mut self, partition: PartitionId, targets: Standing) -> Result<(), Gap> {
+        if let Some(at) = self.index(partition) {
+            self.parts[at] = Part::new(partition, targets, self.level)?;
         }
         Ok(())
     }
 
-    fn place(&self, partition: PartitionId) -> Option<usize> {
+    fn index(&self, partition: PartitionId) -> Option<usize> {
         let found = self
             .parts
             .binary_search_by_key(&partition, |part| part.partition);

@@ -1,9 +1,10 @@
-//! Scans over replicas that are maps: late, partial, stale, down, or in another epoch.
+//! Tests of the quorum scan against in-memory replicas that are slow, stale, down or in another
+//! epoch, or that return partial responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use ringwood_protocol::coordinator::{Health, Replica, ReplicaSet, Stage};
+use ringwood_protocol::quorum::{Health, Replica, ReplicaSet, Stage};
 use ringwood_types::{Dot, Epoch, Hlc, Incarnation, PartitionCount, Record, Version};
 
 use super::*;
@@ -12,19 +13,19 @@ const NODES: u64 = 5;
 const REPLICAS: u64 = 3;
 const NOW: UnixMillis = 1000;
 
-/// What one node holds: of each key a record and its deadline.
+/// The data of one node: a record and its expiry time for each key.
 type Held = BTreeMap<Bytes, Found>;
 
-/// A cluster in which writes are at two of three replicas at least.
+/// A cluster in which every write is stored on at least two of three replicas.
 struct Cluster {
     ring: Ring,
-    /// Of all partitions, as replicas have applied it,
+    /// The epoch that the replicas have applied, for all partitions.
     epoch: Epoch,
-    /// and as whoever scans knows it at first.
+    /// The epoch that the coordinator knows initially.
     known: Epoch,
     nodes: BTreeMap<NodeId, Held>,
     down: BTreeSet<NodeId>,
-    /// Questions that were asked.
+    /// The requests sent so far.
     asked: usize,
 }
 
@@ -36,7 +37,7 @@ fn key(number: u8) -> Bytes {
     vec![number / 16 + b'a', number % 16 + b'a'].into()
 }
 
-/// A write: its time, whether it is a delete, and when it expires.
+/// A write: its timestamp, whether it is a delete, and its expiry time.
 #[derive(Clone, Copy, Debug)]
 struct Written {
     time: u64,
@@ -176,7 +177,7 @@ impl Cluster {
         ScanOf::new(page, standing, Time::ZERO)
     }
 
-    /// Answers questions, in an order that `choices` draws, until the scan has its outcome.
+    /// Answers requests, in the order given by `choices`, until the scan completes.
     fn run(&mut self, mut scan: ScanOf, choices: &mut impl Iterator<Item = usize>) -> RangeOutcome {
         let mut questions = Vec::new();
         loop {
@@ -212,7 +213,7 @@ fn written() -> impl Strategy<Value = Written> {
 
 proptest! {
     #[test]
-    fn coordinate_scan_1_and_2_pages_hold_what_was_acknowledged(
+    fn coordinate_scan_1_and_2_pages_contain_all_acknowledged_writes(
         writes in proptest::collection::vec((0u8..60, written(), proptest::option::of(0usize..3)), 0..120),
         down in proptest::option::of(0..NODES),
         limit in 1usize..20,
@@ -254,7 +255,7 @@ proptest! {
 }
 
 #[test]
-fn few_nodes_are_asked_and_this_one_first() {
+fn scan_uses_few_sources_and_prefers_this_node() {
     let mut cluster = Cluster::new();
     for number in 0..60 {
         cluster.write(&key(number), PUT, None);
@@ -269,7 +270,7 @@ fn few_nodes_are_asked_and_this_one_first() {
 }
 
 #[test]
-fn a_partition_that_too_few_speak_for_is_no_empty_one() {
+fn uncovered_partition_fails_the_scan() {
     let mut cluster = Cluster::new();
     cluster.down = [node(0), node(1)].into();
     let scan = cluster.begin(cluster.page(9, false, None));
@@ -286,7 +287,8 @@ fn a_partition_that_too_few_speak_for_is_no_empty_one() {
     assert!(of_it.contains(&node(0)) && of_it.contains(&node(1)));
 }
 
-/// Reads all keys while a node is silent the first time that it is asked; how long that takes, if it is asked.
+/// Reads all keys while one node ignores its first request. Returns the elapsed time, or `None` if
+/// that node received no request.
 fn with_silence(cluster: &mut Cluster, silent: NodeId) -> Option<Duration> {
     (0..60).for_each(|number| cluster.write(&key(number), PUT, None));
     let mut scan = cluster.begin(cluster.page(60, false, None));
@@ -319,25 +321,31 @@ fn with_silence(cluster: &mut Cluster, silent: NodeId) -> Option<Duration> {
 }
 
 #[test]
-fn others_speak_for_whoever_is_silent() {
+fn timed_out_source_is_replaced() {
     let silent = (0..4).filter_map(|silent| with_silence(&mut Cluster::new(), node(silent)));
     let took: Vec<Duration> = silent.collect();
     assert!(took.len() >= 3, "fewer do not cover everything");
-    assert!(took.iter().all(|&took| took < 2 * PATIENCE), "{took:?}");
+    assert!(
+        took.iter().all(|&took| took < 2 * SOURCE_TIMEOUT),
+        "{took:?}"
+    );
 }
 
 #[test]
-fn whoever_was_silent_is_asked_again_if_nobody_else_is_left() {
+fn timed_out_source_is_retried_as_a_last_resort() {
     for silent in [0, 2, 3] {
         let mut cluster = Cluster::new();
         cluster.down = [node(1)].into();
         let took = with_silence(&mut cluster, node(silent));
-        assert!(took.is_some_and(|took| took < 2 * PATIENCE), "{took:?}");
+        assert!(
+            took.is_some_and(|took| took < 2 * SOURCE_TIMEOUT),
+            "{took:?}"
+        );
     }
 }
 
 #[test]
-fn what_is_no_answer_is_not_merged() {
+fn invalid_responses_are_not_merged() {
     let mut cluster = Cluster::new();
     (0..60).for_each(|number| cluster.write(&key(number), PUT, None));
     let mut scan = cluster.begin(cluster.page(60, false, None));
@@ -364,9 +372,9 @@ fn what_is_no_answer_is_not_merged() {
     assert_eq!(keys.len(), 60);
 }
 
-/// Whoever had more to say was fenced, and another epoch is waited for in vain.
+/// The source with more keys is fenced, and the new epoch does not arrive before the deadline.
 #[test]
-fn what_is_missing_at_the_deadline_is_on_the_next_page() {
+fn keys_missing_at_the_deadline_appear_on_the_next_page() {
     let mut cluster = Cluster::new();
     (0..60).for_each(|number| cluster.write(&key(number), PUT, None));
     let page = cluster.page(60, false, None);

@@ -1,0 +1,307 @@
+//! Splits a validated batch into parts, and assembles the parts' results into the batch's reply.
+//!
+//! A get of a key that the batch writes later must return the earlier value. Such *early gets* are
+//! placed first, and no write starts until they have finished.
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_lsm::Slice;
+use ringwood_protocol::quorum::Standing;
+use ringwood_types::{Hlc, PartitionId};
+
+use crate::error::NodeError;
+use crate::eventual::coordinator::{KeyOp, Replicated, Writes};
+use crate::eventual::replica::Payload;
+use crate::namespace::Namespace;
+use crate::node::Node;
+use crate::request::siblings::MultiValueWrite;
+use crate::request::{BatchItem, Consistency, ExecutionContext, KeyReply, Reply};
+use crate::storage::Entry;
+use crate::validate::{BatchPlan, ItemResult, ResponseBudget, Validator};
+
+/// A validated batch for the replicas of its keys. Nothing has been sent yet.
+#[derive(Debug)]
+#[must_use = "the request is not answered yet"]
+// rename: PreparedBatch
+pub struct ReplicatedBatch {
+    node: Node,
+    namespace: Arc<Namespace>,
+    consistency: Consistency,
+    /// The result of each item, once it is known.
+    results: Vec<Option<ItemResult>>,
+    writes: Vec<BatchWrite>,
+    /// The gets that follow a write to the same key in this batch: item index and write index.
+    echoes: Vec<(usize, usize)>,
+    /// The number of unfinished gets that must complete before any write starts.
+    pub(super) early_gets: usize,
+    /// The parts that have not started, in starting order. The early gets come first.
+    pub(super) waiting: VecDeque<Part>,
+    budget: ResponseBudget,
+}
+
+#[derive(Debug)]
+struct BatchWrite {
+    item: usize,
+    partition: PartitionId,
+    key: Bytes,
+    payload: Payload,
+    context: Hlc,
+}
+
+/// The unit of a batch that one key coordinator executes.
+#[derive(Clone, Debug)]
+pub(super) struct Part {
+    pub(super) partition: PartitionId,
+    pub(super) op: PartOp,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum PartOp {
+    /// Reads a key.
+    Get { item: usize, key: Bytes },
+    /// Applies the last-write-wins writes with these indexes atomically.
+    Writes(Vec<usize>),
+    /// Writes a multi-value key.
+    MultiValue {
+        item: usize,
+        key: Bytes,
+        change: MultiValueWrite,
+    },
+}
+
+impl ReplicatedBatch {
+    /// Validates a batch and splits it into parts. Returns `None` if validation needs more than
+    /// `tier`.
+    pub(crate) fn new(
+        node: &Node,
+        namespace: &Arc<Namespace>,
+        items: &[BatchItem],
+        cx: ExecutionContext,
+    ) -> Result<Option<Self>, NodeError> {
+        let ExecutionContext {
+            consistency,
+            now,
+            tier,
+        } = cx;
+        let shared = &node.shared;
+        if namespace.policy().conflicts.keeps_siblings() {
+            let batch = Self::multi_value(node, namespace, items, consistency, now);
+            return batch.map(Some);
+        }
+        let Some(plan) = BatchPlan::new(shared, namespace, items, now, tier)? else {
+            return Ok(None);
+        };
+        plan.record_statistics(shared);
+        let mut groups = BTreeMap::<PartitionId, Vec<usize>>::new();
+        for (index, write) in plan.writes.iter().enumerate() {
+            groups.entry(write.partition).or_default().push(index);
+        }
+        let written: HashSet<&[u8]> = plan.writes.iter().map(|write| write.key).collect();
+        let get = |&(item, key): &(usize, &[u8])| Part {
+            partition: shared.store.partition(namespace, key),
+            op: PartOp::Get {
+                item,
+                key: Bytes::copy_from_slice(key),
+            },
+        };
+        // INVARIANT coordinate-batch-1
+        let (early_gets, late): (Vec<_>, Vec<_>) = plan
+            .reads
+            .iter()
+            .partition(|(_, key)| written.contains(key));
+        let groups = groups.into_iter().map(|(partition, writes)| Part {
+            partition,
+            op: PartOp::Writes(writes),
+        });
+        let waiting = early_gets.iter().map(get).chain(groups);
+        let waiting = waiting.chain(late.iter().map(get)).collect();
+        let writes = plan.writes.iter().zip(&plan.write_items);
+        let writes = writes.map(|(write, &item)| BatchWrite {
+            item,
+            partition: write.partition,
+            key: Bytes::copy_from_slice(write.key),
+            payload: payload(&items[item], write.deadline()),
+            context: write.context,
+        });
+        Ok(Some(Self {
+            node: node.clone(),
+            namespace: Arc::clone(namespace),
+            consistency,
+            early_gets: early_gets.len(),
+            waiting,
+            writes: writes.collect(),
+            results: plan.results,
+            echoes: plan.echoes,
+            budget: plan.budget,
+        }))
+    }
+
+    /// Prepares a batch for a multi-value namespace, with one part per item.
+    fn multi_value(
+        node: &Node,
+        namespace: &Arc<Namespace>,
+        items: &[BatchItem],
+        consistency: Consistency,
+        now: UnixMillis,
+    ) -> Result<Self, NodeError> {
+        let shared = &node.shared;
+        let validator = Validator::new(shared, namespace);
+        validator.batch_size(items)?;
+        let (mut waiting, mut results) = (VecDeque::new(), Vec::with_capacity(items.len()));
+        for (item, one) in items.iter().enumerate() {
+            let key = Bytes::copy_from_slice(one.key());
+            let validated = validator.multi_value_item(one, now);
+            let part = validated.map(|change| Part {
+                partition: shared.store.partition(namespace, &key),
+                op: match change {
+                    None => PartOp::Get { item, key },
+                    Some(change) => PartOp::MultiValue { item, key, change },
+                },
+            });
+            results.push(match part {
+                Ok(part) => {
+                    waiting.push_back(part);
+                    None
+                }
+                Err(error) => Some(Err(error)),
+            });
+        }
+        shared.counters.batches.add(1);
+        Ok(Self {
+            node: node.clone(),
+            namespace: Arc::clone(namespace),
+            consistency,
+            early_gets: 0,
+            waiting,
+            writes: Vec::new(),
+            results,
+            echoes: Vec::new(),
+            budget: ResponseBudget::new(shared),
+        })
+    }
+
+    pub(crate) fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// Returns the key operation that executes a part.
+    pub(super) fn key_op(&self, part: &Part, targets: Standing) -> Replicated {
+        let op = match &part.op {
+            PartOp::Get { key, .. } => KeyOp::Read(key.clone()),
+            PartOp::MultiValue { key, change, .. } => KeyOp::MultiValue {
+                key: key.clone(),
+                change: change.clone(),
+            },
+            PartOp::Writes(writes) => {
+                let writes = writes.iter().map(|&index| &self.writes[index]);
+                KeyOp::Write {
+                    context: writes
+                        .clone()
+                        .map(|write| write.context)
+                        .max()
+                        .unwrap_or(Hlc::ZERO),
+                    writes: Writes::Group(
+                        writes
+                            .map(|write| (write.key.clone(), write.payload.clone()))
+                            .collect(),
+                    ),
+                }
+            }
+        };
+        let location = (Arc::clone(&self.namespace), part.partition);
+        Replicated::new(self.node.clone(), targets, location, self.consistency, op)
+    }
+
+    pub(super) fn record_key_result(&mut self, item: usize, reply: Result<Reply, NodeError>) {
+        self.early_gets = self.early_gets.saturating_sub(1);
+        let reply = reply.map(|reply| match reply {
+            Reply::Key(reply) => reply,
+            other => unreachable!("unexpected reply to a single-key part: {other:?}"),
+        });
+        self.results[item] = Some(self.charge_budget(reply));
+    }
+
+    /// Charges a result's values to the response budget. The last value may exceed the budget.
+    fn charge_budget(&mut self, reply: ItemResult) -> ItemResult {
+        let len = match &reply {
+            Ok(KeyReply::Entry(entry)) => entry.value().len(),
+            Ok(KeyReply::Siblings(entries)) => entries.iter().map(|one| one.value().len()).sum(),
+            _ => 0,
+        };
+        match self.budget.charge(len) {
+            true => reply,
+            false => Err(NodeError::Unprocessed),
+        }
+    }
+
+    pub(super) fn record_write_results(
+        &mut self,
+        writes: &[usize],
+        reply: Result<Reply, NodeError>,
+    ) {
+        let replies = match reply {
+            Ok(Reply::Batch(replies)) => replies,
+            Ok(other) => unreachable!("unexpected reply to a group of writes: {other:?}"),
+            Err(error) => vec![Err(error); writes.len()],
+        };
+        for (&write, reply) in writes.iter().zip(replies) {
+            self.results[self.writes[write].item] = Some(reply);
+        }
+    }
+
+    /// Returns the final results. Items that never started are reported as unprocessed.
+    pub(super) fn results(&mut self) -> Vec<ItemResult> {
+        for (item, write) in std::mem::take(&mut self.echoes) {
+            let write = &self.writes[write];
+            if let Some(written) = &self.results[write.item] {
+                let echo = written
+                    .clone()
+                    .and_then(|written| self.echo(write, written));
+                self.results[item] = Some(self.charge_budget(echo));
+            }
+        }
+        let results = std::mem::take(&mut self.results).into_iter();
+        let complete = |result: Option<_>| result.unwrap_or(Err(NodeError::Unprocessed));
+        results.map(complete).collect()
+    }
+
+    /// Returns the result of a get that follows `write` in the same batch.
+    fn echo(&self, write: &BatchWrite, written: KeyReply) -> ItemResult {
+        let partition = write.partition;
+        Ok(match written {
+            KeyReply::Stored {
+                version,
+                deadline,
+                answered,
+                ..
+            } => {
+                let record = Slice::from_owner(write.payload.record(version));
+                let entry = Entry::decode((self.namespace.id(), partition), record, deadline)
+                    .map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
+                let entry = entry.expect("a put is not a tombstone");
+                KeyReply::Entry(entry.answered_by(answered))
+            }
+            KeyReply::Deleted {
+                context, answered, ..
+            } => KeyReply::Missing {
+                context: Some(context),
+                answered,
+            },
+            found => found,
+        })
+    }
+}
+
+fn payload(item: &BatchItem, deadline: Option<UnixMillis>) -> Payload {
+    match item {
+        BatchItem::Put(put) => Payload::Put {
+            value: put.value.clone(),
+            content_type: put.content_type.clone().unwrap_or_default(),
+            deadline,
+        },
+        BatchItem::Get { .. } | BatchItem::Delete { .. } => Payload::Delete,
+    }
+}

@@ -1,0 +1,235 @@
+//! Converts the outcome of a quorum read or write into the client's reply or error, and updates the
+//! node's statistics.
+
+use bytes::Bytes;
+use ringwood_lsm::Slice;
+use ringwood_protocol::causality::mint::SIBLINGS_MAX;
+use ringwood_protocol::quorum::{Failure, Nodes, read, write};
+use ringwood_types::{ContextToken, Kind, NodeId, Object, RecordError, Version};
+
+use super::Context;
+use crate::error::{NodeError, Outcome, ReplicasError, ReplicasWhy};
+use crate::eventual::coordinator::{KeyState, ReadOf, WriteOf, Writes};
+use crate::eventual::replica::{Found, Payload};
+use crate::replica_acks::Answered;
+use crate::request::siblings::entries;
+use crate::request::{KeyReply, Reply, context_token};
+use crate::storage::{Entry, in_group};
+
+impl Context {
+    /// Builds the reply to a read.
+    pub(super) fn read_reply(
+        &self,
+        read: &ReadOf,
+        outcome: read::Outcome<KeyState>,
+    ) -> Result<Reply, NodeError> {
+        match outcome {
+            read::Outcome::Read { state, answered } => {
+                let answered = self.acks(answered);
+                let reply = match (state.latest(), state.object()) {
+                    (Some((version, found)), _) => self.entry(version, found, answered)?,
+                    (None, Some(object)) => self.siblings(read.key(), object, &answered),
+                    (None, None) => KeyReply::Missing {
+                        context: None,
+                        answered,
+                    },
+                };
+                Ok(Reply::Key(reply))
+            }
+            read::Outcome::Refused { why, answered, .. } => {
+                let why = ReplicasWhy::Read(why);
+                Err(self.error(why, Outcome::NotApplied, answered, read.failures()))
+            }
+        }
+    }
+
+    /// Builds the reply for the newest version. A tombstone or an expired value is reported as
+    /// missing.
+    fn entry(
+        &self,
+        version: Version,
+        found: &Found,
+        answered: Answered,
+    ) -> Result<KeyReply, NodeError> {
+        let (namespace, partition) = (self.namespace.id(), self.partition);
+        let is_expired = found
+            .deadline
+            .is_some_and(|deadline| deadline <= self.node.now());
+        let record = Slice::from_owner(found.record.clone());
+        let entry = Entry::decode((namespace, partition), record, found.deadline)
+            .map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
+        Ok(match entry.filter(|_| !is_expired) {
+            Some(entry) => {
+                self.node.shared.counters.keys_found.add(1);
+                KeyReply::Entry(entry.answered_by(answered))
+            }
+            None => KeyReply::Missing {
+                context: Some(ContextToken::new(namespace, partition, version.time)),
+                answered,
+            },
+        })
+    }
+
+    fn siblings(&self, key: &Bytes, object: &Object, answered: &Answered) -> KeyReply {
+        let (node, location) = (&self.node, (&*self.namespace, self.partition));
+        let secret = &node.identity().secret;
+        let (context, mut entries) = entries(secret, location, key, object, node.now());
+        for entry in &mut entries {
+            *entry = entry.clone().answered_by(answered.clone());
+        }
+        let counters = &self.node.shared.counters;
+        match entries.len() {
+            0 => KeyReply::Missing {
+                context: Some(context),
+                answered: answered.clone(),
+            },
+            1 => {
+                counters.keys_found.add(1);
+                KeyReply::Entry(entries.remove(0))
+            }
+            _ => {
+                counters.keys_found.add(1);
+                counters.siblings_found.add(1);
+                KeyReply::Siblings(entries)
+            }
+        }
+    }
+
+    /// Builds the reply to a multi-value write. `object` holds all of the origin replica's versions
+    /// of the key, including the new `version`.
+    fn multi_value_reply(
+        &self,
+        key: &Bytes,
+        version: Version,
+        object: &Bytes,
+        counter_before: Option<&Object>,
+        answered: Answered,
+    ) -> Result<KeyReply, NodeError> {
+        let partition = self.partition;
+        let damaged = |cause| NodeError::DamagedRecord { partition, cause };
+        let object = Object::decode(object, None).map_err(damaged)?;
+        if let Some(before) = counter_before {
+            let mut all = before.clone();
+            all.join(&object);
+            return Ok(self.siblings(key, &all, &answered));
+        }
+        self.warn_if_many_siblings(key, object.siblings().len());
+        let written = object.get(version.dot);
+        let written = written.ok_or(damaged(RecordError::Object))?;
+        let context = object.context_of(version.dot).unwrap_or_default();
+        let secret = &self.node.identity().secret;
+        let context = context_token::issue(secret, &self.namespace, partition, key, context);
+        Ok(match written.kind {
+            Kind::Tombstone => KeyReply::Deleted {
+                version,
+                context,
+                answered,
+            },
+            Kind::Live | Kind::Counted => KeyReply::Stored {
+                version,
+                context,
+                deadline: written.deadline,
+                answered,
+            },
+        })
+    }
+
+    /// Builds the reply to a write.
+    pub(super) fn write_reply(
+        &self,
+        write: &WriteOf,
+        counter_before: Option<&Object>,
+        outcome: write::Outcome,
+    ) -> Result<Reply, NodeError> {
+        if write.was_reversioned() {
+            self.node.shared.counters.writes_minted_again.add(1);
+        }
+        let (why, outcome, copies) =
+            match outcome {
+                write::Outcome::Applied { version, copies } => {
+                    let location = (self.namespace.id(), self.partition);
+                    let answered = self.acks(copies.nodes).with_hints(copies.hints);
+                    let reply = |payload: &Payload, version| {
+                        KeyReply::of_write(location, &payload.written(version), answered.clone())
+                    };
+                    return Ok(match write.writes() {
+                        Writes::Key(_, payload) => Reply::Key(reply(payload, version)),
+                        Writes::MultiValue { key, object, .. } => Reply::Key(
+                            self.multi_value_reply(key, version, object, counter_before, answered)?,
+                        ),
+                        Writes::Group(writes) => {
+                            let writes = writes.iter().zip(in_group(version, writes.len()));
+                            let replies =
+                                writes.map(|((_, payload), version)| Ok(reply(payload, version)));
+                            Reply::Batch(replies.collect())
+                        }
+                    });
+                }
+                write::Outcome::NotApplied { why } => (why, Outcome::NotApplied, 0),
+                write::Outcome::Unknown { why, copies } => {
+                    (why, Outcome::Unknown, copies.nodes.len())
+                }
+            };
+        self.node.shared.counters.writes_failed.add(1);
+        Err(self.error(ReplicasWhy::Write(why), outcome, copies, write.failures()))
+    }
+
+    /// Warns about a key that approaches the sibling limit. The warnings back off exponentially.
+    fn warn_if_many_siblings(&self, key: &[u8], values: usize) {
+        if values <= SIBLINGS_MAX / 4 {
+            return;
+        }
+        let crowded = &self.node.shared.counters.siblings_crowded;
+        crowded.add(1);
+        if crowded.get().is_power_of_two() {
+            tracing::warn!(
+                namespace = %self.namespace.name(), key = %key.escape_ascii(), values, limit = SIBLINGS_MAX,
+                "a key has many siblings and is approaching the limit; read it and write with the returned context to merge them"
+            );
+        }
+    }
+
+    fn acks(&self, nodes: Nodes) -> Answered {
+        let names = nodes
+            .as_slice()
+            .iter()
+            .map(|&id| self.node.placement().name_of(id));
+        Answered::new(names.collect(), self.replica_count)
+    }
+
+    fn error(
+        &self,
+        why: ReplicasWhy,
+        outcome: Outcome,
+        answered: usize,
+        failures: impl Iterator<Item = (NodeId, Failure)>,
+    ) -> NodeError {
+        let failures: Vec<_> = failures.collect();
+        let is_sibling_limit =
+            |(_, failure): &(NodeId, Failure)| *failure == Failure::TooManyVersions;
+        if outcome == Outcome::NotApplied && failures.iter().any(is_sibling_limit) {
+            self.node.shared.counters.siblings_refused.add(1);
+            return NodeError::TooManySiblings;
+        }
+        // Report an overflow only if every failure is one: an unreachable replica might have been
+        // able to apply the increment.
+        let is_overflow = |(_, failure): &(NodeId, Failure)| *failure == Failure::Overflow;
+        if outcome == Outcome::NotApplied
+            && !failures.is_empty()
+            && failures.iter().all(is_overflow)
+        {
+            return NodeError::CounterOverflow;
+        }
+        let failures = failures.into_iter();
+        let failures =
+            failures.map(|(node, failure)| (self.node.placement().name_of(node), failure));
+        self.node.shared.counters.quorum_failures.add(why);
+        NodeError::Replicas(Box::new(ReplicasError {
+            why,
+            outcome,
+            answered,
+            of: self.replica_count,
+            failures: failures.collect(),
+        }))
+    }
+}

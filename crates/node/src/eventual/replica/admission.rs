@@ -1,0 +1,157 @@
+//! Decides whether this replica accepts a coordinator's request, and which failure it reports.
+//!
+//! A coordinator may act on an outdated topology, and a peer may be faulty. Each request is
+//! therefore fenced by its epoch, checked against this node's role in the partition, and validated.
+
+use bytes::Bytes;
+use ringwood_lsm::Error;
+use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::topology::View;
+use ringwood_types::{Epoch, Kind, NodeId, PartitionId, Version};
+
+use super::message::{Payload, ReplicaRequest};
+use crate::coverage::sometimes;
+use crate::error::{NodeError, Outcome};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::namespace::Namespace;
+use crate::request::limits::Limits;
+use crate::storage::{NotTaken, in_group};
+use crate::validate::{check_content_type, is_stored, is_version};
+
+/// The role that a request requires this node to have in the partition.
+#[derive(Clone, Copy)]
+pub(super) enum Role {
+    /// Mints last-write-wins writes, which needs an in-sync replica.
+    Minter,
+    /// Mints multi-value writes. Their order does not depend on the replica's clock, so a
+    /// rebuilding replica qualifies too.
+    Owner,
+    /// Stores versions that another replica minted.
+    Holder,
+    /// Serves reads.
+    Reader,
+}
+
+/// Rejects a request from an earlier epoch, or one that needs a role that this node does not
+/// have.
+///
+/// The view may lag behind the partition's state, so writes are fenced again under the
+/// partition's lock (`serve-1`).
+pub(super) fn fence(
+    me: NodeId,
+    view: Option<&View>,
+    partition: PartitionId,
+    epoch: Epoch,
+    role: Role,
+) -> Result<(), NotTaken> {
+    // A node without a view is standalone and has every role.
+    let Some(replicas) = view.map(|view| view.replicas(partition)) else {
+        return Ok(());
+    };
+    let here = replicas.epoch();
+    if epoch < here && !is_planted(Plant::FenceIgnored) {
+        sometimes!(Fenced);
+        return Err(NotTaken::Fenced(here));
+    }
+    let is_early = epoch > here;
+    let has_role = match role {
+        // Reject an early request without waiting: another replica can mint it.
+        Role::Minter => !is_early && replicas.minters().as_slice().contains(&me),
+        Role::Owner | Role::Reader if is_early => return Err(NotTaken::Ahead),
+        Role::Owner => {
+            let (in_sync, rebuilding) = (replicas.minters(), replicas.rebuilding());
+            let mut owners = in_sync.as_slice().iter().chain(rebuilding.as_slice());
+            owners.any(|&owner| owner == me)
+        }
+        // A coordinator in a later epoch may know that this node has become a replica.
+        Role::Holder => is_early || replicas.contains(me),
+        Role::Reader => replicas.readers().as_slice().contains(&me),
+    };
+    if has_role {
+        Ok(())
+    } else {
+        Err(NotTaken::NoPart)
+    }
+}
+
+/// Applies the limits of a client request to a write that a peer wants minted.
+///
+/// Writes that were minted elsewhere are not checked against the configured limit. Otherwise,
+/// lowering the limit on one node would make the replicas diverge.
+pub(super) fn check_payload(limits: &Limits, payload: &Payload) -> Result<(), NodeError> {
+    let Payload::Put {
+        value,
+        content_type,
+        ..
+    } = payload
+    else {
+        return Ok(());
+    };
+    check_content_type(content_type)?;
+    check_value_len(limits, value.len())
+}
+
+pub(super) fn check_value_len(limits: &Limits, len: usize) -> Result<(), NodeError> {
+    let limit = limits.value_len_max;
+    match len > limit {
+        true => Err(NodeError::ValueTooLarge { len, limit }),
+        false => Ok(()),
+    }
+}
+
+/// Returns whether a request from a peer is well-formed and matches the namespace's conflict
+/// policy.
+pub(super) fn is_well_formed(namespace: &Namespace, request: &ReplicaRequest) -> bool {
+    let keeps_siblings = namespace.policy().conflicts.keeps_siblings();
+    match request {
+        ReplicaRequest::Store {
+            record, deadline, ..
+        } => is_stored(namespace, record, *deadline),
+        ReplicaRequest::Mint { .. } => !keeps_siblings,
+        ReplicaRequest::MintSibling(draft) => {
+            let counts = namespace.policy().conflicts.counts();
+            let is_put = draft.sibling.kind == Kind::Live;
+            keeps_siblings
+                && (!is_put || !counts)
+                && (draft.sibling.kind != Kind::Counted || counts)
+        }
+        ReplicaRequest::Read => true,
+    }
+}
+
+/// Encodes the records of a group of writes. Returns `None` if one is not a valid version.
+pub(super) fn group_records(last: Version, writes: &[(Bytes, Payload)]) -> Option<Vec<Bytes>> {
+    let record = |((_, payload), version): (&(Bytes, Payload), Version)| {
+        let record = payload.record(version);
+        is_version(&record, payload.deadline()).then_some(record)
+    };
+    let versions = in_group(last, writes.len());
+    writes.iter().zip(versions).map(record).collect()
+}
+
+/// Converts a rejection by the store into the failure that the coordinator receives.
+pub(super) fn rejection_failure(rejection: &NotTaken) -> Failure {
+    match rejection {
+        NotTaken::AboveLimit(time) => Failure::AboveLimit(*time),
+        NotTaken::KeyAhead(time) => Failure::KeyAhead(*time),
+        NotTaken::Fenced(epoch) => Failure::Fenced(*epoch),
+        NotTaken::TooManyVersions => Failure::TooManyVersions,
+        NotTaken::Overflow => Failure::Overflow,
+        NotTaken::Node(error) => error_failure(error),
+        NotTaken::Skew(skew) => {
+            tracing::warn!(%skew, "rejected a write from another node because of clock skew; check the clocks of both nodes");
+            Failure::Refused
+        }
+        _ => Failure::Refused,
+    }
+}
+
+/// Converts an error into the failure that the coordinator receives.
+pub(super) fn error_failure(error: &NodeError) -> Failure {
+    match error {
+        NodeError::Engine(error) if error.is_disk_full() => Failure::DiskFull,
+        NodeError::Engine(Error::Stalled | Error::Blocked { .. }) => Failure::Overloaded,
+        error if error.outcome() == Outcome::NotApplied => Failure::Refused,
+        _ => Failure::DiskFailed,
+    }
+}

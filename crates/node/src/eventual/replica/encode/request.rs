@@ -1,0 +1,267 @@
+//! Encodes and decodes replica requests. The parent module documents the format.
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_types::{Epoch, Hlc, NamespaceId, Object, Sibling, Version};
+use ringwood_wire::{Encoded, Kind, Question, Reader, Writer};
+
+use super::{read_bytes, read_key, rest};
+use crate::eventual::replica::message::{
+    GroupRequest, Keep, KeyRequest, Marked, Payload, PeerRequest, RangeRequest, ReplicaRequest,
+    WriteGroup,
+};
+use crate::storage::Draft;
+use crate::validate::check_content_type;
+
+/// The minimum encoded size of a write in a group: key length, one key byte and the delete flag.
+const WRITE_LEN_MIN: usize = 6;
+
+impl Question for PeerRequest {
+    type Answer = Marked;
+    const KIND: Kind = Kind::Replica;
+    const ANSWER: Kind = Kind::ReplicaReply;
+}
+
+impl Encoded for PeerRequest {
+    fn write(&self, to: &mut Writer) {
+        match self {
+            Self::Key(request) => request.write(to),
+            Self::Range(request) => {
+                to.u8(6);
+                request.write(to);
+            }
+            Self::Group(request) => {
+                to.u8(match request.request {
+                    WriteGroup::Mint { .. } => 7,
+                    WriteGroup::Store { .. } => 8,
+                });
+                request.write(to);
+            }
+            Self::Keep(keep) => {
+                to.u8(9);
+                keep.target.write(to);
+                keep.partition.write(to);
+                keep.minter.write(to);
+                to.put(&keep.request);
+            }
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        match from.u8()? {
+            tag @ (1..=4 | 10) => KeyRequest::read(tag, from).map(Self::Key),
+            6 => RangeRequest::read(from).map(Self::Range),
+            tag @ 7..=8 => GroupRequest::read(tag, from).map(Self::Group),
+            9 => Some(Self::Keep(Keep {
+                target: Encoded::read(from)?,
+                partition: Encoded::read(from)?,
+                minter: Encoded::read(from)?,
+                request: rest(from),
+            })),
+            _ => None,
+        }
+    }
+}
+
+impl KeyRequest {
+    fn write(&self, to: &mut Writer) {
+        to.u8(match &self.request {
+            ReplicaRequest::Mint { payload, .. } => match payload {
+                Payload::Put { .. } => 1,
+                Payload::Delete => 2,
+            },
+            ReplicaRequest::Store { .. } => 3,
+            ReplicaRequest::Read => 4,
+            ReplicaRequest::MintSibling(_) => 10,
+        });
+        self.epoch.write(to);
+        self.namespace.write(to);
+        to.bytes(&self.key);
+        match &self.request {
+            ReplicaRequest::Mint {
+                payload,
+                above,
+                limit,
+            } => {
+                above.write(to);
+                limit.write(to);
+                if let Payload::Put { value, .. } = payload {
+                    payload.write_head(to);
+                    to.put(value);
+                }
+            }
+            ReplicaRequest::Store { record, deadline } => {
+                deadline.write(to);
+                to.put(record);
+            }
+            ReplicaRequest::MintSibling(draft) => {
+                to.bool(draft.takes_held);
+                to.bool(draft.id.is_some());
+                if let Some(id) = draft.id {
+                    to.u128(id);
+                }
+                draft.actor.write(to);
+                to.put(&Object::from(draft.sibling.clone()).to_vec());
+            }
+            ReplicaRequest::Read => {}
+        }
+    }
+
+    fn read(tag: u8, from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            epoch: Epoch::read(from)?,
+            namespace: NamespaceId::read(from)?,
+            key: read_key(from)?,
+            request: match tag {
+                1 | 2 => ReplicaRequest::Mint {
+                    above: Hlc::read(from)?,
+                    limit: Hlc::read(from)?,
+                    payload: match tag {
+                        1 => read_put(from, |from| Some(rest(from)))?,
+                        _ => Payload::Delete,
+                    },
+                },
+                3 => ReplicaRequest::Store {
+                    deadline: Encoded::read(from)?,
+                    record: rest(from),
+                },
+                10 => ReplicaRequest::MintSibling(Box::new(Draft {
+                    takes_held: from.bool()?,
+                    id: match from.bool()? {
+                        true => Some(from.u128()?),
+                        false => None,
+                    },
+                    actor: Encoded::read(from)?,
+                    sibling: read_sibling(&rest(from))?,
+                })),
+                _ => ReplicaRequest::Read,
+            },
+        })
+    }
+}
+
+impl GroupRequest {
+    fn write(&self, to: &mut Writer) {
+        self.epoch.write(to);
+        self.namespace.write(to);
+        self.partition.write(to);
+        to.count(self.writes.len());
+        for (key, payload) in self.writes.iter() {
+            to.bytes(key);
+            to.bool(matches!(payload, Payload::Put { .. }));
+            if let Payload::Put { value, .. } = payload {
+                payload.write_head(to);
+                to.bytes(value);
+            }
+        }
+        match &self.request {
+            WriteGroup::Mint { above, limit } => {
+                above.write(to);
+                limit.write(to);
+            }
+            WriteGroup::Store { last } => last.write(to),
+        }
+    }
+
+    fn read(tag: u8, from: &mut Reader<'_>) -> Option<Self> {
+        let write = |from: &mut Reader<'_>| {
+            let key = read_key(from)?;
+            let payload = match from.bool()? {
+                true => read_put(from, read_bytes)?,
+                false => Payload::Delete,
+            };
+            Some((key, payload))
+        };
+        Some(Self {
+            epoch: Epoch::read(from)?,
+            namespace: NamespaceId::read(from)?,
+            partition: Encoded::read(from)?,
+            writes: {
+                let count = from.count(WRITE_LEN_MIN)?;
+                (0..count).map(|_| write(from)).collect::<Option<_>>()?
+            },
+            request: match tag {
+                7 => WriteGroup::Mint {
+                    above: Hlc::read(from)?,
+                    limit: Hlc::read(from)?,
+                },
+                _ => WriteGroup::Store {
+                    last: Version::read(from)?,
+                },
+            },
+        })
+    }
+}
+
+impl Encoded for RangeRequest {
+    fn write(&self, to: &mut Writer) {
+        self.namespace.write(to);
+        self.partitions.write(to);
+        to.bytes(&self.lower);
+        to.bool(self.upper.is_some());
+        if let Some(upper) = &self.upper {
+            to.bytes(upper);
+        }
+        self.reverse.write(to);
+        self.keys_only.write(to);
+        self.limit.write(to);
+        self.len_max.write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            namespace: NamespaceId::read(from)?,
+            partitions: Encoded::read(from)?,
+            lower: read_bytes(from)?,
+            upper: match from.bool()? {
+                true => Some(read_bytes(from)?),
+                false => None,
+            },
+            reverse: Encoded::read(from)?,
+            keys_only: Encoded::read(from)?,
+            limit: Encoded::read(from)?,
+            len_max: Encoded::read(from)?,
+        })
+    }
+}
+
+impl Payload {
+    /// Writes the expiry time and content type of a put.
+    fn write_head(&self, to: &mut Writer) {
+        if let Self::Put {
+            content_type,
+            deadline,
+            ..
+        } = self
+        {
+            deadline.write(to);
+            to.u8(u8::try_from(content_type.len()).expect("content types were checked"));
+            to.put(content_type.as_bytes());
+        }
+    }
+}
+
+fn read_put(
+    from: &mut Reader<'_>,
+    value: impl FnOnce(&mut Reader<'_>) -> Option<Bytes>,
+) -> Option<Payload> {
+    let deadline: Option<UnixMillis> = Encoded::read(from)?;
+    let len = usize::from(from.u8()?);
+    let content_type = std::str::from_utf8(from.take(len)?).ok()?;
+    check_content_type(content_type).ok()?;
+    Some(Payload::Put {
+        value: value(from)?,
+        content_type: content_type.to_owned(),
+        deadline,
+    })
+}
+
+fn read_sibling(object: &Bytes) -> Option<Sibling> {
+    let object = Object::is_stored(object).then(|| Object::decode(object, None));
+    match object?.ok()?.siblings() {
+        [one] => check_content_type(&one.content_type)
+            .ok()
+            .map(|()| one.clone()),
+        _ => None,
+    }
+}

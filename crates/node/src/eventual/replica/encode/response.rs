@@ -1,0 +1,146 @@
+//! Encodes and decodes replica responses. The parent module documents the format.
+
+use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::quorum::write::Answer;
+use ringwood_types::{Epoch, Hlc, Version};
+use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
+
+use super::{read_bytes, read_key, rest};
+use crate::eventual::replica::message::{Found, Marked, PeerReply, RangePart};
+
+/// The minimum encoded size of a key in a range: key length, one key byte, the expiry flag and the
+/// record length.
+const KEY_LEN_MIN: usize = 10;
+
+encoded_fields!(Marked { mark, reply });
+
+impl Encoded for PeerReply {
+    fn write(&self, to: &mut Writer) {
+        match self {
+            Self::Minted(version) => {
+                to.u8(1);
+                version.write(to);
+            }
+            Self::MintedSibling { version, object } => {
+                to.u8(9);
+                version.write(to);
+                to.put(object);
+            }
+            Self::Stored(Answer::Held) => to.u8(2),
+            Self::Stored(Answer::Older(time)) => {
+                to.u8(3);
+                time.write(to);
+            }
+            Self::Found(None) => to.u8(4),
+            Self::Found(Some(Found { record, deadline })) => {
+                to.u8(5);
+                deadline.write(to);
+                to.put(record);
+            }
+            Self::Failed(failure) => {
+                to.u8(6);
+                write_failure(*failure, to);
+            }
+            Self::Range(part) => {
+                to.u8(7);
+                part.write(to);
+            }
+            Self::Kept => to.u8(8),
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        Some(match from.u8()? {
+            1 => Self::Minted(Version::read(from)?),
+            2 => Self::Stored(Answer::Held),
+            3 => Self::Stored(Answer::Older(Hlc::read(from)?)),
+            4 => Self::Found(None),
+            5 => Self::Found(Some(Found {
+                deadline: Encoded::read(from)?,
+                record: rest(from),
+            })),
+            6 => Self::Failed(read_failure(from)?),
+            7 => Self::Range(RangePart::read(from)?),
+            8 => Self::Kept,
+            9 => Self::MintedSibling {
+                version: Version::read(from)?,
+                object: rest(from),
+            },
+            _ => return None,
+        })
+    }
+}
+
+impl Encoded for RangePart {
+    fn write(&self, to: &mut Writer) {
+        to.count(self.keys.len());
+        for (key, Found { record, deadline }) in &self.keys {
+            to.bytes(key);
+            deadline.write(to);
+            to.bytes(record);
+        }
+        self.has_more.write(to);
+        to.count(self.left_out.len());
+        for (partition, failure) in &self.left_out {
+            partition.write(to);
+            write_failure(*failure, to);
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let stored = |from: &mut Reader<'_>| {
+            let key = read_key(from)?;
+            let deadline = Encoded::read(from)?;
+            let record = read_bytes(from)?;
+            Some((key, Found { record, deadline }))
+        };
+        let left_out = |from: &mut Reader<'_>| Some((Encoded::read(from)?, read_failure(from)?));
+        let keys = from.count(KEY_LEN_MIN)?;
+        Some(Self {
+            keys: (0..keys).map(|_| stored(from)).collect::<Option<_>>()?,
+            has_more: Encoded::read(from)?,
+            left_out: {
+                let count = from.count(3)?;
+                (0..count).map(|_| left_out(from)).collect::<Option<_>>()?
+            },
+        })
+    }
+}
+
+fn write_failure(failure: Failure, to: &mut Writer) {
+    to.u8(match failure {
+        Failure::Unreachable => 1,
+        Failure::Silent => 2,
+        Failure::Fenced(_) => 3,
+        Failure::DiskFull => 4,
+        Failure::Overloaded => 5,
+        Failure::AboveLimit(_) => 6,
+        Failure::Refused => 7,
+        Failure::DiskFailed => 8,
+        Failure::TooManyVersions => 9,
+        Failure::Overflow => 10,
+        Failure::KeyAhead(_) => 11,
+    });
+    match failure {
+        Failure::Fenced(epoch) => epoch.write(to),
+        Failure::AboveLimit(time) | Failure::KeyAhead(time) => time.write(to),
+        _ => {}
+    }
+}
+
+fn read_failure(from: &mut Reader<'_>) -> Option<Failure> {
+    Some(match from.u8()? {
+        1 => Failure::Unreachable,
+        2 => Failure::Silent,
+        3 => Failure::Fenced(Epoch::read(from)?),
+        4 => Failure::DiskFull,
+        5 => Failure::Overloaded,
+        6 => Failure::AboveLimit(Hlc::read(from)?),
+        7 => Failure::Refused,
+        8 => Failure::DiskFailed,
+        9 => Failure::TooManyVersions,
+        10 => Failure::Overflow,
+        11 => Failure::KeyAhead(Hlc::read(from)?),
+        _ => return None,
+    })
+}

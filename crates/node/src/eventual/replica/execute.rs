@@ -1,0 +1,312 @@
+//! Executes an accepted replica request against the store: mint, store, read, or store a hint.
+//!
+//! # Invariants
+//! - `serve-1` (3): a write is minted only in the partition's current epoch on this node, and is
+//!   never stored in an earlier epoch.
+//! - `serve-2` (1): a replica acknowledges a mint or a store only when it is synced to disk,
+//!   regardless of the namespace's durability policy.
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_lsm::{Error, ReadTier, Ticket};
+use ringwood_protocol::handoff::Pile;
+use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::topology::{NodeState, View};
+use ringwood_types::{Epoch, Hlc, PartitionId};
+
+use super::admission::{
+    Role, check_payload, check_value_len, fence, group_records, is_well_formed,
+};
+use super::message::{
+    Found, GroupRequest, Keep, KeyRequest, Payload, PeerReply, PeerRequest, ReplicaRequest,
+    WriteGroup,
+};
+use super::range;
+use crate::error::NodeError;
+use crate::namespace::Namespace;
+use crate::node::Shared;
+use crate::request::limits::check_key;
+use crate::storage::{Arrival, Arrived, Change, Drafted, NotTaken, Write};
+
+/// The result of one attempt to execute a request.
+pub(super) enum Executed {
+    /// The response is ready.
+    Reply(PeerReply),
+    /// The response is valid once the ticket completes.
+    Pending(Ticket, PeerReply),
+    /// Nothing was done. Run the request again after this pending write completes.
+    Behind(Ticket),
+}
+
+/// Executes a request. Fails with the engine's `WouldBlock` if it needs more than `tier`.
+pub(super) fn request(
+    shared: &Shared,
+    now: UnixMillis,
+    request: &PeerRequest,
+    tier: ReadTier,
+) -> Result<Executed, NotTaken> {
+    let view = shared.view.load();
+    let view = view.as_deref();
+    if view.is_none() && !shared.is_standalone() {
+        return Ok(refused());
+    }
+    let executor = Executor {
+        shared,
+        view,
+        now,
+        tier,
+    };
+    match request {
+        PeerRequest::Key(request) => executor.key(request),
+        PeerRequest::Group(request) => executor.group(request),
+        // A range read seeks in hundreds of partitions, which takes too long for a thread that
+        // serves other requests.
+        PeerRequest::Range(_) if tier == ReadTier::Memory => Err(Error::WouldBlock.into()),
+        PeerRequest::Range(request) => {
+            let part = range::read(shared, view, now, request)?;
+            Ok(Executed::Reply(PeerReply::Range(part)))
+        }
+        PeerRequest::Keep(request) => executor.store_hint(request),
+    }
+}
+
+/// The context of one attempt.
+struct Executor<'a> {
+    shared: &'a Shared,
+    /// The view at the start of the attempt.
+    view: Option<&'a View>,
+    now: UnixMillis,
+    tier: ReadTier,
+}
+
+impl Executor<'_> {
+    /// Stores a hint for another node.
+    fn store_hint(&self, request: &Keep) -> Result<Executed, NotTaken> {
+        let Keep {
+            target,
+            partition,
+            minter,
+            ..
+        } = *request;
+        if partition.index() >= self.shared.store.ring().partitions().get() as usize {
+            return Ok(refused());
+        }
+        // INVARIANT hints-3. Load the view again, because it may have changed since the request
+        // stored. A leaving node also refuses, because the hint would leave with it.
+        let me = self.shared.identity.node;
+        let must_refuse = || {
+            let view = self.shared.view.load();
+            view.as_deref().is_none_or(|view| {
+                let stays = view.node(me).map(|node| node.state) == Some(NodeState::Joined);
+                let mut replicas = view.replicas(partition).nodes().iter();
+                !stays || replicas.all(|&node| view.incarnation(partition, node) != Some(minter))
+            })
+        };
+        let queue = Pile { target, partition };
+        let stored = self
+            .shared
+            .hints
+            .keep(queue, &request.request, self.now, must_refuse)?;
+        Ok(match stored {
+            Some(ticket) => Executed::Pending(ticket, PeerReply::Kept),
+            None => refused(),
+        })
+    }
+
+    fn key(&self, request: &KeyRequest) -> Result<Executed, NotTaken> {
+        check_key(&request.key)?;
+        if let ReplicaRequest::Mint { payload, .. } = &request.request {
+            check_payload(&self.shared.limits, payload)?;
+        }
+        if let ReplicaRequest::MintSibling(draft) = &request.request {
+            check_value_len(&self.shared.limits, draft.sibling.value.len())?;
+        }
+        let namespace = self.shared.catalog.find_id(request.namespace)?;
+        if !is_well_formed(&namespace, &request.request) {
+            tracing::warn!(namespace = %request.namespace, "rejected a malformed write from another node");
+            return Ok(refused());
+        }
+        let partition = self.shared.store.partition(&namespace, &request.key);
+        let role = match request.request {
+            ReplicaRequest::Mint { .. } => Role::Minter,
+            ReplicaRequest::MintSibling(_) => Role::Owner,
+            ReplicaRequest::Store { .. } => Role::Holder,
+            ReplicaRequest::Read => Role::Reader,
+        };
+        self.fence(partition, request.epoch, role)?;
+        match &request.request {
+            ReplicaRequest::Mint {
+                payload,
+                above,
+                limit,
+            } => {
+                let write = to_write(partition, &request.key, payload);
+                let times = (*above, *limit);
+                self.mint(&namespace, &[write], request.epoch, times)
+            }
+            ReplicaRequest::MintSibling(draft) => {
+                let at = (partition, &request.key[..]);
+                let store = &self.shared.store;
+                let drafted = store.mint_sibling(
+                    &namespace,
+                    at,
+                    draft,
+                    request.epoch,
+                    self.now,
+                    self.tier,
+                )?;
+                Ok(match drafted {
+                    Drafted::Behind(ticket) => Executed::Behind(ticket),
+                    Drafted::Known(version, object) => {
+                        let object = object.to_vec().into();
+                        Executed::Reply(PeerReply::MintedSibling { version, object })
+                    }
+                    Drafted::Minted(ticket, version, object) => {
+                        let object = object.to_vec().into();
+                        Executed::Pending(ticket, PeerReply::MintedSibling { version, object })
+                    }
+                })
+            }
+            ReplicaRequest::Store { record, deadline } => {
+                let version = Arrival::new(partition, &request.key, record, *deadline)
+                    .map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
+                self.store_versions(&namespace, &[version], request.epoch)
+            }
+            ReplicaRequest::Read => {
+                let id = namespace.id();
+                let found = self
+                    .shared
+                    .store
+                    .record(id, partition, &request.key, self.tier)?;
+                if found.is_none() {
+                    self.shared.check_still_held(partition)?;
+                }
+                let found = found.map(|found| Found {
+                    record: Bytes::from_owner(found.value),
+                    deadline: found.deadline,
+                });
+                Ok(Executed::Reply(PeerReply::Found(found)))
+            }
+        }
+    }
+
+    fn group(&self, request: &GroupRequest) -> Result<Executed, NotTaken> {
+        let GroupRequest {
+            epoch,
+            partition,
+            ref writes,
+            ..
+        } = *request;
+        let namespace = self.shared.catalog.find_id(request.namespace)?;
+        if writes.is_empty() || namespace.policy().conflicts.keeps_siblings() {
+            return Ok(refused());
+        }
+        for (key, payload) in writes.iter() {
+            check_key(key)?;
+            if self.shared.store.partition(&namespace, key) != partition {
+                return Ok(refused());
+            }
+            if let WriteGroup::Mint { .. } = request.request {
+                check_payload(&self.shared.limits, payload)?;
+            }
+        }
+        let role = match request.request {
+            WriteGroup::Mint { .. } => Role::Minter,
+            WriteGroup::Store { .. } => Role::Holder,
+        };
+        self.fence(partition, epoch, role)?;
+        match request.request {
+            WriteGroup::Mint { above, limit } => {
+                let writes = writes.iter();
+                let writes = writes.map(|(key, payload)| to_write(partition, key, payload));
+                let writes: Vec<_> = writes.collect();
+                self.mint(&namespace, &writes, epoch, (above, limit))
+            }
+            WriteGroup::Store { last } => {
+                let Some(records) = group_records(last, writes) else {
+                    return Ok(refused());
+                };
+                let versions = writes.iter().zip(&records);
+                let versions = versions.map(|((key, payload), record)| {
+                    Arrival::new(partition, key, record, payload.deadline())
+                });
+                let versions = versions.collect::<Result<Vec<_>, _>>();
+                let versions =
+                    versions.map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
+                self.store_versions(&namespace, &versions, epoch)
+            }
+        }
+    }
+
+    fn mint(
+        &self,
+        namespace: &Namespace,
+        writes: &[Write<'_>],
+        epoch: Epoch,
+        times: (Hlc, Hlc),
+    ) -> Result<Executed, NotTaken> {
+        // INVARIANT clocks-1.
+        if self
+            .shared
+            .store
+            .lead()
+            .is_too_long(self.shared.store.own_time())
+        {
+            // No coordinator can raise its limit this far, so it chooses another origin replica.
+            return Err(NotTaken::AboveLimit(Hlc::from_bits(u64::MAX)));
+        }
+        let (ticket, last) = self
+            .shared
+            .store
+            .mint(namespace, writes, epoch, times, self.now, self.tier)?;
+        Ok(Executed::Pending(ticket, PeerReply::Minted(last)))
+    }
+
+    fn store_versions(
+        &self,
+        namespace: &Namespace,
+        versions: &[Arrival<'_>],
+        epoch: Epoch,
+    ) -> Result<Executed, NotTaken> {
+        let store = &self.shared.store;
+        let stored = match versions {
+            &[one] if namespace.policy().conflicts.keeps_siblings() => {
+                store.store_object(namespace, one, epoch, self.now, self.tier)?
+            }
+            _ => store.store(namespace, versions, epoch, self.now, self.tier)?,
+        };
+        Ok(match stored {
+            Arrived::Stored(ticket, answer) => Executed::Pending(ticket, PeerReply::Stored(answer)),
+            Arrived::Behind(ticket) => Executed::Behind(ticket),
+        })
+    }
+
+    fn fence(&self, partition: PartitionId, epoch: Epoch, role: Role) -> Result<(), NotTaken> {
+        fence(self.shared.identity.node, self.view, partition, epoch, role)
+    }
+}
+
+fn refused() -> Executed {
+    Executed::Reply(PeerReply::Failed(Failure::Refused))
+}
+
+fn to_write<'a>(partition: PartitionId, key: &'a [u8], payload: &'a Payload) -> Write<'a> {
+    let change = match payload {
+        Payload::Put {
+            value,
+            content_type,
+            deadline,
+        } => Change::Put {
+            value,
+            content_type,
+            deadline: *deadline,
+        },
+        Payload::Delete => Change::Delete,
+    };
+    Write {
+        partition,
+        key,
+        change,
+        context: Hlc::ZERO,
+    }
+}

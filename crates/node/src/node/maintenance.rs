@@ -1,0 +1,77 @@
+//! Periodic background work of a node: expiry of parked scans and hints, quota measurement, idle
+//! flushes, and compaction of namespaces that are at their quota.
+//!
+//! The node starts no threads for this work. The program that embeds it calls these methods.
+
+use ringwood_env::UnixMillis;
+
+use super::{Node, Shared};
+
+/// Runs the periodic work of a node. See [`Node::maintenance`].
+#[derive(Clone, Copy, Debug)]
+pub struct Maintenance<'a> {
+    shared: &'a Shared,
+}
+
+impl Node {
+    /// Returns the interface for periodic background work.
+    #[must_use]
+    pub fn maintenance(&self) -> Maintenance<'_> {
+        Maintenance {
+            shared: &self.shared,
+        }
+    }
+}
+
+impl Maintenance<'_> {
+    /// Drops expired parked scans and hints, measures the namespaces that have a storage quota,
+    /// and flushes the memtables if the node has become idle.
+    ///
+    /// Call this about once per second. It may wait for the disk.
+    pub fn sweep(self, now: UnixMillis) {
+        let Shared { catalog, store, .. } = self.shared;
+        self.shared.parked.sweep(now);
+        if let Err(error) = self.shared.hints.expire(now) {
+            tracing::warn!(%error, "failed to drop expired hints");
+        }
+        let counts = self.shared.counters.read();
+        let writes = counts.keys_put + counts.keys_deleted;
+        let time = self.shared.clock.monotonic();
+        if self.shared.idle.became_idle(writes, time) {
+            store.write_out();
+            (self.shared.on_idle)();
+        }
+        let mut limited = catalog.list();
+        limited.iter().for_each(|one| one.share.measure(time));
+        limited.retain(|namespace| namespace.policy().bytes_max.is_some());
+        store.write_out_for_room(&limited, time);
+        if !limited.is_empty() {
+            store.measure(&limited);
+        }
+    }
+
+    /// Reclaims space in the namespaces that are at their storage quota, by compacting their
+    /// tables when that is due.
+    ///
+    /// This can take a long time. Call it periodically from a dedicated thread.
+    pub fn reclaim_space(self) {
+        let Shared { catalog, store, .. } = self.shared;
+        for namespace in catalog.list() {
+            let limit = namespace.policy().bytes_max.unwrap_or(u64::MAX);
+            let bytes = &namespace.bytes;
+            // An estimated size includes memtables. Wait for their flush, which may free enough.
+            if bytes.bytes() < limit || bytes.is_guessed() {
+                continue;
+            }
+            let (written, now) = (bytes.written(), self.shared.clock.monotonic());
+            // On a full disk the engine runs the compactions that fit on its own.
+            if !bytes.is_merging_due(limit, now) || store.db().is_disk_full() {
+                continue;
+            }
+            match store.compact(&namespace) {
+                true => bytes.merged(written, now),
+                false => bytes.merging_failed(self.shared.clock.monotonic()),
+            }
+        }
+    }
+}

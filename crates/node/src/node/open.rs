@@ -1,0 +1,175 @@
+//! Opens a node's data directory, or initialises an empty one.
+//!
+//! A node uses three keyspaces of the engine: `system` for its identity, catalog and clocks, `data`
+//! for user keys, and `hints` for hinted handoff.
+
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, KeyspaceOptions, OpenReport};
+
+use super::idle::IdleTracker;
+use super::slow_peers::SlowPeers;
+use super::statistics::Counters;
+use super::{DATA, HINTS, Node, SYSTEM, Shared};
+use crate::bootstrap_state::Welcome;
+use crate::config::{Fixed, NodeConfig};
+use crate::error::OpenError;
+use crate::identity::Identity;
+use crate::identity::boot_ids::Starts;
+use crate::identity::watermark::DiskMarks;
+use crate::request::limits::Limits;
+use crate::scan::Parked;
+use crate::storage::catalog::Catalog;
+use crate::storage::hint_store::Hints;
+use crate::storage::{Elsewhere, Mint, PartitionStore, Remembered};
+
+impl Node {
+    /// Opens the node in the configured directory. Creates a new store if the directory is empty.
+    ///
+    /// # Errors
+    /// [`OpenError`]. The stored data is unchanged, apart from the engine's crash recovery.
+    pub fn open(config: NodeConfig) -> Result<Self, OpenError> {
+        config.validate()?;
+        let elsewhere = Arc::new(Elsewhere::default());
+        let mut engine = config.engine.clone();
+        engine
+            .expiry_filters
+            .insert(DATA.into(), Arc::<Elsewhere>::clone(&elsewhere));
+        let increment_ids = Arc::new(Remembered::from_now(&engine.clock));
+        engine
+            .expiry_filters
+            .insert(SYSTEM.into(), Arc::<Remembered>::clone(&increment_ids));
+        let db = Db::open(engine)?;
+        log_open_report(db.open_report());
+        check_keyspaces(&db, &config.engine.path)?;
+        let system = KeyspaceOptions {
+            expiry_filter: Some(increment_ids),
+            ..KeyspaceOptions::default()
+        };
+        let system = open_keyspace(&db, SYSTEM, system)?;
+        let data = KeyspaceOptions {
+            expiry_filter: Some(Arc::<Elsewhere>::clone(&elsewhere)),
+            ..config.data.clone()
+        };
+        let data = open_keyspace(&db, DATA, data)?;
+        let hints = open_keyspace(&db, HINTS, KeyspaceOptions::default())?;
+        let disk_marks = DiskMarks::at_rest(&db, &system)?;
+        Starts::note_held(&db, &system, disk_marks.is_some())?;
+        let disk_marks = match Starts::are_there(&system)? {
+            true => disk_marks.unwrap_or_default(),
+            // The node rejoins with an empty disk. It has lost the watermarks that it received in
+            // earlier boots, so it must not claim to have received none.
+            false if config.joins.iter().any(Fixed::is_of_known_node) => DiskMarks::default(),
+            false => DiskMarks::none(),
+        };
+        let identity = load_or_create_identity(&db, &system, &data, &config)?;
+        identity.check(&config)?;
+        // A cluster member serves nothing until it has a view, because its partitions may have
+        // other replicas.
+        let is_standalone = !Starts::are_there(&system)? && Welcome::load(&system)?.is_none();
+        let mint = Mint::open(
+            system.clone(),
+            is_standalone,
+            identity.incarnation,
+            identity.ring.partitions(),
+            (config.clock_skew_max, Arc::clone(&config.engine.clock)),
+            elsewhere,
+        )?;
+        let catalog = Catalog::load(&system)?;
+        tracing::info!(node = %identity.node, partitions = %identity.ring.partitions(), "node started");
+        Ok(Self {
+            shared: Arc::new(Shared {
+                hints: Hints::open(db.clone(), hints)?,
+                store: PartitionStore::new(db, system, data, identity.ring, mint),
+                view: ArcSwapOption::empty(),
+                is_standalone: AtomicBool::new(is_standalone),
+                unhealthy: ArcSwap::default(),
+                slow_peers: SlowPeers::default(),
+                disk_marks,
+                view_lock: Mutex::default(),
+                catalog,
+                parked: Parked::new(config.parked_scans_len, config.parked_scans_time),
+                counters: Counters::default(),
+                identity,
+                idle: IdleTracker::default(),
+                on_idle: config.on_rest,
+                limits: Limits::of(&config),
+                data_dir: config.engine.path,
+                clock: config.engine.clock,
+                random: config.engine.random,
+            }),
+        })
+    }
+}
+
+/// Logs the result of recovery. The engine itself reports a torn log.
+fn log_open_report(report: &OpenReport) {
+    for damage in &report.healed {
+        tracing::warn!(%damage, "corruption was corrected; no data was lost");
+    }
+    if report.replayed > 0 {
+        tracing::info!(changes = report.replayed, "replayed the write-ahead log");
+    }
+}
+
+/// Rejects another application's store before any keyspace is created in it.
+fn check_keyspaces(db: &Db, path: &Path) -> Result<(), OpenError> {
+    let ours = |name: &String| [SYSTEM, DATA, HINTS].contains(&&**name);
+    if db.keyspaces().iter().all(ours) {
+        return Ok(());
+    }
+    Err(OpenError::NotANode {
+        path: path.to_owned(),
+    })
+}
+
+fn open_keyspace(db: &Db, name: &str, options: KeyspaceOptions) -> Result<Keyspace, OpenError> {
+    match db.keyspace(name) {
+        Err(Error::NoSuchKeyspace { .. }) => Ok(db.create_keyspace(name, options)?),
+        other => Ok(other?),
+    }
+}
+
+/// Loads the identity, or creates one for a new store.
+///
+/// The identity is written last, in one batch with the catalog. A store without one was therefore
+/// interrupted during its creation, and must be empty.
+fn load_or_create_identity(
+    db: &Db,
+    system: &Keyspace,
+    data: &Keyspace,
+    config: &NodeConfig,
+) -> Result<Identity, OpenError> {
+    let path: &Path = &config.engine.path;
+    if let Some(identity) = Identity::load(system, path)? {
+        return Ok(identity);
+    }
+    if !is_empty(system)? || !is_empty(data)? {
+        return Err(OpenError::NotANode {
+            path: path.to_owned(),
+        });
+    }
+    let identity = Identity::draw(config);
+    let mut batch = Batch::new();
+    identity.store(system, &mut batch)?;
+    if let Some((welcome, start)) = config.joins.iter().find_map(|joins| joins.welcome.as_ref()) {
+        welcome.store(system, &mut batch)?;
+        Starts::put_first(db, system, &mut batch, *start, welcome.generation)?;
+    }
+    Catalog::store_first(system, &mut batch)?;
+    db.write(&batch, Durability::Synced)?;
+    Ok(identity)
+}
+
+fn is_empty(keyspace: &Keyspace) -> Result<bool, OpenError> {
+    use std::ops::Bound::Unbounded;
+    let mut iter = keyspace.range(
+        (Unbounded, Unbounded),
+        &ringwood_lsm::ReadOptions::default(),
+    )?;
+    iter.seek_to_first()?;
+    Ok(!iter.valid())
+}

@@ -1,0 +1,203 @@
+//! This node's knowledge of where partitions are placed and which peers are usable.
+//!
+//! The control plane installs the committed topology as a *view*, and reports the health and speed
+//! of peers. Coordinators read this state, without locks, to choose replicas and fallback nodes.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Release;
+use std::sync::{Arc, PoisonError};
+
+use ringwood_protocol::quorum::{Health, Nodes, Replica, ReplicaSet, Stage, Standing};
+use ringwood_protocol::topology::{NodeState, View, ViewNode};
+use ringwood_types::{Incarnation, NodeId, PartitionId};
+
+use super::slow_peers::Work;
+use super::{Node, Shared};
+use crate::error::NodeError;
+use crate::namespace::Namespace;
+use crate::storage::Stint;
+
+/// Access to a node's view of replica placement and peer health. See [`Node::placement`].
+#[derive(Clone, Copy, Debug)]
+pub struct Placement<'a> {
+    shared: &'a Shared,
+}
+
+impl Node {
+    /// Returns this node's view of replica placement and peer health.
+    #[must_use]
+    pub fn placement(&self) -> Placement<'_> {
+        self.shared.placement()
+    }
+}
+
+impl Shared {
+    pub(crate) fn placement(&self) -> Placement<'_> {
+        Placement { shared: self }
+    }
+}
+
+impl Placement<'_> {
+    /// Installs a view of the cluster and waits until its fences are durable.
+    ///
+    /// Afterwards nothing is minted or stored here for an earlier epoch of a partition, even after
+    /// a restart. If the view gives this node a new incarnation in a partition, new versions use
+    /// it. A view that is older than the current one is ignored.
+    ///
+    /// # Errors
+    /// The errors of a write. The previous view stays installed, although some partitions may have
+    /// advanced. Call this again.
+    pub fn set_view(self, view: Arc<View>) -> Result<(), NodeError> {
+        let Shared {
+            store,
+            identity,
+            view: current,
+            view_lock,
+            ..
+        } = self.shared;
+        let _guard = view_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_behind = |current: &Arc<View>| view.epoch() < current.epoch();
+        if current.load().as_ref().is_some_and(is_behind) {
+            return Ok(());
+        }
+        let state = |partition| replica_state(&view, partition, identity.node);
+        let gains_replicas = |partition: &PartitionId| {
+            store.stint(*partition).is_alone && !state(*partition).is_alone
+        };
+        let replicated: Vec<_> = view
+            .ring()
+            .partitions()
+            .iter()
+            .filter(gains_replicas)
+            .collect();
+        if !replicated.is_empty() {
+            store.share(&replicated)?;
+        }
+        let mut all_alone = true;
+        for partition in view.ring().partitions().iter() {
+            let state = state(partition);
+            store.enter(partition, state)?;
+            let has_retired = |view: &View| !view.gone(partition).is_empty();
+            if has_retired(&view) || current.load().as_deref().is_some_and(has_retired) {
+                store.retire(partition, view.gone(partition))?;
+            }
+            all_alone &= state.is_alone;
+        }
+        store.remember_epoch(view.epoch())?;
+        current.store(Some(view));
+        self.shared.is_standalone.store(all_alone, Release);
+        Ok(())
+    }
+
+    /// Replaces the health of all peers. A node that is not listed is healthy.
+    pub fn set_health(self, unhealthy: BTreeMap<NodeId, Health>) {
+        self.shared.unhealthy.store(Arc::new(unhealthy));
+    }
+
+    /// Marks a node, which may be this one, as slow or not slow for a class of operations.
+    /// Coordinators try slow nodes last. Returns whether the mark changed.
+    pub fn set_slow(self, node: NodeId, class: Work, is_slow: bool) -> bool {
+        self.shared.slow_peers.set(node, class, is_slow)
+    }
+
+    pub(crate) fn is_slow(self, node: NodeId, class: Work) -> bool {
+        self.shared.slow_peers.contains(node, class)
+    }
+
+    /// Returns whether the node can serve data: it is standalone or has received a view.
+    #[must_use]
+    pub fn is_known(self) -> bool {
+        self.shared.is_standalone() || self.shared.view.load().is_some()
+    }
+
+    /// Returns the current replicas of a partition with their health, or `None` if this node has
+    /// not received a view yet.
+    ///
+    /// # Panics
+    /// If the ring has no such partition.
+    #[must_use]
+    pub fn targets(self, partition: PartitionId) -> Option<Standing> {
+        let shared = self.shared;
+        let view = shared.view.load();
+        let unhealthy = shared.unhealthy.load();
+        let health = |node| unhealthy.get(&node).copied().unwrap_or(Health::Healthy);
+        let replicas = match view.as_deref() {
+            Some(view) => *view.replicas(partition),
+            None if shared.is_standalone() => {
+                let epoch = shared.store.stint(partition).epoch;
+                let me = [Replica::whole(shared.identity.node)];
+                ReplicaSet::new(epoch, Stage::Settled, &me).expect("one in-sync replica is valid")
+            }
+            None => return None,
+        };
+        Some(Standing::new(replicas, health))
+    }
+
+    /// Chooses the incarnation that should apply an increment of `key`. Prefers a healthy replica,
+    /// and then this node. See [`Request::Increment`](crate::Request::Increment).
+    #[must_use]
+    pub fn actor(self, namespace: &Namespace, key: &[u8]) -> Option<Incarnation> {
+        let partition = self.shared.store.partition(namespace, key);
+        let actors = self.actors(partition).ok()?;
+        let (unhealthy, me) = (self.shared.unhealthy.load(), self.shared.identity.node);
+        let best = actors
+            .into_iter()
+            .min_by_key(|(node, _)| (unhealthy.contains_key(node), *node != me));
+        best.map(|(_, actor)| actor)
+    }
+
+    /// Returns the replicas that may apply increments in a partition, with their incarnations.
+    pub(crate) fn actors(
+        self,
+        partition: PartitionId,
+    ) -> Result<Vec<(NodeId, Incarnation)>, NodeError> {
+        let shared = self.shared;
+        let Some(view) = &*shared.view.load() else {
+            let own = shared.store.stint(partition).incarnation;
+            let own = own.filter(|_| shared.is_standalone());
+            return Ok(vec![(shared.identity.node, own.ok_or(NodeError::NoView)?)]);
+        };
+        let replicas = view.replicas(partition);
+        let (in_sync, rebuilding) = (replicas.minters(), replicas.rebuilding());
+        let owners = in_sync.as_slice().iter().chain(rebuilding.as_slice());
+        let actor = |&node| Some((node, view.incarnation(partition, node)?));
+        Ok(owners.filter_map(actor).collect())
+    }
+
+    /// Returns the healthy nodes that are not replicas of a partition and can store its hints.
+    /// The order is rotated by partition to spread the load.
+    pub(crate) fn fallbacks(self, partition: PartitionId) -> Nodes {
+        let Some(view) = self.shared.view.load_full() else {
+            return Nodes::default();
+        };
+        let (unhealthy, replicas) = (self.shared.unhealthy.load(), view.replicas(partition));
+        let is_fallback = |node: &&ViewNode| {
+            node.state == NodeState::Joined
+                && !unhealthy.contains_key(&node.id)
+                && !replicas.contains(node.id)
+        };
+        let others = view.nodes().iter().filter(is_fallback);
+        let mut others: Vec<NodeId> = others.map(|node| node.id).collect();
+        let first = partition.index() % others.len().max(1);
+        others.rotate_left(first);
+        Nodes::of(&others)
+    }
+
+    /// Returns a node's name, or its id if the view does not contain it.
+    pub(crate) fn name_of(self, node: NodeId) -> String {
+        let view = self.shared.view.load();
+        let known = view.as_ref().and_then(|view| view.node(node));
+        known.map_or_else(|| node.to_string(), |known| known.name.clone())
+    }
+}
+
+/// Returns the state of `node` as a replica of a partition in `view`.
+fn replica_state(view: &View, partition: PartitionId, node: NodeId) -> Stint {
+    let replicas = view.replicas(partition);
+    Stint {
+        epoch: replicas.epoch(),
+        incarnation: view.incarnation(partition, node),
+        is_whole: replicas.minters().as_slice().contains(&node),
+        is_alone: replicas.nodes() == [node],
+    }
+}
