@@ -1,9 +1,8 @@
-//! Little-endian fields: taking them off the front of untrusted bytes, and putting them behind one
-//! another; and numbers as text.
+//! A reader and a writer for little-endian binary encodings, and fast hexadecimal formatting.
 //!
-//! What is written down for other nodes and for later versions is written with these two, so that
-//! reading is total: any bytes give a value or `None`, and no length that they claim makes anybody
-//! reserve more memory than the bytes themselves take.
+//! Peer messages and stored metadata are encoded with these types. [`Reader`] is safe on untrusted
+//! input: it returns a value or `None` for any bytes, and rejects a length or count that exceeds
+//! the remaining input.
 //!
 //! ```
 //! use ringwood_types::bytes::{Reader, Writer};
@@ -21,52 +20,52 @@
 
 use alloc::vec::Vec;
 
-/// What is left to read. Every method gives `None` where too little is left.
+/// The unread part of the input. Every method returns `None` if the input is too short.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// The next `len` bytes.
+    /// Reads `len` bytes.
     pub fn take(&mut self, len: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;
         Some(taken)
     }
 
-    /// The next `N` bytes.
+    /// Reads `N` bytes.
     pub fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (taken, rest) = self.0.split_first_chunk()?;
         self.0 = rest;
         Some(*taken)
     }
 
-    /// A byte.
+    /// Reads a byte.
     pub fn u8(&mut self) -> Option<u8> {
         self.array().map(u8::from_le_bytes)
     }
 
-    /// Two bytes.
+    /// Reads a little-endian `u16`.
     pub fn u16(&mut self) -> Option<u16> {
         self.array().map(u16::from_le_bytes)
     }
 
-    /// Four bytes.
+    /// Reads a little-endian `u32`.
     pub fn u32(&mut self) -> Option<u32> {
         self.array().map(u32::from_le_bytes)
     }
 
-    /// Eight bytes.
+    /// Reads a little-endian `u64`.
     pub fn u64(&mut self) -> Option<u64> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// Sixteen bytes.
+    /// Reads a little-endian `u128`.
     pub fn u128(&mut self) -> Option<u128> {
         self.array().map(u128::from_le_bytes)
     }
 
-    /// A number that takes the fewer bytes the smaller it is: seven bits in each, lowest first, bit 7
-    /// set on all but the last. It has one encoding.
+    /// Reads an unsigned LEB128 number: seven bits per byte, lowest first, with bit 7 set on all
+    /// bytes but the last. Accepts only the shortest encoding.
     pub fn varint(&mut self) -> Option<u64> {
         let mut number = 0;
         for shift in (0..u64::BITS).step_by(7) {
@@ -83,7 +82,7 @@ impl<'a> Reader<'a> {
         None
     }
 
-    /// A byte that is 0 or 1.
+    /// Reads a byte that must be 0 or 1.
     pub fn bool(&mut self) -> Option<bool> {
         match self.u8()? {
             0 => Some(false),
@@ -92,78 +91,79 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// How many items follow, each of at least `len_min` bytes: no more than there is room for.
+    /// Reads a `u32` count of items that take at least `len_min` bytes each. Rejects a count that
+    /// the remaining input cannot hold.
     pub fn count(&mut self, len_min: usize) -> Option<usize> {
         let count = usize::try_from(self.u32()?).ok()?;
         (count <= self.0.len() / len_min.max(1)).then_some(count)
     }
 
-    /// As [`count`](Self::count), of a number that is a varint.
+    /// Like [`count`](Self::count), for a count that is encoded as a varint.
     pub fn short_count(&mut self, len_min: usize) -> Option<usize> {
         let count = usize::try_from(self.varint()?).ok()?;
         (count <= self.0.len() / len_min.max(1)).then_some(count)
     }
 
-    /// Bytes that say how many they are.
+    /// Reads bytes that are prefixed with their `u32` length.
     pub fn bytes(&mut self) -> Option<&'a [u8]> {
         let len = usize::try_from(self.u32()?).ok()?;
         self.take(len)
     }
 
-    /// Text that says how long it is.
+    /// Reads UTF-8 text that is prefixed with its `u32` length.
     pub fn str(&mut self) -> Option<&'a str> {
         str::from_utf8(self.bytes()?).ok()
     }
 
-    /// Whether nothing is left.
+    /// Returns whether all input has been read.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// What has been written so far.
+/// An output buffer.
 #[derive(Clone, Debug, Default)]
 pub struct Writer(Vec<u8>);
 
 impl Writer {
-    /// Nothing yet.
+    /// Creates an empty buffer.
     #[must_use]
     pub const fn new() -> Self {
         Self(Vec::new())
     }
 
-    /// Bytes as they are, without their number.
+    /// Writes bytes without a length prefix.
     pub fn put(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }
 
-    /// A byte.
+    /// Writes a byte.
     pub fn u8(&mut self, byte: u8) {
         self.0.push(byte);
     }
 
-    /// Two bytes.
+    /// Writes a little-endian `u16`.
     pub fn u16(&mut self, number: u16) {
         self.put(&number.to_le_bytes());
     }
 
-    /// Four bytes.
+    /// Writes a little-endian `u32`.
     pub fn u32(&mut self, number: u32) {
         self.put(&number.to_le_bytes());
     }
 
-    /// Eight bytes.
+    /// Writes a little-endian `u64`.
     pub fn u64(&mut self, number: u64) {
         self.put(&number.to_le_bytes());
     }
 
-    /// Sixteen bytes.
+    /// Writes a little-endian `u128`.
     pub fn u128(&mut self, number: u128) {
         self.put(&number.to_le_bytes());
     }
 
-    /// A number that takes the fewer bytes the smaller it is.
+    /// Writes an unsigned LEB128 number.
     #[allow(clippy::cast_possible_truncation)] // seven bits of it
     pub fn varint(&mut self, mut number: u64) {
         while number >= 0x80 {
@@ -173,20 +173,20 @@ impl Writer {
         self.u8(number as u8);
     }
 
-    /// A byte that is 0 or 1.
+    /// Writes a byte that is 0 or 1.
     pub fn bool(&mut self, yes: bool) {
         self.u8(u8::from(yes));
     }
 
-    /// How many items follow.
+    /// Writes a count as a `u32`.
     ///
     /// # Panics
-    /// With 2^32 or more: nothing that is sent or stored as one piece is that large.
+    /// If the count is 2^32 or more. No message or record is that large.
     pub fn count(&mut self, count: usize) {
         self.u32(u32::try_from(count).expect("a piece has fewer than 2^32 items"));
     }
 
-    /// Bytes behind their number.
+    /// Writes bytes, prefixed with their `u32` length.
     ///
     /// # Panics
     /// As [`count`](Self::count).
@@ -195,7 +195,7 @@ impl Writer {
         self.put(bytes);
     }
 
-    /// Text behind its length.
+    /// Writes text, prefixed with its `u32` length.
     ///
     /// # Panics
     /// As [`count`](Self::count).
@@ -203,26 +203,27 @@ impl Writer {
         self.bytes(text.as_bytes());
     }
 
-    /// How many bytes there are.
+    /// Returns the number of bytes written.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether nothing is written yet.
+    /// Returns whether nothing has been written.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All of it.
+    /// Returns the written bytes.
     #[must_use]
     pub fn into_vec(self) -> Vec<u8> {
         self.0
     }
 }
 
-/// A number as sixteen hexadecimal digits, without going through a formatter: every answer has a few.
+/// Formats a number as sixteen hexadecimal digits. It avoids `core::fmt` because every response
+/// needs a few of these.
 #[must_use]
 pub const fn hexadecimal(number: u64) -> [u8; 16] {
     #[allow(clippy::cast_possible_truncation)] // the halves of it
@@ -236,13 +237,13 @@ pub const fn hexadecimal(number: u64) -> [u8; 16] {
     text
 }
 
-/// Eight digits at once: a byte of the word each.
+/// Computes eight digits in parallel, one per byte of a `u64`.
 const fn digits(number: u32) -> [u8; 8] {
     let mut word = number as u64;
     word = (word | word << 16) & 0x0000_ffff_0000_ffff;
     word = (word | word << 8) & 0x00ff_00ff_00ff_00ff;
     word = (word | word << 4) & 0x0f0f_0f0f_0f0f_0f0f;
-    // Six more carry into the upper half where the digit is a letter.
+    // Adding 6 carries into the upper nibble exactly for the digits `a` to `f`.
     let letters = ((word + 0x0606_0606_0606_0606) >> 4) & 0x0101_0101_0101_0101;
     (word + 0x3030_3030_3030_3030 + letters * (b'a' - b'0' - 10) as u64).to_be_bytes()
 }
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_claims_more_than_there_is_is_refused() {
+    fn length_beyond_the_input_is_rejected() {
         let claims = [9, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8];
         assert_eq!(Reader(&claims).bytes(), None);
         assert_eq!(Reader(&claims).count(1), None);

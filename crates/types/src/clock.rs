@@ -1,18 +1,18 @@
-//! Clocks: sets of dots of one partition. What a replica has seen is one, what it has purged another.
+//! [`DotSet`]: a compact set of the dots of one partition, used for a replica's seen-clock and purged clock.
 //!
-//! For each incarnation the counters are kept as ranges. Nearly always there is one, from 1 on; what
-//! arrives out of order stands beyond it until the gap is filled.
+//! The counters of each incarnation are stored as ranges. Usually there is one range, which starts
+//! at 1. Dots that arrive out of order form further ranges until the gaps are filled.
 //!
 //! # Invariants
-//! - `clock-1`: a clock is a set of dots: merging is its union, [`Clock::intersection`] its intersection,
-//!   [`Clock::contains`] its inclusion, and equal sets are equal values.
+//! - `clock-1`: the type behaves as a set: [`DotSet::merge`] is union, [`DotSet::intersection`] is
+//!   intersection, [`DotSet::contains`] is inclusion, and equal sets are equal values.
 //!
 //! # Format
 //! ```text
 //! incarnations varint | incarnations × (incarnation u64 | ranges varint | ranges × (skipped varint | held varint))
 //! ```
-//! Incarnations ascend. `skipped` counters are not in the set (0 only before the first range), then
-//! `held` are, at least 1.
+//! Incarnations are in ascending order. Each range skips `skipped` counters (0 only for the first
+//! range) and then includes `held` counters (at least 1).
 
 use alloc::vec::Vec;
 
@@ -21,25 +21,26 @@ use crate::dot::{Dot, Incarnation};
 use crate::past::Past;
 use crate::version::VersionVector;
 
-/// Fewest bytes of an incarnation with a range.
+/// The minimum encoded size of an incarnation with one range.
 const ENTRY_LEN_MIN: usize = 8 + 1 + RANGE_LEN_MIN;
 const RANGE_LEN_MIN: usize = 2;
 
 /// A set of dots of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+// rename: DotSet
 pub struct Clock {
-    /// Sorted by incarnation; none is empty.
+    /// Sorted by incarnation. No entry is empty.
     entries: Vec<(Incarnation, Counters)>,
 }
 
 /// Counters of one incarnation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Counters {
-    /// Sorted; between two of them at least one counter is missing.
+    /// Sorted, with a gap of at least one counter between neighbours.
     ranges: Vec<Range>,
 }
 
-/// Counters from `first` to `last`, which counts too.
+/// An inclusive range of counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Range {
     first: u64,
@@ -55,20 +56,20 @@ impl Clock {
         }
     }
 
-    /// Whether nothing is in it.
+    /// Returns whether the set is empty.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Whether `dot` is in it.
+    /// Returns whether the set has `dot`.
     #[must_use]
     pub fn covers(&self, dot: Dot) -> bool {
         self.counters(dot.incarnation)
             .is_some_and(|counters| counters.covers(dot.counter))
     }
 
-    /// Whether every dot that `vector` stands for is in it: for each entry all from 1 on.
+    /// Returns whether the set has every dot of `vector`: all counters from 1 up to each entry.
     #[must_use]
     pub fn covers_all(&self, vector: &VersionVector) -> bool {
         vector
@@ -76,26 +77,27 @@ impl Clock {
             .all(|dot| self.base(dot.incarnation) >= dot.counter)
     }
 
-    /// Whether every dot that `past` stands for is in it, those of other keys in its ranges included.
+    /// Returns whether the set has every dot of `past`, including the dots of other keys that its
+    /// vector entries span.
     #[must_use]
     pub fn covers_past(&self, past: &Past) -> bool {
         self.covers_all(past.vector()) && past.singles().iter().all(|&dot| self.covers(dot))
     }
 
-    /// The counter up to which, from 1 on, everything of `incarnation` is in it.
+    /// Returns the highest counter up to which the set has all dots of `incarnation`.
     #[must_use]
     pub fn base(&self, incarnation: Incarnation) -> u64 {
         self.counters(incarnation).map_or(0, Counters::base)
     }
 
-    /// The greatest counter of `incarnation` in it; 0 for none.
+    /// Returns the highest counter of `incarnation` in the set, or 0 if there is none.
     #[must_use]
     pub fn last(&self, incarnation: Incarnation) -> u64 {
         let last = |counters: &Counters| counters.ranges.last().map_or(0, |range| range.last);
         self.counters(incarnation).map_or(0, last)
     }
 
-    /// Adds `dot`; whether it is new. Counters begin with 1: there is no dot 0 to add.
+    /// Adds `dot` and returns whether it is new. The invalid counter 0 is ignored.
     pub fn add(&mut self, dot: Dot) -> bool {
         let is_new = dot.counter > 0 && !self.covers(dot);
         if is_new {
@@ -128,7 +130,7 @@ impl Clock {
         }
     }
 
-    /// What is in both.
+    /// Returns the dots that are in both sets.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         let both = self.entries.iter().filter_map(|(incarnation, mine)| {
@@ -140,7 +142,7 @@ impl Clock {
         }
     }
 
-    /// Whether every dot of `other` is in it.
+    /// Returns whether the set has every dot of `other`.
     #[must_use]
     pub fn contains(&self, other: &Self) -> bool {
         other.entries.iter().all(|(incarnation, theirs)| {
@@ -149,12 +151,12 @@ impl Clock {
         })
     }
 
-    /// Takes everything of `incarnation` out.
+    /// Removes all dots of `incarnation`.
     pub fn forget(&mut self, incarnation: Incarnation) {
         self.entries.retain(|(one, _)| *one != incarnation);
     }
 
-    /// What of `incarnation` is in it, as a clock.
+    /// Returns the subset that belongs to `incarnation`.
     #[must_use]
     pub fn of(&self, incarnation: Incarnation) -> Self {
         let mine = self.entries.iter().filter(|(one, _)| *one == incarnation);
@@ -163,7 +165,7 @@ impl Clock {
         }
     }
 
-    /// The incarnations of which something is in it, sorted.
+    /// Returns the incarnations that have dots in the set, sorted.
     pub fn incarnations(&self) -> impl ExactSizeIterator<Item = Incarnation> + '_ {
         self.entries.iter().map(|(incarnation, _)| *incarnation)
     }
@@ -177,7 +179,7 @@ impl Clock {
         }
     }
 
-    /// Takes a clock off the front; `None` where there is none.
+    /// Decodes a set from the front of `from`. Returns `None` if the bytes are malformed.
     #[must_use]
     pub fn read(from: &mut Reader<'_>) -> Option<Self> {
         let count = from.short_count(ENTRY_LEN_MIN)?;
@@ -202,7 +204,8 @@ impl Clock {
         Some(&self.entries[at].1)
     }
 
-    /// To add to: whoever asks adds something.
+    /// Returns the entry of `incarnation`, creating it if necessary. The caller must leave it
+    /// non-empty.
     fn entry(&mut self, incarnation: Incarnation) -> &mut Counters {
         let at = self.find(incarnation).unwrap_or_else(|at| {
             self.entries.insert(at, (incarnation, Counters::default()));
@@ -236,7 +239,7 @@ impl Counters {
 
     fn add(&mut self, added: Range) {
         let Range { first, last } = added;
-        // Those that it overlaps or touches become one.
+        // Merge all ranges that overlap or touch the new one.
         let start = self.ranges.partition_point(|range| range.last < first - 1);
         let behind = last.saturating_add(1);
         let touched = self.ranges[start..].partition_point(|range| range.first <= behind);
@@ -383,7 +386,7 @@ mod tests {
                 rest.merge(&x.of(incarnation));
                 prop_assert_eq!(&rest, &x);
             }
-            // The order in which dots come makes no difference.
+            // The order of insertion does not matter.
             let mut dots: Vec<Dot> = a.iter().map(|&(i, c)| dot(i, c)).collect();
             if !dots.is_empty() {
                 let at = shuffled.index(dots.len());
@@ -419,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn counters_end_where_numbers_do() {
+    fn handles_the_maximum_counter() {
         let mut clock = Clock::new();
         assert!(clock.add(dot(1, u64::MAX)));
         clock.add_up_to(Incarnation::new(1), 3);

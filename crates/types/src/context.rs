@@ -1,4 +1,5 @@
-//! Causal contexts as clients carry them: opaque text that comes back as it was given out.
+//! Causal context tokens: opaque text that a client receives with a read and sends back with a
+//! write.
 //!
 //! # Format
 //! base64url without padding of
@@ -7,13 +8,15 @@
 //! version u8 = 2 | namespace u32 | partition u16 | kind u8 = 1 | past                                      | checksum u32
 //! version u8 = 2 | namespace u32 | partition u16 | kind u8 = 2 | hybrid time u64                           | checksum u32
 //! ```
-//! little-endian, a past as [`Past`] has it. A past without singles is written in version 1, which has no
-//! more to say; a time is the context where the last write wins. The checksum is the lower half of XXH3-64 over all before it. It tells a mangled
-//! token from a good one; it is no protection against forgery, and needs to be none: a context only
-//! says which versions of one key its own writer has read.
+//! All numbers are little-endian, and `past` is an encoded [`CausalHistory`]. A history without
+//! single dots is written in version 1. A hybrid time is the context in last-write-wins namespaces.
+//!
+//! The checksum is the lower half of XXH3-64 over all preceding bytes. It detects a damaged token
+//! but not a forged one. That is sufficient here, because a context only states which versions of
+//! one key its own writer has read.
 //!
 //! # Invariants
-//! - `context-1`: a token is only read back in the namespace and partition that it was given out for.
+//! - `context-1`: a token is accepted only in the namespace and partition for which it was issued.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -37,37 +40,39 @@ const KIND_TIME: u8 = 2;
 const HEADER_LEN: usize = 9;
 const TIME_HEADER_LEN: usize = 8;
 const CHECKSUM_LEN: usize = 4;
-/// Longest text that is looked at: that of the longest past.
+/// The maximum length of a token, which is that of the largest causal history.
 pub const TEXT_LEN_MAX: usize = ((HEADER_LEN + Past::LEN_MAX + CHECKSUM_LEN) * 4).div_ceil(3);
 
-/// What a client has read of a key.
+/// The state of a key that a client has read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Context {
-    /// These versions, where siblings stay.
+    /// The versions that were read, in a multi-value namespace.
     Past(Past),
-    /// What stood at this time, where the last write wins: the next one is later.
+    /// The timestamp that was read, in a last-write-wins namespace. The next write must be later.
     Time(Hlc),
 }
 
-/// Why a context token is not accepted.
+/// The reason why a context token was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ContextError {
-    /// It is not what was given out: cut, changed or made up.
+    /// The token is truncated, modified or otherwise invalid.
     Malformed,
-    /// It was given out by a newer version.
+    /// The token has a format of a newer version of Ringwood.
     Version(u8),
-    /// It belongs to another namespace, or to a key of another partition.
+    /// The token belongs to another namespace, or to a key in another partition.
     Foreign,
 }
 
 impl fmt::Display for ContextError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Malformed => f.write_str("the context is not one that was given out here"),
+            Self::Malformed => {
+                f.write_str("the context is malformed or was not issued by this cluster")
+            }
             Self::Version(version) => write!(
                 f,
-                "the context has format {version}, not {VERSION} or {VERSION_2}"
+                "the context has unsupported format {version}; expected {VERSION} or {VERSION_2}"
             ),
             Self::Foreign => f.write_str("the context belongs to another key or namespace"),
         }
@@ -76,12 +81,12 @@ impl fmt::Display for ContextError {
 
 impl core::error::Error for ContextError {}
 
-/// Bytes and characters of a token of a time.
+/// The length of a timestamp token in bytes, and below it in base64 characters.
 const TIME_LEN: usize = TIME_HEADER_LEN + size_of::<u64>() + CHECKSUM_LEN;
 const TOKEN_LEN: usize = (TIME_LEN * 4).div_ceil(3);
 
-/// A token as clients are given it. Every answer about a key carries one, so that of a time takes no memory of its
-/// own.
+/// The text of a context token. Every response about a key has one, so a timestamp token is stored
+/// inline, without an allocation.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ContextToken(Text);
 
@@ -92,10 +97,10 @@ enum Text {
 }
 
 impl ContextToken {
-    /// Bytes of that of a time.
+    /// The length of a timestamp token, in characters.
     pub const TIME_LEN: usize = TOKEN_LEN;
 
-    /// Gives out the token of `time`, for keys of this namespace and partition, where the last write wins.
+    /// Creates the token for `time` in a partition of a last-write-wins namespace.
     #[must_use]
     pub fn new(namespace: NamespaceId, partition: PartitionId, time: Hlc) -> Self {
         let mut bytes = [0; TIME_LEN];
@@ -113,7 +118,7 @@ impl ContextToken {
         Self(Text::Time(text))
     }
 
-    /// As text: plain ASCII.
+    /// Returns the token, which is plain ASCII.
     #[must_use]
     pub fn as_str(&self) -> &str {
         match &self.0 {
@@ -123,7 +128,7 @@ impl ContextToken {
     }
 }
 
-/// One that somebody else has made of a context, where siblings stay.
+/// Wraps the already encoded token of a multi-value namespace.
 impl From<String> for ContextToken {
     fn from(text: String) -> Self {
         Self(Text::Past(text.into()))
@@ -142,11 +147,11 @@ impl fmt::Debug for ContextToken {
     }
 }
 
-/// Gives out `context` as a token for keys of this namespace and partition. One of more than
-/// [`Past::DOTS_MAX`] dots is not read back.
+/// Encodes `context` as a token for keys of this namespace and partition. [`decode`] rejects a
+/// token with more than [`CausalHistory::DOTS_MAX`] dots.
 ///
 /// # Panics
-/// With more than 65,535 incarnations, which no partition ever has.
+/// If the context has more than 65,535 incarnations, which no partition reaches.
 #[must_use]
 pub fn encode(namespace: NamespaceId, partition: PartitionId, context: &Context) -> String {
     let mut writer = Writer::new();
@@ -182,7 +187,7 @@ pub fn encode(namespace: NamespaceId, partition: PartitionId, context: &Context)
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// Reads a token that a client brought for a key of this namespace and partition.
+/// Decodes a token that a client sent for a key of this namespace and partition.
 ///
 /// # Errors
 /// [`ContextError`].
@@ -273,7 +278,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn context_1_read_back_here_and_nowhere_else(context in contexts()) {
+        fn context_1_decodes_only_in_its_namespace_and_partition(context in contexts()) {
             let token = encode(HERE.0, HERE.1, &context);
             prop_assert_eq!(decode(&token, HERE.0, HERE.1), Ok(context));
             prop_assert_eq!(decode(&token, NamespaceId::new(8), HERE.1), Err(ContextError::Foreign));

@@ -1,18 +1,19 @@
-//! Counters: every replica adds up what it has counted itself, and a delete takes exactly what was read of that
-//! (CAUSALITY rules 18 to 20).
+//! Counter CRDTs with observed-remove deletes (`models/CAUSALITY.md`, rules 18 to 20).
 //!
-//! Both are versions of the key. What a replica has counted is one of kind [`Kind::Counted`]: a sum, which
-//! replaces the one before it. A tombstone says of each replica up to where it takes: whatever was counted
-//! behind that, by someone who had not heard of it, stays.
+//! Each replica keeps the sum of its own increments in one sibling of kind [`Kind::Counted`], which
+//! replaces that replica's previous sum. The counter's value is the total of these sums. A delete
+//! is a tombstone that records, per replica, the sum that it has read and removes. Concurrent
+//! increments that the delete has not read remain.
 //!
 //! # Invariants
-//! - `counter-1`: what was counted counts once, in whatever order versions arrive, and as often as they do.
-//! - `counter-2`: a delete takes what was read for it, and nothing else.
+//! - `counter-1`: each increment counts once, regardless of the order and number of times that
+//!   versions arrive.
+//! - `counter-2`: a delete removes exactly the increments that were read for it.
 //!
 //! # Format
-//! The value of a version that counts, and that of a tombstone of a counter, little-endian:
+//! The values of a sum and of a counter's tombstone, little-endian:
 //! ```text
-//! counted     birth u64 | sum i64 | taken up to u64 | taken i64
+//! counted     birth u64 | sum i64 | removed up to u64 | removed i64
 //! tombstone   (incarnation u64 | birth u64 | up to u64 | sum i64) …
 //! ```
 
@@ -23,20 +24,21 @@ use crate::bytes::{Reader, Writer};
 use crate::dot::{Dot, Incarnation};
 use crate::object::{Kind, Object, Sibling};
 
-/// What one replica has counted of a key.
+/// One replica's running sum for a key.
 #[derive(Clone, Copy, Debug)]
 struct Counted {
-    /// Counter of its first increment: a sum that was taken altogether is followed by another one.
+    /// The dot counter of the sum's first increment. After a sum has been deleted and purged, the
+    /// replica starts a new one with a later birth.
     birth: u64,
-    /// Of all increments since then.
+    /// The total of all increments since `birth`.
     sum: i64,
-    taken: Taken,
+    removed: Removed,
 }
 
-/// What deletes have taken of a sum.
+/// The part of a sum that deletes have removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Taken {
-    /// The last increment among it; 0 for none.
+struct Removed {
+    /// The dot counter of the last removed increment, or 0 if there is none.
     up_to: u64,
     sum: i64,
 }
@@ -48,7 +50,7 @@ impl Counted {
         Some(Self {
             birth: from.u64()?,
             sum: from.u64()?.cast_signed(),
-            taken: Taken {
+            removed: Removed {
                 up_to: from.u64()?,
                 sum: from.u64()?.cast_signed(),
             },
@@ -59,14 +61,14 @@ impl Counted {
         let mut to = Writer::new();
         to.u64(self.birth);
         to.u64(self.sum.cast_unsigned());
-        to.u64(self.taken.up_to);
-        to.u64(self.taken.sum.cast_unsigned());
+        to.u64(self.removed.up_to);
+        to.u64(self.removed.sum.cast_unsigned());
         to.into_vec()
     }
 }
 
-/// What a tombstone takes: of the sums that these incarnations began with these increments.
-fn all_taken(tombstone: &Sibling) -> impl Iterator<Item = ((Incarnation, u64), Taken)> + '_ {
+/// Returns the parts that a tombstone removes, keyed by the incarnation and birth of each sum.
+fn removed_parts(tombstone: &Sibling) -> impl Iterator<Item = ((Incarnation, u64), Removed)> + '_ {
     let mut from = Reader(match tombstone.kind {
         Kind::Tombstone => &tombstone.value,
         Kind::Live | Kind::Counted => &[],
@@ -75,98 +77,103 @@ fn all_taken(tombstone: &Sibling) -> impl Iterator<Item = ((Incarnation, u64), T
         let of = (Incarnation::new(from.u64()?), from.u64()?);
         let up_to = from.u64()?;
         let sum = from.u64()?.cast_signed();
-        Some((of, Taken { up_to, sum }))
+        Some((of, Removed { up_to, sum }))
     })
 }
 
-fn taken_by(tombstone: &Sibling, incarnation: Incarnation, birth: u64) -> Option<Taken> {
-    let mut taken = all_taken(tombstone);
-    let found = taken.find(|(of, _)| *of == (incarnation, birth));
-    found.map(|(_, taken)| taken)
+fn removed_by(tombstone: &Sibling, incarnation: Incarnation, birth: u64) -> Option<Removed> {
+    let mut removed = removed_parts(tombstone);
+    let found = removed.find(|(of, _)| *of == (incarnation, birth));
+    found.map(|(_, removed)| removed)
 }
 
-/// What of a sum was taken, by all that is known of the key. Of two deletes the one that read more says it.
-fn taken(object: &Object, incarnation: Incarnation, counted: &Counted) -> Taken {
+/// Returns the removed part of a sum. Of several deletes, the one that has read the most applies.
+fn removed(object: &Object, incarnation: Incarnation, counted: &Counted) -> Removed {
     let deletes = object.siblings().iter();
-    let taken = deletes.filter_map(|one| taken_by(one, incarnation, counted.birth));
-    taken.fold(counted.taken, Taken::max)
+    let removed = deletes.filter_map(|one| removed_by(one, incarnation, counted.birth));
+    removed.fold(counted.removed, Removed::max)
 }
 
-/// All sums of a counter.
+/// Returns the sums of all replicas.
 fn sums(object: &Object) -> impl Iterator<Item = (&Sibling, Counted)> {
     let siblings = object.siblings().iter();
     siblings.filter_map(|one| Some((one, Counted::of(one)?)))
 }
 
-/// What a counter says; `None` where there is none.
+/// Returns the counter's value, or `None` if the object has no sums.
 #[must_use]
 pub fn value(object: &Object) -> Option<i128> {
     let left = |(sibling, counted): (&Sibling, Counted)| {
-        let taken = taken(object, sibling.dot().incarnation, &counted);
-        i128::from(counted.sum) - i128::from(taken.sum)
+        let removed = removed(object, sibling.dot().incarnation, &counted);
+        i128::from(counted.sum) - i128::from(removed.sum)
     };
     sums(object).map(left).reduce(|all, one| all + one)
 }
 
-/// The value of the version by which the replica `me` counts `by` more, as its dot `counter`; `None` where its sum
-/// would be beyond 64 bits.
+/// Returns the encoded sum of replica `me` after an increment of `by` whose dot has `counter`.
+/// Returns `None` if the sum would overflow 64 bits.
 #[must_use]
+// rename: increment
 pub fn count(object: &Object, me: Incarnation, counter: u64, by: i64) -> Option<Vec<u8>> {
     let mine = sums(object).find(|(sibling, _)| sibling.dot().incarnation == me);
     let counted = match mine {
-        // What has taken of it is told from now on by the sum itself: the tombstone can go.
+        // Copy the removed part into the sum, so that the tombstone can be purged.
         Some((_, before)) => Counted {
             sum: before.sum.checked_add(by)?,
-            taken: taken(object, me, &before),
+            removed: removed(object, me, &before),
             ..before
         },
         None => Counted {
             birth: counter,
             sum: by,
-            taken: Taken::default(),
+            removed: Removed::default(),
         },
     };
     Some(counted.to_vec())
 }
 
-/// How much a version counts that has no name yet: one of [`count`] for nothing that is held, as its dot 0.
+/// Returns the amount of an increment that has no version yet. Such a draft is built by
+/// [`increment`] from an empty object and counter 0.
 #[must_use]
+// rename: draft_amount
 pub fn counted(draft: &Sibling) -> Option<i64> {
     Counted::of(draft).map(|counted| counted.sum)
 }
 
-/// The value of a tombstone that takes all that `object` says, and what was taken by the tombstones that it replaces.
+/// Returns the value of a tombstone that removes all sums in `object`, and everything that the
+/// tombstones it replaces had removed.
 #[must_use]
+// rename: tombstone_value
 pub fn take(object: &Object) -> Vec<u8> {
     let mut all = BTreeMap::new();
-    let mut take = |of, taken: Taken| {
-        let known = all.entry(of).or_insert(taken);
-        *known = taken.max(*known);
+    let mut take = |of, removed: Removed| {
+        let known = all.entry(of).or_insert(removed);
+        *known = removed.max(*known);
     };
     for (sibling, Counted { birth, sum, .. }) in sums(object) {
         let Dot {
             incarnation,
             counter: up_to,
         } = sibling.dot();
-        take((incarnation, birth), Taken { up_to, sum });
+        take((incarnation, birth), Removed { up_to, sum });
     }
-    let before = object.siblings().iter().flat_map(all_taken);
-    before.for_each(|(of, taken)| take(of, taken));
+    let before = object.siblings().iter().flat_map(removed_parts);
+    before.for_each(|(of, removed)| take(of, removed));
     let mut to = Writer::new();
-    for ((incarnation, birth), taken) in all {
+    for ((incarnation, birth), removed) in all {
         to.u64(incarnation.get());
         to.u64(birth);
-        to.u64(taken.up_to);
-        to.u64(taken.sum.cast_unsigned());
+        to.u64(removed.up_to);
+        to.u64(removed.sum.cast_unsigned());
     }
     to.into_vec()
 }
 
-/// Whether a sum of `object` counts too much without `tombstone`.
+/// Returns whether purging `tombstone` would bring removed increments of `object` back.
 #[must_use]
 pub fn is_needed(object: &Object, tombstone: &Sibling) -> bool {
     sums(object).any(|(sibling, counted)| {
-        let taken = taken_by(tombstone, sibling.dot().incarnation, counted.birth);
-        taken > Some(counted.taken)
+        let removed = removed_by(tombstone, sibling.dot().incarnation, counted.birth);
+        removed > Some(counted.removed)
     })
 }

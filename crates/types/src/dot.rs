@@ -1,20 +1,20 @@
-//! Dots: the name of one write.
+//! Dots: the unique ids of writes, made of a replica's incarnation and a counter.
 
 use core::fmt;
 
-/// One stint of one disk as a replica. A wiped or restored disk gets a new one, so that its
-/// counters never name two writes.
+/// Identifies the period during which one disk is a replica of a partition. A wiped or restored
+/// disk gets a new incarnation, so that its counters never identify two writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(u64);
 
 impl Incarnation {
-    /// The incarnation numbered `n`.
+    /// Wraps a number.
     #[must_use]
     pub const fn new(n: u64) -> Self {
         Self(n)
     }
 
-    /// As a number.
+    /// Returns the number.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
@@ -27,12 +27,11 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// Names one write of a partition for ever: the `counter`th that `incarnation` minted there,
-/// counted from 1.
+/// The unique id of one write in a partition. It is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Dot {
-    /// Who minted it.
+    /// The incarnation of the replica that assigned the dot.
     pub incarnation: Incarnation,
-    /// Its number among those.
+    /// The write's sequence number within the incarnation, starting at 1.
     pub counter: u64,
 }

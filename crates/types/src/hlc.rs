@@ -1,9 +1,11 @@
-//! Hybrid logical time (Kulkarni et al., 2014): wall-clock time that never goes back and that puts
-//! a cause before its effect.
+//! Hybrid logical clocks (Kulkarni et al., 2014): timestamps that follow the wall clock, never
+//! decrease, and order a cause before its effect.
 //!
 //! # Invariants
-//! - `hlc-1`: times given out by one [`HybridClock`] strictly grow, whatever the wall clock does.
-//! - `hlc-2`: a time given out after a remote time was observed is later than that one.
+//! - `hlc-1`: the timestamps of one [`HybridClock`] strictly increase, whatever the wall clock
+//!   does.
+//! - `hlc-2`: a timestamp issued after a remote timestamp was observed is later than the remote
+//!   one.
 //!
 //! # Format
 //! ```text
@@ -16,15 +18,15 @@ use core::sync::atomic::{AtomicU64, Ordering};
 const LOGICAL_BITS: u32 = 16;
 const MILLIS_MAX: u64 = (1 << 48) - 1;
 
-/// A hybrid time.
+/// A hybrid logical timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Hlc(u64);
 
 impl Hlc {
-    /// Before every time that is given out.
+    /// A timestamp that is earlier than every issued one.
     pub const ZERO: Self = Self(0);
 
-    /// The first time of a millisecond. Years behind 10889 count as its end.
+    /// Returns the first timestamp of a millisecond. Saturates in the year 10889.
     #[must_use]
     pub const fn at(millis: u64) -> Self {
         let millis = if millis > MILLIS_MAX {
@@ -35,25 +37,25 @@ impl Hlc {
         Self(millis << LOGICAL_BITS)
     }
 
-    /// From its number.
+    /// Creates a timestamp from its 64-bit representation.
     #[must_use]
     pub const fn from_bits(bits: u64) -> Self {
         Self(bits)
     }
 
-    /// As a number.
+    /// Returns the 64-bit representation.
     #[must_use]
     pub const fn to_bits(self) -> u64 {
         self.0
     }
 
-    /// Its wall-clock part: milliseconds since the Unix epoch.
+    /// Returns the wall-clock part, in milliseconds since the Unix epoch.
     #[must_use]
     pub const fn millis(self) -> u64 {
         self.0 >> LOGICAL_BITS
     }
 
-    /// The time so many steps later: the logical part carries over into the milliseconds.
+    /// Adds `steps` to the logical part, which carries over into the milliseconds.
     #[must_use]
     pub const fn later(self, steps: u64) -> Self {
         Self(self.0.saturating_add(steps))
@@ -66,13 +68,13 @@ impl fmt::Display for Hlc {
     }
 }
 
-/// A remote time lies so far ahead that believing it would drag everybody's time along. Nothing
-/// was changed; the sender's clock needs setting.
+/// A remote timestamp is so far ahead that adopting it would drag the whole cluster's time forward.
+/// The local clock was not changed. One of the two nodes has a wrong wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SkewTooLarge {
-    /// How far ahead it was, in milliseconds.
+    /// How far the timestamp was ahead, in milliseconds.
     pub ahead_ms: u64,
-    /// How far ahead it may be, in milliseconds.
+    /// The skew limit, in milliseconds.
     pub limit_ms: u64,
 }
 
@@ -81,14 +83,14 @@ impl fmt::Display for SkewTooLarge {
         let Self { ahead_ms, limit_ms } = self;
         write!(
             f,
-            "a time {ahead_ms} ms ahead of this clock; the limit is {limit_ms} ms"
+            "the timestamp is {ahead_ms} ms ahead of the local clock; the limit is {limit_ms} ms"
         )
     }
 }
 
 impl core::error::Error for SkewTooLarge {}
 
-/// Gives out hybrid times. Wall-clock time comes in as an argument.
+/// Issues hybrid timestamps. The caller supplies the wall-clock time.
 #[derive(Debug)]
 pub struct HybridClock {
     last: AtomicU64,
@@ -96,7 +98,8 @@ pub struct HybridClock {
 }
 
 impl HybridClock {
-    /// A clock whose times are all behind `high_mark`: what an earlier run may have given out.
+    /// Creates a clock whose timestamps are all later than `high_mark`, the bound on those that an
+    /// earlier process may have issued.
     #[must_use]
     pub const fn starting_after(high_mark: Hlc, skew_max_ms: u64) -> Self {
         Self {
@@ -105,12 +108,12 @@ impl HybridClock {
         }
     }
 
-    /// The next time.
+    /// Issues the next timestamp.
     pub fn tick(&self, wall_ms: u64) -> Hlc {
         self.ticks(wall_ms, 1)
     }
 
-    /// So many times in a row, at least one, for whoever needs them together: the last of them.
+    /// Issues `count` consecutive timestamps (at least one) and returns the last.
     pub fn ticks(&self, wall_ms: u64, count: u64) -> Hlc {
         let floor = Hlc::at(wall_ms);
         let last_of = |last: u64| Hlc(last).later(1).max(floor).later(count - 1);
@@ -123,13 +126,13 @@ impl HybridClock {
         last_of(last)
     }
 
-    /// The last time that was given out or observed.
+    /// Returns the latest timestamp that was issued or observed.
     #[must_use]
     pub fn last(&self) -> Hlc {
         Hlc(self.last.load(Ordering::Acquire))
     }
 
-    /// Takes note of a time that came from another node.
+    /// Advances the clock to a timestamp received from another node.
     ///
     /// # Errors
     /// [`SkewTooLarge`]; the clock is unchanged.
@@ -153,7 +156,7 @@ mod tests {
     use std::vec::Vec;
 
     #[test]
-    fn wall_time_shows_and_a_clock_set_back_does_not() {
+    fn follows_the_wall_clock_but_never_goes_back() {
         let clock = HybridClock::starting_after(Hlc::ZERO, 1000);
         let first = clock.tick(5000);
         assert_eq!(first, Hlc::at(5000));
@@ -169,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn times_in_a_row_are_given_to_nobody_else() {
+    fn consecutive_timestamps_are_reserved_together() {
         let clock = HybridClock::starting_after(Hlc::ZERO, 0);
         let last = clock.ticks(7, 5);
         assert_eq!(last.to_bits(), Hlc::at(7).to_bits() + 4);

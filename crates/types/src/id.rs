@@ -1,28 +1,29 @@
-//! Ids: numbers that must not be mistaken for one another.
+//! Typed ids of namespaces, partitions, nodes and clusters, and topology epochs.
 
 use core::fmt;
 
-/// A tenant's key space. Never used again after the namespace is dropped.
+/// The id of a namespace. It is not reused after the namespace is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NamespaceId(u32);
 
 impl NamespaceId {
-    /// The largest id that is issued, so that every namespace has a key prefix behind its own.
+    /// The largest id that is issued. The next number is needed as the end of this namespace's key
+    /// range.
     pub const MAX: Self = Self(u32::MAX - 1);
 
-    /// The namespace numbered `n`.
+    /// Wraps a number.
     #[must_use]
     pub const fn new(n: u32) -> Self {
         Self(n)
     }
 
-    /// As a number.
+    /// Returns the number.
     #[must_use]
     pub const fn get(self) -> u32 {
         self.0
     }
 
-    /// The id to issue after this one; `None` when all are used up.
+    /// Returns the next id, or `None` if all ids are used.
     #[must_use]
     pub fn next(self) -> Option<Self> {
         (self < Self::MAX).then(|| Self(self.0 + 1))
@@ -35,24 +36,24 @@ impl fmt::Display for NamespaceId {
     }
 }
 
-/// One of the ring's equal slices.
+/// The id of a partition: one of the equal slices of the hash ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionId(u16);
 
 impl PartitionId {
-    /// The partition numbered `n`.
+    /// Wraps a number.
     #[must_use]
     pub const fn new(n: u16) -> Self {
         Self(n)
     }
 
-    /// As a number.
+    /// Returns the number.
     #[must_use]
     pub const fn get(self) -> u16 {
         self.0
     }
 
-    /// As an index into a table of all partitions.
+    /// Returns the id as an index into a table of all partitions.
     #[must_use]
     pub const fn index(self) -> usize {
         self.0 as usize
@@ -65,24 +66,24 @@ impl fmt::Display for PartitionId {
     }
 }
 
-/// The number of a committed cluster layout; grows with every change.
+/// The version of the committed topology. It increases with every change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(u64);
 
 impl Epoch {
-    /// The `n`th layout.
+    /// Wraps a number.
     #[must_use]
     pub const fn new(n: u64) -> Self {
         Self(n)
     }
 
-    /// As a number.
+    /// Returns the number.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The one after it.
+    /// Returns the next epoch.
     ///
     /// # Panics
     /// After 2^64 changes.
@@ -98,18 +99,18 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// A member of a cluster. Never used again after the member is removed.
+/// The id of a cluster member. It is not reused after the member is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(u64);
 
 impl NodeId {
-    /// The node numbered `n`.
+    /// Wraps a number.
     #[must_use]
     pub const fn new(n: u64) -> Self {
         Self(n)
     }
 
-    /// As a number.
+    /// Returns the number.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
@@ -122,18 +123,18 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// One cluster, drawn when it is made: what nodes and messages of another one are told by.
+/// The random id of a cluster, by which nodes of other clusters are recognized and refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(u128);
 
 impl ClusterId {
-    /// The cluster numbered `n`.
+    /// Wraps a number.
     #[must_use]
     pub const fn new(n: u128) -> Self {
         Self(n)
     }
 
-    /// As a number.
+    /// Returns the number.
     #[must_use]
     pub const fn get(self) -> u128 {
         self.0

@@ -1,13 +1,16 @@
-//! The nouns of Ringwood: ids, the ring, versions, hybrid time and the stored record.
+//! The basic data types of Ringwood: ids, the hash ring, versions and the stored record.
 //!
-//! Read in this order: [`id`] names things; [`ring`] says which partition a key belongs to;
-//! [`dot`] and [`version`] say which write is meant and what it replaces, [`clock`] which writes were
-//! seen, [`past`] which of one key; [`hlc`] is the time that last-write-wins compares; [`object`] is what a
-//! key holds, [`counter`] what that says of a number, and [`record`] how it lies in the store; [`context`] is
-//! how versions travel through a client and back; [`bytes`] is what all that is encoded, is encoded with.
+//! - [`id`]: ids of namespaces, partitions, nodes and clusters, and epochs.
+//! - [`ring`]: the mapping from keys to partitions.
+//! - [`dot`], [`hlc`] and [`version`]: the unique id and the hybrid timestamp of a write.
+//! - [`clock`] and [`past`]: sets of dots, for a whole partition and for one key.
+//! - [`record`], [`object`] and [`counter`]: the stored value of a key, its siblings, and counter
+//!   CRDTs.
+//! - [`context`]: the causal context tokens that clients carry.
+//! - [`bytes`]: the reader and writer for binary encodings.
 //!
-//! Nothing here does I/O, reads a clock or draws a random number; everything that parses bytes is
-//! total: any input gives a value or an error.
+//! This crate does no I/O, reads no clock and generates no random numbers. Every parser returns a
+//! value or an error for any input.
 #![no_std]
 
 extern crate alloc;

@@ -1,14 +1,16 @@
-//! Objects: what a key holds, its concurrent versions and its tombstones.
+//! [`Object`]: all concurrent versions (siblings) and tombstones of one key.
 //!
-//! Where the last write wins there is one version, and its past is empty: its time replaces everything
-//! earlier. Elsewhere each version says what it replaces, and those that do not know of each other stay.
+//! In a last-write-wins namespace a key has one version with an empty causal history, because its
+//! timestamp supersedes all earlier ones. In other namespaces each version lists the versions that
+//! it supersedes, and concurrent versions are all kept.
 //!
 //! # Invariants
-//! - `object-1`: the siblings of an object are sorted by dot, and no two have the same.
-//! - `object-2`: [`Object::join`] is associative, commutative and idempotent, for whatever replicas make of a key.
+//! - `object-1`: the siblings of an object are sorted by dot, and their dots are distinct.
+//! - `object-2`: [`Object::join`] is associative, commutative and idempotent for all states that
+//!   replicas can reach.
 //!
 //! # Format
-//! The stored form, a [`record`] of kind 3, and the form in which objects travel:
+//! A [`record`] of kind 3, used both on disk and on the wire:
 //! ```text
 //! format u8 = 1 | kind u8 = 3 | flags u8 = 0 | siblings varint | siblings × sibling
 //! sibling: flags u8 | incarnation u64 | counter u64 | hybrid time u64 | deadline u64? | past
@@ -16,10 +18,10 @@
 //! ```
 //! | flag of a sibling | meaning |
 //! |---|---|
-//! | 1 | a tombstone: no content type and no deadline; a value where it is that of a [`counter`](crate::counter) |
-//! | 2 | minted by a guest |
-//! | 4 | it has a deadline, in milliseconds since the Unix epoch |
-//! | 8 | what a replica has counted: no content type and no deadline; the value is that of a [`counter`](crate::counter) |
+//! | 1 | a tombstone: no content type or expiry time; has a value only if it deletes a [`counter`](crate::counter) |
+//! | 2 | the version was assigned by a guest (a node that is not a replica) |
+//! | 4 | an expiry time follows, in milliseconds since the Unix epoch |
+//! | 8 | one replica's sum of a [`counter`](crate::counter): no content type or expiry time |
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -38,50 +40,53 @@ const TOMBSTONE: u8 = 1;
 const GUEST: u8 = 2;
 const DEADLINE: u8 = 4;
 const COUNTED: u8 = 8;
-/// Bytes that a version of a counter has for a replica.
+/// The size of one replica's entry in a counter value, in bytes.
 pub(crate) const COUNT_LEN: usize = 32;
 
-/// Fewest bytes of a sibling: flags, version, an empty past and two lengths.
+/// The minimum size of an encoded sibling: flags, version, an empty causal history and two lengths.
 const SIBLING_LEN_MIN: usize = 1 + 24 + 2 + 1 + 4;
 
-/// What a version says of its key.
+/// The kind of a sibling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// It has a value.
+    /// A value.
     Live,
-    /// It was deleted.
+    /// A delete.
     Tombstone,
-    /// It is a counter, and a replica has counted so much of it.
+    /// One replica's sum of a counter.
     Counted,
 }
 
 /// One version of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Sibling {
-    /// Which write made it, and when.
+    /// The dot and timestamp of the write.
     pub version: Version,
-    /// What it says of the key.
+    /// Whether the sibling is a value, a delete or a counter sum.
     pub kind: Kind,
-    /// Whether a node minted it that was no replica (rule 3 of CAUSALITY): its dot says nothing of others.
+    /// Whether a node that was not a replica assigned the version (`models/CAUSALITY.md`, rule 3).
+    /// Such a dot implies nothing about earlier dots of that node.
     pub is_guest: bool,
-    /// What the user said the bytes are; empty for nothing. At most [`Record::CONTENT_TYPE_LEN_MAX`] bytes.
+    /// The content type that the writer supplied, or an empty string. At most
+    /// [`Record::CONTENT_TYPE_LEN_MAX`] bytes.
     pub content_type: String,
-    /// The user's bytes.
+    /// The value.
     pub value: Bytes,
-    /// From when on it counts as a tombstone, in milliseconds since the Unix epoch.
+    /// The expiry time in milliseconds since the Unix epoch. From then on the sibling acts as a
+    /// tombstone.
     pub deadline: Option<u64>,
-    /// What it replaces. Transitive: what those replaced is in it too.
+    /// The versions that this one supersedes, directly or transitively.
     pub past: Past,
 }
 
-/// What a key holds.
+/// The siblings of one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Object {
     siblings: Vec<Sibling>,
 }
 
 impl Sibling {
-    /// A tombstone.
+    /// Creates a tombstone.
     #[must_use]
     pub const fn tombstone(version: Version, past: Past) -> Self {
         Self {
@@ -95,19 +100,19 @@ impl Sibling {
         }
     }
 
-    /// Its name.
+    /// Returns the sibling's dot.
     #[must_use]
     pub const fn dot(&self) -> Dot {
         self.version.dot
     }
 
-    /// Whether there is nothing to show at `now_ms`: it is a tombstone, or past its deadline.
+    /// Returns whether the sibling is a tombstone or has expired at `now_ms`.
     #[must_use]
     pub fn is_dead(&self, now_ms: u64) -> bool {
         self.kind == Kind::Tombstone || self.deadline.is_some_and(|deadline| deadline <= now_ms)
     }
 
-    /// Whether it takes the place of `other`, a version of the same key.
+    /// Returns whether this version supersedes `other`, a version of the same key.
     #[must_use]
     pub fn replaces(&self, other: &Self) -> bool {
         let (dot, earlier) = (self.dot(), other.dot());
@@ -179,7 +184,7 @@ impl Sibling {
 }
 
 impl Object {
-    /// Of a key that nothing is known of.
+    /// Creates an object without siblings.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -187,26 +192,26 @@ impl Object {
         }
     }
 
-    /// Its versions, sorted by dot.
+    /// Returns the siblings, sorted by dot.
     #[must_use]
     pub fn siblings(&self) -> &[Sibling] {
         &self.siblings
     }
 
-    /// Whether nothing is known of its key.
+    /// Returns whether the object has no siblings.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.siblings.is_empty()
     }
 
-    /// The version of this name.
+    /// Returns the sibling with this dot.
     #[must_use]
     pub fn get(&self, dot: Dot) -> Option<&Sibling> {
         let at = self.find(dot).ok()?;
         Some(&self.siblings[at])
     }
 
-    /// Puts a version in, in place of one of the same name.
+    /// Inserts a sibling, replacing any that has the same dot.
     pub fn insert(&mut self, sibling: Sibling) {
         match self.find(sibling.dot()) {
             Ok(at) => self.siblings[at] = sibling,
@@ -214,14 +219,14 @@ impl Object {
         }
     }
 
-    /// Takes out those that `keep` is false for; whether there were any.
+    /// Removes the siblings for which `keep` is false. Returns whether any were removed.
     pub fn retain(&mut self, keep: impl FnMut(&Sibling) -> bool) -> bool {
         let before = self.siblings.len();
         self.siblings.retain(keep);
         self.siblings.len() < before
     }
 
-    /// Takes in what another replica holds of the key, `object-2`.
+    /// Merges in another replica's object for the same key (`object-2`).
     pub fn join(&mut self, other: &Self) {
         for arrived in other.siblings() {
             let is_known = |one: &Sibling| one.dot() == arrived.dot() || one.replaces(arrived);
@@ -232,34 +237,38 @@ impl Object {
         }
     }
 
-    /// The one that wins where the last write does.
+    /// Returns the sibling that wins under last-write-wins.
     #[must_use]
     pub fn latest(&self) -> Option<&Sibling> {
         self.siblings.iter().max_by_key(|sibling| sibling.version)
     }
 
-    /// What someone has read who has read all of it (rule 2 of CAUSALITY).
+    /// Returns the causal context of a client that has read all siblings (`models/CAUSALITY.md`,
+    /// rule 2).
     #[must_use]
     pub fn context(&self) -> Past {
         self.context_of_those(|_| true)
     }
 
-    /// What whoever wrote the version `dot` knows of the key by its answer: what it had read, and what it wrote. Never a
-    /// sibling that it has not seen. `None`: there is none of that name.
+    /// Returns the causal context of the client that wrote the version `dot`: that version and
+    /// those that it supersedes, but no concurrent sibling. Returns `None` if there is no such
+    /// version.
     #[must_use]
     pub fn context_of(&self, dot: Dot) -> Option<Past> {
         self.get(dot)?;
         Some(self.context_of_those(|one| one.dot() == dot))
     }
 
-    /// What someone has read who has read those versions that `is_read` is true for, and none of the others.
+    /// Returns the causal context of a client that has read exactly the siblings for which
+    /// `is_read` is true.
     #[must_use]
     pub fn context_of_those(&self, is_read: impl Fn(&Sibling) -> bool) -> Past {
         let read = || self.siblings.iter().filter(|one| is_read(one));
         let mut context = Past::new();
         read().for_each(|one| context.merge(&one.past));
         for one in read() {
-            // A dot stands for all before it where none of them is another version that stays.
+            // A vector entry covers all earlier dots of its incarnation, so it can be used only if
+            // none of them is a sibling that must survive.
             let stays_below = |other: &Sibling| {
                 let (other, dot) = (other.dot(), one.dot());
                 other.incarnation == dot.incarnation && other < dot && !context.covers(other)
@@ -273,7 +282,8 @@ impl Object {
         context
     }
 
-    /// From when on nothing is left to show; `None`: never, or nothing is.
+    /// Returns the time at which the last live sibling expires. Returns `None` if one never expires
+    /// or there is none.
     #[must_use]
     pub fn deadline(&self) -> Option<u64> {
         let shown = self.siblings.iter();
@@ -282,22 +292,22 @@ impl Object {
         deadlines.max().filter(|&last| last < u64::MAX)
     }
 
-    /// Whether stored bytes say that they are an object, without looking at the rest of them.
+    /// Returns whether a stored record is an object, judging by its first bytes only.
     #[must_use]
     pub const fn is_stored(stored: &[u8]) -> bool {
         matches!(stored, [record::FORMAT, record::KIND_OBJECT, ..])
     }
 
-    /// Whether it is the stored form of no version at all.
+    /// Returns whether a stored record is an object without siblings.
     #[must_use]
     pub const fn is_stored_empty(stored: &[u8]) -> bool {
         matches!(stored, [record::FORMAT, record::KIND_OBJECT, 0, 0])
     }
 
-    /// The stored form, which is also the one that travels.
+    /// Returns the encoding that is used on disk and on the wire.
     ///
     /// # Panics
-    /// With a content type or a value that is too long: to be refused when the request is checked.
+    /// If a content type or value is too long. Request validation prevents that.
     #[must_use]
     pub fn to_vec(&self) -> Vec<u8> {
         let mut writer = Writer::new();
@@ -309,8 +319,8 @@ impl Object {
         writer.into_vec()
     }
 
-    /// Reads any stored record. `deadline` is that of the engine's entry, and the deadline of a record of
-    /// one version; siblings have their own. Values share the memory of `stored`.
+    /// Decodes any stored record. `deadline` is the expiry time of the engine's entry, and applies
+    /// to a single-version record; siblings have their own. Values share the memory of `stored`.
     ///
     /// # Errors
     /// [`RecordError`].
@@ -342,7 +352,7 @@ impl Object {
 
     fn read(mut from: Reader<'_>, of: &Bytes) -> Option<Self> {
         let count = from.short_count(SIBLING_LEN_MIN)?;
-        // A sibling takes more here than there, where it has no value.
+        // Bound the allocation: a decoded sibling is at most eight times as large as its encoding.
         const { assert!(mem::size_of::<Sibling>() < 8 * SIBLING_LEN_MIN) };
         let mut siblings: Vec<Sibling> = Vec::with_capacity(count);
         for _ in 0..count {
@@ -382,7 +392,8 @@ impl FromIterator<Sibling> for Object {
 }
 
 impl Record<'_> {
-    /// The stored form of the only version of a key where the last write wins. The deadline is the engine's.
+    /// Encodes a sibling as a single-version record for a last-write-wins namespace. The expiry
+    /// time is omitted, because the engine's entry stores it.
     ///
     /// # Panics
     /// As [`Record::head`].
@@ -498,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_an_error() {
+    fn unknown_flags_and_kinds_are_rejected() {
         let of = |bytes: &[u8]| Object::decode(&Bytes::copy_from_slice(bytes), None);
         assert_eq!(of(&[1, 3, 0, 0]), Ok(Object::new()));
         assert_eq!(of(&[1, 3, 1, 0]), Err(RecordError::Flags(1)));

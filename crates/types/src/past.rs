@@ -1,16 +1,19 @@
-//! Pasts: the versions of one key that a version replaces, or that a reader has seen.
+//! [`CausalHistory`]: the versions of one key that a write supersedes, or that a reader has seen.
 //!
-//! An owner's dots of a key reach everybody in order, so a vector says all of them. A guest mints while no
-//! owner can be reached, and what it holds may be dropped: of its dots each one is named on its own.
+//! It is a version vector plus single dots. The dots that a replica assigns to a key become known
+//! in order, so one vector entry covers them all. A guest (a node that is not a replica) may drop
+//! some of its writes, so its dots are listed individually.
 //!
 //! # Invariants
-//! - `past-1`: a past is a set of dots: [`Past::merge`] is its union, and equal sets are equal values.
+//! - `past-1`: the type behaves as a set: [`CausalHistory::merge`] is union, and equal sets are
+//!   equal values.
 //!
 //! # Format
 //! ```text
 //! entries varint | entries × dot | singles varint | singles × dot         dot: incarnation u64 | counter varint
 //! ```
-//! Both ascend. The vector has one entry for an incarnation; it covers no single.
+//! Both lists are in ascending order. The vector has one entry per incarnation, and covers none of
+//! the single dots.
 
 use alloc::vec::Vec;
 
@@ -23,6 +26,7 @@ const DOT_LEN_MAX: usize = 8 + 10;
 
 /// A set of dots of one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+// rename: CausalHistory
 pub struct Past {
     vector: VersionVector,
     /// Sorted; the vector covers none of them.
@@ -30,9 +34,10 @@ pub struct Past {
 }
 
 impl Past {
-    /// Most dots that a past is written with: entries and singles. Beyond it a write is refused.
+    /// The maximum number of vector entries and single dots. A write with a larger history is
+    /// rejected.
     pub const DOTS_MAX: usize = 1024;
-    /// Longest encoding of a past of that size.
+    /// The maximum encoded size of a history with [`Self::DOTS_MAX`] dots, in bytes.
     pub const LEN_MAX: usize = Self::DOTS_MAX * DOT_LEN_MAX + 2 * 2;
 
     /// The empty set.
@@ -44,43 +49,43 @@ impl Past {
         }
     }
 
-    /// Whether nothing is in it.
+    /// Returns whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// How many dots it takes to write it down.
+    /// Returns the number of vector entries and single dots.
     #[must_use]
     pub fn len(&self) -> usize {
         self.vector.iter().len() + self.singles.len()
     }
 
-    /// For each incarnation, up to where all of the key is in it.
+    /// Returns the version vector.
     #[must_use]
     pub const fn vector(&self) -> &VersionVector {
         &self.vector
     }
 
-    /// The dots that are named on their own, sorted.
+    /// Returns the single dots, sorted.
     #[must_use]
     pub fn singles(&self) -> &[Dot] {
         &self.singles
     }
 
-    /// Whether `dot`, of this key, is in it.
+    /// Returns whether the set has `dot`, which must belong to this key.
     #[must_use]
     pub fn covers(&self, dot: Dot) -> bool {
         self.vector.covers(dot) || self.singles.binary_search(&dot).is_ok()
     }
 
-    /// Adds `dot` and all of the key that its minter, an owner, minted before it.
+    /// Adds `dot` and all earlier dots of its incarnation, which must be that of a replica.
     pub fn add_all_to(&mut self, dot: Dot) {
         self.vector.add(dot);
         self.drop_covered();
     }
 
-    /// Adds `dot` alone.
+    /// Adds only `dot`.
     pub fn add_single(&mut self, dot: Dot) {
         if dot.counter == 0 || self.vector.covers(dot) {
             return;
@@ -107,7 +112,7 @@ impl Past {
         self.singles.iter().for_each(|&dot| write_dot(dot, to));
     }
 
-    /// Takes a past off the front; `None` where there is none.
+    /// Decodes a history from the front of `from`. Returns `None` if the bytes are malformed.
     #[must_use]
     pub fn read(from: &mut Reader<'_>) -> Option<Self> {
         let entries = read_dots(from)?;
@@ -160,7 +165,7 @@ pub(crate) mod tests {
     use crate::clock::Clock;
     use proptest::prelude::*;
 
-    /// Owners are 0 to 3, guests 4 and 5.
+    /// Incarnations 0 to 3 are replicas, and 4 and 5 are guests.
     pub(crate) fn pasts() -> impl Strategy<Value = Past> {
         let dots = (0u64..6, 0u64..9).prop_map(|(incarnation, counter)| Dot {
             incarnation: Incarnation::new(incarnation),

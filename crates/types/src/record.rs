@@ -1,6 +1,7 @@
-//! What the store keeps as the value of a key.
+//! The stored value of a key: a header with the version, followed by the content type and the
+//! user's value.
 //!
-//! The deadline of an expiring key is not in here: it is part of the engine's entry.
+//! The expiry time is not part of the record. The engine stores it in its own entry.
 //!
 //! # Format
 //! ```text
@@ -11,11 +12,11 @@
 //! | kind | meaning |
 //! |---|---|
 //! | 1 | one live version |
-//! | 2 | a tombstone: what deleted the key. No content type and no value. Where there are other replicas, it stays until all of them know |
-//! | 3 | the siblings of a key, where concurrent writes all stay: an [`Object`](crate::Object), with a format of its own from the third byte on |
+//! | 2 | a tombstone, without content type or value. It is kept until all replicas have seen it |
+//! | 3 | the siblings of a multi-value key: an [`Object`](crate::Object), which has its own format from the third byte on |
 //!
-//! No flag is in use. A kind or flag that is not known is an error, never skipped: dropping a past would
-//! bring deleted data back.
+//! No flags are defined. An unknown kind or flag is an error and is never ignored, because losing a
+//! causal history could bring deleted data back.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -31,57 +32,61 @@ const KIND_LIVE: u8 = 1;
 const KIND_TOMBSTONE: u8 = 2;
 pub(crate) const KIND_OBJECT: u8 = 3;
 
-/// One version of a key's value, as it is written.
+/// One live version of a key, ready to be encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Which write made it, and when.
+    /// The dot and timestamp of the write.
     pub version: Version,
-    /// What the user said the bytes are; empty for nothing. At most
+    /// The content type that the writer supplied, or an empty string. At most
     /// [`Record::CONTENT_TYPE_LEN_MAX`] bytes.
     pub content_type: &'a str,
-    /// The user's bytes.
+    /// The value.
     pub value: &'a [u8],
 }
 
-/// Where the parts of a stored record lie, so that its bytes need not be copied.
+/// The decoded header of a stored record. It locates the other parts, so that they need not be
+/// copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHead {
-    /// Which write made it, and when.
+    /// The dot and timestamp of the write.
     pub version: Version,
     is_tombstone: bool,
     content_type_len: u8,
 }
 
-/// Why stored bytes are no record.
+/// The reason why stored bytes are not a valid record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RecordError {
-    /// They end inside a field.
+    /// The record ends in the middle of a field.
     Truncated,
-    /// They were written by a newer version.
+    /// The format is unknown, for example because a newer version of Ringwood wrote it.
     Format(u8),
-    /// They are of a kind that is not known, or not kept where they were found.
+    /// The kind is unknown, or not valid in this namespace.
     Kind(u8),
-    /// They have flags that this version does not know.
+    /// The record has unknown flags.
     Flags(u8),
-    /// Their content type is no text.
+    /// The content type is not valid UTF-8.
     ContentType,
-    /// They are a tombstone, and more than that.
+    /// A tombstone has a content type or a value.
     Tombstone,
-    /// They are no siblings, though they say so.
+    /// The list of siblings is malformed.
     Object,
 }
 
 impl fmt::Display for RecordError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Truncated => f.write_str("the record ends too early"),
-            Self::Format(format) => write!(f, "the record has format {format}, not {FORMAT}"),
+            Self::Truncated => f.write_str("the record is truncated"),
+            Self::Format(format) => write!(
+                f,
+                "the record has unsupported format {format}; expected {FORMAT}"
+            ),
             Self::Kind(kind) => write!(f, "the record has unknown kind {kind}"),
             Self::Flags(flags) => write!(f, "the record has unknown flags {flags:#04x}"),
             Self::Tombstone => f.write_str("the record is a tombstone with a value"),
-            Self::Object => f.write_str("the record's siblings cannot be read"),
-            Self::ContentType => f.write_str("the record's content type is no text"),
+            Self::Object => f.write_str("the record's siblings are malformed"),
+            Self::ContentType => f.write_str("the record's content type is not valid UTF-8"),
         }
     }
 }
@@ -89,10 +94,10 @@ impl fmt::Display for RecordError {
 impl core::error::Error for RecordError {}
 
 impl Record<'_> {
-    /// Longest content type in bytes.
+    /// The maximum length of a content type, in bytes.
     pub const CONTENT_TYPE_LEN_MAX: usize = u8::MAX as usize;
 
-    /// The stored form.
+    /// Returns the encoded record.
     ///
     /// # Panics
     /// As [`Record::head`].
@@ -101,10 +106,10 @@ impl Record<'_> {
         [&self.head()[..], self.content_type.as_bytes(), self.value].concat()
     }
 
-    /// What the stored form begins with; the content type and the value follow.
+    /// Returns the encoded header, which the content type and the value must follow.
     ///
     /// # Panics
-    /// With a content type that is too long: to be refused when the request is checked.
+    /// If the content type is too long. Request validation prevents that.
     #[must_use]
     pub fn head(&self) -> [u8; RecordHead::LEN] {
         let content_type_len =
@@ -112,7 +117,7 @@ impl Record<'_> {
         encode_head(KIND_LIVE, content_type_len, self.version)
     }
 
-    /// The stored form of a tombstone.
+    /// Returns the encoded record of a tombstone.
     #[must_use]
     pub fn tombstone(version: Version) -> [u8; RecordHead::LEN] {
         encode_head(KIND_TOMBSTONE, 0, version)
@@ -130,12 +135,12 @@ fn encode_head(kind: u8, content_type_len: u8, version: Version) -> [u8; RecordH
 }
 
 impl RecordHead {
-    /// Bytes before the content type.
+    /// The size of the header, in bytes.
     pub const LEN: usize = 28;
-    /// Most bytes a record adds to its value.
+    /// The maximum number of bytes that a record adds to its value.
     pub const OVERHEAD_MAX: usize = Self::LEN + Record::CONTENT_TYPE_LEN_MAX;
 
-    /// Reads the head of a stored record and checks all that is not the user's.
+    /// Decodes the header of a stored record, and validates everything except the user's value.
     ///
     /// # Errors
     /// [`RecordError`].
@@ -154,25 +159,25 @@ impl RecordHead {
         }
     }
 
-    /// Whether it says that the key was deleted.
+    /// Returns whether the record is a tombstone.
     #[must_use]
     pub const fn is_tombstone(&self) -> bool {
         self.is_tombstone
     }
 
-    /// Whether stored bytes are a tombstone, without looking at the rest of them.
+    /// Returns whether a stored record is a tombstone, judging by its first bytes only.
     #[must_use]
     pub const fn is_tombstone_stored(stored: &[u8]) -> bool {
         matches!(stored, [FORMAT, KIND_TOMBSTONE, ..])
     }
 
-    /// Where the content type lies in the stored bytes.
+    /// Returns the position of the content type in the stored bytes.
     #[must_use]
     pub fn content_type(&self) -> Range<usize> {
         Self::LEN..self.value_start()
     }
 
-    /// Where the user's bytes begin; they go on to the end.
+    /// Returns the offset of the value, which extends to the end of the record.
     #[must_use]
     pub fn value_start(&self) -> usize {
         Self::LEN + usize::from(self.content_type_len)
@@ -295,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_this_to_the_byte() {
+    fn encoding_is_stable() {
         let stored = Record {
             version: version(0x0807_0605_0403_0201, 2, 3),
             content_type: "a/b",

@@ -1,11 +1,12 @@
-//! The ring: which partition a key belongs to.
+//! The hash ring, which maps keys to partitions.
 //!
-//! The hash space is cut into 2^k equal slices, numbered in order; a key's partition is the top k
-//! bits of XXH3-64, seeded by the cluster, over the *routed part* of the key.
+//! The hash space is divided into 2^k equal slices, numbered in order. A key's partition is the top
+//! k bits of the XXH3-64 hash, seeded per cluster, of the key's *routed part* (its group; see
+//! [`Routing`]).
 //!
 //! # Invariants
 //! - `ring-1`: keys with the same routed part have the same partition.
-//! - `ring-2`: a key whose first bytes are a prefix that determines a group belongs to that group.
+//! - `ring-2`: if a prefix determines a group, every key with that prefix belongs to that group.
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -17,30 +18,30 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::id::PartitionId;
 
-/// How many partitions a cluster has: a power of two from 1 to 65,536, fixed when it is made.
+/// The number of partitions: a power of two from 1 to 65,536, fixed when the cluster is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PartitionCount {
     log2: u8,
 }
 
 impl PartitionCount {
-    /// 256: for up to some tens of nodes.
+    /// 256 partitions, which suits up to a few tens of nodes.
     pub const DEFAULT: Self = Self { log2: 8 };
 
-    /// `n` partitions; `None` where `n` is not a power of two up to 65,536.
+    /// Returns `None` unless `n` is a power of two up to 65,536.
     #[must_use]
     pub fn new(n: u32) -> Option<Self> {
         let log2 = u8::try_from(n.checked_ilog2()?).ok()?;
         (n.is_power_of_two() && log2 <= 16).then_some(Self { log2 })
     }
 
-    /// As a number.
+    /// Returns the number.
     #[must_use]
     pub const fn get(self) -> u32 {
         1 << self.log2
     }
 
-    /// All partitions in order.
+    /// Returns all partitions in order.
     pub fn iter(self) -> impl Iterator<Item = PartitionId> {
         let last = u16::try_from(self.get() - 1).expect("at most 65,536 partitions");
         (0..=last).map(PartitionId::new)
@@ -75,19 +76,19 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// The ring of a cluster with this many partitions and this seed.
+    /// Creates the ring for a partition count and hash seed.
     #[must_use]
     pub const fn new(partitions: PartitionCount, seed: u64) -> Self {
         Self { partitions, seed }
     }
 
-    /// How many partitions there are.
+    /// Returns the number of partitions.
     #[must_use]
     pub const fn partitions(&self) -> PartitionCount {
         self.partitions
     }
 
-    /// What hashes are seeded with.
+    /// Returns the hash seed.
     #[must_use]
     pub const fn seed(&self) -> u64 {
         self.seed
@@ -104,21 +105,22 @@ impl Ring {
     #[allow(clippy::cast_possible_truncation)] // at most the top 16 bits are left
     pub fn partition_of_group(&self, group: &[u8]) -> PartitionId {
         let hash = xxh3_64_with_seed(group, self.seed);
-        // In two steps, for with one partition a shift by 64 would overflow.
+        // Shift in two steps, because with one partition a single shift by 64 would overflow.
         PartitionId::new((hash >> 1 >> (63 - self.partitions.log2)) as u16)
     }
 }
 
-/// Which part of a key is hashed, so that keys which belong together live together, in order.
-/// Fixed when a namespace is made.
+/// Selects the part of a key that is hashed, so that related keys can share a partition and be
+/// scanned in order. Fixed when a namespace is created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Routing {
-    /// All of it: the most even spread.
+    /// Hash the whole key, which gives the most even distribution.
     #[default]
     WholeKey,
-    /// What stands in the first `{…}`; where there is none, or nothing in it, all of it.
+    /// Hash the content of the first `{…}`, or the whole key if that is missing or empty.
     Braces,
-    /// What precedes the first such byte; where there is none, or nothing before it, all of it.
+    /// Hash the bytes before the first occurrence of this byte, or the whole key if the byte is
+    /// missing or comes first.
     Before(u8),
 }
 
@@ -129,7 +131,7 @@ impl Routing {
         self.group_of_prefix(key).unwrap_or(key)
     }
 
-    /// The group of every key that begins with `prefix`, where that is certain.
+    /// Returns the group that all keys with `prefix` share, if the prefix determines one.
     #[must_use]
     pub fn group_of_prefix(self, prefix: &[u8]) -> Option<&[u8]> {
         let group = match self {
@@ -149,7 +151,7 @@ fn position(bytes: &[u8], wanted: u8) -> Option<usize> {
     bytes.iter().position(|&byte| byte == wanted)
 }
 
-/// `whole-key`, `braces`, `before:/`, or `before:0x1f` for a byte that does not print.
+/// Writes `whole-key`, `braces`, `before:/`, or `before:0x1f` for a non-printable byte.
 impl fmt::Display for Routing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -163,7 +165,7 @@ impl fmt::Display for Routing {
     }
 }
 
-/// A routing was not understood.
+/// The text is not the name of a routing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownRouting(String);
 
@@ -172,7 +174,7 @@ impl fmt::Display for UnknownRouting {
         let Self(text) = self;
         write!(
             f,
-            "routing {text:?} is none of whole-key, braces, before:<byte>"
+            "unknown routing {text:?}; expected whole-key, braces or before:<byte>"
         )
     }
 }

@@ -1,4 +1,4 @@
-//! Versions and what they replace.
+//! Versions, which identify and order writes, and version vectors, which summarize sets of writes.
 //!
 //! # Invariants
 //! - `version-1`: merging vectors is associative, commutative and idempotent.
@@ -11,21 +11,22 @@ use crate::bytes::hexadecimal;
 use crate::dot::{Dot, Incarnation};
 use crate::hlc::Hlc;
 
-/// Names a write and says when it happened. Ordered as last-write-wins orders: by time, ties by
-/// incarnation and counter.
+/// The timestamp and unique id of a write. Versions are in last-write-wins order: by timestamp,
+/// then by incarnation and counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version {
-    /// When.
+    /// The hybrid timestamp.
     pub time: Hlc,
-    /// Which.
+    /// The unique id.
     pub dot: Dot,
 }
 
 impl Version {
-    /// Bytes of its text.
+    /// The length of the text form, in bytes.
     pub const TEXT_LEN: usize = 33;
 
-    /// As [`Display`](fmt::Display) writes it: time and incarnation, in hexadecimal.
+    /// Returns the text that [`Display`](fmt::Display) writes: timestamp and incarnation in
+    /// hexadecimal.
     #[must_use]
     pub fn to_text(self) -> [u8; Self::TEXT_LEN] {
         let mut text = [b'-'; Self::TEXT_LEN];
@@ -42,7 +43,8 @@ impl fmt::Display for Version {
     }
 }
 
-/// A set of dots of one partition: for each incarnation, all from 1 up to a counter.
+/// A set of dots of one partition that has, for each incarnation, all counters from 1 to some
+/// maximum.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct VersionVector {
     /// Sorted by incarnation; counters are at least 1.
@@ -58,7 +60,7 @@ impl VersionVector {
         }
     }
 
-    /// The largest counter of `incarnation` in the set; 0 for none.
+    /// Returns the largest counter of `incarnation` in the set, or 0 if there is none.
     #[must_use]
     pub fn counter(&self, incarnation: Incarnation) -> u64 {
         self.find(incarnation)
@@ -89,7 +91,7 @@ impl VersionVector {
         }
     }
 
-    /// The last dot of each incarnation, sorted.
+    /// Returns the last dot of each incarnation, sorted.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Dot> + '_ {
         self.entries.iter().map(|&(incarnation, counter)| Dot {
             incarnation,
@@ -109,7 +111,7 @@ impl VersionVector {
     }
 }
 
-/// By inclusion; `None` for concurrent vectors.
+/// Orders vectors by inclusion. Concurrent vectors compare as `None`.
 impl PartialOrd for VersionVector {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         match (self.descends(other), other.descends(self)) {

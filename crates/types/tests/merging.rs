@@ -1,4 +1,5 @@
-//! Random lives of a key at three replicas: what they make of it merges whatever way it goes.
+//! Property tests: random histories of one key on three replicas must merge to the same state in
+//! any order.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 use std::collections::BTreeMap;
@@ -11,11 +12,11 @@ const REPLICAS: usize = 3;
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// At this replica, by someone who has read at that one.
+    /// A write at one replica, by a client that has read from another.
     Put(usize, usize),
     Delete(usize, usize),
     Count(usize, i8),
-    /// This one hears of all that the other has.
+    /// One replica merges the whole state of another.
     Hear(usize, usize),
 }
 
@@ -37,13 +38,14 @@ fn steps(counts: bool) -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..14)
 }
 
-/// Every state that any replica was in, and for counters what they were to say: the increments that each knew of.
+/// Every state that a replica has been in, and the increments from which to compute the expected
+/// counter values.
 #[derive(Default)]
 struct Life {
     states: Vec<Object>,
     last: [u64; REPLICAS],
     now: [Object; REPLICAS],
-    /// What each version was worth, and which of them a delete has read.
+    /// The amount of each increment, and the increments that deletes have read.
     counted: BTreeMap<Dot, i8>,
     taken: BTreeMap<Dot, Vec<Dot>>,
 }
@@ -110,14 +112,14 @@ impl Life {
         self.now[me].join(&written.into());
     }
 
-    /// All increments that a state tells of, whether they still count or not.
+    /// Returns all increments that a state covers, including deleted ones.
     fn known(&self, state: &Object) -> Vec<Dot> {
         let context = state.context();
         let known = self.counted.keys().filter(|&&dot| context.covers(dot));
         known.copied().collect()
     }
 
-    /// What a counter is to say in this state.
+    /// Returns the value that the counter must have in this state.
     fn expected(&self, state: &Object) -> i128 {
         let context = state.context();
         let deletes = self.taken.iter().filter(|(dot, _)| context.covers(**dot));
@@ -165,7 +167,7 @@ proptest! {
     }
 
     #[test]
-    fn whoever_has_written_knows_of_no_sibling_that_it_has_not_read(steps in steps(false)) {
+    fn writer_context_excludes_unread_siblings(steps in steps(false)) {
         let life = Life::of(&steps);
         for state in &life.states {
             for written in state.siblings() {

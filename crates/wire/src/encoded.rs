@@ -1,7 +1,8 @@
-//! What encodes itself: bodies of messages, and what they are made of.
+//! The [`Encoded`] trait: the binary encoding of message bodies and their fields.
 //!
-//! A value has one encoding. A type that must be able to change begins its encoding with a format byte
-//! of its own; what merely travels inside of a message changes with that message's kind.
+//! Every value has exactly one encoding. A type whose format must be able to change starts with its
+//! own format byte. A type that appears only inside a message changes together with that message's
+//! kind.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -13,7 +14,7 @@ use ringwood_types::{
 
 mod generic;
 
-/// A value that can be written, and read from bytes that nobody vouches for.
+/// A value that can be encoded, and decoded from untrusted bytes.
 ///
 /// ```
 /// use ringwood_types::NodeId;
@@ -27,10 +28,10 @@ pub trait Encoded: Sized {
     /// Appends the encoding.
     fn write(&self, to: &mut Writer);
 
-    /// Takes one value off the front; `None` where there is none.
+    /// Decodes one value from the front of `from`. Returns `None` if the bytes are malformed.
     fn read(from: &mut Reader<'_>) -> Option<Self>;
 
-    /// The encoding alone.
+    /// Returns the encoding as a new vector.
     #[must_use]
     fn to_vec(&self) -> Vec<u8> {
         let mut writer = Writer::new();
@@ -38,10 +39,10 @@ pub trait Encoded: Sized {
         writer.into_vec()
     }
 
-    /// The value that all of `bytes` encodes.
+    /// Decodes a value that occupies all of `bytes`.
     ///
     /// # Errors
-    /// [`Malformed`] where they encode none, or something is left over.
+    /// [`Malformed`] if the bytes are invalid or some are left over.
     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader(bytes);
         let value = Self::read(&mut reader).filter(|_| reader.is_empty());
@@ -50,22 +51,22 @@ pub trait Encoded: Sized {
     }
 }
 
-/// Bytes that are not what they should be. Nothing was done on account of them.
+/// The bytes are not a valid encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed {
-    /// How many of them were understood.
+    /// The number of bytes consumed before decoding failed.
     pub at: usize,
 }
 
 impl fmt::Display for Malformed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "malformed behind byte {}", self.at)
+        write!(f, "malformed data after byte {}", self.at)
     }
 }
 
 impl core::error::Error for Malformed {}
 
-/// Ids and the like: a number that stands alone.
+/// Implements [`Encoded`] for types that wrap one number.
 macro_rules! numbers {
     ($($name:ident: $width:ident by $new:ident, $get:ident;)*) => {$(
         impl Encoded for $name {
@@ -133,7 +134,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn there_and_back<T: Encoded + PartialEq + fmt::Debug>(value: &T) {
+    fn assert_round_trip<T: Encoded + PartialEq + fmt::Debug>(value: &T) {
         let bytes = value.to_vec();
         assert_eq!(T::decode(&bytes).as_ref(), Ok(value));
         for cut in 0..bytes.len() {
@@ -145,14 +146,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_back(node: u64, small: u16, time: u64, counter: u64) {
-            there_and_back(&NodeId::new(node));
-            there_and_back(&ClusterId::new(u128::from(node) << 64 | u128::from(time)));
-            there_and_back(&Epoch::new(counter));
-            there_and_back(&PartitionId::new(small));
-            there_and_back(&NamespaceId::new(u32::from(small)));
+        fn ids_and_versions_round_trip(node: u64, small: u16, time: u64, counter: u64) {
+            assert_round_trip(&NodeId::new(node));
+            assert_round_trip(&ClusterId::new(u128::from(node) << 64 | u128::from(time)));
+            assert_round_trip(&Epoch::new(counter));
+            assert_round_trip(&PartitionId::new(small));
+            assert_round_trip(&NamespaceId::new(u32::from(small)));
             let dot = Dot { incarnation: Incarnation::new(node), counter };
-            there_and_back(&Version { time: Hlc::from_bits(time), dot });
+            assert_round_trip(&Version { time: Hlc::from_bits(time), dot });
         }
 
         #[test]

@@ -1,4 +1,4 @@
-//! Frames: how messages stand in a stream of bytes.
+//! Framing of peer messages on a byte stream, with checksums over header and payload.
 //!
 //! # Format
 //! ```text
@@ -8,14 +8,15 @@
 //! │        │ u8    │ u8    │ u32       │ u16  │ u16   │ u64         │ check   │         │ u64       │
 //! └────────┴───────┴───────┴───────────┴──────┴───────┴─────────────┴─────────┴─────────┴───────────┘
 //! ```
-//! Little-endian; `length` is the payload's. The head's check is the lower half of XXH3-64 over the 20
-//! bytes before it; the checksum is XXH3-64 over the payload, seeded with the head's check, so that no
-//! payload stands behind another's head. `since` is the first version of the protocol that knows the
-//! kind, so that whoever does not know it can say what it would take.
+//! All numbers are little-endian, and `length` is the payload's length. The head check is the lower
+//! half of XXH3-64 over the preceding 20 bytes. The checksum is XXH3-64 over the payload, seeded
+//! with the head check, which ties a payload to its header. `since` is the first protocol version
+//! that has the kind, so that an older node can report the version that it would need.
 //!
 //! # Invariants
-//! - `frame-1`: a frame comes out as it went in, or an error does, which then stays.
-//! - `frame-2`: a decoder holds no more than one frame, and no more of that than has come.
+//! - `frame-1`: a decoder returns either the frame that was written or an error. After an error it
+//!   keeps returning that error.
+//! - `frame-2`: a decoder buffers at most one frame, and only the bytes of it that have arrived.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -28,20 +29,20 @@ const MAGIC: [u8; 2] = *b"RW";
 const FLAG_ANSWER: u8 = 1;
 const CHECKED_LEN: usize = 20;
 
-/// Which traffic a message belongs to. Later ones never delay earlier ones.
+/// The traffic class of a message. A message never waits behind one of a later class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Class {
-    /// Somebody waits for it: clients' requests, agreement, signs of life.
+    /// Latency-sensitive traffic: client requests, Raft and gossip.
     Requests = 0,
-    /// Soon is enough: hints, repairs.
+    /// Small messages that can wait, such as status requests and reports.
     Background = 1,
-    /// Much of it: partitions that move, snapshots.
+    /// Large transfers: partition streams, scrubs, hints and snapshots.
     Bulk = 2,
 }
 
 impl Class {
-    /// All of them, the most urgent first.
+    /// All classes, the most urgent first.
     pub const ALL: [Self; 3] = [Self::Requests, Self::Background, Self::Bulk];
 
     fn from_byte(byte: u8) -> Option<Self> {
@@ -49,29 +50,29 @@ impl Class {
     }
 }
 
-/// What stands before a payload.
+/// The header of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Head {
-    /// Its traffic.
+    /// The traffic class.
     pub class: Class,
-    /// It answers the request of this number, which its receiver once sent.
+    /// Whether the frame is the response to the receiver's request with this number.
     pub is_answer: bool,
-    /// What kind of message it is; `kind` has the table.
+    /// The number of the message's [`Kind`](crate::Kind).
     pub kind: u16,
-    /// The first version of the protocol that knows the kind.
+    /// The first protocol version that has the kind.
     pub since: u16,
-    /// The asker's number for the request, 0 for what is not to be answered.
+    /// The request number that the caller chose, or 0 for a one-way message.
     pub request: u64,
 }
 
 impl Head {
-    /// Bytes of it in the stream.
+    /// The size of an encoded header, in bytes.
     pub const LEN: usize = 24;
 
-    /// What stands before and behind `payload` in the stream, for whoever does not want it copied.
+    /// Returns the encoded header and trailer for `payload`, without copying the payload.
     ///
     /// # Panics
-    /// With a payload longer than [`Frame::PAYLOAD_LEN_MAX`]: senders cut before.
+    /// If the payload is longer than [`Frame::PAYLOAD_LEN_MAX`]. Senders must check that first.
     #[must_use]
     pub fn seal(&self, payload: &[u8]) -> ([u8; Self::LEN], [u8; Frame::TRAILER_LEN]) {
         assert!(payload.len() <= Frame::PAYLOAD_LEN_MAX, "the payload fits");
@@ -102,19 +103,19 @@ impl Head {
     }
 }
 
-/// A message in the stream.
+/// One message on the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// What it is.
+    /// The header.
     pub head: Head,
-    /// Its body.
+    /// The encoded message body.
     pub payload: Vec<u8>,
 }
 
 impl Frame {
-    /// Longest payload: a page of 8 MiB may end with a value of 16 MiB.
+    /// The maximum payload in bytes. It fits a page of 8 MiB that ends with a value of 16 MiB.
     pub const PAYLOAD_LEN_MAX: usize = 25 << 20;
-    /// Bytes behind the payload.
+    /// The size of the checksum after the payload, in bytes.
     pub const TRAILER_LEN: usize = 8;
     /// Bytes that a frame adds to its payload.
     pub const OVERHEAD: usize = Head::LEN + Self::TRAILER_LEN;
@@ -130,29 +131,28 @@ impl Frame {
 
 const _: () = assert!(Frame::PAYLOAD_LEN_MAX <= u32::MAX as usize);
 
-/// Why a stream is no stream of frames. Where the next one would begin cannot be known: the connection
-/// is of no use any more.
+/// A framing error. The start of the next frame is then unknown, so the connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FrameError {
-    /// It does not begin as a frame does: whoever speaks there is no node of Ringwood's.
+    /// The frame does not start with the magic bytes, so the peer is not a Ringwood node.
     NoFrame([u8; 2]),
-    /// A head was changed on its way.
+    /// The header is corrupt.
     HeadCheck,
-    /// The head is intact, and of a newer protocol or no protocol at all.
+    /// The header is intact but has an unknown traffic class.
     Class(u8),
-    /// As [`FrameError::Class`].
+    /// The header is intact but has unknown flags.
     Flags(u8),
-    /// The payload is longer than this receiver takes.
+    /// The payload exceeds the receiver's limit.
     TooLong {
-        /// As it was announced.
+        /// The length in the header.
         len: u32,
-        /// What is taken.
+        /// The receiver's limit.
         max: usize,
     },
-    /// A payload was changed on its way.
+    /// The payload is corrupt.
     Checksum {
-        /// The kind of message that was lost.
+        /// The kind of the corrupt message.
         kind: u16,
     },
 }
@@ -162,25 +162,22 @@ impl fmt::Display for FrameError {
         match self {
             Self::NoFrame(found) => write!(
                 f,
-                "the other side does not speak the protocol of nodes (its message begins with {:02x} {:02x})",
+                "the peer does not use the Ringwood peer protocol (its message starts with {:02x} {:02x})",
                 found[0], found[1]
             ),
-            Self::HeadCheck => f.write_str("the head of a message was changed on its way"),
-            Self::Class(class) => write!(f, "a message has class {class}, which is not known here"),
+            Self::HeadCheck => f.write_str("checksum mismatch in a message header"),
+            Self::Class(class) => write!(f, "a message has the unknown class {class}"),
             Self::Flags(flags) => {
-                write!(
-                    f,
-                    "a message has flags {flags:#04x}, which are not known here"
-                )
+                write!(f, "a message has unknown flags {flags:#04x}")
             }
             Self::TooLong { len, max } => {
                 write!(
                     f,
-                    "a message of {len} bytes is announced; at most {max} are taken"
+                    "a message of {len} bytes exceeds the limit of {max} bytes"
                 )
             }
             Self::Checksum { kind } => {
-                write!(f, "a message of kind {kind} was changed on its way")
+                write!(f, "checksum mismatch in a message of kind {kind}")
             }
         }
     }
@@ -188,7 +185,7 @@ impl fmt::Display for FrameError {
 
 impl core::error::Error for FrameError {}
 
-/// Finds the frames in a stream that comes in chunks.
+/// An incremental decoder that extracts frames from chunks of a byte stream.
 ///
 /// ```
 /// use ringwood_wire::frame::{Class, Decoder, Frame, Head};
@@ -207,15 +204,15 @@ impl core::error::Error for FrameError {}
 #[derive(Debug)]
 pub struct Decoder {
     payload_len_max: usize,
-    /// Bytes of a head, then of the payload and the trailer behind it.
+    /// The bytes received so far of the header, or of the payload and trailer.
     held: Vec<u8>,
-    /// The head that was read, its check, and the payload's length.
+    /// The decoded header, its check and the payload's length.
     head: Option<(Head, u32, usize)>,
     failed: Option<FrameError>,
 }
 
 impl Decoder {
-    /// At the beginning of a stream, whose payloads are at most so long.
+    /// Creates a decoder that accepts payloads of up to `payload_len_max` bytes.
     #[must_use]
     pub fn new(payload_len_max: usize) -> Self {
         Self {
@@ -226,15 +223,16 @@ impl Decoder {
         }
     }
 
-    /// From the next head on, payloads are at most so long: more may be said by who has shown who it is.
+    /// Changes the payload limit, starting with the next header. Used to raise it after the
+    /// handshake.
     pub fn set_payload_len_max(&mut self, payload_len_max: usize) {
         self.payload_len_max = payload_len_max.min(Frame::PAYLOAD_LEN_MAX);
     }
 
-    /// Takes bytes off the front of `chunk` until a frame is whole or the chunk is empty.
+    /// Consumes bytes from the front of `chunk` until a frame is complete or the chunk is empty.
     ///
     /// # Errors
-    /// [`FrameError`]; the same again whatever comes later.
+    /// [`FrameError`]. Every later call returns the same error.
     pub fn feed(&mut self, chunk: &mut &[u8]) -> Result<Option<Frame>, FrameError> {
         if let Some(error) = self.failed {
             return Err(error);
@@ -247,7 +245,7 @@ impl Decoder {
         found
     }
 
-    /// Whether the stream may end here: nothing of a frame is waiting for its rest.
+    /// Returns whether no partial frame is buffered, so that the stream may end here.
     #[must_use]
     pub fn is_between_frames(&self) -> bool {
         self.failed.is_none() && self.head.is_none() && self.held.is_empty()
@@ -258,7 +256,8 @@ impl Decoder {
             Some(known) => known,
             None => {
                 let Some(bytes) = self.take(Head::LEN, chunk) else {
-                    // A stranger is noticed by its first bytes, however few it sends.
+                    // Check the magic bytes at once, to reject other protocols however little they
+                    // send.
                     return check_magic(&self.held).map(|()| None);
                 };
                 *self.head.insert(read_head(&bytes, self.payload_len_max)?)
@@ -282,7 +281,8 @@ impl Decoder {
         Ok(Some(Frame { head, payload }))
     }
 
-    /// The next `len` bytes, once they have come. Of a chunk that has them all they are not copied.
+    /// Returns the next `len` bytes once they have arrived, without copying if one chunk has them
+    /// all.
     fn take<'a>(&mut self, len: usize, chunk: &mut &'a [u8]) -> Option<Cow<'a, [u8]>> {
         let missing = (len - self.held.len()).min(chunk.len());
         let (taken, rest) = chunk.split_at(missing);
@@ -384,7 +384,7 @@ mod tests {
         })
     }
 
-    /// What a decoder makes of a stream in chunks of these lengths, again and again.
+    /// Decodes a stream in chunks, cycling through these lengths.
     fn decode(stream: &[u8], lens: &[usize]) -> (Vec<Frame>, Result<bool, FrameError>) {
         let mut decoder = Decoder::new(1000);
         let (mut frames, mut rest) = (Vec::new(), stream);
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_or_too_long_is_named_before_any_of_it_is_held() {
+    fn invalid_header_is_rejected_before_the_payload_is_buffered() {
         let fails = |bytes: &[u8]| decode(bytes, &[1]).1.unwrap_err();
         assert_eq!(fails(b"GET / HTTP/1.1"), FrameError::NoFrame(*b"G\0"));
         assert_eq!(fails(b"RV"), FrameError::NoFrame(*b"RV"));
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn no_payload_stands_behind_anothers_head() {
+    fn payload_under_another_header_fails_the_checksum() {
         let head = |request| Head {
             class: Class::Requests,
             is_answer: false,
@@ -502,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_this_to_the_byte() {
+    fn encoding_is_stable() {
         let head = Head {
             class: Class::Background,
             is_answer: true,

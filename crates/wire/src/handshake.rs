@@ -1,30 +1,34 @@
-//! The handshake: who is there, of which cluster, with which version, and whether it knows the secret.
+//! The connection handshake: exchanges identities, negotiates the protocol version, and proves that
+//! both nodes know the cluster's secret.
 //!
 //! ```text
-//! whoever dials                                     whoever was dialled
-//!   Hello  who, versions, challenge d  ───────────▶  refuses, or
-//!   refuses, or  ◀───────────  Hello  who, versions, challenge a
-//!   Proof  HMAC("dials" | its hello | the other)  ──▶  refuses, or asks its owner ([`Progress::Admit`]):
-//!   the connection stands  ◀─────  Accepted  HMAC("is dialled" | the same)
+//! client                                              server
+//!   Hello     identity, versions, challenge  ───────▶  checks the hello
+//!   checks the hello  ◀───────  Hello     identity, versions, challenge
+//!   Proof     HMAC(client label | both hellos)  ────▶  verifies; the caller admits or refuses
+//!   verifies  ◀───────────────  Accepted  HMAC(server label | both hellos)
 //! ```
 //!
-//! Each side's challenge is new for every connection and stands in both hellos, which both proofs
-//! cover: what was recorded of another connection proves nothing, no proof can be sent back to whoever
-//! made it, and nobody in between changes who is there or which version is settled on. The proofs are
-//! HMAC-SHA-256 (RFC 2104), compared in constant time. Where there is no secret, the key is empty: the
-//! same steps, which then only show that neither side has one.
+//! Either side may send `Refused` instead of its next message.
 //!
-//! A [`Handshake`] does no I/O: messages go in and come out. Its owner draws challenges, ends what
-//! takes longer than [`TIMEOUT`], and closes the connection on every error, once what
-//! [`Failure::tell`] gives is sent. What comes over a connection that stands is as trustworthy as the
-//! network below it: secrecy, and that nobody takes it over, are TLS's.
+//! Each side generates a new challenge for every connection, and both proofs cover both hellos. A
+//! recorded proof is therefore useless on another connection, and an intermediary cannot change the
+//! identities or the version. The two labels prevent a proof from being reflected to its sender.
+//! Proofs are HMAC-SHA-256 (RFC 2104) and are compared in constant time. Without a secret the key
+//! is empty, and the same steps only show that neither side has one.
+//!
+//! A [`Handshake`] is a sans-I/O state machine. The caller generates challenges and enforces
+//! [`TIMEOUT`]. On an error it sends [`Failure::message_to_send`] and closes the connection. The
+//! handshake does not protect later traffic against eavesdropping or hijacking; that requires TLS
+//! or a trusted network.
 //!
 //! # Invariants
-//! - `handshake-1`: both sides stand for the same two identities and the same version, or there is no
-//!   connection.
-//! - `handshake-2`: where this side has a secret, the other knew it for *this* connection.
-//! - `handshake-3`: nothing that the other side can send before it is known takes more than
-//!   [`PAYLOAD_LEN_MAX`] bytes or a panic.
+//! - `handshake-1`: a connection is established only if both sides agree on the two identities and
+//!   on the version.
+//! - `handshake-2`: if this side has a secret, the peer has proved that it knows the secret on
+//!   *this* connection.
+//! - `handshake-3`: no input from an unauthenticated peer causes a panic or takes more than
+//!   [`PAYLOAD_LEN_MAX`] bytes.
 
 mod failure;
 mod message;
@@ -48,91 +52,94 @@ pub use secret::{Secret, SecretTooShort};
 
 use message::Tag;
 
-/// How long a connection may take until it stands.
+/// The time limit for completing the handshake.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Longest payload of a message of the handshake.
+/// The maximum payload of a handshake message, in bytes.
 pub const PAYLOAD_LEN_MAX: usize = 512;
 
-/// Who a side says it is.
+/// The identity that a node claims in its hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// Its cluster; none while it looks for one to join.
+    /// The node's cluster. `None` before it has joined one.
     pub cluster: Option<ClusterId>,
-    /// Its id, which comes with the membership.
+    /// The node's id. `None` before it has joined a cluster.
     pub node: Option<NodeId>,
-    /// Its name, for people; at most [`NAME_LEN_MAX`] bytes.
+    /// The node's display name, of at most [`NAME_LEN_MAX`] bytes.
     pub name: String,
-    /// Where other nodes reach it; at most [`ADDRESS_LEN_MAX`] bytes. Empty: it does not say.
+    /// The node's peer address, of at most [`ADDRESS_LEN_MAX`] bytes. May be empty.
     pub address: String,
-    /// Which of its starts this is: goes up with each, so that two processes with one id are told apart.
+    /// Increases with every start of the node, which distinguishes two processes with the same id.
     pub generation: u64,
 }
 
-/// What this side brings.
+/// The local side's parameters.
 #[derive(Clone, Debug)]
 pub struct Local {
-    /// Who it is.
+    /// This node's identity.
     pub identity: Identity,
-    /// What it speaks; [`Versions::OURS`] but for tests.
+    /// The supported protocol versions: [`Versions::OURS`] except in tests.
     pub versions: Versions,
-    /// What both must know.
+    /// The secret that both sides must know, if any.
     pub secret: Option<Secret>,
 }
 
-/// Who is at the other end of a connection that stands.
+/// The authenticated other side of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Who it is. Without an id it is no member, and may only ask to join.
+    /// The peer's identity. A peer without an id is not a member and may only send a join request.
     pub identity: Identity,
-    /// The version that was settled on.
+    /// The negotiated protocol version.
     pub version: u16,
 }
 
-/// What comes of a message.
+/// The caller's next step after a message has been handled.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// To be sent; the next message is awaited.
+    /// Send this message and wait for the next one.
     Send(Message),
-    /// Whoever dialled has shown all it can: is it welcome? To be answered by [`Handshake::admit`] or
+    /// Server side: the client is authenticated. Call [`Handshake::admit`] or
     /// [`Handshake::refuse`].
     Admit(Peer),
-    /// The connection stands. Only whoever dialled learns it so.
+    /// Client side: the connection is established.
     Established(Peer),
 }
 
 #[derive(Debug)]
 enum State {
-    /// Dialled, and said hello.
-    Dialled { hello: Hello, whom: Option<NodeId> },
-    /// Dialled, and sent its proof.
-    Proved { both: Both, peer: Peer },
-    /// Was dialled.
-    Listens { challenge: Challenge },
-    /// Was dialled, and said hello.
-    Answered { both: Both, peer: Peer },
-    /// Was dialled, and its owner is asked.
-    Asks { both: Both },
-    /// Nothing more is expected.
+    /// Client: has sent its hello.
+    SentHello {
+        hello: Hello,
+        expected_node: Option<NodeId>,
+    },
+    /// Client: has sent its proof.
+    SentProof { transcript: Transcript, peer: Peer },
+    /// Server: waits for the client's hello.
+    AwaitingHello { challenge: Challenge },
+    /// Server: has sent its hello.
+    AwaitingProof { transcript: Transcript, peer: Peer },
+    /// Server: waits for the caller to admit or refuse the client.
+    AwaitingAdmission { transcript: Transcript },
+    /// The handshake has completed or failed.
     Ended,
 }
 
-/// Both hellos as they are sent, that of whoever dialled first.
+/// The encodings of both hellos, the client's first.
 #[derive(Debug)]
-struct Both(Vec<u8>);
+struct Transcript(Vec<u8>);
 
-impl Both {
-    fn of(dials: &Hello, is_dialled: &Hello) -> Self {
-        let hellos = [dials, is_dialled].map(|hello| Message::Hello(hello.clone()).payload());
+impl Transcript {
+    fn of(client: &Hello, server: &Hello) -> Self {
+        let hellos = [client, server].map(|hello| Message::Hello(hello.clone()).payload());
         let len = |bytes: &[u8]| (bytes.len() as u64).to_le_bytes();
         Self([&len(&hellos[0])[..], &hellos[0], &hellos[1]].concat())
     }
 
-    fn dials(&self) -> [&[u8]; 2] {
+    fn client(&self) -> [&[u8]; 2] {
         [b"ringwood handshake 1: dials\0", &self.0]
     }
 
-    fn is_dialled(&self) -> [&[u8]; 2] {
+    fn server(&self) -> [&[u8]; 2] {
         [b"ringwood handshake 1: is dialled\0", &self.0]
     }
 }
@@ -145,30 +152,38 @@ pub struct Handshake {
 }
 
 impl Handshake {
-    /// The side that dials, and what it says first. `whom` is who should answer, where that is known.
+    /// Starts the client side and returns its first message. `expected_node` is the id that the
+    /// server must have, if it is known.
     ///
-    /// `challenge` is drawn for this connection and never used again.
+    /// `challenge` must be random and used only once.
     #[must_use]
-    pub fn dial(local: Local, whom: Option<NodeId>, challenge: Challenge) -> (Self, Message) {
+    pub fn dial(
+        local: Local,
+        expected_node: Option<NodeId>,
+        challenge: Challenge,
+    ) -> (Self, Message) {
         let hello = Hello::of(&local, challenge);
         let message = Message::Hello(hello.clone());
-        let state = State::Dialled { hello, whom };
+        let state = State::SentHello {
+            hello,
+            expected_node,
+        };
         (Self { local, state }, message)
     }
 
-    /// The side that is dialled.
+    /// Starts the server side.
     ///
-    /// `challenge` is drawn for this connection and never used again.
+    /// `challenge` must be random and used only once.
     #[must_use]
     pub fn accept(local: Local, challenge: Challenge) -> Self {
-        let state = State::Listens { challenge };
+        let state = State::AwaitingHello { challenge };
         Self { local, state }
     }
 
-    /// Takes what the other side says: a frame's kind and payload.
+    /// Handles the kind and payload of a frame from the peer.
     ///
     /// # Errors
-    /// [`Failure`]: there will be no connection.
+    /// [`Failure`] if either side refuses the connection.
     pub fn handle(&mut self, kind: Kind, payload: &[u8]) -> Result<Progress, Failure> {
         let message = match Message::read(kind, payload) {
             Some(message) => message,
@@ -180,55 +195,66 @@ impl Handshake {
             return Err(Failure { why });
         }
         match (core::mem::replace(&mut self.state, State::Ended), message) {
-            (State::Listens { challenge }, Message::Hello(theirs)) => {
-                self.greet(&theirs, challenge)
+            (State::AwaitingHello { challenge }, Message::Hello(theirs)) => {
+                self.on_client_hello(&theirs, challenge)
             }
-            (State::Dialled { hello, whom }, Message::Hello(theirs)) => {
-                self.prove(&hello, whom, &theirs)
-            }
-            (State::Answered { both, peer }, Message::Proof(tag)) => {
-                self.verify(&both.dials(), &tag)?;
-                self.state = State::Asks { both };
+            (
+                State::SentHello {
+                    hello,
+                    expected_node,
+                },
+                Message::Hello(theirs),
+            ) => self.on_server_hello(&hello, expected_node, &theirs),
+            (State::AwaitingProof { transcript, peer }, Message::Proof(tag)) => {
+                self.verify(&transcript.client(), &tag)?;
+                self.state = State::AwaitingAdmission { transcript };
                 Ok(Progress::Admit(peer))
             }
-            (State::Proved { both, peer }, Message::Accepted(tag)) => {
-                self.verify(&both.is_dialled(), &tag)?;
+            (State::SentProof { transcript, peer }, Message::Accepted(tag)) => {
+                self.verify(&transcript.server(), &tag)?;
                 Ok(Progress::Established(peer))
             }
             _ => Err(self.end(Refusal::OutOfTurn)),
         }
     }
 
-    /// Lets in whom [`Progress::Admit`] named: the connection stands once this is sent.
+    /// Admits the client after [`Progress::Admit`]. The connection is established once the returned
+    /// message is sent.
     ///
     /// # Panics
-    /// Where nobody was named.
+    /// If no client is waiting for admission.
     pub fn admit(&mut self) -> Message {
         match core::mem::replace(&mut self.state, State::Ended) {
-            State::Asks { both } => Message::Accepted(self.tag(&both.is_dialled())),
-            state => panic!("nobody is to be let in: {state:?}"),
+            State::AwaitingAdmission { transcript } => {
+                Message::Accepted(self.tag(&transcript.server()))
+            }
+            state => panic!("no client is waiting for admission: {state:?}"),
         }
     }
 
-    /// Ends the handshake for a reason that only its owner knows.
+    /// Refuses the peer for a reason that the caller has determined.
     pub fn refuse(&mut self, reason: Refusal) -> Failure {
         self.end(reason)
     }
 
-    /// Was dialled, and hears who is there.
-    fn greet(&mut self, theirs: &Hello, challenge: Challenge) -> Result<Progress, Failure> {
+    /// Server: handles the client's hello.
+    fn on_client_hello(
+        &mut self,
+        theirs: &Hello,
+        challenge: Challenge,
+    ) -> Result<Progress, Failure> {
         let peer = self.check(theirs)?;
         let ours = Hello::of(&self.local, challenge);
-        let both = Both::of(theirs, &ours);
-        self.state = State::Answered { both, peer };
+        let transcript = Transcript::of(theirs, &ours);
+        self.state = State::AwaitingProof { transcript, peer };
         Ok(Progress::Send(Message::Hello(ours)))
     }
 
-    /// Dialled, and hears who answers.
-    fn prove(
+    /// Client: handles the server's hello.
+    fn on_server_hello(
         &mut self,
         ours: &Hello,
-        whom: Option<NodeId>,
+        expected_node: Option<NodeId>,
         theirs: &Hello,
     ) -> Result<Progress, Failure> {
         let peer = self.check(theirs)?;
@@ -239,16 +265,16 @@ impl Handshake {
         if found.is_none() || theirs.identity.cluster.is_none() {
             return Err(self.end(Refusal::NoCluster));
         }
-        if let Some(expected) = whom.filter(|_| whom != found) {
+        if let Some(expected) = expected_node.filter(|_| expected_node != found) {
             return Err(self.end(Refusal::AnotherNode { expected, found }));
         }
-        let both = Both::of(ours, theirs);
-        let proof = self.tag(&both.dials());
-        self.state = State::Proved { both, peer };
+        let transcript = Transcript::of(ours, theirs);
+        let proof = self.tag(&transcript.client());
+        self.state = State::SentProof { transcript, peer };
         Ok(Progress::Send(Message::Proof(proof)))
     }
 
-    /// What can be said about a hello before anything is proved.
+    /// Checks that a hello is compatible with this node. The hello is not authenticated yet.
     fn check(&mut self, theirs: &Hello) -> Result<Peer, Failure> {
         let Identity { cluster, node, .. } = self.local.identity;
         let ours = self.local.versions;

@@ -1,10 +1,11 @@
-//! The one table of messages: which kinds there are, and since when.
+//! The table of peer message kinds: number, traffic class, response kind and first protocol
+//! version.
 //!
 //! # Invariants
-//! - `kind-1`: a number means one kind for ever. What is no longer sent keeps its number among the
-//!   retired; what changes its encoding gets a new number.
-//! - `kind-2`: nothing is sent to a node whose version does not know it, and what is not in the table,
-//!   or not as the table has it, is refused.
+//! - `kind-1`: a number always means the same kind. The number of an obsolete kind is retired and
+//!   never reused, and a change of encoding requires a new number.
+//! - `kind-2`: a kind is sent only to nodes whose version supports it. A message that does not
+//!   match the table is refused.
 
 use core::fmt;
 
@@ -15,7 +16,7 @@ use crate::frame::{Class, Frame, Head};
 
 macro_rules! kinds {
     ($($number:literal $name:ident $(=> $answer:ident)?, $class:ident, since $since:literal: $about:literal;)*) => {
-        /// What a message is.
+        /// The kind of a peer message.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(u16)]
         #[non_exhaustive]
@@ -24,7 +25,7 @@ macro_rules! kinds {
         }
 
         impl Kind {
-            /// All that this build knows.
+            /// All kinds that this build supports.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
             const fn row(self) -> (&'static str, Class, u16) {
@@ -33,7 +34,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// The kind that answers it, where it is a question.
+            /// Returns the kind of the response, if this kind is a request.
             #[must_use]
             pub const fn answer(self) -> Option<Self> {
                 match self {
@@ -46,71 +47,71 @@ macro_rules! kinds {
 }
 
 kinds! {
-    1 Hello, Requests, since 1: "Who speaks, and a challenge: the first message of either side.";
-    2 Proof, Requests, since 1: "The answer of whoever dialled to the challenge.";
-    3 Accepted, Requests, since 1: "The answer of whoever was dialled: the connection stands.";
-    4 Refused, Requests, since 1: "Why there will be no connection; the last message.";
-    8 NotUnderstood, Requests, since 1: "The request of this number was of no kind that is known here.";
-    9 Overloaded, Requests, since 1: "The request of this number was not looked at: there is too much to do.";
-    10 Echo => Echoed, Requests, since 1: "Is anybody there?";
-    11 Echoed, Requests, since 1: "Yes.";
-    12 AnswerDropped, Requests, since 2: "The request of this number was carried out, and there was no room for its answer.";
-    16 Consensus, Requests, since 1: "Members of a consensus group among each other.";
-    17 ConsensusSnapshot, Bulk, since 1: "A consensus group's state, for a member that is far behind.";
-    24 Membership, Requests, since 1: "Signs of life, and what was heard of others.";
-    32 Replica => ReplicaReply, Requests, since 1: "A coordinator's question to a replica about one key.";
-    33 ReplicaReply, Requests, since 1: "A replica's answer to a coordinator.";
-    34 Propose => Proposed, Requests, since 1: "A command for whoever leads the metadata group.";
-    35 Proposed, Requests, since 1: "What became of the command.";
-    36 Join => Joined, Requests, since 1: "A node without an id asks to become a member.";
-    37 Joined, Requests, since 1: "Who it is from now on, or why not.";
-    38 Word => WordSaid, Background, since 1: "A question for a replica's word on some partitions.";
-    39 WordSaid, Background, since 1: "What it has applied, seen and purged of them.";
-    42 HandOver => HandedOver, Bulk, since 1: "Writes that were kept for a replica.";
-    43 HandedOver, Bulk, since 1: "Which of them it has now.";
-    44 Inquiry => Testimony, Bulk, since 1: "A question of an audit.";
-    45 Testimony, Bulk, since 1: "Hashes of what a replica holds, or versions.";
-    48 Pull => Pulled, Bulk, since 2: "A question for a page of a partition.";
-    49 Pulled, Bulk, since 2: "What a replica has of it.";
-    50 AskReport => Report, Background, since 2: "How are you?";
-    51 Report, Background, since 2: "What troubles a node, what it is being filled with, and what tenants take of it.";
+    1 Hello, Requests, since 1: "The first message of each side: its identity and a challenge.";
+    2 Proof, Requests, since 1: "The client's proof that it knows the peer secret.";
+    3 Accepted, Requests, since 1: "The server's proof, which establishes the connection.";
+    4 Refused, Requests, since 1: "The reason why the connection is refused. It is the last message.";
+    8 NotUnderstood, Requests, since 1: "Error response: the request was unknown, unsupported or malformed.";
+    9 Overloaded, Requests, since 1: "Error response: the request was not executed because the receiver is overloaded.";
+    10 Echo => Echoed, Requests, since 1: "A keepalive request.";
+    11 Echoed, Requests, since 1: "The response to a keepalive request.";
+    12 AnswerDropped, Requests, since 2: "Error response: the request was executed, but its response exceeded a memory or size limit.";
+    16 Consensus, Requests, since 1: "A Raft message.";
+    17 ConsensusSnapshot, Bulk, since 1: "A Raft snapshot for a member that is far behind.";
+    24 Membership, Requests, since 1: "A SWIM probe or acknowledgement, with gossip updates.";
+    32 Replica => ReplicaReply, Requests, since 1: "A coordinator's read or write request to a replica.";
+    33 ReplicaReply, Requests, since 1: "A replica's response to a coordinator.";
+    34 Propose => Proposed, Requests, since 1: "A command that is forwarded to the leader of the metadata group.";
+    35 Proposed, Requests, since 1: "The outcome of a forwarded command.";
+    36 Join => Joined, Requests, since 1: "A node's request to join the cluster.";
+    37 Joined, Requests, since 1: "The bootstrap state for a new member, or the reason why it was not admitted.";
+    38 Word => WordSaid, Background, since 1: "A request for a replica's status in some partitions.";
+    39 WordSaid, Background, since 1: "A replica's applied epoch, seen-clock and purged clock for those partitions.";
+    42 HandOver => HandedOver, Bulk, since 1: "Hinted handoff: writes that a replica missed.";
+    43 HandedOver, Bulk, since 1: "The hints that the replica has stored.";
+    44 Inquiry => Testimony, Bulk, since 1: "A scrub request.";
+    45 Testimony, Bulk, since 1: "A scrub response: Merkle tree hashes or versions.";
+    48 Pull => Pulled, Bulk, since 2: "An anti-entropy request for one page of a partition.";
+    49 Pulled, Bulk, since 2: "One page of a partition.";
+    50 AskReport => Report, Background, since 2: "A request for a node's report.";
+    51 Report, Background, since 2: "A node's problems, inbound streams and quota usage.";
 }
 
-/// Numbers of kinds that are no longer sent, which mean nothing else.
+/// The numbers of obsolete kinds, which must not be reused.
 const RETIRED: &[u16] = &[40, 41, 46, 47];
 
 impl Kind {
-    /// Its number in the stream.
+    /// Returns the kind's number on the wire.
     #[must_use]
     pub const fn number(self) -> u16 {
         self as u16
     }
 
-    /// Whether it is about the connection itself, and of no meaning to whoever uses that.
+    /// Returns whether the transport handles this kind itself, instead of passing it to the node.
     #[must_use]
     pub const fn is_of_connection(self) -> bool {
         self.number() < 16
     }
 
-    /// Its traffic.
+    /// Returns the traffic class.
     #[must_use]
     pub const fn class(self) -> Class {
         self.row().1
     }
 
-    /// The first version of the protocol that knows it.
+    /// Returns the first protocol version that has this kind.
     #[must_use]
     pub const fn since(self) -> u16 {
         self.row().2
     }
 
-    /// Whether a peer with which `version` was settled on knows it.
+    /// Returns whether the negotiated `version` has this kind.
     #[must_use]
     pub const fn is_known_in(self, version: u16) -> bool {
         self.since() <= version
     }
 
-    /// A head for such a message, which is or is not an answer to a request.
+    /// Returns the frame header for request number `request`, or for the response to it.
     #[must_use]
     pub const fn head(self, request: u64, is_answer: bool) -> Head {
         Head {
@@ -122,7 +123,7 @@ impl Kind {
         }
     }
 
-    /// A message that answers nothing and is not to be answered.
+    /// Returns a one-way frame of this kind.
     #[must_use]
     pub const fn frame(self, payload: alloc::vec::Vec<u8>) -> Frame {
         Frame {
@@ -131,10 +132,11 @@ impl Kind {
         }
     }
 
-    /// What a message is that came from a peer with which `version` was settled on.
+    /// Looks up the kind of a frame that was received under the negotiated `version`.
     ///
     /// # Errors
-    /// [`NotUnderstood`]: the message is to be refused, and the stream goes on behind it.
+    /// [`NotUnderstood`] if the message must be refused. Later frames on the stream are not
+    /// affected.
     pub fn of(head: &Head, version: u16) -> Result<Self, NotUnderstood> {
         let (kind, since) = (head.kind, head.since);
         let known = Self::ALL.iter().find(|one| one.number() == kind);
@@ -162,13 +164,14 @@ impl Kind {
     }
 }
 
-/// A message that is answered.
+/// An RPC request, with the type of its response.
+// rename: RpcRequest
 pub trait Question: Encoded {
-    /// What answers it.
+    /// The type of the response.
     type Answer: Encoded;
-    /// The kind of message that it travels as.
+    /// The kind of the request.
     const KIND: Kind;
-    /// The kind that answers that.
+    /// The kind of the response.
     const ANSWER: Kind;
 }
 
@@ -178,37 +181,37 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Why a message is refused before it is read.
+/// The reason why a message is refused without being executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum NotUnderstood {
-    /// It belongs to a later version of the protocol than was settled on.
+    /// The kind belongs to a later protocol version than the negotiated one.
     Newer {
-        /// Its kind.
+        /// The number of the kind.
         kind: u16,
-        /// The version that knows it.
+        /// The first version that has the kind.
         since: u16,
-        /// The version that was settled on.
+        /// The negotiated version.
         version: u16,
     },
-    /// Its kind is no longer understood.
+    /// The kind is obsolete.
     Retired {
-        /// Its kind.
+        /// The number of the kind.
         kind: u16,
     },
-    /// Its kind is known, but of another class or since another version.
+    /// The header's class or version does not match the table.
     NotAsKnown {
-        /// Its kind.
+        /// The number of the kind.
         kind: u16,
     },
-    /// No version up to ours has such a kind.
+    /// The kind does not exist in the negotiated version or an earlier one.
     Unknown {
-        /// Its kind.
+        /// The number of the kind.
         kind: u16,
     },
-    /// Its kind is known, but who was asked answers no such questions, or none that read so.
+    /// The receiver does not serve this kind of request, or could not decode it.
     NotAnswered {
-        /// Its kind.
+        /// The number of the kind.
         kind: u16,
     },
 }
@@ -222,18 +225,17 @@ impl fmt::Display for NotUnderstood {
                 version,
             } => write!(
                 f,
-                "a message of kind {kind} needs version {since} of the protocol; {version} was settled on"
+                "message kind {kind} requires protocol version {since}, but version {version} was negotiated"
             ),
             Self::Retired { kind } => {
-                write!(f, "messages of kind {kind} are no longer understood")
+                write!(f, "message kind {kind} is obsolete")
             }
-            Self::NotAsKnown { kind } => write!(
-                f,
-                "a message of kind {kind} has another class or version than that kind has"
-            ),
-            Self::Unknown { kind } => write!(f, "there is no kind {kind} of messages"),
+            Self::NotAsKnown { kind } => {
+                write!(f, "a message of kind {kind} has the wrong class or version")
+            }
+            Self::Unknown { kind } => write!(f, "unknown message kind {kind}"),
             Self::NotAnswered { kind } => {
-                write!(f, "no such message of kind {kind} is answered here")
+                write!(f, "a request of kind {kind} is unsupported or malformed")
             }
         }
     }
@@ -285,7 +287,7 @@ mod tests {
     use std::string::String;
     use std::vec::Vec;
 
-    /// A line of it is a promise to nodes of other versions: it goes only when its number is retired.
+    /// Nodes of other versions rely on each line. Remove one only when its number is retired.
     const PROMISED: &str = "
         1 Hello Requests 1
         2 Proof Requests 1
@@ -318,7 +320,7 @@ mod tests {
     ";
 
     #[test]
-    fn kind_1_the_table_keeps_its_promises() {
+    fn kind_1_table_is_stable() {
         let line = |kind: &Kind| {
             format!(
                 "{} {kind} {:?} {}",
@@ -350,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_to_what_is_not_understood_are_read_back() {
+    fn not_understood_round_trips() {
         let (kind, since, version) = (9, 8, 7);
         for answer in [
             NotUnderstood::Newer {
@@ -370,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn kind_2_what_is_not_in_the_table_is_refused() {
+    fn kind_2_header_that_does_not_match_the_table_is_refused() {
         let head = Kind::Membership.head(0, false);
         assert_eq!(Kind::of(&head, 1), Ok(Kind::Membership));
         let (kind, since, version) = (24, 1, 0);

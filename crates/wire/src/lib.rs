@@ -1,11 +1,13 @@
-//! How nodes speak to each other.
+//! The wire protocol between Ringwood nodes.
 //!
-//! How to read it: [`encoded`] is how a message is written and read; [`kind`] is the table of messages,
-//! and [`version`] says which of them two nodes can speak; [`frame`] is how they stand in a stream;
-//! [`handshake`] is how a connection comes to stand.
+//! - [`encoded`]: the binary encoding of message bodies.
+//! - [`kind`]: the table of message kinds.
+//! - [`version`]: protocol version negotiation.
+//! - [`frame`]: framing and checksums on a byte stream.
+//! - [`handshake`]: identification and mutual authentication of a new connection.
 //!
-//! Nothing here does I/O, reads a clock or draws a random number; everything that parses bytes is
-//! total: any input gives a value or an error, within limits that were known before.
+//! This crate does no I/O, reads no clock and generates no random numbers. Every parser returns a
+//! value or an error for any input, within known memory limits.
 #![no_std]
 
 extern crate alloc;

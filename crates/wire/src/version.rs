@@ -1,4 +1,4 @@
-//! Versions of the protocol between nodes, and how two nodes settle on one.
+//! Negotiation of the peer protocol version: two nodes use the newest version that both support.
 
 use core::fmt;
 
@@ -6,7 +6,7 @@ use ringwood_types::bytes::{Reader, Writer};
 
 use crate::encoded::Encoded;
 
-/// Which versions of the protocol a node speaks: all from the oldest to the newest.
+/// The inclusive range of protocol versions that a node supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Versions {
     oldest: u16,
@@ -14,14 +14,14 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// Those that this build speaks. A build speaks the newest of the release before it, so that a
-    /// cluster is upgraded node by node. Version 1 was never released.
+    /// The versions that this build supports. They include the newest version of the previous
+    /// release, which allows rolling upgrades. Version 1 was never released.
     pub const OURS: Self = Self {
         oldest: 2,
         newest: 2,
     };
 
-    /// From `oldest` to `newest`; `None` where that is no range.
+    /// Creates a range. Returns `None` if it is empty or includes version 0.
     #[must_use]
     pub const fn new(oldest: u16, newest: u16) -> Option<Self> {
         if oldest == 0 || oldest > newest {
@@ -30,19 +30,19 @@ impl Versions {
         Some(Self { oldest, newest })
     }
 
-    /// The oldest.
+    /// Returns the oldest supported version.
     #[must_use]
     pub const fn oldest(self) -> u16 {
         self.oldest
     }
 
-    /// The newest.
+    /// Returns the newest supported version.
     #[must_use]
     pub const fn newest(self) -> u16 {
         self.newest
     }
 
-    /// The newest that both speak.
+    /// Returns the newest version that both ranges include.
     #[must_use]
     pub fn common(self, other: Self) -> Option<u16> {
         let newest = self.newest.min(other.newest);
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_nodes_settle_on_the_newest_that_both_speak() {
+    fn negotiation_picks_the_newest_common_version() {
         let of = |oldest, newest| Versions::new(oldest, newest).unwrap();
         for (one, other, common) in [
             (of(1, 1), of(1, 1), Some(1)),

@@ -1,4 +1,5 @@
-//! Encodings of what other encodings are made of: numbers, text, lists, and types of ours field by field.
+//! Encodings of primitives, strings, options and lists, and macros that derive the encoding of
+//! structs and enums.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -68,8 +69,8 @@ impl<T: Encoded> Encoded for Option<T> {
     }
 }
 
-/// Items behind their number; each takes a byte at least, so no number makes anybody wait or reserve
-/// more than the bytes that came with it.
+/// A count followed by the items. Each item takes at least one byte, so a forged count cannot cause
+/// more work or allocation than the input's size allows.
 impl<T: Encoded> Encoded for Vec<T> {
     fn write(&self, to: &mut Writer) {
         to.count(self.len());
@@ -93,7 +94,8 @@ impl<A: Encoded, B: Encoded> Encoded for (A, B) {
     }
 }
 
-/// Encodes a struct as its fields, in the order given. That all are named is checked by the compiler.
+/// Encodes a struct as its fields, in the given order. The compiler checks that all fields are
+/// listed.
 ///
 /// ```
 /// struct Range { start: u64, len: Option<u32> }
@@ -115,7 +117,8 @@ macro_rules! encoded_fields {
     };
 }
 
-/// Encodes an enum as a byte that is fixed for ever, and the variant's fields in the order given.
+/// Encodes an enum as a tag byte, which must never change, followed by the variant's fields in the
+/// given order.
 ///
 /// ```
 /// enum Shape { Dot, Circle { radius: u64 } }

@@ -1,29 +1,31 @@
-//! A handshake that failed: who refused, and what is said about it.
+//! The error of a failed handshake: the side that refused, and its reason.
 
 use core::fmt;
 
 use super::message::Message;
 use super::refusal::Refusal;
 
-/// Who refused.
+/// The side that refused a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// This side.
+    /// This node refused the peer.
     Here(Refusal),
-    /// The other side, or whoever is in between: until a connection stands, nothing is proved.
+    /// The peer refused this node. The refusal is unauthenticated and could come from an
+    /// intermediary.
     ByPeer(Refusal),
 }
 
-/// A handshake that failed.
+/// A failed handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// Who refused, and why.
+    /// The side that refused, and its reason.
     pub why: Refused,
 }
 
 impl Failure {
-    /// To be sent before the connection is closed.
+    /// Returns the message to send before the connection is closed, if any.
     #[must_use]
+    // rename: message_to_send
     pub const fn tell(&self) -> Option<Message> {
         match self.why {
             Refused::Here(reason) => Some(Message::Refused(reason)),
@@ -35,8 +37,8 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.why {
-            Refused::Here(reason) => write!(f, "the other node is refused: {reason}"),
-            Refused::ByPeer(reason) => write!(f, "the other node refuses: {reason}"),
+            Refused::Here(reason) => write!(f, "this node refused the peer: {reason}"),
+            Refused::ByPeer(reason) => write!(f, "the peer refused this node: {reason}"),
         }
     }
 }

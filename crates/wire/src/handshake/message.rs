@@ -1,14 +1,15 @@
-//! What the two sides say.
+//! The handshake's messages and their encoding.
 //!
 //! # Format
 //! ```text
 //! Hello     format u8 = 1 | flags u8 | versions u16 u16 | generation u64 | challenge 32 bytes
 //!           name: length u8, UTF-8 | address: length u8, UTF-8 | [cluster u128] | [node u64]
 //! Proof, Accepted   HMAC-SHA-256, 32 bytes
-//! Refused   reason u8 | what belongs to the reason
+//! Refused   reason u8 | the fields of the reason
 //! ```
-//! Flags: 1 has a secret, 2 the cluster follows, 4 the node follows. These encodings stay as they are in
-//! every version of the protocol, so that any two nodes can tell each other why they do not fit.
+//! Flags: 1 = has a secret, 2 = a cluster id follows, 4 = a node id follows. These encodings are
+//! the same in every protocol version, so that incompatible nodes can still report the reason to
+//! each other.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -22,9 +23,9 @@ use crate::encoded::Encoded;
 use crate::kind::Kind;
 use crate::version::Versions;
 
-/// Longest name of a node in bytes.
+/// The maximum length of a node name, in bytes.
 pub const NAME_LEN_MAX: usize = 64;
-/// Longest address of a node in bytes.
+/// The maximum length of a node address, in bytes.
 pub const ADDRESS_LEN_MAX: usize = u8::MAX as usize;
 
 const FORMAT: u8 = 1;
@@ -32,37 +33,37 @@ const HAS_SECRET: u8 = 1;
 const HAS_CLUSTER: u8 = 2;
 const HAS_NODE: u8 = 4;
 
-/// Random bytes, drawn for one connection.
+/// Random bytes that are generated for one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Challenge(pub [u8; 32]);
 
-/// Shows that its maker knows the secret.
+/// An HMAC that proves knowledge of the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tag(pub(super) [u8; 32]);
 
-/// What either side says first.
+/// The first message of each side.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// Who it says it is.
+    /// The sender's claimed identity.
     pub identity: Identity,
-    /// What it speaks.
+    /// The protocol versions that the sender supports.
     pub versions: Versions,
-    /// Whether it asks for a secret.
+    /// Whether the sender requires a secret.
     pub has_secret: bool,
-    /// To be covered by the other's proof.
+    /// The nonce that the peer's proof must cover.
     pub challenge: Challenge,
 }
 
 /// A message of the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// Who is there.
+    /// The sender's identity and challenge.
     Hello(Hello),
-    /// Whoever dialled knows the secret.
+    /// The client's proof that it knows the secret.
     Proof(Tag),
-    /// Whoever was dialled knows it too, and the connection stands.
+    /// The server's proof that it knows the secret. Establishes the connection.
     Accepted(Tag),
-    /// There will be no connection.
+    /// The sender refuses the connection.
     Refused(Refusal),
 }
 
@@ -78,7 +79,7 @@ impl Hello {
 }
 
 impl Message {
-    /// Its kind.
+    /// Returns the message's kind.
     #[must_use]
     pub const fn kind(&self) -> Kind {
         match self {
@@ -89,10 +90,10 @@ impl Message {
         }
     }
 
-    /// Its body.
+    /// Returns the encoded payload.
     ///
     /// # Panics
-    /// With a name of this node longer than [`NAME_LEN_MAX`]: configuration is checked.
+    /// If the node's name is longer than [`NAME_LEN_MAX`], which configuration checks prevent.
     #[must_use]
     pub fn payload(&self) -> Vec<u8> {
         match self {
@@ -102,7 +103,7 @@ impl Message {
         }
     }
 
-    /// From a frame's kind and payload; `None` for what is no message of the handshake.
+    /// Decodes a frame's kind and payload. Returns `None` if it is not a valid handshake message.
     #[must_use]
     pub fn read(kind: Kind, payload: &[u8]) -> Option<Self> {
         let tag = || payload.try_into().ok().map(Tag);
@@ -179,7 +180,7 @@ fn write_text(text: &str, to: &mut Writer) {
     to.put(text.as_bytes());
 }
 
-/// It goes to logs and terminals: nothing in it may command them.
+/// Rejects control characters, because the text appears in logs and terminals.
 fn read_text(from: &mut Reader<'_>) -> Option<String> {
     let len = usize::from(from.u8()?);
     let text = core::str::from_utf8(from.take(len)?).ok()?;

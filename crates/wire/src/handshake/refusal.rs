@@ -1,4 +1,6 @@
-//! Why there is no connection, in words that whoever runs the nodes can act upon.
+//! The reasons for refusing a handshake, with their encoding and their messages for operators.
+//!
+//! Both nodes log the same text, so it refers to "the refused node" and "the refusing node".
 
 use core::fmt;
 
@@ -8,65 +10,66 @@ use ringwood_types::{ClusterId, NodeId};
 use crate::encoded::Encoded;
 use crate::version::Versions;
 
-/// Why a side refuses the other.
+/// The reason why one side refuses a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// What came is no message of the handshake.
+    /// A received frame is not a valid handshake message.
     Malformed,
-    /// A message came that is not the next one.
+    /// A handshake message arrived out of order.
     OutOfTurn,
-    /// They speak no common version.
+    /// The nodes have no protocol version in common.
     Versions {
-        /// What the refusing node speaks.
+        /// The versions that the refusing node supports.
         refuser: Versions,
-        /// What the refused node speaks.
+        /// The versions that the refused node supports.
         refused: Versions,
     },
-    /// They belong to two clusters.
+    /// The nodes belong to different clusters.
     AnotherCluster {
-        /// The refusing node's.
+        /// The cluster of the refusing node.
         refuser: ClusterId,
-        /// The refused node's.
+        /// The cluster of the refused node.
         refused: ClusterId,
     },
-    /// Whoever was dialled belongs to no cluster yet.
+    /// The server does not belong to a cluster yet.
     NoCluster,
-    /// Both have one id.
+    /// Both nodes have the same id.
     SameNode {
-        /// That id.
+        /// The shared id.
         node: NodeId,
     },
-    /// Somebody else answers at the address.
+    /// A different node than expected listens at the address.
     AnotherNode {
-        /// Who was dialled.
+        /// The node that the client wanted to reach.
         expected: NodeId,
-        /// Who answered.
+        /// The node that responded.
         found: Option<NodeId>,
     },
-    /// The refused node has no secret, the refusing one asks for it.
+    /// The refusing node requires a secret, and the refused node has none.
     SecretMissing,
-    /// The refused node asks for a secret, the refusing one has none.
+    /// The refused node requires a secret, and the refusing node has none.
     SecretNotAsked,
-    /// The refused node has another secret, or repeats what another said.
+    /// The refused node has a different secret, or replayed a recorded proof.
     SecretWrong,
-    /// The refused node only sends back what it hears.
+    /// The refused node sent back the challenge that it received.
     Echo,
-    /// The refused node was removed from the cluster. Found by the owner, as all below.
+    /// The refused node was removed from the cluster. The caller determines this and the following
+    /// reasons.
     Removed {
-        /// Its id.
+        /// The id of the refused node.
         node: NodeId,
     },
-    /// The refused node's id is none of the cluster's.
+    /// The refused node's id is unknown in the cluster.
     NoMember {
-        /// That id.
+        /// The id of the refused node.
         node: NodeId,
     },
-    /// Another process, which started later or still lives, has the refused node's id.
+    /// Another process, which started later or is still running, has the refused node's id.
     Replaced {
-        /// That id.
+        /// The id of the refused node.
         node: NodeId,
-        /// The generation of that other process.
+        /// The generation of the other process.
         generation: u64,
     },
 }
@@ -74,57 +77,57 @@ pub enum Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Malformed => f.write_str("what the refused side sent is no handshake"),
-            Self::OutOfTurn => f.write_str("the refused side sent a message of the handshake out of turn"),
+            Self::Malformed => f.write_str("the refused node sent an invalid handshake message"),
+            Self::OutOfTurn => f.write_str("the refused node sent a handshake message out of order"),
             Self::Versions { refuser, refused } => write!(
                 f,
-                "the refused node speaks version {refused} of the protocol, the refusing one {refuser}: \
-                 upgrade the older one, one release after the other"
+                "the refused node supports protocol version {refused} and the refusing node {refuser}; \
+                 upgrade the older node, one release at a time"
             ),
             Self::AnotherCluster { refuser, refused } => write!(
                 f,
-                "the refused node belongs to cluster {refused}, the refusing one to {refuser}: check the \
-                 addresses given to --join, and that no data directory was moved"
+                "the refused node belongs to cluster {refused} and the refusing node to {refuser}; check \
+                 the addresses given to --join, and that each node uses its own data directory"
             ),
             Self::NoCluster => {
-                f.write_str("no cluster is there to join: give --join the address of a member")
+                f.write_str("the contacted node is not in a cluster yet; pass the address of a member to --join")
             }
             Self::SameNode { node } => write!(
                 f,
-                "both sides are node {node}: a node was told to dial itself, or two were started from \
-                 copies of one data directory (stop one of them)"
+                "both sides have node id {node}; either the node connected to itself, or two nodes were \
+                 started from copies of one data directory and one of them must be stopped"
             ),
             Self::AnotherNode { expected, found: Some(found) } => {
-                write!(f, "node {found} answers at the address of node {expected}")
+                write!(f, "expected node {expected} at this address, but found node {found}")
             }
             Self::AnotherNode { expected, found: None } => {
-                write!(f, "a node that is no member answers at the address of node {expected}")
+                write!(f, "expected node {expected} at this address, but found a node that is not a member")
             }
             Self::SecretMissing => f.write_str(
-                "the refused node has no peer secret and the refusing one asks for it: give both the \
-                 same --peer-secret-file",
+                "the refusing node requires a peer secret, but the refused node has none; start both with \
+                 the same --peer-secret-file",
             ),
             Self::SecretNotAsked => f.write_str(
-                "the refusing node has no peer secret and the refused one asks for it: give both the \
-                 same --peer-secret-file",
+                "the refused node requires a peer secret, but the refusing node has none; start both with \
+                 the same --peer-secret-file",
             ),
             Self::SecretWrong => f.write_str(
-                "the refused node did not prove that it knows the peer secret: give both the same \
+                "the peer secrets of the two nodes do not match; start both with the same \
                  --peer-secret-file",
             ),
-            Self::Echo => f.write_str("the refused side only sends back what it hears"),
+            Self::Echo => f.write_str("the refused node sent back the challenge that it received"),
             Self::Removed { node } => write!(
                 f,
-                "node {node} was removed from the cluster: to come back it joins as a new node, with an \
-                 empty data directory"
+                "node {node} was removed from the cluster; to add it again, start it with an empty data \
+                 directory and --join"
             ),
             Self::NoMember { node } => {
-                write!(f, "node {node} is no member of the cluster: it joins with --join")
+                write!(f, "node {node} is not a member of the cluster; add it with --join")
             }
             Self::Replaced { node, generation } => write!(
                 f,
-                "another process runs as node {node} (its start number {generation}): two were started \
-                 from copies of one data directory (stop one of them)"
+                "another process is running as node {node} (generation {generation}); two nodes were \
+                 started from copies of one data directory, and one of them must be stopped"
             ),
         }
     }

@@ -1,4 +1,4 @@
-//! What all nodes of a cluster know, and how they show that they do.
+//! The cluster's shared peer secret, and the HMAC with which a node proves that it knows it.
 
 use alloc::sync::Arc;
 use core::fmt;
@@ -12,18 +12,19 @@ use super::message::Tag;
 #[derive(Clone)]
 pub struct Secret(Arc<[u8]>);
 
-/// A secret that could be guessed.
+/// The secret is shorter than [`Secret::LEN_MIN`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SecretTooShort {
-    /// Its length in bytes.
+    /// The secret's length in bytes.
     pub len: usize,
 }
 
 impl Secret {
-    /// Shortest secret in bytes.
+    /// The minimum length of a secret, in bytes.
     pub const LEN_MIN: usize = 16;
 
-    /// This secret: best 32 random bytes. Whoever watches a handshake can try out guesses.
+    /// Creates a secret. Use 32 random bytes, because an observer of a handshake can test guesses
+    /// offline.
     ///
     /// # Errors
     /// [`SecretTooShort`].
@@ -36,7 +37,7 @@ impl Secret {
     }
 }
 
-/// Says that there is one, and nothing of it.
+/// Omits the secret's bytes.
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret(…)")
@@ -48,7 +49,7 @@ impl fmt::Display for SecretTooShort {
         let min = Secret::LEN_MIN;
         write!(
             f,
-            "the secret has {} bytes and could be guessed; it needs {min}",
+            "the secret is too short: it has {} bytes, and the minimum is {min}",
             self.len
         )
     }
@@ -67,7 +68,7 @@ pub(super) fn tag(secret: Option<&Secret>, parts: &[&[u8]]) -> Tag {
     Tag(mac(secret, parts).finalize().into_bytes().into())
 }
 
-/// Compares in constant time.
+/// Verifies a tag in constant time.
 pub(super) fn is_tag(secret: Option<&Secret>, parts: &[&[u8]], tag: &Tag) -> bool {
     mac(secret, parts).verify_slice(&tag.0).is_ok()
 }

@@ -1,3 +1,5 @@
+//! Tests of the handshake: agreement, refusals, replay and tampering.
+
 use super::*;
 use crate::encoded::Encoded;
 use crate::frame::{Decoder, Frame};
@@ -39,7 +41,8 @@ fn sent(progress: Progress) -> Message {
     }
 }
 
-/// Who each side sees, that of whoever dials first, or why there is no connection: what each side says.
+/// Runs a handshake. Returns the peer that each side sees, the client's first, or each side's
+/// failure.
 fn meet(
     dials: Local,
     whom: Option<NodeId>,
@@ -100,7 +103,7 @@ fn handshake_1_two_members_meet() {
 }
 
 #[test]
-fn whoever_looks_for_a_cluster_is_let_in_by_a_member_only() {
+fn new_node_can_connect_only_to_a_member() {
     let guest = |number| {
         let mut local = node(number);
         (local.identity.cluster, local.identity.node) = (None, None);
@@ -116,7 +119,7 @@ fn whoever_looks_for_a_cluster_is_let_in_by_a_member_only() {
 }
 
 #[test]
-fn the_newest_common_version_is_settled_on() {
+fn newest_common_version_is_negotiated() {
     let with = |number, oldest, newest| Local {
         versions: Versions::new(oldest, newest).unwrap(),
         ..node(number)
@@ -132,7 +135,7 @@ fn the_newest_common_version_is_settled_on() {
 }
 
 #[test]
-fn strangers_are_refused_with_a_reason() {
+fn incompatible_peers_are_refused_with_a_reason() {
     let mut foreign = node(2);
     foreign.identity.cluster = Some(ClusterId::new(7));
     let another = Refusal::AnotherCluster {
@@ -164,7 +167,7 @@ fn strangers_are_refused_with_a_reason() {
 
 #[test]
 fn handshake_2_claiming_a_secret_that_is_not_there_proves_nothing() {
-    // A liar on either side: it says that it has the secret, and does not know it.
+    // Each side in turn claims to have the secret without knowing it.
     let mut listens = Handshake::accept(node(2), challenge(2));
     let lie = Hello {
         has_secret: true,
@@ -180,7 +183,7 @@ fn handshake_2_claiming_a_secret_that_is_not_there_proves_nothing() {
     let Message::Hello(theirs) = hello else {
         panic!("{hello:?}")
     };
-    let proof = Message::Proof(secret::tag(None, &Both::of(&lie, &theirs).dials()));
+    let proof = Message::Proof(secret::tag(None, &Transcript::of(&lie, &theirs).client()));
     let failure = say(&mut listens, &proof).unwrap_err();
     assert_eq!(failure.why, Refused::Here(Refusal::SecretWrong));
 
@@ -196,7 +199,7 @@ fn handshake_2_claiming_a_secret_that_is_not_there_proves_nothing() {
         )
     };
     let proof = sent(say(&mut dials, &Message::Hello(lie)).unwrap());
-    // The best that it has: the proof that it was just given.
+    // Its best attempt is to send back the proof that it has just received.
     let Message::Proof(tag) = proof else {
         panic!("{proof:?}")
     };
@@ -206,28 +209,28 @@ fn handshake_2_claiming_a_secret_that_is_not_there_proves_nothing() {
 
 #[test]
 fn handshake_2_a_recorded_handshake_opens_nothing() {
-    // Everything that the dialling side said in a good handshake …
+    // Record the client's messages in a successful handshake.
     let (mut dials, hello) = Handshake::dial(node(1), None, challenge(1));
     let mut listens = Handshake::accept(node(2), challenge(2));
     let answer = sent(say(&mut listens, &hello).unwrap());
     let proof = sent(say(&mut dials, &answer).unwrap());
     assert!(matches!(say(&mut listens, &proof), Ok(Progress::Admit(_))));
     let accepted = listens.admit();
-    // … said again to the same node,
+    // Replay them to the same server.
     let mut again = Handshake::accept(node(2), challenge(3));
     sent(say(&mut again, &hello).unwrap());
     assert_eq!(
         say(&mut again, &proof).unwrap_err().why,
         Refused::Here(Refusal::SecretWrong)
     );
-    // and what the other side said, to a node that dials again.
+    // Replay the server's messages to a client that connects again.
     let (mut again, _) = Handshake::dial(node(1), None, challenge(4));
     sent(say(&mut again, &answer).unwrap());
     assert_eq!(
         say(&mut again, &accepted).unwrap_err().why,
         Refused::Here(Refusal::SecretWrong)
     );
-    // A mirror, which sends a node its own words under another name.
+    // Reflect a node's own hello back to it under another identity.
     let (mut dials, hello) = Handshake::dial(node(1), None, challenge(5));
     let Message::Hello(mut mirrored) = hello else {
         panic!("{hello:?}")
@@ -238,7 +241,7 @@ fn handshake_2_a_recorded_handshake_opens_nothing() {
 }
 
 #[test]
-fn handshake_1_nobody_in_between_changes_a_word() {
+fn handshake_1_tampered_hello_is_detected() {
     let (_, hello) = Handshake::dial(node(1), None, challenge(1));
     let payload = hello.payload();
     for bit in 0..payload.len() * 8 {
@@ -279,7 +282,7 @@ fn messages_out_of_turn_and_after_the_end_are_refused() {
 }
 
 #[test]
-fn an_owner_refuses_whom_it_knows_better() {
+fn caller_can_refuse_an_authenticated_peer() {
     let (mut dials, hello) = Handshake::dial(node(1), None, challenge(1));
     let mut listens = Handshake::accept(node(2), challenge(2));
     let answer = sent(say(&mut listens, &hello).unwrap());
@@ -334,7 +337,7 @@ fn refusals() -> vec::Vec<Refusal> {
 }
 
 #[test]
-fn refusals_are_read_back_and_each_has_words_of_its_own() {
+fn refusals_round_trip_and_have_distinct_messages() {
     let mut words = BTreeSet::new();
     for refusal in refusals() {
         let bytes = refusal.to_vec();
@@ -379,7 +382,7 @@ proptest! {
 }
 
 #[test]
-fn a_hello_is_this_to_the_byte() {
+fn hello_encoding_is_stable() {
     let (_, hello) = Handshake::dial(
         node(1),
         None,
