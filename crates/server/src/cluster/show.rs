@@ -342,9 +342,15 @@ impl Picture {
         }
         if let Some(age) = summary.audit_age_seconds {
             page.single(
+                "ringwood_cluster_scrub_age_seconds",
+                "gauge",
+                "Time since the least recently scrubbed partition of this node was scrubbed. Absent until all of them have been scrubbed since the node started.",
+                age,
+            );
+            page.single(
                 "ringwood_cluster_audit_age_seconds",
                 "gauge",
-                "How long ago the partition of this node was audited that has waited longest.",
+                "Deprecated: use ringwood_cluster_scrub_age_seconds, which has the same value.",
                 age,
             );
         }
