@@ -11,6 +11,7 @@ mod connections;
 mod data;
 mod disk;
 mod members;
+mod metrics_reference;
 mod pages;
 mod quotas;
 mod ranges;

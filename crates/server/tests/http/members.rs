@@ -25,8 +25,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const ANY_PORT: &str = "127.0.0.1:0";
 
 /// A member with threads of its own: when it is dropped it is gone, as a process that is killed.
-struct Whole {
-    address: SocketAddr,
+pub(crate) struct Whole {
+    pub(crate) address: SocketAddr,
     peer_address: String,
     member: Member,
     runtime: Option<Runtime>,
@@ -60,7 +60,7 @@ async fn begin(config: MemberConfig, is_new: bool) -> Result<Joining, JoinError>
 }
 
 impl Whole {
-    async fn start(name: &str, join: Option<&Self>) -> Self {
+    pub(crate) async fn start(name: &str, join: Option<&Self>) -> Self {
         Self::with(config(name, join), ServerConfig::default()).await
     }
 
@@ -108,13 +108,13 @@ impl Whole {
         client.json(method, &path, &body).await
     }
 
-    async fn must(&self, route: &str, body: Value) -> Value {
+    pub(crate) async fn must(&self, route: &str, body: Value) -> Value {
         let answer = self.change(route, body).await;
         assert_eq!(answer.status, 200, "{}", answer.json());
         answer.json()
     }
 
-    async fn until(&self, is_so: impl Fn(&Value) -> bool) {
+    pub(crate) async fn until(&self, is_so: impl Fn(&Value) -> bool) {
         let until = Instant::now() + PATIENCE;
         loop {
             let summary = self.get("").await;

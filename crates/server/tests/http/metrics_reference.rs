@@ -1,0 +1,177 @@
+//! Generates `docs/reference/metrics.md` from the `/metrics` output of running nodes.
+//!
+//! Some metrics appear only after an event, such as a scrub or a quorum failure. The test causes
+//! those events, and scrapes until every metric name in the source code has a sample. A new metric
+//! therefore cannot be missing from the page.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::Running;
+use crate::client::Client;
+use crate::members::Whole;
+
+const INTRODUCTION: &str = "\
+<!-- Generated from the HELP texts in the code. Update it with `RINGWOOD_UPDATE_DOCS=1 cargo test -p ringwood-server metrics_reference`. -->
+
+# Metrics
+
+`GET /metrics` returns these metrics in the Prometheus text format. Each node reports its own values, and counters
+start at zero when the node starts. A metric with labels has a sample only for the label values that have occurred.
+[Monitoring](../operations/monitoring.md) explains which metrics to alert on.
+";
+
+/// Deprecated metrics and their replacements.
+const RENAMED: [(&str, &str); 2] = [
+    (
+        "ringwood_cluster_audit_age_seconds",
+        "ringwood_cluster_scrub_age_seconds",
+    ),
+    (
+        "ringwood_cluster_keys_mended_total",
+        "ringwood_cluster_keys_restored_total",
+    ),
+];
+
+/// One metric family of a scrape.
+#[derive(Debug, Default)]
+struct Family {
+    kind: String,
+    help: String,
+    labels: BTreeSet<String>,
+    /// The value of the last sample, if there is one.
+    value: Option<String>,
+}
+
+type Families = BTreeMap<String, Family>;
+
+#[tokio::test]
+async fn reference_page_lists_every_metric() {
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let mut names = BTreeSet::new();
+    for name in ["server", "service"] {
+        collect_metric_names(&crates.join(name).join("src"), &mut names);
+    }
+    let standalone = Running::start().await;
+    let on_standalone = scrape(standalone.address).await;
+    standalone.stop().await;
+    let on_member = scrape_member(&names).await;
+
+    assert!(on_member.keys().eq(&names), "a name is not a plain literal");
+    for (old, new) in RENAMED {
+        assert_eq!(on_member[old].value, on_member[new].value);
+        assert_eq!(on_member[old].kind, on_member[new].kind);
+        assert!(on_member[old].help.starts_with("Deprecated"));
+        assert!(on_member[old].help.contains(new));
+    }
+
+    let page = render(&on_member, &on_standalone);
+    let path = crates.join("../docs/reference/metrics.md");
+    if std::env::var_os("RINGWOOD_UPDATE_DOCS").is_some_and(|value| value == "1") {
+        fs::write(&path, &page).unwrap();
+    }
+    assert!(
+        fs::read_to_string(&path).is_ok_and(|committed| committed == page),
+        "docs/reference/metrics.md is stale; run this test with RINGWOOD_UPDATE_DOCS=1"
+    );
+}
+
+/// Adds every string literal of the form `"ringwood_…"` outside the unit tests under `directory`.
+fn collect_metric_names(directory: &Path, names: &mut BTreeSet<String>) {
+    for entry in fs::read_dir(directory).unwrap() {
+        let path = entry.unwrap().path();
+        if path.file_stem().is_some_and(|stem| stem == "tests") {
+            continue;
+        }
+        if path.is_dir() {
+            collect_metric_names(&path, names);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            let source = fs::read_to_string(&path).unwrap();
+            let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
+            let is_name = |text: &&str| {
+                text.starts_with("ringwood_")
+                    && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+            };
+            names.extend(code.split('"').filter(is_name).map(str::to_owned));
+        }
+    }
+}
+
+/// Runs a cluster of two nodes until one of them has a sample of every metric in `names`.
+async fn scrape_member(names: &BTreeSet<String>) -> Families {
+    let first = Whole::start("n1", None).await;
+    first.must("settings", json!({"replicas": 2})).await;
+    let _second = Whole::start("n2", Some(&first)).await;
+    first.must("rebalance", json!({})).await;
+    first
+        .until(|summary| summary["partitions_under_replicated"] == 0 && summary["moves"] == 0)
+        .await;
+    first.must("repair", json!({})).await;
+
+    let mut client = Client::connect(first.address).await;
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        // The first put calls the peer. The second one fails for lack of a third replica.
+        client.put("/kv/key?w=2", b"value").await;
+        client.put("/kv/key?w=3", b"value").await;
+        let families = scrape(first.address).await;
+        let has_sample = |name: &String| families.get(name).is_some_and(|one| one.value.is_some());
+        let missing: Vec<_> = names.iter().filter(|name| !has_sample(name)).collect();
+        if missing.is_empty() {
+            return families;
+        }
+        assert!(Instant::now() < deadline, "no samples of {missing:?}");
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+async fn scrape(address: SocketAddr) -> Families {
+    let response = Client::connect(address).await.get("/metrics").await;
+    let text = String::from_utf8(response.body).unwrap();
+    let mut families = Families::new();
+    for block in text.split("# HELP ").skip(1) {
+        let mut lines = block.lines();
+        let (name, help) = lines.next().unwrap().split_once(' ').unwrap();
+        let (_, kind) = lines.next().unwrap().rsplit_once(' ').unwrap();
+        let mut family = Family {
+            kind: kind.to_owned(),
+            help: help.to_owned(),
+            ..Family::default()
+        };
+        for sample in lines {
+            let (series, value) = sample.rsplit_once(' ').unwrap();
+            let pairs = series.split(['{', ',']).skip(1);
+            let labels = pairs.filter_map(|pair| Some(pair.split_once('=')?.0));
+            // Every histogram has the bucket label `le`.
+            let labels = labels.filter(|label| *label != "le");
+            family.labels.extend(labels.map(str::to_owned));
+            family.value = Some(value.to_owned());
+        }
+        let duplicate = families.insert(name.to_owned(), family);
+        assert!(duplicate.is_none(), "{name} is declared twice");
+    }
+    families
+}
+
+fn render(on_member: &Families, on_standalone: &Families) -> String {
+    let mut page = INTRODUCTION.to_owned();
+    for (title, is_on_standalone) in [("All nodes", true), ("Cluster members only", false)] {
+        writeln!(page, "\n## {title}\n").unwrap();
+        page.push_str("| Metric | Type | Labels | Description |\n|---|---|---|---|\n");
+        for (name, family) in on_member {
+            if on_standalone.contains_key(name) == is_on_standalone {
+                let labels: Vec<_> = family.labels.iter().map(|one| format!("`{one}`")).collect();
+                let (kind, labels, help) = (&family.kind, labels.join(", "), &family.help);
+                writeln!(page, "| `{name}` | {kind} | {labels} | {help} |").unwrap();
+            }
+        }
+    }
+    page
+}
