@@ -1,4 +1,4 @@
-//! Versions of a time that has not come: a wrong clock has left them.
+//! Versions with future timestamps, left behind by a wrong clock.
 
 use ringwood_env::faulty::CrashMode;
 use ringwood_node::{BatchItem, Payload, PeerReply, ReplicaRequest, reset_clock};
@@ -12,7 +12,8 @@ use crate::world::{START, put};
 const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
 impl Cluster {
-    /// The first of three replicas has deleted `key` a year from now. Its clock is right again, and repair has done its work.
+    /// Returns three replicas of which the first deleted `key` while its clock was a year ahead.
+    /// The clock has been corrected, and anti-entropy has spread the tombstone.
     fn after_a_wrong_clock() -> (Self, Version) {
         let mut cluster = Self::replicas(3, 0);
         cluster.nodes[0].stop();
@@ -32,7 +33,7 @@ impl Cluster {
         (cluster, ahead)
     }
 
-    /// Whether a client's puts are acknowledged.
+    /// Puts the keys in one batch and returns whether the puts are acknowledged.
     fn puts(&self, at: usize, keys: &[&str]) -> bool {
         let items = keys.iter().map(|key| BatchItem::Put(put(key, "later")));
         let results = run(self, at, items.collect(), None, &mut (0..));
@@ -66,7 +67,7 @@ fn ahead_1_a_later_write_beats_a_version_that_is_a_year_ahead() {
 }
 
 #[test]
-fn ahead_2_a_wrong_time_stays_with_its_key() {
+fn ahead_2_future_timestamp_does_not_spread_to_other_keys() {
     let (cluster, ahead) = Cluster::after_a_wrong_clock();
     assert!(!cluster.puts(1, &["key", "a", "b", "c", "d"]));
     assert_eq!(cluster.version(1, "key"), ahead);
@@ -84,9 +85,9 @@ fn ahead_2_a_wrong_time_stays_with_its_key() {
     }
 }
 
-/// Other replicas may lack it, and would go on showing what it has replaced.
+/// Other replicas may lack the expired version and would keep returning the value that it replaced.
 #[test]
-fn what_has_expired_stays_when_a_clock_is_reset() {
+fn clock_reset_keeps_expired_versions_on_a_replica() {
     let mut cluster = Cluster::replicas(3, 0);
     let expiring = Payload::Put {
         value: "value".into(),

@@ -1,4 +1,4 @@
-//! Several items in one request.
+//! Batches on a standalone node.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ fn delete_item(key: &str) -> BatchItem {
     }
 }
 
-/// What a get found: `None` for nothing.
+/// Returns the value that a get found, if any.
 fn found(result: &Result<KeyReply, NodeError>) -> Option<&[u8]> {
     match result {
         Ok(KeyReply::Entry(entry)) => Some(entry.value()),
@@ -35,7 +35,7 @@ fn found(result: &Result<KeyReply, NodeError>) -> Option<&[u8]> {
 }
 
 #[test]
-fn items_take_effect_in_their_order() {
+fn items_take_effect_in_order() {
     let world = World::new();
     world.set(NS, "a", "old");
     let results = world
@@ -66,7 +66,7 @@ fn items_take_effect_in_their_order() {
 }
 
 #[test]
-fn each_item_has_a_result_of_its_own() {
+fn each_batch_item_has_its_own_result() {
     let world = World::new();
     let results = world
         .batch(
@@ -89,7 +89,7 @@ fn each_item_has_a_result_of_its_own() {
 }
 
 #[test]
-fn too_many_items_are_refused_and_none_is_fine() {
+fn batch_rejects_too_many_items_and_accepts_none() {
     let world = World::with(|config| config.batch_items_max = 2);
     let items = |n: usize| (0..n).map(|n| put_item(&format!("{n}"), "")).collect();
     assert_eq!(world.batch(NS, items(0)).unwrap().len(), 0);
@@ -103,8 +103,8 @@ fn too_many_items_are_refused_and_none_is_fine() {
 
 /// INVARIANT batch-1.
 #[test]
-fn what_does_not_fit_one_engine_batch_comes_back_by_whole_partitions() {
-    let world = World::new(); // segments of 4 MiB: 2 MiB a batch
+fn large_batch_leaves_whole_partitions_unprocessed() {
+    let world = World::new(); // Log segments of 4 MiB allow batches of 2 MiB.
     let mut items: Vec<BatchItem> = (0..40)
         .flat_map(|n| {
             let key = format!("{n}");
@@ -143,7 +143,7 @@ fn what_does_not_fit_one_engine_batch_comes_back_by_whole_partitions() {
 }
 
 #[test]
-fn what_never_fits_one_engine_batch_is_refused_for_good() {
+fn oversized_partition_in_a_batch_is_rejected_permanently() {
     let world = World::new();
     let grouped = Policy {
         routing: Routing::Before(b'/'),
@@ -165,7 +165,7 @@ fn what_never_fits_one_engine_batch_is_refused_for_good() {
 }
 
 #[test]
-fn reads_that_need_the_disk_leave_the_thread_before_anything_is_written() {
+fn batch_moves_to_a_blocking_thread_before_it_writes() {
     let mut world = World::new();
     world.set(NS, "cold", "value");
     world.node().engine().flush().unwrap();
@@ -204,7 +204,7 @@ fn ops() -> impl Strategy<Value = Vec<Vec<Op>>> {
 }
 
 #[test]
-fn batches_equal_a_map() {
+fn batches_match_a_map_model() {
     let world = World::new();
     let rounds = Cell::new(0);
     proptest!(ProptestConfig::with_cases(40), |(batches in ops())| {

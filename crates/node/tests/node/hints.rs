@@ -1,4 +1,4 @@
-//! What replicas missed is kept by whoever coordinated it, and handed over.
+//! Hinted handoff: a coordinator stores the writes that a replica missed and delivers them later.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,7 +17,8 @@ use ringwood_types::{Incarnation, PartitionId};
 use crate::replicated::Cluster;
 use crate::world::put;
 
-/// Has the first node coordinate a request to its end, while these answer nobody.
+/// Runs a request to completion with the first node as coordinator. The nodes in `down` do not
+/// respond.
 pub(crate) fn run(cluster: &Cluster, down: &[usize], request: Request) -> Result<Reply, NodeError> {
     run_as(cluster, down, Consistency::default(), request)
 }
@@ -86,7 +87,7 @@ fn pile(cluster: &Cluster, to: usize, partition: PartitionId) -> Pile {
     }
 }
 
-/// Hands over all that `from` keeps, to whoever has to have it. Gives how many pages that took.
+/// Delivers all hints that `from` stores for `to`, and returns the number of pages.
 fn hand_over(cluster: &Cluster, from: usize, to: usize) -> usize {
     let node = cluster.nodes[from].node();
     let mut pages = 0;
@@ -112,7 +113,7 @@ fn waiting(cluster: &Cluster, at: usize) -> u64 {
 }
 
 #[test]
-fn a_replica_that_was_away_gets_all_that_it_missed() {
+fn handoff_delivers_all_missed_writes() {
     let mut cluster = Cluster::replicas(3, 0);
     for n in 0..20 {
         set(&cluster, &[], &format!("key {n}"), "old");
@@ -136,7 +137,7 @@ fn a_replica_that_was_away_gets_all_that_it_missed() {
         "{kept}: a batch is one for each partition"
     );
     assert!(cluster.content(2) != cluster.content(0));
-    // Also where whoever keeps them is killed.
+    // Hints also survive a crash of their holder.
     cluster.nodes[0] = cluster.nodes[0].after_power_cut(1);
     cluster.tell_all();
     assert_eq!(waiting(&cluster, 0), kept);
@@ -152,9 +153,9 @@ fn a_replica_that_was_away_gets_all_that_it_missed() {
     }
 }
 
-/// 14: nobody else may have it.
+/// Invariant 14: the hint may be the only copy of the write.
 #[test]
-fn a_hint_goes_only_once_its_replica_has_it() {
+fn hint_is_deleted_only_after_the_replica_stores_it() {
     let cluster = Cluster::replicas(3, 0);
     set(&cluster, &[2], "key", "value");
     let node = cluster.nodes[0].node();
@@ -163,7 +164,7 @@ fn a_hint_goes_only_once_its_replica_has_it() {
     let handing = piles.map(|partition| next(pile(&cluster, 2, partition)));
     let handing = handing.flatten().next().unwrap();
     assert_eq!(waiting(&cluster, 0), 1);
-    // It does not know yet what it is.
+    // The replica has not applied the holder's epoch yet.
     let mut question = handing.question();
     question.epoch = question.epoch.next();
     let target = cluster.nodes[2].node();
@@ -171,7 +172,7 @@ fn a_hint_goes_only_once_its_replica_has_it() {
     assert_eq!(answer, HandedOver::default());
     assert_eq!(node.handed_over(&handing, answer), Handed::NotNow);
     assert_eq!(waiting(&cluster, 0), 1);
-    // What it says is on its disk, and may be said twice.
+    // An acknowledged hint is durable, and delivering it again has the same result.
     let answer = target.take_over(target.now(), &handing.question());
     let after = cluster.nodes[2].after_power_cut(1);
     assert_eq!(crate::replicated::content(&after), cluster.content(0));
@@ -185,7 +186,7 @@ fn a_hint_goes_only_once_its_replica_has_it() {
 }
 
 #[test]
-fn copies_that_others_keep_count_only_where_that_is_asked_for() {
+fn hints_count_only_towards_a_sloppy_quorum() {
     let cluster = Cluster::replicas(3, 2);
     let node = cluster.nodes[0].node();
     let namespace = node.namespace(DEFAULT_NAMESPACE).unwrap();
@@ -223,7 +224,7 @@ fn copies_that_others_keep_count_only_where_that_is_asked_for() {
 }
 
 #[test]
-fn hints_3_nothing_is_kept_of_a_minter_that_is_gone() {
+fn hints_3_hint_of_a_retired_incarnation_is_rejected() {
     let cluster = Cluster::replicas(3, 0);
     let partition = cluster.partitions()[0];
     let keep = |minter| {
@@ -243,9 +244,9 @@ fn hints_3_nothing_is_kept_of_a_minter_that_is_gone() {
     assert_eq!(keep(present), (PeerReply::Kept, 1, 1));
 }
 
-/// 10
+/// Invariant 10.
 #[test]
-fn what_was_deleted_does_not_come_back_with_a_hint() {
+fn hint_does_not_resurrect_a_deleted_key() {
     let cluster = Cluster::replicas(3, 0);
     let purge_all = || {
         let partitions = cluster.partitions().into_iter();
@@ -268,9 +269,10 @@ fn what_was_deleted_does_not_come_back_with_a_hint() {
     assert!((0..3).all(|at| cluster.content(at).is_empty()));
 }
 
-/// It is opened again once its disk is well, and may lack what nobody else has.
+/// The replica is reopened once its disk works again, and the hint may be the only copy of the
+/// write.
 #[test]
-fn handoff_node_2_a_store_that_takes_no_writes_refuses_nothing_for_good() {
+fn handoff_node_2_failed_store_rejects_no_hint_permanently() {
     let cluster = Cluster::replicas(3, 0);
     set(&cluster, &[2], "key", "value");
     let broken = disk::Failure::for_good(Class::Writes, 1, Fault::Io);
@@ -289,15 +291,15 @@ fn handoff_node_2_a_store_that_takes_no_writes_refuses_nothing_for_good() {
     assert_eq!((waiting.count, waiting.dropped), (1, 0));
 }
 
-/// 14: of a node that has left, or was removed.
+/// Invariant 14, for hints whose target has left or was removed.
 #[test]
-fn handoff_node_1_hints_go_to_those_that_are_replicas_now() {
+fn handoff_node_1_hints_go_to_the_current_replicas() {
     let mut cluster = Cluster::replicas(3, 1);
     set(&cluster, &[2], "key", "value");
     for partition in cluster.partitions() {
         cluster.begin_join(partition, &[0, 1, 3]);
         let sources = cluster.word(partition);
-        // Nothing was streamed: all that the new one gets is the hint.
+        // Nothing was streamed, so the new replica receives only the hint.
         cluster.end_join(partition, sources);
     }
     cluster.tell_all();
@@ -311,7 +313,7 @@ fn handoff_node_1_hints_go_to_those_that_are_replicas_now() {
 }
 
 #[test]
-fn what_a_replica_has_not_come_to_of_a_page_is_handed_over_again() {
+fn unprocessed_hints_of_a_page_are_delivered_again() {
     let cluster = Cluster::replicas(3, 0);
     set(&cluster, &[2], "key", "first");
     set(&cluster, &[2], "key", "second");
@@ -325,9 +327,9 @@ fn what_a_replica_has_not_come_to_of_a_page_is_handed_over_again() {
     assert_eq!(cluster.content(2), cluster.content(0));
 }
 
-/// Rule 14: on that word minters are closed, and nodes that leave are stopped.
+/// Causality rule 14: the cluster closes incarnations and stops leaving nodes based on this report.
 #[test]
-fn who_keeps_a_hint_does_not_say_that_it_has_none() {
+fn hint_holder_does_not_report_itself_free_of_hints() {
     let cluster = Cluster::replicas(3, 0);
     let asked = AskWords {
         partitions: Vec::new(),
@@ -340,7 +342,7 @@ fn who_keeps_a_hint_does_not_say_that_it_has_none() {
     assert_eq!(clear(), cluster.topology.epoch());
 }
 
-/// Asks a node to keep something for the third.
+/// Asks a node to store a hint for the third node.
 fn keep_at(cluster: &Cluster, at: usize, partition: PartitionId, minter: Incarnation) -> PeerReply {
     let keep = Keep {
         target: cluster.id(2),
@@ -351,9 +353,10 @@ fn keep_at(cluster: &Cluster, at: usize, partition: PartitionId, minter: Incarna
     cluster.answer(at, PeerRequest::Keep(keep))
 }
 
-/// It may have said that it has none, and would take it along.
+/// A leaving node may already have reported that it has no hints, and a new hint would be lost with
+/// it.
 #[test]
-fn hints_3_a_node_that_leaves_keeps_no_more() {
+fn hints_3_leaving_node_rejects_new_hints() {
     let mut cluster = Cluster::replicas(3, 1);
     let partition = cluster.partitions()[0];
     let minter = cluster.source(partition, 0).incarnation;
@@ -366,7 +369,7 @@ fn hints_3_a_node_that_leaves_keeps_no_more() {
 }
 
 #[test]
-fn hints_1_who_takes_the_place_of_a_replica_hears_what_was_dropped_for_it() {
+fn hints_1_replacement_replica_learns_of_dropped_hints() {
     let mut cluster = Cluster::replicas(3, 1);
     let partition = cluster.partitions()[0];
     keep_at(&cluster, 0, partition, Incarnation::new(99));

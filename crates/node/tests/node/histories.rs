@@ -1,6 +1,8 @@
-//! Random histories: writes, deletes and expiries at replicas that pull from each other page by page, over
-//! messages that are lost, late or come again, and power cuts; then a move. In the end all hold the same, and that is
-//! the last of all writes.
+//! Convergence of replicas under random histories.
+//!
+//! Each history mixes writes, deletes and expiry with anti-entropy, lost, late and duplicated
+//! messages, and power cuts, and ends with a partition move. Afterwards every replica must hold the
+//! last write of each key.
 
 use std::cell::RefCell;
 
@@ -28,7 +30,7 @@ struct Trial {
     cluster: Cluster,
     random: SeededRandom,
     writes: RefCell<Vec<Written>>,
-    /// Answers on their way, and whose they are.
+    /// The responses in flight, with their recipients.
     answers: Vec<(usize, (Pull, Pulled))>,
 }
 
@@ -46,7 +48,7 @@ impl Trial {
         ring.partition(key.as_bytes(), Routing::WholeKey)
     }
 
-    /// Mints a write at one of the first replicas, and stores it at some others.
+    /// Mints a write at one of the first replicas and stores it at some others.
     fn write(&self) {
         let key = key(self.below(KEYS));
         let deadline = (self.below(4) == 0).then(|| self.now() + 1 + self.below(3000) as u64);
@@ -82,7 +84,7 @@ impl Trial {
         }
     }
 
-    /// Any write comes to a replica, for the first time, late or again.
+    /// Delivers a random write to a replica, possibly late or for a second time.
     fn deliver_any(&self) {
         let writes = self.writes.borrow();
         if !writes.is_empty() {
@@ -112,7 +114,7 @@ impl Trial {
         }
     }
 
-    /// An answer comes, and perhaps again later.
+    /// Delivers a response, which may be delivered again later.
     fn take(&mut self) {
         if self.answers.is_empty() {
             return;
@@ -131,7 +133,8 @@ impl Trial {
         let at = self.below(REPLICAS);
         let mode = CrashMode::ALL[self.below(3)];
         self.cluster.nodes[at].crash(mode);
-        // Its clock begins where the disk says that keys may have expired, ahead of the others'.
+        // The node's clock restarts from its stored expiry mark, which is ahead of the other
+        // clocks.
         self.cluster.nodes.iter().for_each(|node| node.pass(6));
         self.cluster.tell_all();
     }
@@ -155,7 +158,7 @@ impl Trial {
         }
     }
 
-    /// The last replica of a partition is replaced by the fourth node, while clients go on.
+    /// Replaces the last replica of a partition with the fourth node while writes continue.
     fn replace(&mut self, partition: PartitionId) {
         self.cluster.begin_join(partition, &[0, 1, 3]);
         self.cluster.tell_all();
@@ -167,7 +170,8 @@ impl Trial {
         self.cluster.end_join(partition, done);
     }
 
-    /// Everybody pulls from everybody: then all hold the last write of each key, or know that it is gone.
+    /// Repairs every replica from all others, then checks that each holds the last write of each
+    /// key or has purged it.
     fn check(&self) {
         let partitions = self.cluster.partitions();
         for _ in 0..2 {
@@ -257,7 +261,7 @@ fn run(seed: u64) {
 }
 
 #[test]
-fn exchange_1_all_hold_the_last_write_whatever_happens_to_pages() {
+fn exchange_1_replicas_converge_despite_lost_and_duplicated_chunks() {
     for seed in 0..40 {
         println!("seed {seed}");
         run(seed);

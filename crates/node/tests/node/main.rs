@@ -1,5 +1,5 @@
-//! A node as its users meet it: requests through `Node::step` over a disk in memory.
-#![allow(clippy::unwrap_used)] // helpers too stop at the first surprise
+//! Integration tests of a node, which use its public API and an in-memory disk.
+#![allow(clippy::unwrap_used)] // Test helpers also panic on unexpected results.
 
 mod ahead;
 mod audits;

@@ -1,4 +1,4 @@
-//! Namespaces: created, changed, kept apart, dropped.
+//! Creating, updating, isolating and dropping namespaces.
 
 use std::ops::Bound::Unbounded;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +21,7 @@ fn names(world: &World) -> Vec<String> {
         .collect()
 }
 
-/// Keys of all namespaces together, as the engine has them.
+/// Returns the number of keys in the engine, over all namespaces.
 fn stored_keys(node: &Node) -> usize {
     let data = node.engine().keyspace("data").unwrap();
     let mut iter = data
@@ -44,7 +44,7 @@ fn all(limit: usize) -> Scan {
 }
 
 #[test]
-fn the_default_namespace_is_there_and_stays() {
+fn default_namespace_exists_and_cannot_be_dropped() {
     let world = World::new();
     assert_eq!(names(&world), [NS]);
     assert_eq!(*world.namespace(NS).policy(), Policy::default());
@@ -85,7 +85,7 @@ fn namespaces_and_their_policies_survive_a_restart() {
 }
 
 #[test]
-fn what_cannot_be_kept_or_found_is_refused_and_changes_nothing() {
+fn invalid_namespace_operations_are_rejected_without_effect() {
     let world = World::new();
     let node = world.node();
     let strong = Policy {
@@ -131,7 +131,7 @@ fn what_cannot_be_kept_or_found_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn namespaces_do_not_see_each_other() {
+fn namespaces_are_isolated() {
     let world = World::new();
     for name in ["a", "b", "c"] {
         world.create(name, Policy::default());
@@ -150,7 +150,7 @@ fn namespaces_do_not_see_each_other() {
 }
 
 #[test]
-fn a_dropped_namespace_is_gone_with_its_keys_and_its_id() {
+fn drop_removes_the_keys_and_retires_the_namespace_id() {
     let mut world = World::new();
     let old = world.create("n", Policy::default());
     for n in 0..200 {
@@ -200,7 +200,7 @@ fn a_dropped_namespace_is_gone_with_its_keys_and_its_id() {
 
 /// INVARIANT catalog-2.
 #[test]
-fn no_write_slips_in_behind_a_drop() {
+fn no_write_is_applied_after_a_namespace_drop() {
     let world = World::new();
     for round in 0..10 {
         let name = format!("n{round}");
@@ -235,9 +235,9 @@ fn no_write_slips_in_behind_a_drop() {
     }
 }
 
-/// INVARIANT catalog-3, where nothing was written.
+/// INVARIANT catalog-3, when the drop was not applied.
 #[test]
-fn a_drop_that_found_no_room_leaves_the_namespace_as_it_was() {
+fn drop_on_a_full_disk_leaves_the_namespace_unchanged() {
     let mut world = World::with_short_logs();
     world.create("n", Policy::default());
     world.set("n", "key", "value");
@@ -254,9 +254,9 @@ fn a_drop_that_found_no_room_leaves_the_namespace_as_it_was() {
     assert_eq!(names(&world), [NS]);
 }
 
-/// INVARIANT catalog-3, where nobody knows.
+/// INVARIANT catalog-3, when the outcome of the drop is unknown.
 #[test]
-fn a_drop_of_unknown_outcome_keeps_the_namespace_shut_until_the_next_start() {
+fn drop_with_unknown_outcome_blocks_the_namespace_until_restart() {
     let world = World::new();
     let namespace = world.create("n", Policy::default());
     world.set("n", "key", "value");
@@ -282,7 +282,7 @@ fn a_drop_of_unknown_outcome_keeps_the_namespace_shut_until_the_next_start() {
 }
 
 #[test]
-fn a_node_takes_so_many_namespaces_and_lists_them_page_by_page() {
+fn namespace_count_is_limited_and_the_list_is_paged() {
     let mut world = World::with(|config| config.namespaces_max = 20);
     for n in 1..20 {
         world.create(&format!("n{n:02}"), Policy::default());

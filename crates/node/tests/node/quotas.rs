@@ -1,4 +1,4 @@
-//! What a namespace may take: requests a second, and bytes.
+//! Rate limits and storage quotas of namespaces.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn rated(per_second: u64) -> Policy {
     }
 }
 
-/// How many puts pass until one is refused, and how long that is told to wait.
+/// Returns the number of puts admitted before the first rejection, and its retry delay.
 fn burst(world: &World, namespace: &str) -> (usize, Duration) {
     for passed in 0..10_000 {
         match world.put(namespace, put("k", "v")) {
@@ -34,7 +34,7 @@ fn burst(world: &World, namespace: &str) -> (usize, Duration) {
 }
 
 #[test]
-fn a_namespace_over_its_rate_waits_and_others_do_not() {
+fn rate_limit_affects_only_its_namespace() {
     let world = World::new();
     world.create("limited", rated(5));
     assert_eq!(burst(&world, "limited"), (5, Duration::from_millis(200)));
@@ -57,7 +57,7 @@ fn a_namespace_over_its_rate_waits_and_others_do_not() {
 }
 
 #[test]
-fn rates_go_on_while_the_wall_clock_is_set_back() {
+fn rate_limit_refills_while_the_wall_clock_is_set_back() {
     let world = World::new();
     world.create("limited", rated(5));
     burst(&world, "limited");
@@ -68,7 +68,7 @@ fn rates_go_on_while_the_wall_clock_is_set_back() {
 }
 
 #[test]
-fn items_of_a_batch_count_each_for_itself() {
+fn each_batch_item_counts_against_the_rate_limit() {
     let world = World::new();
     world.create("limited", rated(10));
     let items = || {
@@ -84,7 +84,7 @@ fn items_of_a_batch_count_each_for_itself() {
 }
 
 #[test]
-fn a_rate_is_kept_over_changes_of_the_policy_and_a_new_one_begins_afresh() {
+fn rate_limiter_survives_policy_changes_and_resets_for_a_new_rate() {
     let mut world = World::new();
     world.create("limited", rated(5));
     burst(&world, "limited");
@@ -116,7 +116,7 @@ fn a_rate_is_kept_over_changes_of_the_policy_and_a_new_one_begins_afresh() {
 }
 
 #[test]
-fn a_full_namespace_takes_no_puts_until_there_is_room_again() {
+fn full_namespace_rejects_puts_until_space_is_freed() {
     let mut world = World::new();
     let policy = Policy {
         bytes_max: Some(100_000),
@@ -125,7 +125,7 @@ fn a_full_namespace_takes_no_puts_until_there_is_room_again() {
     world.create("full", policy);
     let random = SeededRandom::new(1);
     let put_one = |world: &World, n: usize| {
-        // Values that do not get shorter by compression.
+        // Incompressible values.
         let value: Vec<u8> = (0..125)
             .flat_map(|_| random.next_u64().to_le_bytes())
             .collect();
@@ -199,10 +199,10 @@ fn a_full_namespace_takes_no_puts_until_there_is_room_again() {
     );
 }
 
-/// Each has a memtable, which is a flush of its own.
+/// Each keyspace has its own memtable, which is flushed separately.
 const KEYSPACES: u64 = 2;
 
-/// Fills a namespace with what compression makes no shorter; how much it took.
+/// Fills a namespace with incompressible values and returns the amount that it accepted.
 fn fill(world: &World, random: &SeededRandom) -> usize {
     let put_one = |n: &usize| {
         let value: Vec<u8> = (0..125)
@@ -213,7 +213,7 @@ fn fill(world: &World, random: &SeededRandom) -> usize {
     (0..1000).take_while(put_one).count()
 }
 
-/// What a server does in so many seconds in which nobody asks it for anything.
+/// Runs the background work of a server that is idle for this many seconds.
 fn rest(world: &World, seconds: u64) {
     for _ in 0..seconds {
         world.clock.advance(Duration::from_secs(1));
@@ -236,7 +236,7 @@ fn with_full_namespace(random: &SeededRandom) -> (World, usize) {
 }
 
 #[test]
-fn a_full_namespace_that_is_emptied_has_room_again_by_itself() {
+fn emptied_namespace_regains_its_quota_automatically() {
     let random = SeededRandom::new(1);
     let flushes = |world: &World| world.node().engine().statistics().flushes;
     for how in [(false, true), (false, false), (true, true), (true, false)] {
@@ -262,9 +262,9 @@ fn a_full_namespace_that_is_emptied_has_room_again_by_itself() {
     }
 }
 
-/// Deletes are short, and here they are few among the changes of others.
+/// Tombstones are small, and here they are rare among the writes of other namespaces.
 #[test]
-fn a_few_deletes_make_room_in_a_full_namespace() {
+fn few_deletes_free_space_in_a_full_namespace() {
     let random = SeededRandom::new(1);
     let (world, _) = with_full_namespace(&random);
     rest(&world, 100);
@@ -278,7 +278,7 @@ fn a_few_deletes_make_room_in_a_full_namespace() {
 }
 
 #[test]
-fn a_dropped_namespace_gives_its_room_back_though_nobody_writes() {
+fn dropped_namespace_frees_its_space_on_an_idle_node() {
     let (mut world, _) = with_full_namespace(&SeededRandom::new(1));
     rest(&world, 100);
     world.config.engine.threads = 1;
@@ -315,7 +315,7 @@ impl Cluster {
         }
     }
 
-    /// A second passes, and all hear what the others take.
+    /// Advances the time by one second and exchanges quota usage between all nodes.
     fn share_quotas(&self) {
         for world in &self.nodes {
             world.pass(1);
@@ -328,7 +328,7 @@ impl Cluster {
         }
     }
 
-    /// Whether a node would bring a put to its replicas.
+    /// Returns whether a node admits a put for replication.
     fn admits(&self, at: usize) -> bool {
         match self.nodes[at].put(NS, put("new", "v")) {
             Err(NodeError::HasReplicas) => true,
@@ -339,7 +339,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_rate_is_the_clusters_whichever_nodes_are_asked() {
+fn rate_limit_applies_across_the_cluster() {
     let cluster = Cluster::replicas(3, 0);
     cluster.limit(r#"{"requests_per_second":90}"#);
     cluster.share_quotas();
@@ -359,7 +359,7 @@ fn a_rate_is_the_clusters_whichever_nodes_are_asked() {
 }
 
 #[test]
-fn bytes_count_once_in_a_cluster_also_at_a_node_that_has_none_of_them() {
+fn cluster_quota_counts_replicated_bytes_once_on_every_node() {
     let cluster = Cluster::replicas(2, 1);
     cluster.limit(r#"{"bytes_max":100000}"#);
     cluster.share_quotas();
@@ -380,9 +380,9 @@ fn bytes_count_once_in_a_cluster_also_at_a_node_that_has_none_of_them() {
     }
 }
 
-/// Each try fills the disk, and has other compactions rest.
+/// Each attempt fills the disk and pauses other compactions.
 #[test]
-fn a_merge_that_fails_is_not_tried_again_and_again() {
+fn failed_quota_compaction_backs_off() {
     let (world, _) = with_full_namespace(&SeededRandom::new(1));
     rest(&world, 100);
     world.delete("full", "0");
@@ -403,7 +403,7 @@ fn a_merge_that_fails_is_not_tried_again_and_again() {
 }
 
 #[test]
-fn a_node_with_a_small_part_of_a_full_namespace_merges_that() {
+fn node_compacts_its_small_share_of_a_full_namespace() {
     let cluster = Cluster::replicas(2, 0);
     cluster.limit(r#"{"bytes_max":100000}"#);
     cluster.share_quotas();

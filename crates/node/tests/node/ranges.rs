@@ -1,4 +1,4 @@
-//! What a replica says of a range to a coordinator.
+//! A replica's responses to range requests.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use ringwood_types::{Epoch, PartitionId, RecordHead, Routing};
 use crate::replicas::{FIRST, mint, replica, serve, settle};
 use crate::world::{START, World};
 
-/// All of a replica, as it is stored.
+/// Returns a request for all records of a replica.
 pub(crate) fn everything(world: &World) -> RangeRequest {
     let view = world.node().view().unwrap();
     let partitions = view.ring().partitions().iter();
@@ -47,7 +47,7 @@ fn part(world: &World, asked: &RangeRequest) -> RangePart {
     }
 }
 
-/// All keys of a range, in as many parts as it takes.
+/// Reads all keys of a range, with as many requests as necessary.
 fn parts(world: &World, mut asked: RangeRequest) -> Vec<(Bytes, Found)> {
     let mut keys = Vec::new();
     loop {
@@ -85,7 +85,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn range_1_a_range_has_all_that_is_stored_in_it(
+    fn range_1_response_contains_every_stored_key(
         writes in proptest::collection::vec((0u8..40, payload()), 0..60),
         (lower, upper) in (0u8..40, proptest::option::of(0u8..40)),
         (reverse, keys_only) in (any::<bool>(), any::<bool>()),
@@ -98,7 +98,7 @@ proptest! {
             write(&world, &[*key], payload.clone());
             model.insert(vec![*key], payload.clone());
         }
-        world.clock.set_wall(START + 10_000); // what expires has done so
+        world.clock.set_wall(START + 10_000); // Every TTL has expired.
         let view = world.node().view().unwrap();
         let mut asked = RangeRequest {
             lower: vec![lower].into(),
@@ -159,7 +159,7 @@ fn partitions_of_another_epoch_are_left_out() {
 }
 
 #[test]
-fn forged_ranges_are_refused() {
+fn malformed_range_requests_are_rejected() {
     let world = replica();
     let nowhere = RangeRequest {
         namespace: ringwood_types::NamespaceId::new(9),

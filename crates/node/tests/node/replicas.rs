@@ -1,4 +1,4 @@
-//! A node as a replica: what coordinators ask of it, over a disk in memory.
+//! A single node as a replica that serves coordinators' requests.
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ pub(crate) fn topology(world: &World) -> Topology {
     })
 }
 
-/// A node that is the replica of everything.
+/// Returns a node that is a replica of every partition.
 pub(crate) fn replica() -> World {
     let world = World::with(|config| config.engine.threads = 0);
     let view = View::new(&topology(&world));
@@ -72,7 +72,7 @@ pub(crate) fn serve(world: &World, key: impl Into<Bytes>, request: ReplicaReques
     }
 }
 
-/// Does what is there to do, and waits for it.
+/// Runs a request to completion and returns its response.
 pub(crate) fn settle(world: &World, serving: Serving) -> PeerReply {
     match serving {
         Serving::Reply(reply) => reply,
@@ -139,7 +139,7 @@ fn found(world: &World, key: &'static str) -> Option<Version> {
     }
 }
 
-/// A replica of a namespace whose writes a node that is alone answers before they are synced.
+/// Returns a replica of a namespace with buffered durability.
 pub(crate) fn buffered_replica() -> World {
     let world = replica();
     let change = PolicyChange {
@@ -160,16 +160,16 @@ pub(crate) fn buffered_replica() -> World {
 }
 
 #[test]
-fn what_a_power_cut_takes_from_a_minter_comes_back() {
+fn read_repair_restores_a_version_after_a_power_cut() {
     let world = buffered_replica();
-    // The first moves a mark, and is synced.
+    // The first write advances a high-water mark and is therefore synced.
     minted(&settle(&world, serve(&world, "a", mint(put("first")))));
     for seed in 0..8 {
         let version = minted(&settle(&world, serve(&world, "a", mint(put("left")))));
         let after = world.after_power_cut(seed);
         let view = View::new(&topology(&after));
         after.node().set_view(Arc::new(view)).unwrap();
-        // Another replica has it, and a read repairs.
+        // Another replica holds the version, and read repair restores it.
         let answer = settle(&after, serve(&after, "a", stored(version, "left")));
         assert_eq!(answer, PeerReply::Stored(Answer::Held), "seed {seed}");
         assert_eq!(found(&after, "a"), Some(version), "seed {seed}");
@@ -177,7 +177,7 @@ fn what_a_power_cut_takes_from_a_minter_comes_back() {
 }
 
 #[test]
-fn serve_2_a_write_is_synced_whatever_its_namespace_wants() {
+fn serve_2_replica_syncs_writes_regardless_of_the_policy() {
     let world = buffered_replica();
     let version = minted(&settle(&world, serve(&world, "other", mint(put("first")))));
     let version = Version {
@@ -198,7 +198,7 @@ fn serve_2_a_write_is_synced_whatever_its_namespace_wants() {
 }
 
 #[test]
-fn a_member_that_has_not_heard_from_its_cluster_answers_nothing() {
+fn member_without_a_view_serves_nothing() {
     let mut world = World::new();
     world.set(DEFAULT_NAMESPACE, "key", "value");
     let site = Site {
@@ -235,7 +235,7 @@ fn a_member_that_has_not_heard_from_its_cluster_answers_nothing() {
 }
 
 #[test]
-fn arrivals_come_through_while_a_key_is_minted_all_the_time() {
+fn replicated_write_is_not_starved_on_a_hot_key() {
     let world = replica();
     let minting = serve(&world, "hot", mint(put("mine")));
     let mut arrival = serve(&world, "hot", arrives(1, START - 1000, "theirs"));
@@ -244,7 +244,7 @@ fn arrivals_come_through_while_a_key_is_minted_all_the_time() {
         let Serving::Behind(ticket, deferred) = arrival else {
             return;
         };
-        // Its queue is never empty: the next is there before the last one is done.
+        // Keep a write of the key pending: submit the next before the previous one completes.
         let Serving::Persisting(..) = &under_way else {
             panic!("{under_way:?}")
         };
@@ -259,7 +259,7 @@ fn arrivals_come_through_while_a_key_is_minted_all_the_time() {
 }
 
 #[test]
-fn forged_questions_are_refused() {
+fn malformed_replica_requests_are_rejected() {
     let world = replica();
     let long = Payload::Put {
         value: "v".into(),
@@ -315,7 +315,7 @@ fn forged_questions_are_refused() {
     assert_eq!(found(&world, "a"), None);
 }
 
-/// It hears of an epoch a moment after whoever asks.
+/// The replica learns of an epoch shortly after the coordinator.
 #[test]
 fn a_read_of_a_later_epoch_waits_until_that_is_known() {
     let world = replica();
@@ -354,9 +354,9 @@ fn a_read_of_a_later_epoch_waits_until_that_is_known() {
     assert!(found.is_some());
 }
 
-/// topology-3: a member of the metadata group may hand out an old view late.
+/// topology-3: a member of the metadata group may deliver an old view late.
 #[test]
-fn a_view_that_is_behind_changes_nothing() {
+fn older_view_is_ignored() {
     let world = replica();
     let first = world.node().view().unwrap();
     let mut later = topology(&world);
@@ -379,7 +379,7 @@ fn a_view_that_is_behind_changes_nothing() {
 }
 
 #[test]
-fn ceiling_1_a_write_looks_at_its_key_only_where_that_may_be_later() {
+fn ceiling_1_write_reads_its_key_only_if_a_newer_version_may_exist() {
     let mut world = replica();
     let looks = |world: &World, key: &str, counter, millis| {
         let gets = || world.node().engine().statistics().gets;
@@ -393,7 +393,7 @@ fn ceiling_1_a_write_looks_at_its_key_only_where_that_may_be_later() {
     assert!(!looks(&world, "key", 1, 100));
     assert!(!looks(&world, "key", 9, 101));
     assert!(looks(&world, "key", 2, 101), "within a millisecond");
-    // Each is earlier than all before it.
+    // Each timestamp is earlier than all previous ones.
     let overtaken = (10..50).filter(|n| looks(&world, &n.to_string(), *n, 100 - n));
     assert!(overtaken.count() < 10);
     let view = world.node().view().unwrap();

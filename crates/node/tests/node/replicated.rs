@@ -1,4 +1,4 @@
-//! Several nodes in one topology, and what they do for each other when a test says so.
+//! A test fixture: several nodes in one topology, whose messages the test delivers explicitly.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use ringwood_types::{
 use crate::world::{START, World};
 
 pub(crate) const FIRST: NamespaceId = NamespaceId::new(1);
-/// Bytes of a page: a few keys.
+/// The size of a streamed chunk in bytes, enough for a few keys.
 const PAGE_LEN: u32 = 200;
 
 pub(crate) struct Cluster {
@@ -34,12 +34,12 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// `nodes` nodes, of which the first is the replica of everything.
+    /// Creates `nodes` nodes. The first is the replica of every partition.
     pub(crate) fn new(nodes: usize) -> Self {
         let world = |seed, joins| {
             World::with(|config| {
                 config.engine.threads = 0;
-                // For the reader: two_long_siblings_do_not_end_all_repairs.
+                // Large enough for the test that repairs very large siblings.
                 config.engine.log_segment_len = 64 << 20;
                 config.engine.memory_budget = 512 << 20;
                 config.value_len_max = 8 << 20;
@@ -74,7 +74,7 @@ impl Cluster {
         cluster
     }
 
-    /// `replicas` nodes that are replicas of everything, and `others` that are not.
+    /// Creates `replicas` replicas of every partition, and `others` nodes without data.
     pub(crate) fn replicas(replicas: usize, others: usize) -> Self {
         let mut cluster = Self::new(replicas + others);
         for partition in cluster.partitions() {
@@ -105,7 +105,7 @@ impl Cluster {
         self.topology.apply(&Request { id, command }).unwrap();
     }
 
-    /// Everybody learns what is decided.
+    /// Installs the committed topology on every node.
     pub(crate) fn tell_all(&self) {
         let view = Arc::new(View::new(&self.topology));
         for world in &self.nodes {
@@ -113,7 +113,7 @@ impl Cluster {
         }
     }
 
-    /// The partition is to be on these nodes, and the first that is missing joins.
+    /// Sets the partition's target replicas and starts the join of the first missing one.
     pub(crate) fn begin_join(&mut self, partition: PartitionId, wanted: &[usize]) {
         let node = |&at: &usize| self.nodes[at].node().identity().node;
         let nodes = wanted.iter().map(node).collect();
@@ -124,7 +124,7 @@ impl Cluster {
         self.must(Command::Begin { partition });
     }
 
-    /// Whoever joins has everything from `sources`, and everybody knows.
+    /// Completes a join that streamed from `sources`, and installs the topology on every node.
     pub(crate) fn end_join(&mut self, partition: PartitionId, sources: Vec<Witness>) {
         let began = self.use_new(partition, sources);
         self.tell_all();
@@ -149,7 +149,8 @@ impl Cluster {
         }
     }
 
-    /// The same, but nobody knows yet, and whoever leaves has all that it had. Gives when the move began.
+    /// Switches to the new replica without installing the topology, so the old replica keeps its
+    /// data. Returns the epoch in which the move began.
     pub(crate) fn use_new(&mut self, partition: PartitionId, sources: Vec<Witness>) -> Epoch {
         let moves = self
             .topology
@@ -189,7 +190,7 @@ impl Cluster {
             .collect()
     }
 
-    /// A node as others ask it.
+    /// Returns a node as a streaming source.
     pub(crate) fn source(&self, partition: PartitionId, at: usize) -> Source {
         let view = self.nodes[at].node().view().unwrap();
         let node = self.id(at);
@@ -197,7 +198,7 @@ impl Cluster {
         Source { node, incarnation }
     }
 
-    /// A node's disk is an older image from now on, and everybody knows.
+    /// Rolls a node's disk back to an older image and readmits it with new incarnations.
     pub(crate) fn restore(&mut self, at: usize, image: FaultyDisk) {
         self.nodes[at].restore(image);
         let start = 1000 + self.number;
@@ -209,25 +210,25 @@ impl Cluster {
         self.tell_all();
     }
 
-    /// What a coordinator asks of a replica about a key.
+    /// Builds a coordinator's request for a key.
     fn about(&self, at: usize, key: &[u8], request: ReplicaRequest) -> PeerRequest {
         let view = self.nodes[at].node().view().unwrap();
         let (_, replicas) = view.route(key, Routing::WholeKey);
         about_in(replicas.epoch(), key, request)
     }
 
-    /// Asks a replica. Nobody writes the log.
+    /// Starts a request at a replica without running the log writer.
     pub(crate) fn begin(&self, at: usize, key: &[u8], request: ReplicaRequest) -> Serving {
         let node = self.nodes[at].node();
         node.serve(node.now(), self.about(at, key, request))
     }
 
-    /// As [`Cluster::begin`], carried out to the end.
+    /// Like [`Cluster::begin`], but runs the request to completion.
     pub(crate) fn serve(&self, at: usize, key: &[u8], request: ReplicaRequest) -> PeerReply {
         self.answer(at, self.about(at, key, request))
     }
 
-    /// The same, by a coordinator that knows this epoch.
+    /// Like [`Cluster::serve`], for a coordinator that knows this epoch.
     pub(crate) fn serve_in(
         &self,
         epoch: Epoch,
@@ -238,7 +239,7 @@ impl Cluster {
         self.answer(at, about_in(epoch, key, request))
     }
 
-    /// The same, of whatever a coordinator asks.
+    /// Runs any coordinator request to completion.
     pub(crate) fn answer(&self, at: usize, request: PeerRequest) -> PeerReply {
         let node = self.nodes[at].node();
         let mut serving = node.serve(node.now(), request);
@@ -264,7 +265,7 @@ impl Cluster {
         }
     }
 
-    /// One question for a page, and its answer.
+    /// Requests one chunk and returns the request with its response.
     pub(crate) fn ask(
         &self,
         to: usize,
@@ -291,7 +292,8 @@ impl Cluster {
         node.take(node.now(), &answer.0, &answer.1)
     }
 
-    /// Does a whole task, `meanwhile` each page is on its way. Gives who was pulled from, and how many keys came.
+    /// Runs a streaming task to completion and calls `meanwhile` while each chunk is in flight.
+    /// Returns the sources and the number of keys received.
     pub(crate) fn transfer(
         &self,
         to: usize,
@@ -327,18 +329,18 @@ impl Cluster {
         self.nodes[at].node().identity().node
     }
 
-    /// What a node lacks, from all others. Gives how many keys came.
+    /// Repairs a node from all other replicas and returns the number of keys received.
     pub(crate) fn repair(&self, to: usize, partition: PartitionId) -> u64 {
         let task = Task::repair(&self.topology, partition, self.id(to), &[]).unwrap();
         self.transfer(to, partition, task, |_, _| {}).1
     }
 
-    /// Everybody forgets what everybody has seen.
+    /// Purges, on one node, the tombstones that every replica has seen.
     pub(crate) fn purge(&self, at: usize, partition: PartitionId) -> u64 {
         self.purge_by(at, partition, &self.stable(partition))
     }
 
-    /// What everybody has seen by now.
+    /// Returns the versions that every replica has seen.
     pub(crate) fn stable(&self, partition: PartitionId) -> Stable {
         let members = self.topology.partition(partition).unwrap().members();
         let mut views = Views::default();
@@ -362,7 +364,7 @@ impl Cluster {
         }
         let seen = views.stable(&present);
         let horizon = views.horizon(&seen, &present);
-        // They are asked twice here, and nothing was minted between.
+        // Settling needs two rounds. Nothing is minted between them here.
         let _ = views.settled(&seen, &present);
         let settled = views.settled(&seen, &present);
         Stable {
@@ -373,7 +375,7 @@ impl Cluster {
         }
     }
 
-    /// Gives how many keys a node forgets.
+    /// Purges the tombstones covered by `stable` and returns the number of keys removed.
     pub(crate) fn purge_by(&self, at: usize, partition: PartitionId, stable: &Stable) -> u64 {
         let node = self.nodes[at].node();
         let span = |after: Option<&_>| node.purge(node.now(), partition, stable, after).unwrap();
@@ -383,7 +385,7 @@ impl Cluster {
         spans.map(|span| span.keys).sum()
     }
 
-    /// All that a node's disk holds for users, as it lies there.
+    /// Returns the raw contents of a node's data keyspace.
     pub(crate) fn content(&self, at: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
         content(&self.nodes[at])
     }
@@ -410,7 +412,7 @@ pub(crate) fn content(world: &World) -> Vec<(Vec<u8>, Vec<u8>)> {
     entries.map(|(key, value)| (key, value.to_vec())).collect()
 }
 
-/// Gives a write its version.
+/// Returns a request that mints a write.
 pub(crate) fn mint(payload: Payload) -> ReplicaRequest {
     ReplicaRequest::Mint {
         payload,
@@ -419,7 +421,7 @@ pub(crate) fn mint(payload: Payload) -> ReplicaRequest {
     }
 }
 
-/// Stores what was minted as `version`.
+/// Returns a request that stores a write with this version.
 pub(crate) fn store(payload: &Payload, version: Version) -> ReplicaRequest {
     let (record, deadline) = match payload {
         Payload::Delete => (Record::tombstone(version).to_vec(), None),

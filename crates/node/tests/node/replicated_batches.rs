@@ -16,7 +16,8 @@ use crate::replicated::Cluster;
 
 type Results = Vec<Result<KeyReply, NodeError>>;
 
-/// Does a batch at a node, while `down` answers nobody; questions are answered in an order that `choices` draws.
+/// Runs a batch at a node while `down` does not respond. `choices` determines the order of the
+/// responses.
 pub(crate) fn run(
     cluster: &Cluster,
     at: usize,

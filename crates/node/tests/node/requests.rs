@@ -14,7 +14,7 @@ use ringwood_node::{
 use crate::world::{START, World, bytes, put};
 
 #[test]
-fn what_was_put_is_read_until_it_is_deleted() {
+fn value_is_readable_until_it_is_deleted() {
     let world = World::new();
     assert!(world.entry(NS, "key").is_none());
     let first = world.set(NS, "key", "one");
@@ -48,7 +48,7 @@ fn what_was_put_is_read_until_it_is_deleted() {
 }
 
 #[test]
-fn a_value_of_no_bytes_is_a_value() {
+fn empty_value_is_stored() {
     let world = World::new();
     world.set(NS, "key", "");
     let entry = world.entry(NS, "key").unwrap();
@@ -56,7 +56,7 @@ fn a_value_of_no_bytes_is_a_value() {
 }
 
 #[test]
-fn any_bytes_make_a_key() {
+fn keys_may_contain_any_bytes() {
     let world = World::new();
     let keys: Vec<Vec<u8>> = vec![vec![0], vec![0, 0], vec![0xff; 300], b"a/b%2f{c}".to_vec()];
     for key in &keys {
@@ -68,7 +68,7 @@ fn any_bytes_make_a_key() {
 }
 
 #[test]
-fn limits_hold_to_the_byte_and_a_refusal_changes_nothing() {
+fn size_limits_are_exact_and_a_rejection_has_no_effect() {
     let world = World::with(|config| config.value_len_max = 1000);
     world.create(
         "small",
@@ -142,8 +142,8 @@ fn the_longest_value_fits_the_engine() {
 }
 
 #[test]
-fn what_has_expired_is_gone_and_does_not_come_back() {
-    // Where threads note the time, a step of the clock counts a moment later.
+fn expired_value_never_returns() {
+    // With background threads, a clock step would be noticed with a delay.
     let mut world = World::with(|config| config.engine.threads = 0);
     let mortal = Policy {
         default_ttl: Some(60),
@@ -176,9 +176,9 @@ fn what_has_expired_is_gone_and_does_not_come_back() {
     gone(&world);
 }
 
-/// Nobody else has to hear of it.
+/// A standalone node needs to keep no expired version for other replicas.
 #[test]
-fn what_has_expired_makes_room_on_a_node_without_others() {
+fn expired_values_free_space_on_a_standalone_node() {
     let world = World::with(|config| config.engine.threads = 0);
     world.set_for(NS, "mortal", "value", 60);
     world.set(NS, "lasting", "value");
@@ -207,7 +207,7 @@ fn versions_grow_when_the_clock_is_set_back() {
 }
 
 #[test]
-fn no_version_or_deadline_follows_a_clock_that_leaps() {
+fn versions_and_expiry_times_ignore_a_clock_jump() {
     const TEN_YEARS_MS: u64 = 315_360_000_000;
     let mut world = World::new();
     world.set_for(NS, "before", "value", 60);
@@ -226,7 +226,7 @@ fn no_version_or_deadline_follows_a_clock_that_leaps() {
 }
 
 #[test]
-fn a_node_that_believed_a_wrong_clock_is_taken_back() {
+fn clock_reset_recovers_a_node_from_a_wrong_clock() {
     const TEN_YEARS_MS: u64 = 315_360_000_000;
     let mut world = World::new();
     world.set_for(NS, "key", "value", 60);
@@ -260,7 +260,7 @@ fn a_node_that_believed_a_wrong_clock_is_taken_back() {
 }
 
 #[test]
-fn a_healthy_node_that_was_killed_again_and_again_has_no_time_to_take_back() {
+fn repeated_crashes_do_not_require_a_clock_reset() {
     let mut world = World::new();
     for seed in 0..4 {
         world.set(NS, "key", "value");
@@ -273,7 +273,7 @@ fn a_healthy_node_that_was_killed_again_and_again_has_no_time_to_take_back() {
 }
 
 #[test]
-fn taking_a_nodes_time_back_goes_on_where_a_full_disk_ended_it() {
+fn clock_reset_resumes_after_a_full_disk() {
     const TEN_YEARS_MS: u64 = 315_360_000_000;
     let mut world = World::new();
     world.stop();
@@ -302,7 +302,7 @@ fn taking_a_nodes_time_back_goes_on_where_a_full_disk_ended_it() {
 }
 
 #[test]
-fn a_context_is_only_good_for_its_key() {
+fn context_is_valid_only_for_its_key() {
     let world = World::new();
     world.create("other", Policy::default());
     world.set(NS, "key", "value");
@@ -334,7 +334,7 @@ fn a_context_is_only_good_for_its_key() {
 }
 
 #[test]
-fn a_read_from_memory_is_answered_at_once_and_one_from_disk_is_not() {
+fn cached_read_replies_immediately_and_disk_read_blocks() {
     let mut world = World::new();
     world.set(NS, "key", vec![5; 5000]);
     let get = |world: &World| Request::Get {
@@ -389,7 +389,7 @@ fn a_write_can_be_awaited() {
 }
 
 #[test]
-fn of_concurrent_writes_the_one_with_the_latest_version_stays() {
+fn concurrent_write_with_the_latest_version_wins() {
     let world = World::new();
     for round in 0..50 {
         let key = format!("key{round}");

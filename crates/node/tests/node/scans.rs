@@ -1,4 +1,4 @@
-//! Ranges over many partitions, page by page.
+//! Paged scans over many partitions of a standalone node.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ fn fill(world: &World, count: usize) -> Vec<Bytes> {
 }
 
 #[test]
-fn keys_of_all_partitions_come_in_one_order() {
+fn scan_merges_all_partitions_in_key_order() {
     let world = World::new();
     let keys = fill(&world, 300);
     for limit in [1, 7, 299, 300, 301, 10_000] {
@@ -43,7 +43,7 @@ fn keys_of_all_partitions_come_in_one_order() {
 }
 
 #[test]
-fn values_come_along_unless_they_are_not_wanted() {
+fn scan_returns_values_unless_keys_only() {
     let world = World::new();
     let long = vec![7; 100_000];
     let photo = Put {
@@ -73,7 +73,7 @@ fn values_come_along_unless_they_are_not_wanted() {
 }
 
 #[test]
-fn a_page_ends_when_it_is_long_enough() {
+fn page_ends_at_its_byte_limit() {
     let world = World::with(|config| config.page_len_max = 10_000);
     for n in 0..20 {
         world.set(NS, format!("{n}"), vec![1; 4000]);
@@ -111,7 +111,7 @@ fn wrong_limits_and_ranges_are_refused() {
 }
 
 #[test]
-fn a_cursor_is_only_good_for_its_own_scan() {
+fn cursor_is_valid_only_for_its_scan() {
     let world = World::new();
     world.create("other", Policy::default());
     fill(&world, 20);
@@ -172,7 +172,7 @@ fn cursors_survive_a_restart_and_cold_pages_equal_warm_ones() {
 }
 
 #[test]
-fn scan_2_a_page_shows_the_moment_it_is_asked_for_warm_or_cold() {
+fn scan_2_warm_and_cold_pages_are_current_snapshots() {
     let world = World::new();
     fill(&world, 40);
     let first = world.page(NS, scan(10)).unwrap();
@@ -210,8 +210,8 @@ fn scan_2_a_page_shows_the_moment_it_is_asked_for_warm_or_cold() {
 }
 
 #[test]
-fn what_expires_between_two_pages_is_not_shown() {
-    // Where threads note the time, a step of the clock counts a moment later.
+fn value_that_expires_between_pages_is_omitted() {
+    // With background threads, a clock step would be noticed with a delay.
     let world = World::with(|config| config.engine.threads = 0);
     for n in 0..60 {
         let mortal = Put {
@@ -259,7 +259,7 @@ fn warm_scans_are_bounded_in_memory_and_time() {
     }
     assert!(world.node().statistics().pages_cold > 50);
 
-    // One that is paged on and on is let go all the same, for the sake of what it keeps from being freed.
+    // A scan that is resumed continuously is released too, because it keeps data from being freed.
     let before = world.node().statistics().pages_cold;
     let mut next = scan(1);
     for _ in 0..20 {
@@ -279,7 +279,7 @@ struct Question {
     reverse: bool,
     keys_only: bool,
     limit: usize,
-    /// Before each page but the first: a change, and whether the scan goes cold.
+    /// For each page after the first: a write, and whether the parked scan is dropped.
     between: Vec<(Change, bool)>,
 }
 
@@ -357,7 +357,7 @@ impl Question {
                 .is_none_or(|prefix| key.starts_with(prefix))
     }
 
-    /// The keys of a page behind `last`, from a map.
+    /// Returns the keys that the model expects on the page after `last`.
     fn expected(&self, model: &Model, last: Option<&String>) -> Vec<String> {
         let is_behind = |key: &&String| match last {
             None => true,
@@ -373,7 +373,7 @@ impl Question {
         keys
     }
 
-    /// INVARIANT scan-1 and scan-2, with writes going on between pages.
+    /// INVARIANT scan-1 and scan-2, with writes between pages.
     fn check(&self, world: &World, namespace: &str, model: &mut Model) {
         let mut steady: Model = model.clone();
         steady.retain(|key, _| self.wants(key));

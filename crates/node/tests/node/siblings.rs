@@ -1,5 +1,7 @@
-//! Keys where concurrent writes stay, at replicas of which one is always missing something: messages are lost or come
-//! late, disks crash, tombstones are purged, a replica is replaced. Every strict read finds exactly what the model says.
+//! Multi-value keys (siblings, counters and sets) checked against a model.
+//!
+//! One replica is always behind: messages are lost or late, disks crash, tombstones are purged and
+//! a replica is replaced. Every quorum read must return exactly the model's result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,9 +26,9 @@ const KEYS: usize = 3;
 struct Trial {
     cluster: Cluster,
     random: SeededRandom,
-    /// Who holds partitions now.
+    /// The nodes that are currently replicas.
     replicas: [usize; 3],
-    /// What was sent and has not come: to whom.
+    /// The undelivered requests, with their recipients.
     late: Vec<(usize, PeerRequest)>,
 }
 
@@ -52,7 +54,7 @@ impl Trial {
         usize::try_from(self.random.next_u64() % n as u64).unwrap()
     }
 
-    /// A request at any node, while one replica hears nothing, or too late.
+    /// Runs a request at a random node while one replica receives its messages late or never.
     fn ask(&mut self, request: impl FnOnce(&World) -> Request) -> Result<Reply, NodeError> {
         let at = self.below(self.cluster.nodes.len());
         let deaf = self.replicas[self.below(3)];
@@ -108,7 +110,7 @@ impl Trial {
         }
     }
 
-    /// What happens between requests.
+    /// Injects faults and runs background work between two requests.
     fn pass(&mut self) {
         match self.below(12) {
             0..=4 if !self.late.is_empty() => {
@@ -124,7 +126,7 @@ impl Trial {
             }
             6 | 7 => self.repair(self.replicas[self.below(3)]),
             8 | 9 => {
-                // Twice, as it is done again and again: deletes of counters wait for the second time.
+                // Run twice, because deleted counters are purged only in the second round.
                 (0..3).for_each(|at| self.repair(self.replicas[at]));
                 for partition in self.cluster.partitions() {
                     for at in self.replicas {
@@ -142,7 +144,7 @@ impl Trial {
         }
     }
 
-    /// A replica is gone for good, with what only it had; another node takes its place.
+    /// Replaces a replica with another node. Versions that only the old replica held are lost.
     fn replace(&mut self) {
         for partition in self.cluster.partitions() {
             self.cluster.begin_join(partition, &[0, 1, 3]);
@@ -155,7 +157,7 @@ impl Trial {
         self.late.clear();
     }
 
-    /// At rest all hold the same, and nothing of what was deleted.
+    /// Repairs and purges until all replicas are equal and hold no deleted data.
     fn settle(&mut self) {
         for _ in 0..2 {
             (0..3).for_each(|at| self.repair(self.replicas[at]));
@@ -174,14 +176,14 @@ impl Trial {
     }
 }
 
-/// What a client has read of a key: its context, and the writes that this stands for.
+/// A client's read of a key: the context token and the writes that it covers.
 #[derive(Clone, Default)]
 struct Known {
     context: Option<String>,
     writes: BTreeSet<usize>,
 }
 
-/// A write: its value, or a delete; and what its client had read.
+/// A put or a delete, with the writes that its client had read.
 struct Written {
     key: usize,
     value: Option<String>,
@@ -191,7 +193,7 @@ struct Written {
 struct Model(Vec<Written>);
 
 impl Model {
-    /// What stands of a key: what no later write had read.
+    /// Returns the writes of a key that no later write has superseded.
     fn stands(&self, key: usize) -> BTreeSet<usize> {
         let of_key = |&(_, one): &(usize, &Written)| one.key == key;
         let writes = || self.0.iter().enumerate().filter(of_key);
@@ -202,7 +204,7 @@ impl Model {
             .collect()
     }
 
-    /// What someone knows who has read all of that.
+    /// Returns the writes covered by the context of a read of this key.
     fn known(&self, key: usize) -> BTreeSet<usize> {
         let stands = self.stands(key);
         let read = stands.iter().flat_map(|&at| &self.0[at].read).copied();
@@ -219,7 +221,7 @@ fn key(n: usize) -> Bytes {
     Bytes::from(format!("key {n}"))
 }
 
-/// What a read found: its values, and its context.
+/// Returns the values and the context of a read.
 fn found(reply: KeyReply) -> (BTreeSet<String>, Option<String>) {
     let entries = match reply {
         KeyReply::Entry(entry) => vec![entry],
@@ -298,7 +300,7 @@ fn siblings(seed: u64) {
 }
 
 #[test]
-fn siblings_are_exactly_what_nobody_has_replaced() {
+fn siblings_are_exactly_the_versions_not_superseded() {
     (0..60).for_each(siblings);
 }
 
@@ -364,13 +366,13 @@ fn counters(seed: u64) {
 }
 
 #[test]
-fn counters_sum_up_whatever_is_lost_or_comes_twice() {
+fn counters_are_exact_despite_lost_and_duplicated_messages() {
     (0..60).for_each(counters);
 }
 
 fn sets(seed: u64) {
     let mut trial = Trial::new(seed, ConflictPolicy::OrSet);
-    // When an element was last added, while it is there; and when a client read the set.
+    // The time of each present element's last addition, and the time of a client's read.
     let mut model = BTreeMap::<usize, usize>::new();
     let mut read = None::<(String, usize)>;
     for step in 0..120 {
@@ -431,13 +433,13 @@ fn sets(seed: u64) {
 }
 
 #[test]
-fn elements_stay_that_were_added_since_a_set_was_read() {
+fn set_removal_keeps_concurrently_added_elements() {
     (0..60).for_each(sets);
 }
 
-/// The same requests, to a node that nobody else helps.
+/// Runs the same requests on a standalone node.
 #[test]
-fn a_node_alone_does_as_a_cluster_does() {
+fn standalone_node_handles_multi_value_keys_like_a_cluster() {
     let mut world = World::new();
     let of = |conflicts| Policy {
         conflicts,
@@ -489,7 +491,7 @@ fn a_node_alone_does_as_a_cluster_does() {
 }
 
 #[test]
-fn a_key_has_so_many_siblings_and_no_more() {
+fn sibling_count_is_limited() {
     let world = World::new();
     let policy = Policy {
         conflicts: ConflictPolicy::Siblings,
@@ -523,9 +525,9 @@ fn a_key_has_so_many_siblings_and_no_more() {
     assert_eq!(world.get("all", key(0)).unwrap(), b"all in one");
 }
 
-/// Of two replicas one is enough for `one`; what the other has is found later.
+/// Each write reaches a single replica. Anti-entropy later merges all of them.
 #[test]
-fn nothing_is_lost_between_nodes_that_do_not_hear_of_each_other() {
+fn writes_on_partitioned_nodes_all_survive() {
     let mut trial = Trial::new(1, ConflictPolicy::Siblings);
     let one = Consistency {
         read: Level::One,
@@ -567,9 +569,10 @@ fn nothing_is_lost_between_nodes_that_do_not_hear_of_each_other() {
     assert_eq!(found(reply).0, expected.collect());
 }
 
-/// Who still had it would mint above it, and who had purged it would refuse that time.
+/// Otherwise a replica with the tombstone would mint above it, and a replica that had purged it
+/// would reject that timestamp.
 #[test]
-fn ahead_2_a_tombstone_stays_until_its_time() {
+fn ahead_2_future_tombstone_is_not_purged_before_its_timestamp() {
     let mut trial = Trial::new(0, ConflictPolicy::Siblings);
     trial.cluster.nodes.iter().for_each(|node| node.pass(600));
     trial.key_reply(|world| Request::Delete {

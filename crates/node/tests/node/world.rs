@@ -1,4 +1,4 @@
-//! A node with a disk, a clock and a seed of its own, and short words for what tests ask of it.
+//! A test fixture: one node with its own disk, clock and seed, and shorthands for requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl World {
         }
     }
 
-    /// Logs that are full before a memtable is, so that no flush frees one.
+    /// Uses log segments that fill up before a memtable does, so that no flush frees one.
     pub(crate) fn with_short_logs() -> Self {
         Self::with(|config| {
             config.engine.log_segment_len = 512 << 10;
@@ -70,14 +70,14 @@ impl World {
         Node::open(self.config.clone())
     }
 
-    /// Loses what was not synced, in some way that a disk may, and comes up again.
+    /// Crashes the disk, which loses unsynced data according to `mode`, and reopens the node.
     pub(crate) fn crash(&mut self, mode: CrashMode) {
         self.disk.crash(mode);
         self.node = None;
         self.start();
     }
 
-    /// Comes up from an older image of its disk.
+    /// Reopens the node from an older image of its disk.
     pub(crate) fn restore(&mut self, image: FaultyDisk) {
         self.node = None;
         self.config.engine.disk = Arc::new(image.clone());
@@ -90,7 +90,7 @@ impl World {
         self.start();
     }
 
-    /// What a power cut now would leave, brought up again; this world goes on.
+    /// Returns a second node opened from the state that a power cut would leave now.
     pub(crate) fn after_power_cut(&self, seed: u64) -> Self {
         let disk = self.disk.image(seed);
         disk.crash(CrashMode::Subset);
@@ -129,7 +129,7 @@ impl World {
         step.wait()
     }
 
-    /// Does all the work in the background that there is.
+    /// Runs all pending background jobs.
     pub(crate) fn work(&self) {
         let engine = self.node().engine();
         while let Some(job) = engine.next_job() {
@@ -145,7 +145,7 @@ impl World {
         }))
     }
 
-    /// Sets a key in a namespace; the version that got.
+    /// Sets a key and returns its new version.
     pub(crate) fn set(
         &self,
         namespace: &str,
@@ -223,7 +223,7 @@ impl World {
         }
     }
 
-    /// All keys of a scan, over as many pages as it takes.
+    /// Returns all keys of a scan, over as many pages as necessary.
     pub(crate) fn keys(&self, namespace: &str, mut scan: Scan) -> Vec<Bytes> {
         let mut keys = Vec::new();
         loop {
@@ -236,13 +236,13 @@ impl World {
         }
     }
 
-    /// Lets the disk have no room for another log, and fills those there are but for less than
-    /// 64 KiB. Gives the key that was written.
+    /// Leaves the disk no space for another log segment and fills the existing ones to within 64
+    /// KiB. Returns the key that was written.
     pub(crate) fn fill_log(&self) -> String {
         self.fill_log_but_for(64 << 10)
     }
 
-    /// As [`World::fill_log`], until there is no room for any write at all.
+    /// Like [`World::fill_log`], but leaves no space for any write.
     pub(crate) fn fill_log_to_the_brim(&self) {
         for len in [64 << 10, 1 << 10, 0] {
             self.fill_log_but_for(len);
@@ -262,7 +262,7 @@ impl World {
         "filler".into()
     }
 
-    /// A key that lies in another partition than `key` does.
+    /// Returns a key in a different partition from `key`.
     pub(crate) fn key_of_another_partition(&self, key: &str) -> String {
         let ring = self.node().identity().ring;
         let partition = |key: &str| ring.partition(key.as_bytes(), Routing::WholeKey);
