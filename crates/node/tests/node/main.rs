@@ -1,18 +1,18 @@
 //! Integration tests of a node, which use its public API and an in-memory disk.
 #![allow(clippy::unwrap_used)] // Test helpers also panic on unexpected results.
 
-mod ahead;
 mod audits;
 mod batches;
 mod clocks;
 mod clusters;
+mod convergence;
 mod exchange;
 mod forgetting;
+mod future_versions;
 mod gone;
 mod groups;
 mod healing;
 mod hints;
-mod histories;
 mod members;
 mod namespaces;
 mod quotas;
