@@ -17,19 +17,22 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
+use ringwood_api::error::{Code, ProblemBody};
+use ringwood_api::json::{EntryReply, LimitsReply, NamespaceReply, NodeReply, PageReply};
 use ringwood_node::DEFAULT_NAMESPACE;
-use ringwood_server::ProblemBody;
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use ureq::http::header::AUTHORIZATION;
 use ureq::http::{HeaderValue, Request, Response, StatusCode};
 use ureq::middleware::MiddlewareNext;
 use ureq::{Agent, Body, SendBody};
 
-pub(crate) use batch::len_in_batch;
+pub(crate) use batch::{batch_capacity, len_in_batch};
 pub(crate) use error::ClientError;
-pub(crate) use types::{Item, Limits, Page, PutOptions, Range, Siblings, Value};
+pub(crate) use types::{PutOptions, Range, Reply, Value, split_siblings};
 
 use servers::Servers;
+use types::keep_stored_fields;
 
 /// Characters to escape in a path. Dots are escaped so that nothing normalizes `a/../b`.
 const PATH: &percent_encoding::AsciiSet = &NON_ALPHANUMERIC
@@ -62,7 +65,7 @@ pub(crate) struct Client {
     authorization: Option<HeaderValue>,
     namespace: String,
     /// The server's limits, fetched on first use.
-    limits: Arc<OnceLock<Limits>>,
+    limits: Arc<OnceLock<LimitsReply>>,
 }
 
 pub(crate) type Result<T> = std::result::Result<T, ClientError>;
@@ -125,16 +128,11 @@ impl Client {
     }
 
     /// Returns the server's request limits, fetching them on the first call.
-    pub(crate) fn limits(&self) -> Result<Limits> {
-        #[derive(Deserialize)]
-        struct Node {
-            #[serde(default)]
-            limits: Limits,
-        }
+    pub(crate) fn limits(&self) -> Result<LimitsReply> {
         if let Some(limits) = self.limits.get() {
             return Ok(*limits);
         }
-        let Node { limits } = self.get_json("/v1/cluster/nodes/self")?;
+        let NodeReply { limits, .. } = self.get_json("/v1/cluster/nodes/self")?;
         Ok(*self.limits.get_or_init(|| limits))
     }
 
@@ -286,8 +284,12 @@ impl Client {
     }
 
     /// Reads all siblings of a key and their causal context.
-    pub(crate) fn siblings(&self, key: &[u8]) -> Result<Siblings> {
-        self.get_json(&format!("{}?encoding=utf8", self.path_of("kv", key)))
+    pub(crate) fn siblings(&self, key: &[u8]) -> Result<EntryReply> {
+        let path = format!("{}?encoding=utf8", self.path_of("kv", key));
+        let mut entry: EntryReply = self.get_json(&path)?;
+        let context = entry.context.take();
+        keep_stored_fields(&mut entry);
+        Ok(EntryReply { context, ..entry })
     }
 
     /// Deletes a key; a missing key is not an error. With a causal context, deletes only the
@@ -309,7 +311,7 @@ impl Client {
 
     /// Reads one page of a range, from its start or from `cursor`. The page size is capped at the
     /// server's limit.
-    pub(crate) fn page(&self, range: &Range, cursor: Option<&str>) -> Result<Page> {
+    pub(crate) fn page(&self, range: &Range, cursor: Option<&str>) -> Result<PageReply> {
         let limit = range.page.min(self.limits()?.page_items);
         let mut query = vec![format!("limit={limit}")];
         for (name, key) in [
@@ -336,15 +338,19 @@ impl Client {
                 utf8_percent_encode(cursor, NON_ALPHANUMERIC)
             ));
         }
-        self.get_json(&format!("{}?{}", self.json_path("kv"), query.join("&")))
+        let path = format!("{}?{}", self.json_path("kv"), query.join("&"));
+        let mut page: PageReply = self.get_json(&path)?;
+        page.items.iter_mut().for_each(keep_stored_fields);
+        Ok(page)
     }
 
     /// Lists namespaces with their policies, sorted by name. Stops after the page that reaches
-    /// `limit` entries.
-    pub(crate) fn namespaces(&self, wanted: usize) -> Result<Vec<serde_json::Value>> {
+    /// `wanted` entries.
+    pub(crate) fn namespaces(&self, wanted: usize) -> Result<Vec<Reply<NamespaceReply>>> {
+        // A `NamespaceList` whose entries keep their unknown fields.
         #[derive(Deserialize)]
         struct List {
-            namespaces: Vec<serde_json::Value>,
+            namespaces: Vec<Reply<NamespaceReply>>,
             cursor: Option<String>,
         }
         let mut all = Vec::new();
@@ -361,7 +367,7 @@ impl Client {
     }
 
     /// Sends a `GET` request and decodes the JSON response.
-    pub(crate) fn get_json<T: serde::de::DeserializeOwned>(&self, path: &str) -> Result<T> {
+    pub(crate) fn get_json<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
         let mut response = self.read_from(path)?;
         self.parse(&mut response)
     }
@@ -373,17 +379,18 @@ impl Client {
     }
 
     /// Sends a JSON body with `POST` and decodes the JSON response.
-    pub(crate) fn post(&self, path: &str, body: &serde_json::Value) -> Result<serde_json::Value> {
+    pub(crate) fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T> {
         self.send_json("POST", path, body)
     }
 
     /// Sends a JSON body with `POST` or `PUT` and decodes the JSON response.
-    pub(crate) fn send_json(
+    pub(crate) fn send_json<T: DeserializeOwned>(
         &self,
         method: &str,
         path: &str,
-        body: &serde_json::Value,
-    ) -> Result<serde_json::Value> {
+        body: &impl Serialize,
+    ) -> Result<T> {
+        let body = serde_json::to_vec(body).expect("request bodies are serializable");
         let mut response = self.request(Failover::IfNotApplied, |server| {
             let url = format!("{server}{path}");
             let request = if method == "PUT" {
@@ -392,7 +399,7 @@ impl Client {
                 self.agent.post(url)
             };
             let request = request.header("Content-Type", "application/json");
-            request.send(body.to_string())
+            request.send(&body[..])
         })?;
         self.parse(&mut response)
     }
@@ -455,7 +462,7 @@ impl Client {
         body.map_err(|error| self.transport_error(&error))
     }
 
-    fn parse<T: serde::de::DeserializeOwned>(&self, response: &mut Response<Body>) -> Result<T> {
+    fn parse<T: DeserializeOwned>(&self, response: &mut Response<Body>) -> Result<T> {
         let body = self.read(response, RESPONSE_LEN_MAX)?;
         let unexpected_response = |error| ClientError::UnexpectedResponse {
             url: self.base().to_owned(),
@@ -473,7 +480,9 @@ impl Client {
             ureq::Error::BadUri(_) => return ClientError::BadUrl { url, why },
             // `http` does not expose the kind of this error. A test pins the text.
             ureq::Error::Http(error) if error.to_string() == "uri too long" => {
-                return ClientError::Rejected(Box::new(too_long_for_a_path()));
+                let detail = "the escaped key does not fit in a request path of 65534 bytes; \
+                              a batch accepts keys of up to 65536 bytes";
+                return ClientError::rejected_locally(Code::KeyTooLarge, detail);
             }
             _ => false,
         };
@@ -482,21 +491,6 @@ impl Client {
         } else {
             ClientError::Lost { url, why }
         }
-    }
-}
-
-/// Builds the error for a key that exceeds the HTTP library's limit on URIs.
-fn too_long_for_a_path() -> ProblemBody {
-    ProblemBody {
-        status: StatusCode::URI_TOO_LONG.as_u16(),
-        code: "KEY_TOO_LARGE".to_owned(),
-        title: "The key is too large".to_owned(),
-        detail:
-            "the escaped key does not fit in a request path of 65534 bytes; a batch accepts keys \
-             of up to 65536 bytes"
-                .to_owned(),
-        outcome: Some("not_applied".to_owned()),
-        ..ProblemBody::default()
     }
 }
 

@@ -26,7 +26,8 @@ use std::path::PathBuf;
 use figment::value::Value;
 use ringwood_lsm::{self as lsm, Compression};
 use ringwood_node::{NodeConfig, OpenError};
-use ringwood_server::{BindError, MemberConfig, PeerSecret, Server, ServerConfig};
+use ringwood_server::{BindError, PeerSecret, Server, ServerConfig};
+use ringwood_service::runtime::MemberConfig;
 use serde::Serialize;
 use tracing_subscriber::EnvFilter;
 
@@ -66,8 +67,8 @@ pub(crate) struct Setting {
 }
 
 impl Loaded {
-    /// Applies the defaults of `dev` to keys that are not set: a quieter log, and a connection limit
-    /// that fits the usual limit on open files.
+    /// Applies the defaults of `dev` to keys that are not set: a quieter log, and a connection
+    /// limit that fits the usual limit on open files.
     pub(crate) fn apply_dev_defaults(&mut self) {
         if self.origin("log.filter") == "default" {
             self.raw.log.filter = "warn".into();

@@ -5,7 +5,7 @@
 //! command restores the terminal and that no line is wrapped by the terminal's edge.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
@@ -28,11 +28,14 @@ pub(crate) struct Arguments {
     /// The profile to build the binary with.
     #[arg(long, default_value = "dev")]
     profile: String,
+    /// Use this `ringwood` binary instead of building one.
+    #[arg(long)]
+    binary: Option<PathBuf>,
 }
 
 /// Runs the commands and writes their screens.
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let binary = binary::build(root, &arguments.profile)?;
+    let binary = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
     let screens = root.join("docs/screens");
     fs::create_dir_all(&screens)?;
     for columns in COLUMNS {
@@ -81,7 +84,10 @@ impl Stage<'_> {
             "{arguments:?} failed\n{}",
             terminal.text()
         );
-        ensure!(terminal.is_clean(), "{arguments:?} did not restore the terminal");
+        ensure!(
+            terminal.is_clean(),
+            "{arguments:?} did not restore the terminal"
+        );
         Ok(titled(arguments, &terminal.text()))
     }
 
@@ -96,7 +102,10 @@ impl Stage<'_> {
             "{arguments:?} failed\n{}",
             terminal.text()
         );
-        ensure!(terminal.is_clean(), "{arguments:?} did not restore the terminal");
+        ensure!(
+            terminal.is_clean(),
+            "{arguments:?} did not restore the terminal"
+        );
         let end = terminal.text();
         Ok(format!(
             "{}\n\n(when finished:)\n\n{end}",
@@ -149,7 +158,10 @@ impl Stage<'_> {
         let shown = terminal.text();
         terminal.type_in("\x04")?;
         ensure!(terminal.wait()?, "the prompt failed\n{}", terminal.text());
-        ensure!(terminal.is_clean(), "the prompt did not restore the terminal");
+        ensure!(
+            terminal.is_clean(),
+            "the prompt did not restore the terminal"
+        );
         Ok(titled(&["repl"], &shown))
     }
 

@@ -3,10 +3,11 @@
 
 use std::io::{self, Write};
 
-use serde::Deserialize as _;
+use ringwood_api::json::{EntryReply, KeyText, LimitsReply};
+
 use serde_json::{Value, json};
 
-use super::{Client, ClientError, Item, Limits, PutOptions, Result};
+use super::{Client, ClientError, PutOptions, Result};
 
 /// Size of the JSON that encloses the items.
 const FRAME_LEN: usize = r#"{"items":[]}"#.len();
@@ -23,11 +24,9 @@ const PUT_FIELDS: [&str; 8] = [
     "context",
 ];
 
-impl Limits {
-    /// Returns the bytes available for items in one batch, as [`len_in_batch`] counts them.
-    pub(crate) fn batch_capacity(&self) -> usize {
-        self.batch_len.saturating_sub(FRAME_LEN)
-    }
+/// Returns the bytes available for items in one batch, as [`len_in_batch`] counts them.
+pub(crate) fn batch_capacity(limits: &LimitsReply) -> usize {
+    limits.batch_len.saturating_sub(FRAME_LEN)
 }
 
 /// Returns the encoded size of an item, including the comma after it.
@@ -61,7 +60,7 @@ impl Client {
     /// [`ClientError`]. After `Lost`, any subset of the items may have been applied.
     pub(crate) fn batch(&self, items: &[&Value]) -> Result<Value> {
         if let [item] = items
-            && len_in_batch(item) > self.limits()?.batch_capacity()
+            && len_in_batch(item) > batch_capacity(&self.limits()?)
             && let Some(report) = self.put_raw(item)
         {
             return report;
@@ -76,20 +75,23 @@ impl Client {
         if put["op"] != "put" || !put.as_object()?.keys().all(is_known) {
             return None;
         }
-        let item = Item::deserialize(put).ok()?;
+        // The `ttl` of a put may be a string, unlike that of an entry.
+        let mut fields = put.clone();
+        let ttl = fields["ttl"].take();
+        let item: EntryReply = serde_json::from_value(fields).ok()?;
         let (key, value) = (item.key_bytes()?, item.value_bytes()?);
-        let ttl = match &put["ttl"] {
+        let ttl = match ttl {
             Value::Null => None,
-            Value::String(text) => Some(text.clone()),
+            Value::String(text) => Some(text),
             number => Some(number.to_string()),
         };
         let options = PutOptions {
             ttl,
             content_type: item.content_type,
-            context: put["context"].as_str().map(str::to_owned),
+            context: item.context,
             ..PutOptions::default()
         };
-        let mut result = json!(Item::of_key(&key));
+        let mut result = json!(KeyText::from(&key[..]));
         let (succeeded, failed) = match self.put(&key, &value, &options) {
             Ok(version) => {
                 (result["status"], result["version"]) = ("stored".into(), version.into());

@@ -1,6 +1,6 @@
 //! Client errors, with their retry classification, exit code and help text.
 
-use ringwood_server::ProblemBody;
+use ringwood_api::error::{Code, Outcome as WriteOutcome, ProblemBody};
 
 use crate::outcome::Outcome;
 
@@ -32,16 +32,15 @@ pub(crate) enum ClientError {
 }
 
 impl ClientError {
-    /// Builds the error that a server returns for a value above its size limit.
-    pub(crate) fn value_too_large(longest: usize) -> Self {
-        Self::Rejected(Box::new(ProblemBody {
-            status: 413,
-            code: "VALUE_TOO_LARGE".to_owned(),
-            title: "The value is too large".to_owned(),
-            detail: format!("the value is too large: the limit is {longest} bytes"),
-            outcome: Some("not_applied".to_owned()),
-            ..ProblemBody::default()
-        }))
+    /// Builds the error that a server would return, for a request that the client rejects itself.
+    pub(crate) fn rejected_locally(code: Code, detail: &str) -> Self {
+        let outcome = Some(WriteOutcome::NotApplied);
+        Self::Rejected(Box::new(ProblemBody::new(code, detail, outcome, "")))
+    }
+
+    /// Returns whether the server rejected the request with `code`.
+    pub(crate) fn is(&self, code: Code) -> bool {
+        self.code() == Some(code.as_str())
     }
 
     /// Returns whether the same request may succeed later. The caller decides whether a write is
@@ -49,7 +48,7 @@ impl ClientError {
     pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Unreachable { .. } | Self::Lost { .. } => true,
-            Self::Rejected(problem) if problem.code == "QUOTA_EXCEEDED" => false,
+            Self::Rejected(_) if self.is(Code::QuotaExceeded) => false,
             Self::Rejected(problem) => problem.retryable || problem.status >= 500,
             Self::UnexpectedResponse { .. } | Self::BadUrl { .. } | Self::BadToken(_) => false,
         }
@@ -59,7 +58,7 @@ impl ClientError {
     pub(super) fn is_server_down(&self) -> bool {
         match self {
             Self::Unreachable { .. } | Self::Lost { .. } => true,
-            Self::Rejected(problem) => problem.code == "UNAVAILABLE",
+            Self::Rejected(_) => self.is(Code::Unavailable),
             Self::UnexpectedResponse { .. } | Self::BadUrl { .. } | Self::BadToken(_) => false,
         }
     }
@@ -70,7 +69,7 @@ impl ClientError {
             Self::Unreachable { .. } | Self::BadUrl { .. } | Self::BadToken(_) => true,
             Self::Rejected(problem) => {
                 let outcome = problem.outcome.as_deref();
-                outcome.is_none_or(|outcome| outcome == "not_applied")
+                outcome.is_none_or(|outcome| outcome == WriteOutcome::NotApplied.as_str())
             }
             Self::Lost { .. } | Self::UnexpectedResponse { .. } => false,
         }
@@ -91,10 +90,10 @@ impl ClientError {
             Self::UnexpectedResponse { .. } => Outcome::Error,
             Self::BadUrl { .. } | Self::BadToken(_) => Outcome::Usage,
             Self::Rejected(problem) => match problem.status {
-                404 if problem.code != "ROUTE_NOT_FOUND" => Outcome::NotFound,
+                404 if !self.is(Code::RouteNotFound) => Outcome::NotFound,
                 409 | 412 => Outcome::Precondition,
                 408 | 429 | 503 | 504 | 507 => Outcome::Unavailable,
-                _ if problem.code == "CONDITION_UNSUPPORTED" => Outcome::Precondition,
+                _ if self.is(Code::ConditionUnsupported) => Outcome::Precondition,
                 // The request is invalid on any server, or its token is missing or wrong.
                 400 | 401 | 413 | 414 | 416 | 422 | 431 => Outcome::Usage,
                 _ => Outcome::Error,
@@ -111,39 +110,39 @@ impl ClientError {
             Self::UnexpectedResponse { .. } => Some("check the address given with --url"),
             Self::Lost { .. } => Some("read the key to check its state before you repeat a write"),
             Self::BadUrl { .. } | Self::BadToken(_) => None,
-            Self::Rejected(problem) => match problem.code.as_str() {
-                "NAMESPACE_NOT_FOUND" => Some("`ringwood namespace list` lists the namespaces"),
-                "SIBLINGS" => Some(
+            Self::Rejected(problem) => match Code::from_name(&problem.code)? {
+                Code::NamespaceNotFound => Some("`ringwood namespace list` lists the namespaces"),
+                Code::Siblings => Some(
                     "`ringwood get KEY -o json` shows the siblings and their context; `ringwood \
                      put KEY VALUE --context CONTEXT` replaces them with one value",
                 ),
-                "TOO_MANY_SIBLINGS" => {
+                Code::TooManySiblings => {
                     Some("read the key, then write it with the returned context")
                 }
-                "DISK_FULL" => {
+                Code::DiskFull => {
                     Some("free space on the server's disk; writes resume without a restart")
                 }
-                "STORE_FAILED" => {
+                Code::StoreFailed => {
                     Some("check the server's log and its disk, then restart the server")
                 }
-                "CORRUPT_DATA" => {
+                Code::CorruptData => {
                     Some("run `ringwood verify` on the data directory before you stop the server")
                 }
-                "OVERLOADED" | "WRITES_STALLED" | "UNAVAILABLE" | "RATE_LIMITED" => {
+                Code::Overloaded | Code::WritesStalled | Code::Unavailable | Code::RateLimited => {
                     Some("try again in a moment")
                 }
-                "QUOTA_EXCEEDED" => Some(
+                Code::QuotaExceeded => Some(
                     "delete keys, or raise the quota with `ringwood namespace set NAME \
                      --bytes-max SIZE`",
                 ),
-                "NAMESPACES_EXHAUSTED" => Some(
+                Code::NamespacesExhausted => Some(
                     "drop an unused namespace, or raise limits.namespaces in the server's \
                      configuration",
                 ),
-                "UNAUTHORIZED" => {
+                Code::Unauthorized => {
                     Some("provide a valid token with --token-file or RINGWOOD_TOKEN_FILE")
                 }
-                "HOST_FORBIDDEN" => Some(
+                Code::HostForbidden => Some(
                     "use 127.0.0.1 or localhost, or start the server with --allowed-host for this \
                      host name",
                 ),

@@ -14,9 +14,14 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Value, json};
+use ringwood_api::json::{
+    ChangeReply, ClusterReply, NodeBody, NodeReply, NodeRow, NodesReply, PlanReply, RepairReply,
+    ReplaceBody, WhereReply,
+};
+use serde::Serialize;
+use serde_json::json;
 
-use crate::client::Client;
+use crate::client::{Client, Reply};
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::confirm;
 use crate::ui::output::{self, Format};
@@ -103,34 +108,42 @@ pub(crate) struct Departure {
 impl Cluster {
     /// Runs the subcommand.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        let change = |action, wait| Change {
+            action,
+            wait,
+            departing: None,
+        };
+        let empty = json!({});
         match self {
             Self::Plan => plan(client, format)?,
-            Self::Apply(wait) => change(client, "apply", json!({}), wait, format)?,
-            Self::Rebalance(wait) => change(client, "rebalance", json!({}), wait, format)?,
-            Self::Cancel(wait) => change(client, "cancel", json!({}), wait, format)?,
-            Self::Leave(departing) => depart(client, "leave", &departing, format)?,
+            Self::Apply(Wait { wait }) => change("apply", wait).run(client, &empty, format)?,
+            Self::Rebalance(Wait { wait }) => {
+                change("rebalance", wait).run(client, &empty, format)?
+            }
+            Self::Cancel(Wait { wait }) => change("cancel", wait).run(client, &empty, format)?,
+            Self::Leave(Departure { node, fewer, wait }) => {
+                let change = change("leave", wait.wait).departing(&node);
+                change.run(client, &NodeBody { node, fewer }, format)?;
+            }
             Self::Stay { node } => {
-                let wait = Wait { wait: false };
-                change(client, "stay", json!({ "node": node }), wait, format)?;
+                change("stay", false).run(client, &json!({ "node": node }), format)?;
             }
-            Self::Remove(departing) => depart(client, "remove", &departing, format)?,
+            Self::Remove(Departure { node, fewer, wait }) => {
+                change("remove", wait.wait).run(client, &NodeBody { node, fewer }, format)?;
+            }
             Self::Replace { old, new, wait } => {
-                if wait.wait {
-                    ensure_not_connected_node(client, &old)?;
+                let change = change("replace", wait.wait).departing(&old);
+                change.run(client, &ReplaceBody { old, new }, format)?;
+            }
+            Self::AcceptLoss { yes, wait } => {
+                if !confirm_loss(client, yes)? {
+                    output::info(format, "nothing was changed");
+                    return Ok(Outcome::Error);
                 }
-                let body = json!({ "old": old, "new": new });
-                change(client, "replace", body, wait, format)?;
+                change("accept-loss", wait.wait).run(client, &empty, format)?;
             }
-            Self::AcceptLoss { yes, wait } => return accept_loss(client, yes, wait, format),
             Self::Repair => repair(client, format)?,
-            Self::Where { key } => {
-                let key = utf8_percent_encode(&key, NON_ALPHANUMERIC);
-                let namespace = utf8_percent_encode(client.namespace(), NON_ALPHANUMERIC);
-                let path =
-                    format!("/v1/cluster/where?key={key}&namespace={namespace}&versions=true");
-                let found: Value = client.get_json(&path)?;
-                output::show(format, &found, rows::holders)?;
-            }
+            Self::Where { key } => locate(client, &key, format)?,
             Self::Settings(settings) => settings.run(client, format)?,
         }
         Ok(Outcome::Done)
@@ -138,8 +151,8 @@ impl Cluster {
 }
 
 fn plan(client: &Client, format: Format) -> Result<()> {
-    let plan = client.post("/v1/cluster/plan", &json!({}))?;
-    output::show(format, &plan, rows::plan)?;
+    let plan: Reply<PlanReply> = client.post("/v1/cluster/plan", &json!({}))?;
+    output::show(format, &plan, |plan| rows::plan(plan))?;
     for line in rows::about_plan(&plan) {
         output::info(format, line);
     }
@@ -147,97 +160,104 @@ fn plan(client: &Client, format: Format) -> Result<()> {
 }
 
 fn repair(client: &Client, format: Format) -> Result<()> {
-    let done = client.post("/v1/cluster/repair", &json!({}))?;
+    let reply: Reply<RepairReply> = client.post("/v1/cluster/repair", &json!({}))?;
     if format == Format::Json {
-        output::json(&mut io::stdout(), &done)?;
-        return Ok(());
+        output::json(&mut io::stdout(), &reply)?;
     }
-    let away = done["away"].as_array().into_iter().flatten();
-    let away: Vec<&str> = away.filter_map(Value::as_str).collect();
-    let away = match &away[..] {
+    let skipped = match &reply.away[..] {
         [] => String::new(),
-        away => format!("; unreachable nodes: {}", away.join(", ")),
+        nodes => format!("; unreachable nodes: {}", nodes.join(", ")),
     };
-    output::note(format, format_args!("started anti-entropy repair{away}"));
+    output::note(format, format_args!("started anti-entropy repair{skipped}"));
     Ok(())
 }
 
-fn depart(client: &Client, action: &str, departing: &Departure, format: Format) -> Result<()> {
-    if departing.wait.wait && action == "leave" {
-        ensure_not_connected_node(client, &departing.node)?;
-    }
-    let body = json!({ "node": departing.node, "fewer": departing.fewer });
-    change(client, action, body, departing.wait, format)
+fn locate(client: &Client, key: &str, format: Format) -> Result<()> {
+    let key = utf8_percent_encode(key, NON_ALPHANUMERIC);
+    let namespace = utf8_percent_encode(client.namespace(), NON_ALPHANUMERIC);
+    let path = format!("/v1/cluster/where?key={key}&namespace={namespace}&versions=true");
+    let found: Reply<WhereReply> = client.get_json(&path)?;
+    Ok(output::show(format, &found, |found| rows::holders(found))?)
 }
 
-fn accept_loss(client: &Client, yes: bool, wait: Wait, format: Format) -> Result<Outcome> {
-    let now: Value = client.get_json("/v1/cluster")?;
-    let stuck = now["partitions_stuck"].as_u64().unwrap_or_default();
-    if stuck > 0 && !yes {
-        let lost = format!(
-            "{} lost too many replicas to be rebuilt safely; accepting the loss discards any \
-             acknowledged writes that only the lost disks held",
-            rows::partitions(stuck)
-        );
-        let question = format!("{lost}. Continue with the remaining data?");
-        if !confirm::ask(&question, &format!("{lost}; nothing was changed"))? {
-            output::info(format, "nothing was changed");
-            return Ok(Outcome::Error);
+/// Returns whether `accept-loss` may proceed. Prompts only if a partition would lose data.
+fn confirm_loss(client: &Client, yes: bool) -> Result<bool> {
+    let cluster: ClusterReply = client.get_json("/v1/cluster")?;
+    if yes || cluster.partitions_stuck == 0 {
+        return Ok(true);
+    }
+    let lost = format!(
+        "{} lost too many replicas to be rebuilt safely; accepting the loss discards any \
+         acknowledged writes that only the lost disks held",
+        rows::partitions(cluster.partitions_stuck)
+    );
+    let question = format!("{lost}. Continue with the remaining data?");
+    confirm::ask(&question, &format!("{lost}; nothing was changed"))
+}
+
+/// A request to change the topology.
+struct Change {
+    /// The last segment of the route.
+    action: &'static str,
+    wait: bool,
+    /// A node that must have left before the wait ends.
+    departing: Option<String>,
+}
+
+impl Change {
+    fn departing(mut self, node: &str) -> Self {
+        self.departing = self.wait.then(|| node.to_owned());
+        self
+    }
+
+    /// Sends the request, waits for the change if asked to, and prints the result.
+    fn run(self, client: &Client, body: &impl Serialize, format: Format) -> Result<()> {
+        if let Some(node) = &self.departing {
+            ensure_not_connected_node(client, node)?;
         }
-    }
-    change(client, "accept-loss", json!({}), wait, format)?;
-    Ok(Outcome::Done)
-}
-
-/// Requests a topology change, waits for it if asked to, and prints the result.
-fn change(client: &Client, action: &str, body: Value, wait: Wait, format: Format) -> Result<()> {
-    let mut done = client.post(&format!("/v1/cluster/{action}"), &body)?;
-    let mut moves = done["moves"].as_u64().unwrap_or_default();
-    while wait.wait && moves > 0 {
-        output::note(format, format_args!("{} to move", rows::partitions(moves)));
-        moves = wait_for_progress(client, moves)?;
-        done["moves"] = moves.into();
-    }
-    let departing = match action {
-        "leave" => body["node"].as_str(),
-        "replace" => body["old"].as_str(),
-        _ => None,
-    };
-    if let Some(departing) = departing.filter(|_| wait.wait) {
-        wait_until_gone(client, departing, format)?;
-    }
-    match (format, moves) {
-        (Format::Json, _) => output::json(&mut io::stdout(), &done)?,
-        (Format::Table, 0) => output::note(format, "done; no partitions are left to move"),
-        (Format::Table, moves) => output::note(
-            format,
-            format_args!(
-                "change committed; {} to move. Follow the progress with `ringwood status`",
-                rows::partitions(moves)
+        let path = format!("/v1/cluster/{}", self.action);
+        let mut reply: Reply<ChangeReply> = client.post(&path, body)?;
+        let mut moves = reply.moves;
+        while self.wait && moves > 0 {
+            output::note(format, format_args!("{} to move", rows::partitions(moves)));
+            moves = wait_for_progress(client, moves)?;
+        }
+        if let Some(node) = &self.departing {
+            wait_until_gone(client, node, format)?;
+        }
+        reply.json["moves"] = moves.into();
+        match (format, moves) {
+            (Format::Json, _) => output::json(&mut io::stdout(), &reply)?,
+            (Format::Table, 0) => output::note(format, "done; no partitions are left to move"),
+            (Format::Table, moves) => output::note(
+                format,
+                format_args!(
+                    "change committed; {} to move. Follow the progress with `ringwood status`",
+                    rows::partitions(moves)
+                ),
             ),
-        ),
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 /// Fails if the only configured server is the departing node. That node stops once it has left, so
 /// it could never report completion.
 fn ensure_not_connected_node(client: &Client, name: &str) -> Result<()> {
-    let own: Value = client.get_json("/v1/cluster/nodes/self")?;
-    let now: Value = client.get_json("/v1/cluster/nodes")?;
-    let nodes = || now["nodes"].as_array().into_iter().flatten();
-    let is_named = |node: &&Value| node["name"] == name || node["id"] == name;
-    let leaver = nodes().find(is_named);
-    if client.bases().len() > 1 || leaver.is_none_or(|leaver| leaver["id"] != own["node"]) {
+    let connected: NodeReply = client.get_json("/v1/cluster/nodes/self")?;
+    let NodesReply { nodes } = client.get_json("/v1/cluster/nodes")?;
+    let departing = nodes.iter().find(|node| is_named(node, name));
+    if client.bases().len() > 1 || departing.is_none_or(|node| node.id != connected.node) {
         return Ok(());
     }
-    let mut others = nodes().filter(|node| !is_named(node) && node["state"] == "healthy");
-    let other = others.find_map(|node| node["client_address"].as_str());
+    let other = nodes
+        .iter()
+        .find(|node| !is_named(node, name) && node.state == "healthy");
     let error = UsageError::new(format!(
         "{name} is the server that this command is connected to, and it stops once it has left, \
          so --wait cannot work; nothing was changed"
     ));
-    Err(match other {
+    Err(match other.map(|node| &node.client_address) {
         Some(other) => error.with_help(format!("connect to another node with --url {other}")),
         None => error,
     }
@@ -249,17 +269,16 @@ fn ensure_not_connected_node(client: &Client, name: &str) -> Result<()> {
 fn wait_until_gone(client: &Client, name: &str, format: Format) -> Result<()> {
     let mut last_reported = "";
     loop {
-        let now: Value = client.get_json("/v1/cluster/nodes")?;
-        let nodes = now["nodes"].as_array().into_iter().flatten();
-        let is_up = |node: &&Value| node["state"] == "healthy" || node["state"] == "suspicious";
+        let NodesReply { nodes } = client.get_json("/v1/cluster/nodes")?;
+        let is_up = |node: &NodeRow| matches!(&*node.state, "healthy" | "suspicious");
         let Some(node) = nodes
-            .filter(is_up)
-            .find(|node| node["name"] == name || node["id"] == name)
+            .iter()
+            .find(|node| is_up(node) && is_named(node, name))
         else {
             return Ok(());
         };
         ensure!(
-            node["leaving"] == true,
+            node.leaving,
             "{name} has not left: the decommission was cancelled, and the node still stores data"
         );
         let awaited = rows::awaited(node);
@@ -271,13 +290,17 @@ fn wait_until_gone(client: &Client, name: &str, format: Format) -> Result<()> {
     }
 }
 
-fn wait_for_progress(client: &Client, moves: u64) -> Result<u64> {
+/// Waits until the number of pending moves differs from `moves`, and returns it.
+fn wait_for_progress(client: &Client, moves: usize) -> Result<usize> {
     loop {
         thread::sleep(POLL_INTERVAL);
-        let now: Value = client.get_json("/v1/cluster")?;
-        let left = now["moves"].as_u64().unwrap_or_default();
-        if left != moves {
-            return Ok(left);
+        let cluster: ClusterReply = client.get_json("/v1/cluster")?;
+        if cluster.moves != moves {
+            return Ok(cluster.moves);
         }
     }
+}
+
+fn is_named(node: &NodeRow, name_or_id: &str) -> bool {
+    node.name == name_or_id || node.id == name_or_id
 }

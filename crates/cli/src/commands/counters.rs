@@ -5,10 +5,11 @@ use std::io;
 
 use anyhow::Result;
 use clap::Subcommand;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
+use ringwood_api::json::{CountBody, CounterReply, SetBody, SetReply};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 
-use crate::client::Client;
+use crate::client::{Client, ClientError};
 use crate::outcome::Outcome;
 use crate::ui::output::{self, Format};
 
@@ -69,37 +70,49 @@ pub(crate) enum Set {
     },
 }
 
-/// One page of a set.
-#[derive(Deserialize, Serialize)]
-struct Elements {
-    elements: Vec<String>,
-    context: Option<String>,
-    #[serde(skip_serializing)]
-    cursor: Option<String>,
-}
-
 impl Counter {
     /// Runs the subcommand.
     ///
     /// # Errors
-    /// [`ClientError`](crate::client::ClientError). After `Lost`, an increment may have been
+    /// [`ClientError`]. After `Lost`, an increment may have been
     /// applied.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let path = |key: &String| client.path_of("counters", key.as_bytes());
-        let reply = match &self {
-            Self::Get { key } => client.get_json(&path(key))?,
-            Self::Add { key, by } => client.post(&path(key), &json!({ "by": by }))?,
-            Self::Delete { key } => {
-                client.delete_path(&path(key))?;
-                json!({ "key": key, "status": "deleted" })
+        let (Self::Get { key } | Self::Add { key, .. } | Self::Delete { key }) = &self;
+        let path = client.path_of("counters", key.as_bytes());
+        match (&self, format) {
+            (Self::Delete { .. }, _) => {
+                client.delete_path(&path)?;
+                if format == Format::Json {
+                    output::json(
+                        &mut io::stdout(),
+                        &json!({ "key": key, "status": "deleted" }),
+                    )?;
+                }
+                output::note(format, "deleted the counter");
             }
-        };
-        match (format, &reply["value"]) {
-            (Format::Json, _) => output::json(&mut io::stdout(), &reply)?,
-            (Format::Table, value) if value.is_number() => output::text(format_args!("{value}\n"))?,
-            (Format::Table, _) => output::note(format, "deleted the counter"),
+            (_, Format::Json) => {
+                output::json(&mut io::stdout(), &self.send::<Value>(client, &path)?)?
+            }
+            (_, Format::Table) => {
+                let CounterReply { value } = self.send(client, &path)?;
+                output::text(format_args!("{value}\n"))?;
+            }
         }
         Ok(Outcome::Done)
+    }
+
+    /// Increments the counter for `add`, and reads it otherwise.
+    fn send<T: DeserializeOwned>(&self, client: &Client, path: &str) -> Result<T, ClientError> {
+        match *self {
+            Self::Add { by, .. } => client.post(
+                path,
+                &CountBody {
+                    by,
+                    ..CountBody::default()
+                },
+            ),
+            _ => client.get_json(path),
+        }
     }
 }
 
@@ -107,18 +120,32 @@ impl Set {
     /// Runs the subcommand.
     ///
     /// # Errors
-    /// [`ClientError`](crate::client::ClientError). A failed change is safe to repeat.
+    /// [`ClientError`]. A failed change is safe to repeat.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let path = |key: &String| client.path_of("sets", key.as_bytes());
-        let change = match &self {
-            Self::Get { key } => return show(client, &path(key), format),
-            Self::Add { elements, .. } => json!({ "add": elements }),
+        let (key, change) = match self {
+            Self::Get { key } => return show(client, &path(&key), format),
+            Self::Add { key, elements } => (
+                key,
+                SetBody {
+                    add: elements,
+                    ..SetBody::default()
+                },
+            ),
             Self::Remove {
-                elements, context, ..
-            } => json!({ "remove": elements, "context": context }),
+                key,
+                elements,
+                context,
+            } => (
+                key,
+                SetBody {
+                    remove: elements,
+                    context,
+                    ..SetBody::default()
+                },
+            ),
         };
-        let (Self::Get { key } | Self::Add { key, .. } | Self::Remove { key, .. }) = &self;
-        let reply = client.post(&path(key), &change)?;
+        let reply: Value = client.post(&path(&key), &change)?;
         match format {
             Format::Json => output::json(&mut io::stdout(), &reply)?,
             Format::Table => output::note(format, "updated the set"),
@@ -131,7 +158,8 @@ impl Set {
 fn show(client: &Client, path: &str, format: Format) -> Result<Outcome> {
     let mut next = path.to_owned();
     loop {
-        let part: Elements = client.get_json(&next)?;
+        let mut part: SetReply = client.get_json(&next)?;
+        let cursor = part.cursor.take();
         match format {
             Format::Json => output::json(&mut io::stdout(), &part)?,
             Format::Table => {
@@ -140,7 +168,7 @@ fn show(client: &Client, path: &str, format: Format) -> Result<Outcome> {
                 output::text(lines)?;
             }
         }
-        match part.cursor {
+        match cursor {
             Some(cursor) => next = format!("{path}?cursor={cursor}"),
             None => return Ok(Outcome::Done),
         }

@@ -12,9 +12,10 @@ use anyhow::{Context, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use ringwood_api::error::Code;
 use serde_json::json;
 
-use crate::client::{Client, ClientError, PutOptions, Range};
+use crate::client::{Client, ClientError, PutOptions, Range, split_siblings};
 use crate::config::units::Seconds;
 use crate::outcome::{Outcome, UsageError, unreadable};
 use crate::ui::human;
@@ -227,7 +228,8 @@ fn read_bounded(
     let longest = client.limits()?.value_len;
     let left = longest.saturating_sub(UNCHECKED_LEN);
     if read(left + 1)? > left {
-        return Err(ClientError::value_too_large(longest).into());
+        let detail = format!("the value is too large: the limit is {longest} bytes");
+        return Err(ClientError::rejected_locally(Code::ValueTooLarge, &detail).into());
     }
     Ok(value)
 }
@@ -256,7 +258,7 @@ impl Get {
     /// [`ClientError`], or if the output cannot be written.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let value = match client.get(self.key.as_bytes()) {
-            Err(error) if error.code() == Some("SIBLINGS") => {
+            Err(error) if error.is(Code::Siblings) => {
                 return self.show_siblings(client, format, error);
             }
             value => value?,
@@ -314,14 +316,15 @@ impl Get {
             output::json(&mut io::stdout(), &siblings)?;
             return Ok(Outcome::Done);
         }
-        for value in siblings.item.each_value() {
+        let context = siblings.context.clone().unwrap_or_default();
+        for value in split_siblings(siblings) {
             let value = value.value_bytes().unwrap_or_default();
             output::info(
                 format,
                 format_args!("  {}", ValueDisplay::default().value(&value)),
             );
         }
-        let context = siblings.context;
+
         output::info(
             format,
             format_args!("resolve these siblings with --context {context}"),

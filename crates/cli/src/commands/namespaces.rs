@@ -7,10 +7,11 @@ use std::str::FromStr;
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use ringwood_api::json::{NamespaceReply, PolicyChange};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::client::Client;
+use crate::client::{Client, Reply};
 use crate::config::units::{Bytes, Rate, Seconds, Span};
 use crate::outcome::Outcome;
 use crate::ui::confirm;
@@ -121,38 +122,24 @@ impl<T: FromStr<Err: Display>> FromStr for Limit<T> {
 
 impl Policy {
     /// Builds the request body from the options that were given.
-    fn to_json(&self) -> Value {
+    fn change(&self) -> PolicyChange {
         let bytes = |limit: Limit<Bytes>| limit.0.map(|Bytes(bytes)| bytes);
-        let limits = [
-            (
-                "default_ttl",
-                self.default_ttl
-                    .map(|limit| limit.0.map(|Seconds(seconds)| seconds)),
-            ),
-            ("value_len_max", self.value_len_max.map(bytes)),
-            (
-                "requests_per_second",
-                self.requests_per_second
-                    .map(|limit| limit.0.map(|Rate(rate)| rate)),
-            ),
-            ("bytes_max", self.bytes_max.map(bytes)),
-        ];
-        let mut policy = json!({});
-        for (name, limit) in limits {
-            if let Some(limit) = limit {
-                policy[name] = json!(limit);
-            }
+        let durability = |durability| match durability {
+            Durability::Synced => "synced".to_owned(),
+            Durability::Buffered => "buffered".to_owned(),
+        };
+        PolicyChange {
+            default_ttl: self
+                .default_ttl
+                .map(|limit| limit.0.map(|Seconds(seconds)| seconds)),
+            durability: self.durability.map(durability),
+            sloppy: self.sloppy,
+            value_len_max: self.value_len_max.map(bytes),
+            requests_per_second: self
+                .requests_per_second
+                .map(|limit| limit.0.map(|Rate(rate)| rate)),
+            bytes_max: self.bytes_max.map(bytes),
         }
-        if let Some(sloppy) = self.sloppy {
-            policy["sloppy"] = sloppy.into();
-        }
-        if let Some(durability) = self.durability {
-            policy["durability"] = match durability {
-                Durability::Synced => "synced".into(),
-                Durability::Buffered => "buffered".into(),
-            };
-        }
-        policy
     }
 }
 
@@ -162,10 +149,12 @@ impl Namespace {
         match self {
             Self::List => {
                 let namespaces = client.namespaces(usize::MAX)?;
-                output::show(format, &json!({ "namespaces": namespaces }), rows)?;
+                output::show(format, &json!({ "namespaces": namespaces }), |_| {
+                    namespaces.iter().map(|one| row(one).to_vec()).collect()
+                })?;
             }
             Self::Create(New { named, conflicts }) => {
-                let mut policy = named.policy.to_json();
+                let mut policy = json!(named.policy.change());
                 if let Some(conflicts) = conflicts {
                     policy["conflicts"] = json!(conflicts);
                 }
@@ -173,7 +162,7 @@ impl Namespace {
                 report(&client.post("/v1/namespaces", &body)?, "created", format)?;
             }
             Self::Set(Named { name, policy }) => {
-                let now = client.send_json("PUT", &path(&name), &policy.to_json())?;
+                let now = client.send_json("PUT", &path(&name), &policy.change())?;
                 report(&now, "changed", format)?;
             }
             Self::Drop { name, yes } => {
@@ -209,7 +198,7 @@ fn path(name: &str) -> String {
 }
 
 /// Prints the namespace as JSON, or confirms the change on a terminal.
-fn report(namespace: &Value, verb: &str, format: Format) -> Result<()> {
+fn report(namespace: &Reply<NamespaceReply>, verb: &str, format: Format) -> Result<()> {
     match format {
         Format::Json => output::json(&mut io::stdout(), namespace)?,
         Format::Table => {
@@ -227,28 +216,24 @@ fn report(namespace: &Value, verb: &str, format: Format) -> Result<()> {
     Ok(())
 }
 
-fn rows(listed: &Value) -> Vec<Vec<String>> {
-    let all = listed["namespaces"].as_array().into_iter().flatten();
-    all.map(|one| row(one).to_vec()).collect()
-}
-
 /// Returns the name, durability and limits of a namespace.
-fn row(one: &Value) -> [String; 3] {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let policy = &one["policy"];
-    let limit = |name| policy[name].as_u64();
-    let conflicts = text(&policy["conflicts"]);
+fn row(NamespaceReply { name, policy }: &NamespaceReply) -> [String; 3] {
     let limits = [
-        Some(conflicts).filter(|conflicts| !matches!(conflicts.as_str(), "" | "lww")),
-        limit("default_ttl").map(|ttl| format!("ttl {}", Span(ttl.saturating_mul(1000)))),
-        limit("value_len_max").map(|len| format!("values {}", human::bytes(len))),
-        limit("requests_per_second").map(|rate| format!("{rate} requests/s")),
-        limit("bytes_max").map(|bytes| format!("at most {}", human::bytes(bytes))),
+        Some(policy.conflicts.clone())
+            .filter(|conflicts| !matches!(conflicts.as_str(), "" | "lww")),
+        policy
+            .default_ttl
+            .map(|ttl| format!("ttl {}", Span(ttl.saturating_mul(1000)))),
+        policy
+            .value_len_max
+            .map(|len| format!("values {}", human::bytes(len))),
+        policy
+            .requests_per_second
+            .map(|rate| format!("{rate} requests/s")),
+        policy
+            .bytes_max
+            .map(|bytes| format!("at most {}", human::bytes(bytes))),
     ];
     let limits: Vec<_> = limits.into_iter().flatten().collect();
-    [
-        text(&one["name"]),
-        text(&policy["durability"]),
-        limits.join(", "),
-    ]
+    [name.clone(), policy.durability.clone(), limits.join(", ")]
 }

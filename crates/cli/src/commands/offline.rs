@@ -13,12 +13,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use ringwood_api::json::{EntryReply, KeyText, NodeReply};
 use ringwood_lsm::{Db, Error, KeyRange, Loss, Options, RepairReport};
 use ringwood_node::{OpenError, Survivor, UserKey, UserKeys};
 use ringwood_server::{Damage, VerifyReply};
 use serde_json::{Value, json};
 
-use crate::client::{Client, Item};
+use crate::client::Client;
 use crate::config::target::Target;
 use crate::outcome::{Outcome, unreadable};
 use crate::ui::confirm;
@@ -125,15 +126,15 @@ fn server_of(data_dir: &Path, target: &Target) -> Result<Client> {
     let mut others = Vec::new();
     let mut unreachable = None;
     for client in target.client()?.each() {
-        let node: Value = match client.get_json("/v1/cluster/nodes/self") {
+        let node: NodeReply = match client.get_json("/v1/cluster/nodes/self") {
             Ok(node) => node,
             Err(error) => {
                 unreachable = Some(error);
                 continue;
             }
         };
-        let theirs = node["data_dir"].as_str().unwrap_or_default();
-        if is_same(Path::new(theirs), data_dir) {
+        let theirs = node.data_dir.display();
+        if is_same(&node.data_dir, data_dir) {
             return Ok(client.without_timeout());
         }
         others.push(format!("the server on {} has {theirs} open", client.base()));
@@ -281,7 +282,7 @@ fn describe_loss(loss: &Loss, names: &UserKeys) -> Value {
 
 /// Describes a user key by namespace, partition and key, and any other key by its stored bytes.
 fn describe_key(user: Option<UserKey>, stored: &[u8]) -> Value {
-    let key = |key: &[u8]| serde_json::to_value(Item::of_key(key)).unwrap_or_default();
+    let key = |key: &[u8]| serde_json::to_value(KeyText::from(key)).unwrap_or_default();
     let Some(user) = user else {
         return key(stored);
     };
@@ -294,7 +295,7 @@ fn describe_key(user: Option<UserKey>, stored: &[u8]) -> Value {
 /// Formats a lost key range. The range is in storage order, which sorts by partition first.
 fn keys_text(keys: &Value) -> String {
     let bound = |key: &Value| {
-        let Ok(item) = serde_json::from_value::<Item>(key.clone()) else {
+        let Ok(item) = serde_json::from_value::<EntryReply>(key.clone()) else {
             return "…".to_owned();
         };
         let text = printable(&item.key_bytes().unwrap_or_default());
@@ -536,14 +537,12 @@ fn request_checkpoint(server: &Client, target: &Target, to: &Path) -> Result<()>
             while !done.load(Ordering::Acquire) {
                 thread::park_timeout(POLL_INTERVAL);
                 // Ignore a failed poll. Only the checkpoint request determines the result.
-                let node: Value = watcher
-                    .get_json("/v1/cluster/nodes/self")
-                    .unwrap_or_default();
-                let state = &node["checkpoint"];
-                if let (Some(now), Some(all)) =
-                    (state["bytes_done"].as_u64(), state["bytes"].as_u64())
+                if let Ok(NodeReply {
+                    checkpoint: Some(state),
+                    ..
+                }) = watcher.get_json("/v1/cluster/nodes/self")
                 {
-                    show_progress(&shown, now, all);
+                    show_progress(&shown, state.bytes_done, state.bytes);
                 }
             }
             shown.finish_and_clear();

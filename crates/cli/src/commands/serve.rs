@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use ringwood_node::{Cluster, Node, NodeConfig};
-use ringwood_server::{Door, Joining, ServerConfig};
+use ringwood_server::{Door, ServerConfig};
+use ringwood_service::runtime::Joining;
 
 use crate::config::token_file;
 use crate::config::{Config, LogFormat, Sources};

@@ -5,7 +5,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use ringwood_server::object;
+use ringwood_api::json::object;
 use serde::{Deserialize, Serialize};
 
 use crate::config::units::{ByteRate, Bytes, Names, OptionalText, Span};

@@ -14,7 +14,8 @@ use super::keys::{PREFIX, keys};
 use super::schema::Raw;
 use crate::config::units::Bytes;
 
-/// `RINGWOOD_*` variables that are not configuration keys: client options and the file's own path.
+/// `RINGWOOD_*` variables that are not configuration keys: client options, the file's own path, and
+/// the switch with which the tests regenerate the reference pages.
 const NON_KEY_VARIABLES: &[&str] = &[
     "url",
     "namespace",
@@ -22,6 +23,7 @@ const NON_KEY_VARIABLES: &[&str] = &[
     "quiet",
     "config",
     "token_file",
+    "update_docs",
 ];
 
 /// The flags that select and override the server configuration.

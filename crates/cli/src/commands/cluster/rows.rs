@@ -2,46 +2,34 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use ringwood_api::json::{NodeRow, PlanReply, StoredVersion, WhereReply};
 
 use crate::ui::human;
-
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
-}
-
-fn number(value: &Value) -> u64 {
-    value.as_u64().unwrap_or_default()
-}
-
-fn all(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
 
 fn titles(titles: &[&str]) -> Vec<String> {
     titles.iter().map(|title| (*title).to_owned()).collect()
 }
 
 /// Formats a number of partitions.
-pub(super) fn partitions(count: u64) -> String {
+pub(super) fn partitions(count: usize) -> String {
     match count {
         1 => "1 partition".to_owned(),
-        count => format!("{} partitions", human::count(count)),
+        count => format!("{} partitions", human::count(count as u64)),
     }
 }
 
 /// Builds the table of each node's load before and after a plan. It is empty if nothing moves.
-pub(super) fn plan(plan: &Value) -> Vec<Vec<String>> {
-    if all(&plan["moves"]).next().is_none() {
+pub(super) fn plan(plan: &PlanReply) -> Vec<Vec<String>> {
+    if plan.moves.is_empty() {
         return Vec::new();
     }
-    let loads = all(&plan["loads"]).map(|load| {
+    let loads = plan.loads.iter().map(|load| {
         vec![
-            text(&load["node"]),
-            human::count(number(&load["before"])),
-            human::count(number(&load["after"])),
-            human::bytes(number(&load["bytes_in"])),
-            human::bytes(number(&load["bytes_out"])),
+            load.node.clone(),
+            human::count(load.before as u64),
+            human::count(load.after as u64),
+            human::bytes(load.bytes_in),
+            human::bytes(load.bytes_out),
         ]
     });
     let head = titles(&["NODE", "PARTITIONS", "AFTER", "RECEIVES", "SENDS"]);
@@ -50,10 +38,10 @@ pub(super) fn plan(plan: &Value) -> Vec<Vec<String>> {
 
 /// Summarizes a plan: the number, size, duration and reasons of its moves, and the placement
 /// violations that remain.
-pub(super) fn about_plan(plan: &Value) -> Vec<String> {
+pub(super) fn about_plan(plan: &PlanReply) -> Vec<String> {
     let mut reasons = BTreeMap::<String, u64>::new();
-    for one in all(&plan["moves"]) {
-        *reasons.entry(text(&one["why"])).or_default() += 1;
+    for one in &plan.moves {
+        *reasons.entry(one.why.clone()).or_default() += 1;
     }
     let moves: u64 = reasons.values().sum();
     let mut lines = Vec::new();
@@ -67,20 +55,20 @@ pub(super) fn about_plan(plan: &Value) -> Vec<String> {
         lines.push(format!(
             "{} replicas would move (about {}, at least {} s): {}",
             human::count(moves),
-            human::bytes(number(&plan["bytes"])),
-            number(&plan["seconds"]),
+            human::bytes(plan.bytes),
+            plan.seconds,
             reasons.collect::<Vec<_>>().join(", ")
         ));
         lines.push("run `ringwood cluster apply` to start the moves".to_owned());
     }
-    let short = number(&plan["short_of_replicas"]);
+    let short = plan.short_of_replicas;
     if short > 0 {
         let short = partitions(short);
         lines.push(format!(
             "{short} would remain under-replicated, because the cluster has too few nodes"
         ));
     }
-    let short = number(&plan["short_of_zones"]);
+    let short = plan.short_of_zones;
     if short > 0 {
         let short = partitions(short);
         lines.push(format!(
@@ -104,35 +92,42 @@ fn reason_text(why: &str) -> &str {
 }
 
 /// Builds the table of a key's replicas and their versions.
-pub(super) fn holders(found: &Value) -> Vec<Vec<String>> {
-    let holders = all(&found["replicas"]).map(|one| {
-        let holds = match (&one["failure"], &one["version"]) {
-            (Value::String(why), _) => why.clone(),
-            (_, Value::String(version)) if one["tombstone"] == true => {
-                format!("deleted by {version}")
-            }
-            (_, Value::String(version)) => match number(&one["siblings"]) {
-                0 | 1 => version.clone(),
-                siblings => format!("{siblings} siblings, newest {version}"),
-            },
-            _ => "none".to_owned(),
-        };
-        let mut state = text(&one["state"]);
-        for (is, suffix) in [("joining", ", joining"), ("rebuilding", ", rebuilding")] {
-            if one[is] == true {
-                state.push_str(suffix);
-            }
+pub(super) fn holders(found: &WhereReply) -> Vec<Vec<String>> {
+    let holders = found.replicas.iter().map(|replica| {
+        let mut state = replica.state.clone();
+        if replica.joining {
+            state.push_str(", joining");
         }
-        vec![text(&one["node"]), state, holds]
+        if replica.rebuilding {
+            state.push_str(", rebuilding");
+        }
+        let version = replica.stored.as_ref().and_then(describe_version);
+        vec![
+            replica.node.clone(),
+            state,
+            version.unwrap_or_else(|| "none".to_owned()),
+        ]
     });
-    let partition = format!("VERSION (PARTITION {})", number(&found["partition"]));
+    let partition = format!("VERSION (PARTITION {})", found.partition);
     let head = titles(&["NODE", "STATE", &partition]);
     [head].into_iter().chain(holders).collect()
 }
 
+fn describe_version(stored: &StoredVersion) -> Option<String> {
+    if stored.failure.is_some() {
+        return stored.failure.clone();
+    }
+    let version = stored.version.as_ref()?;
+    Some(match stored.siblings {
+        _ if stored.tombstone => format!("deleted by {version}"),
+        0 | 1 => version.clone(),
+        siblings => format!("{siblings} siblings, newest {version}"),
+    })
+}
+
 /// Describes the remaining work of a leaving node.
-pub(super) fn awaited(node: &Value) -> &'static str {
-    match (number(&node["hints_waiting"]) > 0, node["votes"] == true) {
+pub(super) fn awaited(node: &NodeRow) -> &'static str {
+    match (node.hints_waiting > Some(0), node.votes) {
         (true, true) => "to hand off its hints and its vote; nodes that are down can delay both",
         (true, false) => "to hand off its hints; nodes that are down can delay this",
         (false, true) => "to hand off its vote; a majority of the new voters must be reachable",
@@ -143,12 +138,17 @@ pub(super) fn awaited(node: &Value) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use ringwood_api::json::KeyReplica;
+    use serde_json::{from_value, json};
 
     #[test]
     fn leave_wait_names_the_remaining_work() {
         for (hints, votes) in [(0, false), (0, true), (4, false), (4, true)] {
-            let description = awaited(&json!({ "hints_waiting": hints, "votes": votes }));
+            let description = awaited(&NodeRow {
+                hints_waiting: Some(hints),
+                votes,
+                ..NodeRow::default()
+            });
             assert_eq!(
                 description.contains("its hints"),
                 hints > 0,
@@ -168,6 +168,7 @@ mod tests {
                 {"partition": 2, "from": null, "to": "n2", "bytes": 5, "why": "missing"}],
             "loads": [{"node": "n1", "before": 256, "after": 192, "bytes_in": 0, "bytes_out": 3 << 20}],
         });
+        let plan: PlanReply = from_value(plan).unwrap();
         assert_eq!(
             about_plan(&plan),
             [
@@ -181,18 +182,36 @@ mod tests {
             super::plan(&plan)[1],
             ["n1", "256", "192", "0 B", "3.0 MiB"]
         );
-        assert!(super::plan(&json!({ "moves": [] })).is_empty());
+        assert!(super::plan(&PlanReply::default()).is_empty());
     }
 
     #[test]
     fn replica_table_shows_versions() {
-        let found = json!({"partition": 3, "replicas": [
-            {"node": "n1", "state": "healthy", "version": "a-1", "siblings": 1},
-            {"node": "n2", "state": "healthy", "version": "b-1", "siblings": 1, "tombstone": true},
-            {"node": "n3", "state": "down", "version": null, "failure": "unreachable"},
-            {"node": "n4", "state": "healthy", "joining": true, "version": null},
-            {"node": "n5", "state": "healthy", "version": "c-1", "siblings": 2}]});
-        let rows = holders(&found);
+        let replica = |node: &str, state: &str, version: Option<&str>, siblings| KeyReplica {
+            node: node.to_owned(),
+            state: state.to_owned(),
+            stored: Some(StoredVersion {
+                version: version.map(str::to_owned),
+                siblings,
+                ..StoredVersion::default()
+            }),
+            ..KeyReplica::default()
+        };
+        let mut replicas = vec![
+            replica("n1", "healthy", Some("a-1"), 1),
+            replica("n2", "healthy", Some("b-1"), 1),
+            replica("n3", "down", None, 0),
+            replica("n4", "healthy", None, 0),
+            replica("n5", "healthy", Some("c-1"), 2),
+        ];
+        replicas[1].stored.as_mut().unwrap().tombstone = true;
+        replicas[2].stored.as_mut().unwrap().failure = Some("unreachable".to_owned());
+        replicas[3].joining = true;
+        let rows = holders(&WhereReply {
+            partition: 3,
+            replicas,
+            ..WhereReply::default()
+        });
         let rows: Vec<String> = rows.iter().map(|row| row.join(" | ")).collect();
         assert_eq!(
             rows,

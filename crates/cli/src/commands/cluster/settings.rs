@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::{Map, Value, json};
+use ringwood_api::json::SettingsBody;
+use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::config::units::{ByteRate, Bytes, Span};
@@ -49,48 +50,36 @@ impl Settings {
     /// Applies the given changes, if any, and prints the settings.
     pub(super) fn run(&self, client: &Client, format: Format) -> Result<()> {
         let changes = self.changes();
-        let now = match changes.is_empty() {
+        let now = match json!(changes) == json!({}) {
             true => client.get_json("/v1/cluster/settings")?,
-            false => client.send_json("PUT", "/v1/cluster/settings", &changes.into())?,
+            false => client.send_json("PUT", "/v1/cluster/settings", &changes)?,
         };
         output::show(format, &now, rows)?;
         Ok(())
     }
 
     /// Builds the request body from the options that were given.
-    fn changes(&self) -> Map<String, Value> {
+    fn changes(&self) -> SettingsBody {
         #[expect(
             clippy::cast_precision_loss,
             reason = "realistic durations fit in 53 bits"
         )]
-        let seconds = |Span(ms)| json!(ms as f64 / 1000.0);
-        let given = [
-            ("replicas", self.replicas.map(Value::from)),
-            ("gossip_interval", self.gossip_interval.map(seconds)),
-            ("suspicion_threshold", self.suspicion_threshold.map(seconds)),
-            ("down_threshold", self.down_threshold.map(seconds)),
-            (
-                "permanent_failure_threshold",
-                self.permanent_failure_threshold.map(seconds),
-            ),
-            ("hint_ttl", self.hint_ttl.map(seconds)),
-            (
-                "max_hints_per_node",
-                self.max_hints_per_node.map(|Bytes(bytes)| bytes.into()),
-            ),
-            (
-                "streaming_throughput",
-                self.streaming_throughput.map(|ByteRate(rate)| rate.into()),
-            ),
-            ("failures_at_once", self.failures_at_once.map(Value::from)),
-        ];
-        let given = given.into_iter();
-        given
-            .filter_map(|(name, value)| Some((name.to_owned(), value?)))
-            .collect()
+        let seconds = |Span(ms)| ms as f64 / 1000.0;
+        SettingsBody {
+            replicas: self.replicas,
+            gossip_interval: self.gossip_interval.map(seconds),
+            suspicion_threshold: self.suspicion_threshold.map(seconds),
+            down_threshold: self.down_threshold.map(seconds),
+            permanent_failure_threshold: self.permanent_failure_threshold.map(seconds),
+            hint_ttl: self.hint_ttl.map(seconds),
+            max_hints_per_node: self.max_hints_per_node.map(|Bytes(bytes)| bytes),
+            streaming_throughput: self.streaming_throughput.map(|ByteRate(rate)| rate),
+            failures_at_once: self.failures_at_once,
+        }
     }
 }
 
+/// Lists every setting that the server returned, including those that this version does not know.
 fn rows(settings: &Value) -> Vec<Vec<String>> {
     let settings = settings.as_object().into_iter().flatten();
     let row = |(name, value): (&String, &Value)| {

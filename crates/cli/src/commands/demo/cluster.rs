@@ -7,8 +7,9 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use ringwood_server::peers::{Between, Cuts};
-use serde::Deserialize;
+use ringwood_api::json::{NodeRow, NodesReply};
+use ringwood_service::peer::{Between, Cuts};
+
 use tokio::task::JoinHandle;
 
 use super::process::{Node, Process};
@@ -90,19 +91,6 @@ pub(super) enum ProcessState {
     Paused(u32),
     /// Not running.
     Exited,
-}
-
-#[derive(Deserialize)]
-struct Nodes {
-    nodes: Vec<Seen>,
-}
-
-#[derive(Deserialize)]
-struct Seen {
-    name: String,
-    state: String,
-    #[serde(default)]
-    why: Option<String>,
 }
 
 impl Cluster {
@@ -197,7 +185,7 @@ impl Cluster {
     /// Collects the status of all nodes.
     pub(super) async fn report(&mut self) -> Report {
         let (reported_by, seen) = self.ask().await.unzip();
-        let seen: Vec<Seen> = seen.unwrap_or_default();
+        let seen: Vec<NodeRow> = seen.unwrap_or_default();
         let rows = self.members.values_mut().map(|member| {
             let seen = seen.iter().find(|seen| seen.name == member.node.name);
             Row {
@@ -205,7 +193,7 @@ impl Cluster {
                 url: member.node.url(),
                 process: process_state(&mut member.process),
                 state: seen.map(|seen| seen.state.clone()),
-                why: seen.and_then(|seen| seen.why.clone()),
+                why: seen.map(|seen| seen.why.clone()),
             }
         });
         Report {
@@ -387,7 +375,7 @@ impl Cluster {
         while begun.elapsed() < DETECTION_TIMEOUT {
             let seen = self.ask().await.map(|(_, seen)| seen).unwrap_or_default();
             let state = seen.iter().find(|seen| seen.name == node);
-            let is_down = |seen: &Seen| !matches!(&*seen.state, "healthy" | "suspicious");
+            let is_down = |seen: &NodeRow| !matches!(&*seen.state, "healthy" | "suspicious");
             if state.is_some_and(is_down) {
                 return Ok(());
             }
@@ -435,16 +423,16 @@ impl Cluster {
 
     /// Fetches the node list from the first node that responds, and returns that node's name with
     /// it.
-    async fn ask(&mut self) -> Option<(String, Vec<Seen>)> {
+    async fn ask(&mut self) -> Option<(String, Vec<NodeRow>)> {
         for member in self.members.values_mut() {
             if !matches!(process_state(&mut member.process), ProcessState::Running(_)) {
                 continue;
             }
             let client = Client::for_server(member.node.url()).with_timeout(REPORT_TIMEOUT);
             let asked = tokio::task::spawn_blocking(move || {
-                client.get_json::<Nodes>("/v1/cluster/nodes").ok()
+                client.get_json::<NodesReply>("/v1/cluster/nodes").ok()
             });
-            if let Ok(Some(Nodes { mut nodes })) = asked.await {
+            if let Ok(Some(NodesReply { mut nodes })) = asked.await {
                 // A new node may reuse the name of a removed one, so list removed nodes last.
                 nodes.sort_by_key(|seen| seen.state == "removed");
                 return Some((member.node.name.clone(), nodes));

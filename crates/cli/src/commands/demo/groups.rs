@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ringwood_server::peers::Way;
+use ringwood_service::peer::Way;
 
 use crate::outcome::UsageError;
 

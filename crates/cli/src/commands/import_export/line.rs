@@ -1,11 +1,9 @@
 //! Parses one line of an NDJSON import into put items for a batch.
 
-use ringwood_server::Object;
+use ringwood_api::json::{Encoding, EntryReply, Object};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
-
-use crate::client::Item;
 
 const NO_VALUE: &str = "expected key or key64, and a value in base64 or with \"encoding\":\"utf8\"";
 
@@ -17,7 +15,7 @@ struct Line {
     key: Option<String>,
     key64: Option<String>,
     value: Option<String>,
-    encoding: Option<String>,
+    encoding: Option<Encoding>,
     content_type: Option<String>,
     expires_at: Option<u64>,
     ttl: Option<Value>,
@@ -78,13 +76,13 @@ impl Line {
             // Override the namespace's default TTL, so that a value without expiry stays that way.
             (None, ttl) => Some(ttl.unwrap_or_else(|| "never".into())),
         };
-        let item = Item {
+        let item = EntryReply {
             key: self.key,
             key64: self.key64,
             value: self.value,
             encoding: self.encoding,
             content_type: self.content_type,
-            ..Item::default()
+            ..EntryReply::default()
         };
         Some(Put {
             key: item.key_bytes()?,

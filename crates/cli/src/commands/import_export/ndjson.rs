@@ -15,9 +15,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use ringwood_api::error::ProblemBody;
 use serde_json::{Value, json};
 
-use crate::client::{Client, ClientError, Range, len_in_batch};
+use crate::client::{Client, ClientError, Range, batch_capacity, len_in_batch};
 use crate::outcome::{Outcome, UsageError, unreadable};
 use crate::ui::output::{self, Format, printable};
 
@@ -256,7 +257,7 @@ impl Lane {
             return Ok(());
         }
         let limits = retry.run(|| client.limits())?;
-        let bytes_max = BATCH_BYTES.min(limits.batch_capacity());
+        let bytes_max = BATCH_BYTES.min(batch_capacity(&limits));
         while !items.is_empty() {
             let mut bytes = 0;
             let fits = |item: &&Value| {
@@ -316,12 +317,12 @@ fn send_batch(
 }
 
 fn as_problem(result: &Value) -> ClientError {
-    let problem = ringwood_server::ProblemBody {
+    let problem = ProblemBody {
         status: 503,
         code: text(result, "code"),
         title: text(result, "detail"),
         retryable: true,
-        ..ringwood_server::ProblemBody::default()
+        ..ProblemBody::default()
     };
     ClientError::Rejected(Box::new(problem))
 }
@@ -383,6 +384,7 @@ impl ExportNdjson {
                 exported
                     .values
                     .iter_mut()
+                    .flatten()
                     .for_each(|one| one.version = None);
                 output::json(&mut line, &exported)?;
                 out.write_all(&line)?;

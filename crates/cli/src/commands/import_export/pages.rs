@@ -1,6 +1,8 @@
 //! A paged range scan that survives server restarts.
 
-use crate::client::{Client, ClientError, Item, Page, Range};
+use ringwood_api::json::{EntryReply, PageReply};
+
+use crate::client::{Client, ClientError, Range};
 
 use super::retry::Retry;
 
@@ -37,7 +39,7 @@ impl<'a> Pages<'a> {
     ///
     /// # Errors
     /// A permanent error, or the last transient error when the retries time out.
-    pub(crate) fn next(&mut self) -> Result<Option<Vec<Item>>, ClientError> {
+    pub(crate) fn next(&mut self) -> Result<Option<Vec<EntryReply>>, ClientError> {
         while !self.done {
             let warm = self
                 .cursor
@@ -47,7 +49,7 @@ impl<'a> Pages<'a> {
                 Some(page) => page,
                 None => self.seek()?,
             };
-            if let Some(last) = page.items.last().and_then(Item::key_bytes) {
+            if let Some(last) = page.items.last().and_then(EntryReply::key_bytes) {
                 self.last_key = Some(last);
             }
             self.done = page.cursor.is_none();
@@ -60,7 +62,7 @@ impl<'a> Pages<'a> {
     }
 
     /// Fetches the page after the last returned key, with retries.
-    fn seek(&mut self) -> Result<Page, ClientError> {
+    fn seek(&mut self) -> Result<PageReply, ClientError> {
         if let Some(last) = &self.last_key {
             // Appending a zero byte gives the immediate successor.
             self.range.start = Some([last.as_slice(), &[0]].concat());

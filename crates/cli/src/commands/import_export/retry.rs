@@ -85,7 +85,7 @@ impl Retry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringwood_server::ProblemBody;
+    use ringwood_api::error::ProblemBody;
 
     fn retry(millis: u64) -> Retry {
         Retry::new(&RetryArgs {

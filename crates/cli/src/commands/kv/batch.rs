@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use clap::Args;
+use ringwood_api::json::LimitsReply;
 use serde_json::Value;
 
 use super::display::ValueDisplay;
-use crate::client::{Client, ClientError, Limits, len_in_batch};
+use crate::client::{Client, ClientError, batch_capacity, len_in_batch};
 use crate::outcome::{Outcome, UsageError, unreadable};
 use crate::ui::output::{self, Format};
 
@@ -83,12 +84,12 @@ struct Chunk {
 }
 
 impl Chunk {
-    fn of(limits: Limits) -> Self {
+    fn of(limits: LimitsReply) -> Self {
         Self {
             items: Vec::new(),
             len: 0,
             items_max: BATCH_ITEMS.min(limits.batch_items),
-            len_max: BATCH_BYTES.min(limits.batch_capacity()),
+            len_max: BATCH_BYTES.min(batch_capacity(&limits)),
         }
     }
 
@@ -191,11 +192,11 @@ mod tests {
     #[test]
     fn chunks_respect_size_and_count_limits() {
         let get = json!({ "op": "get" });
-        let mut chunk = Chunk::of(Limits::default());
+        let mut chunk = Chunk::of(LimitsReply::default());
         chunk.add(json!({ "op": "put", "value": "x".repeat(BATCH_BYTES / 2) }));
         assert!(chunk.fits(&get));
         assert!(!chunk.fits(&json!({ "op": "put", "value": "x".repeat(BATCH_BYTES / 2) })));
-        let mut chunk = Chunk::of(Limits::default());
+        let mut chunk = Chunk::of(LimitsReply::default());
         (0..BATCH_ITEMS).for_each(|_| chunk.add(get.clone()));
         assert!(!chunk.fits(&get));
     }

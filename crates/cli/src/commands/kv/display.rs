@@ -6,9 +6,10 @@ use anyhow::Result;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use ringwood_api::json::EntryReply;
 use serde_json::Value;
 
-use crate::client::Item;
+use crate::client::split_siblings;
 use crate::ui::output::{self, Format};
 
 /// Bytes of a value that are printed without `--full`.
@@ -27,13 +28,18 @@ pub(crate) struct ValueDisplay {
 
 impl ValueDisplay {
     /// Prints one item of a scan.
-    pub(crate) fn item(self, out: &mut impl Write, format: Format, item: &Item) -> Result<()> {
+    pub(crate) fn item(
+        self,
+        out: &mut impl Write,
+        format: Format,
+        item: &EntryReply,
+    ) -> Result<()> {
         if format == Format::Json {
             output::json(out, item)?;
             return Ok(());
         }
         // A key with siblings gets one line for each.
-        for item in item.clone().each_value() {
+        for item in split_siblings(item.clone()) {
             out.write_all(output::printable(&item.key_bytes().unwrap_or_default()).as_bytes())?;
             if let Some(value) = item.value_bytes() {
                 write!(out, "\t{}", self.value(&value))?;
@@ -50,12 +56,12 @@ impl ValueDisplay {
             return Ok(());
         }
         let text = |name: &str| result[name].as_str().unwrap_or_default();
-        let item = serde_json::from_value::<Item>(result.clone()).unwrap_or_default();
+        let item = serde_json::from_value::<EntryReply>(result.clone()).unwrap_or_default();
         let key = item.key_bytes().unwrap_or_default();
         let summary = match text("status") {
             "failed" => format!("{}: {}", text("code"), text("detail")),
             _ => {
-                let values = item.each_value().into_iter();
+                let values = split_siblings(item).into_iter();
                 let values = values.filter_map(|one| Some(self.value(&one.value_bytes()?)));
                 values.collect::<Vec<_>>().join(" | ")
             }

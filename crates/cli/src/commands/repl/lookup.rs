@@ -28,10 +28,7 @@ pub(super) fn with_short_timeout(client: Client) -> Client {
 /// If the request fails.
 pub(super) fn namespaces(client: &Client) -> Result<Vec<String>> {
     let all = client.namespaces(usize::MAX)?;
-    Ok(all
-        .iter()
-        .filter_map(|one| one["name"].as_str().map(str::to_owned))
-        .collect())
+    Ok(all.iter().map(|one| one.name.clone()).collect())
 }
 
 /// Returns the keys that start with `typed`, each cut after the next `/`, like file names in a

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use ringwood_api::json::{ClusterReply, NodeRow, Progress};
+
 use crate::ui::human;
 use crate::ui::terminal::{Line, Style};
 
 use super::items::{LABEL, plural};
-use super::reading::{Cluster, Member, Progress, Reading};
+use super::reading::Reading;
 
 /// Maximum number of nodes listed. Unhealthy nodes come first.
 const NODES_SHOWN: usize = 16;
@@ -15,7 +17,7 @@ const HEALTHY: &str = "healthy";
 
 /// Lays out the section. It is empty for a standalone node.
 pub(super) fn lines(now: &Reading, width: usize) -> Vec<Line> {
-    let mut members: Vec<&Member> = now.members.iter().collect();
+    let mut members: Vec<&NodeRow> = now.members.iter().collect();
     members.retain(|member| member.state != "removed");
     if members.is_empty() {
         return Vec::new();
@@ -23,9 +25,9 @@ pub(super) fn lines(now: &Reading, width: usize) -> Vec<Line> {
     members.sort_by_key(|member| (is_healthy(member), &member.name));
     let about = Line::new()
         .with(Style::Bold, format!("{:<LABEL$}", "cluster"))
-        .then(summary(&now.cluster, &members));
+        .then(summary(&now.cluster.summary, &members));
     let mut lines = vec![Line::new(), about.fitted(width)];
-    lines.extend(work(&now.cluster, members.len()).map(|line| line.fitted(width)));
+    lines.extend(work(&now.cluster.summary, members.len()).map(|line| line.fitted(width)));
     lines.extend(
         now.cluster
             .progress
@@ -43,12 +45,12 @@ pub(super) fn lines(now: &Reading, width: usize) -> Vec<Line> {
     lines
 }
 
-fn is_healthy(member: &Member) -> bool {
+fn is_healthy(member: &NodeRow) -> bool {
     member.state == HEALTHY && !member.leaving && member.trouble.is_none()
 }
 
 /// Summarizes node health and replication.
-fn summary(cluster: &Cluster, members: &[&Member]) -> Line {
+fn summary(cluster: &ClusterReply, members: &[&NodeRow]) -> Line {
     let (all, well) = (
         members.len(),
         members.iter().filter(|one| is_healthy(one)).count(),
@@ -64,8 +66,8 @@ fn summary(cluster: &Cluster, members: &[&Member]) -> Line {
             Style::Warning,
             format!(
                 ", {} of {} partitions have fewer than {} replicas",
-                human::count(short),
-                human::count(cluster.partitions),
+                human::count(short as u64),
+                human::count(cluster.partitions as u64),
                 cluster.replicas
             ),
         ),
@@ -74,7 +76,7 @@ fn summary(cluster: &Cluster, members: &[&Member]) -> Line {
 }
 
 /// Summarizes moves, rebuilds, hints and repair age, if there is anything to report.
-fn work(cluster: &Cluster, nodes: usize) -> Option<Line> {
+fn work(cluster: &ClusterReply, nodes: usize) -> Option<Line> {
     let span = |seconds| human::duration(Duration::from_secs(seconds));
     let waits = cluster
         .hint_age_seconds
@@ -82,8 +84,8 @@ fn work(cluster: &Cluster, nodes: usize) -> Option<Line> {
         .map(|age| format!(" for {}", span(age)));
     let hints = format!("hints waiting{}", waits.unwrap_or_default());
     let counts = [
-        (cluster.moves, "to move"),
-        (cluster.rebuilding, "rebuilding"),
+        (cluster.moves as u64, "to move"),
+        (cluster.rebuilding as u64, "rebuilding"),
         (cluster.hints_waiting, &hints),
     ];
     let counts = counts
@@ -116,8 +118,8 @@ fn copying(progress: &Progress) -> Line {
 }
 
 /// Returns the widths of the name, state and zone columns.
-fn columns(members: &[&Member]) -> [usize; 3] {
-    let widest = |text: fn(&Member) -> String| {
+fn columns(members: &[&NodeRow]) -> [usize; 3] {
+    let widest = |text: fn(&NodeRow) -> String| {
         let widths = members.iter().map(|member| text(member).chars().count());
         widths.max().unwrap_or(0) + 2
     };
@@ -130,7 +132,7 @@ fn columns(members: &[&Member]) -> [usize; 3] {
     ]
 }
 
-fn state(member: &Member) -> String {
+fn state(member: &NodeRow) -> String {
     let state = member.state.replace('_', " ");
     match member.leaving && member.state == HEALTHY {
         _ if member.trouble.is_some() => "degraded".to_owned(),
@@ -139,7 +141,7 @@ fn state(member: &Member) -> String {
     }
 }
 
-fn row(now: &Reading, member: &Member, columns: &[usize; 3]) -> Line {
+fn row(now: &Reading, member: &NodeRow, columns: &[usize; 3]) -> Line {
     let [name, of_state, zone] = *columns;
     let style = match &*state(member) {
         HEALTHY => Style::Good,
@@ -148,8 +150,8 @@ fn row(now: &Reading, member: &Member, columns: &[usize; 3]) -> Line {
     };
     let held = format!(
         "{:>6} {:<12}",
-        human::count(member.partitions),
-        plural(member.partitions, "partition")
+        human::count(member.partitions as u64),
+        plural(member.partitions as u64, "partition")
     );
     let votes = if member.votes { "voter" } else { "" };
     let since = member.since.map(|since| {

@@ -1,5 +1,7 @@
 //! Lays out the status page for a given width. These functions do no I/O.
 
+use ringwood_api::json::NodeState;
+
 use crate::client::ClientError;
 use crate::config::units::Span;
 use crate::ui::human;
@@ -8,7 +10,7 @@ use crate::ui::terminal::{Line, Style, wrap};
 use super::cluster;
 use super::figures::Figures;
 use super::items::{self, LABEL};
-use super::reading::{Reading, State, quantile};
+use super::reading::{Reading, quantile};
 use super::warnings::Warning;
 
 /// Width from which the request table also shows p90 and p99.9.
@@ -97,7 +99,7 @@ pub(super) fn footer(every: Span) -> Line {
 fn head(now: &Reading, healthy: bool, width: usize) -> Vec<Line> {
     let elapsed = human::duration(now.elapsed());
     let (style, state, rest) = match now.node.state {
-        State::Ready => (
+        NodeState::Ready => (
             Style::Good,
             "ready",
             format!(
@@ -105,32 +107,32 @@ fn head(now: &Reading, healthy: bool, width: usize) -> Vec<Line> {
                 human::timestamp(now.node.state_since)
             ),
         ),
-        State::DiskFull => (
+        NodeState::DiskFull => (
             Style::Bad,
             "THE DISK IS FULL",
             format!(" for {elapsed}: puts are rejected; reads and deletes still work"),
         ),
-        State::Failed => (
+        NodeState::Failed => (
             Style::Bad,
             "THE STORE FAILED",
             format!(" {elapsed} ago: writes are rejected; reads still work"),
         ),
-        State::Waiting if now.cluster.awaits.is_some() => (
+        NodeState::Waiting if now.cluster.summary.awaits.is_some() => (
             Style::Bad,
             "WAITING FOR THE CLUSTER",
             format!(" for {elapsed}: this node serves no data yet"),
         ),
-        State::Waiting => (
+        NodeState::Waiting => (
             Style::Bad,
             "NO OTHER MEMBER RESPONDS",
             format!(" for {elapsed}: this node serves once it reaches one"),
         ),
-        State::Stopping => (
+        NodeState::Stopping => (
             Style::Warning,
             "stopping",
             format!(" for {elapsed}: finishing the requests in flight"),
         ),
-        State::Unknown => (Style::Plain, "serving", String::new()),
+        NodeState::Unknown => (Style::Plain, "serving", String::new()),
     };
     let mut first = Line::new().with(style, state).with(Style::Plain, rest);
     if healthy {
@@ -141,7 +143,9 @@ fn head(now: &Reading, healthy: bool, width: usize) -> Vec<Line> {
     let node = &now.node;
     let about = format!(
         "ringwood {} at {}, data in {}",
-        node.version, now.url, node.data_dir
+        node.version,
+        now.url,
+        node.data_dir.display()
     );
     let mut lines = vec![first.fitted(width)];
     lines.extend(

@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use ringwood_api::json::{
+    ClusterReply, MovesReply, NodeReply, NodeRow, NodeState, NodesReply, Progress,
+};
+use serde::Serialize;
 
 use crate::client::{Client, ClientError};
 
@@ -19,10 +21,10 @@ pub(super) struct Reading {
     /// Whether the node serves data. A node with a full disk is ready but rejects puts.
     pub(super) ready: bool,
     #[serde(flatten)]
-    pub(super) node: Node,
+    pub(super) node: NodeReply,
     pub(super) namespaces: Vec<String>,
     pub(super) cluster: Cluster,
-    pub(super) members: Vec<Member>,
+    pub(super) members: Vec<NodeRow>,
     /// Samples from `/metrics`, keyed by name and labels, without histogram buckets.
     pub(super) metrics: BTreeMap<String, f64>,
     /// The histogram buckets, keyed in the same way.
@@ -35,99 +37,13 @@ pub(super) struct Reading {
     pub(super) unix_ms: u64,
 }
 
-/// The response of `/v1/cluster/nodes/self`.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
-pub(super) struct Node {
-    /// The node's id.
-    pub(super) node: String,
-    pub(super) version: String,
-    pub(super) data_dir: String,
-    pub(super) state: State,
-    pub(super) state_since: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) failure: Option<String>,
-    pub(super) started_at: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) checkpoint: Option<Checkpoint>,
-}
-
-/// The response of `/v1/cluster`.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
+/// The cluster summary, with the progress of its moves and rebuilds.
+#[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Cluster {
-    /// The cluster's id, or `None` on a standalone node.
-    pub(super) cluster: Option<String>,
-    pub(super) epoch: u64,
-    pub(super) partitions: u64,
-    pub(super) replicas: u64,
-    pub(super) partitions_under_replicated: u64,
-    pub(super) partitions_stuck: u64,
-    pub(super) moves: u64,
-    pub(super) rebuilding: u64,
-    pub(super) hints_waiting: u64,
-    pub(super) hint_bytes: u64,
-    pub(super) hint_age_seconds: Option<u64>,
-    pub(super) hints_dropped: u64,
-    pub(super) repair_age_seconds: Option<u64>,
-    pub(super) audit_age_seconds: Option<u64>,
-    pub(super) keys_disputed: u64,
-    pub(super) leader: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) awaits: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) brake: Option<String>,
-    /// From `/v1/cluster/moves`.
+    #[serde(flatten)]
+    pub(super) summary: ClusterReply,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) progress: Option<Progress>,
-}
-
-/// Progress of moves and rebuilds.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub(super) struct Progress {
-    pub(super) bytes_left: Option<u64>,
-    pub(super) bytes_per_second: u64,
-    pub(super) seconds_left: Option<u64>,
-}
-
-/// An entry of `/v1/cluster/nodes`.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
-pub(super) struct Member {
-    pub(super) id: String,
-    pub(super) name: String,
-    pub(super) state: String,
-    pub(super) why: String,
-    pub(super) since: Option<u64>,
-    pub(super) trouble: Option<String>,
-    pub(super) leaving: bool,
-    pub(super) votes: bool,
-    pub(super) zone: String,
-    pub(super) weight: u64,
-    pub(super) partitions: u64,
-    pub(super) client_address: String,
-}
-
-/// Progress of a checkpoint.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub(super) struct Checkpoint {
-    pub(super) bytes: u64,
-    pub(super) bytes_done: u64,
-}
-
-/// The state of a server.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum State {
-    Ready,
-    DiskFull,
-    Failed,
-    Waiting,
-    Stopping,
-    /// A state that this version does not know.
-    #[default]
-    #[serde(other)]
-    Unknown,
 }
 
 /// A row of the request table.
@@ -177,9 +93,9 @@ pub(super) type Latencies = Vec<(f64, f64)>;
 impl Reading {
     /// Fetches a reading from the server.
     pub(super) fn take(client: &Client) -> Result<Self, ClientError> {
-        let node: Node = client.get_json("/v1/cluster/nodes/self")?;
+        let node: NodeReply = client.get_json("/v1/cluster/nodes/self")?;
         let namespaces = match client.namespaces(NAMESPACES_MAX) {
-            Ok(listed) => names(&listed),
+            Ok(listed) => listed.iter().map(|one| one.name.clone()).collect(),
             // An overloaded server may reject the listing. The metrics show the overload.
             Err(ClientError::Rejected(_)) => Vec::new(),
             Err(error) => return Err(error),
@@ -189,7 +105,10 @@ impl Reading {
         let unix_ms = now.unwrap_or_default().as_millis();
         let mut reading = Self {
             url: client.base().to_owned(),
-            ready: !matches!(node.state, State::Failed | State::Waiting | State::Stopping),
+            ready: !matches!(
+                node.state,
+                NodeState::Failed | NodeState::Waiting | NodeState::Stopping
+            ),
             node,
             namespaces,
             cluster,
@@ -356,32 +275,18 @@ impl Reading {
 
 /// Fetches the cluster summary and members. Both are empty for a standalone node, and for an older
 /// server without the cluster API.
-fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<Member>), ClientError> {
-    #[derive(Deserialize)]
-    struct Members {
-        nodes: Vec<Member>,
-    }
-    #[derive(Deserialize)]
-    struct Moves {
-        progress: Option<Progress>,
-    }
-    let response = client.get_json::<Cluster>("/v1/cluster");
-    let mut cluster = match response {
-        Ok(cluster) if cluster.cluster.is_some() => cluster,
+fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<NodeRow>), ClientError> {
+    let summary = match client.get_json::<ClusterReply>("/v1/cluster") {
+        Ok(summary) if summary.cluster.is_some() => summary,
         Ok(_) | Err(ClientError::Rejected(_)) => return Ok(Default::default()),
         Err(error) => return Err(error),
     };
-    if cluster.moves + cluster.rebuilding > 0 {
-        cluster.progress = client.get_json::<Moves>("/v1/cluster/moves")?.progress;
-    }
-    let Members { nodes } = client.get_json("/v1/cluster/nodes")?;
-    Ok((cluster, nodes))
-}
-
-fn names(listed: &[Value]) -> Vec<String> {
-    let all = listed.iter();
-    all.filter_map(|one| one["name"].as_str().map(str::to_owned))
-        .collect()
+    let progress = match summary.moves + summary.rebuilding {
+        0 => None,
+        _ => client.get_json::<MovesReply>("/v1/cluster/moves")?.progress,
+    };
+    let NodesReply { nodes } = client.get_json("/v1/cluster/nodes")?;
+    Ok((Cluster { summary, progress }, nodes))
 }
 
 /// Returns the label string and value of each sample of a metric.

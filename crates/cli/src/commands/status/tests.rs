@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::reading::{Checkpoint, Cluster, Member, Node, State};
+use ringwood_api::json::{CheckpointState, ClusterReply, NodeReply, NodeRow, NodeState, Progress};
+
+use super::reading::Cluster;
 use super::*;
 use crate::ui::terminal::Style;
 
@@ -53,19 +55,19 @@ ringwood_table_bytes{keyspace="data",level="2"} 0
 ringwood_table_bytes{keyspace="data",level="3"} 1342177280
 "#;
 
-fn reading(state: State, metrics: &str) -> Reading {
+fn reading(state: NodeState, metrics: &str) -> Reading {
     let mut reading = Reading {
         url: "http://127.0.0.1:7400".to_owned(),
         ready: true,
-        node: Node {
+        node: NodeReply {
             node: "this".to_owned(),
             version: "0.1.0".to_owned(),
-            data_dir: "/var/lib/ringwood".to_owned(),
+            data_dir: "/var/lib/ringwood".into(),
             state,
             state_since: NOW_MS - 11_520_000,
-            failure: (state == State::Failed).then(|| "write 000012.log: I/O error".to_owned()),
+            failure: (state == NodeState::Failed).then(|| "write 000012.log: I/O error".to_owned()),
             started_at: NOW_MS - 99_000_000,
-            checkpoint: None,
+            ..NodeReply::default()
         },
         namespaces: ["default", "pets"].map(str::to_owned).to_vec(),
         cluster: Cluster::default(),
@@ -122,28 +124,28 @@ log         192 MiB in 3 segments; sync p50 400 µs, p99 3.1 ms
 clients     41 connections, 3 requests in flight
 
 Latencies and hit rate are measured since the server started.";
-    let found = page(&reading(State::Ready, BUSY), None, 80).join("\n");
+    let found = page(&reading(NodeState::Ready, BUSY), None, 80).join("\n");
     assert_eq!(found, expected, "\n{found}");
 }
 
 #[test]
 fn a_wide_terminal_is_used() {
-    let lines = page(&reading(State::Ready, BUSY), None, 120);
+    let lines = page(&reading(NodeState::Ready, BUSY), None, 120);
     assert!(
         lines.iter().any(|line| line.contains("p99.9")),
         "{lines:#?}"
     );
-    assert!(lines.len() < page(&reading(State::Ready, BUSY), None, 80).len());
+    assert!(lines.len() < page(&reading(NodeState::Ready, BUSY), None, 80).len());
 }
 
 #[test]
 fn rates_and_latencies_lie_between_two_readings() {
-    let before = reading(State::Ready, BUSY);
+    let before = reading(NodeState::Ready, BUSY);
     let later = BUSY
         .replace("status=\"2xx\"} 22222222", "status=\"2xx\"} 22222322")
         .replace("le=\"0.000512\"} 22222262", "le=\"0.000512\"} 22222362")
         .replace("le=\"+Inf\"} 22222262", "le=\"+Inf\"} 22222362");
-    let mut now = reading(State::Ready, &later);
+    let mut now = reading(NodeState::Ready, &later);
     now.at = before.at + Duration::from_secs(2);
     let lines = page(&now, Some(&before), 80);
     let get = lines.iter().find(|line| line.starts_with("  get")).unwrap();
@@ -170,7 +172,7 @@ fn rates_and_latencies_lie_between_two_readings() {
 fn missing_metrics_show_placeholders() {
     for metrics in ["", "ringwood_http_connections 1\n"] {
         for width in [80, 120] {
-            let page = text(&reading(State::Ready, metrics), None, width);
+            let page = text(&reading(NodeState::Ready, metrics), None, width);
             for expected in [
                 "no requests yet",
                 "no keys yet",
@@ -189,31 +191,31 @@ fn every_state_is_the_first_line_in_words() {
     for width in [80, 120] {
         for (state, first, action) in [
             (
-                State::Ready,
+                NodeState::Ready,
                 "ready since 2025-12-31 20:48 UTC (3 h 12 min), nothing needs attention",
                 "",
             ),
             (
-                State::DiskFull,
+                NodeState::DiskFull,
                 "THE DISK IS FULL for 3 h 12 min: puts are rejected; reads and deletes still work",
                 "Delete keys or free disk space",
             ),
             (
-                State::Failed,
+                NodeState::Failed,
                 "THE STORE FAILED 3 h 12 min ago: writes are rejected; reads still work",
                 "The store failed with a disk error: write 000012.log: I/O error. Check the disk",
             ),
             (
-                State::Waiting,
+                NodeState::Waiting,
                 "NO OTHER MEMBER RESPONDS for 3 h 12 min: this node serves once it reaches one",
                 "",
             ),
             (
-                State::Stopping,
+                NodeState::Stopping,
                 "stopping for 3 h 12 min: finishing the requests in flight",
                 "",
             ),
-            (State::Unknown, "serving", ""),
+            (NodeState::Unknown, "serving", ""),
         ] {
             let now = reading(state, BUSY);
             let lines = page(&now, None, width);
@@ -238,20 +240,20 @@ fn every_state_is_the_first_line_in_words() {
 fn nearly_full_warning_scales_with_the_disk() {
     let with_free = |free: u64| {
         let more = format!("{BUSY}ringwood_disk_available_bytes {free}\n");
-        text(&reading(State::Ready, &more), None, 80).contains("nearly full")
+        text(&reading(NodeState::Ready, &more), None, 80).contains("nearly full")
     };
     // The store uses 1.5 GiB and reserves an eighth of its space, so puts fail below 0.2 GiB free.
     assert!(with_free(480 << 20));
     assert!(!with_free(520 << 20));
     // A small, nearly empty disk causes no warning, regardless of the memory budget.
     let small = "ringwood_memory_budget_bytes 536870912\nringwood_disk_available_bytes 18000000\n";
-    let page = text(&reading(State::Ready, small), None, 80);
+    let page = text(&reading(NodeState::Ready, small), None, 80);
     assert!(!page.contains("nearly full"), "{page}");
 }
 
 #[test]
 fn warnings_include_an_action() {
-    let before = reading(State::Ready, BUSY);
+    let before = reading(NodeState::Ready, BUSY);
     for (more, message, action) in [
         (
             "ringwood_damaged_tables 2\n",
@@ -304,7 +306,7 @@ fn warnings_include_an_action() {
             "ringwood namespace set",
         ),
     ] {
-        let now = reading(State::Ready, &format!("{BUSY}{more}"));
+        let now = reading(NodeState::Ready, &format!("{BUSY}{more}"));
         for width in [80, 120] {
             let page = text(&now, Some(&before), width);
             assert!(page.contains(message) && page.contains(action), "{page}");
@@ -315,14 +317,15 @@ fn warnings_include_an_action() {
 
 #[test]
 fn long_names_break_and_metrics_are_cut() {
-    let mut now = reading(State::Ready, BUSY);
-    now.node.data_dir = "/srv/".to_owned() + &"漢字/".repeat(60);
+    let mut now = reading(NodeState::Ready, BUSY);
+    now.node.data_dir = format!("/srv/{}", "漢字/".repeat(60)).into();
     now.namespaces = (0..50)
         .map(|n| format!("{}-{n}", "tenant".repeat(8)))
         .collect();
-    now.node.checkpoint = Some(Checkpoint {
+    now.node.checkpoint = Some(CheckpointState {
         bytes: 1 << 30,
         bytes_done: 1 << 29,
+        ..CheckpointState::default()
     });
     for width in [20, 80, 120] {
         assert!(text(&now, None, width).contains("512 MiB of 1.0 GiB"));
@@ -336,20 +339,20 @@ fn long_names_break_and_metrics_are_cut() {
 
 #[test]
 fn unhealthy_nodes_are_listed_first() {
-    let member = |name: &str, state: &str, why: &str| Member {
+    let member = |name: &str, state: &str, why: &str| NodeRow {
         name: name.to_owned(),
         state: state.to_owned(),
         why: why.to_owned(),
         since: Some(NOW_MS - 42_000),
         partitions: 154,
         votes: name == "n1",
-        ..Member::default()
+        ..NodeRow::default()
     };
-    let mut now = reading(State::Ready, BUSY);
-    now.cluster = Cluster {
+    let mut now = reading(NodeState::Ready, BUSY);
+    now.cluster.summary = ClusterReply {
         replicas: 3,
         partitions: 256,
-        ..Cluster::default()
+        ..ClusterReply::default()
     };
     now.members = vec![
         member("n1", "healthy", "it answered a probe"),
@@ -363,8 +366,8 @@ fn unhealthy_nodes_are_listed_first() {
         "  n2        healthy     154 partitions         for 42 s",
     ];
     assert_eq!(lines[3..6], expected, "{lines:#?}");
-    now.cluster.partitions_under_replicated = 154;
-    now.cluster.moves = 7;
+    now.cluster.summary.partitions_under_replicated = 154;
+    now.cluster.summary.moves = 7;
     now.members[1] = member("n2", "down", "silent for 35.0 s, says n1");
     let lines = page(&now, None, 120);
     let expected = [
@@ -378,11 +381,12 @@ fn unhealthy_nodes_are_listed_first() {
     assert!(!text(&now, None, 80).contains("accept-loss"));
     now.members[0].trouble = Some("its disk is full".to_owned());
     now.members[0].id = "another".to_owned();
-    now.cluster.keys_disputed = 2;
-    now.cluster.progress = Some(super::reading::Progress {
+    now.cluster.summary.keys_disputed = 2;
+    now.cluster.progress = Some(Progress {
         bytes_left: Some(600 << 20),
         bytes_per_second: 20 << 20,
         seconds_left: Some(30),
+        ..Progress::default()
     });
     let expected = text(&now, None, 120);
     for part in [
@@ -393,7 +397,7 @@ fn unhealthy_nodes_are_listed_first() {
     ] {
         assert!(expected.contains(part), "{part}: {expected}");
     }
-    now.cluster.partitions_stuck = 49;
+    now.cluster.summary.partitions_stuck = 49;
     let expected = text(&now, None, 80);
     assert!(
         expected.contains("49 of 256 partitions lost too many replicas")

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use ringwood_api::json::NodeState;
+
 use crate::ui::human;
 
-use super::reading::{Reading, State};
+use super::reading::Reading;
 
 /// Clock offsets up to this are not reported. Frequent restarts can advance a store's time as much.
 const CLOCK_OFF_MS: u64 = 60_000;
@@ -62,7 +64,7 @@ fn failed(now: &Reading) -> Option<Warning> {
         .failure
         .as_deref()
         .unwrap_or("no reason was reported");
-    (now.node.state == State::Failed).then(|| Warning {
+    (now.node.state == NodeState::Failed).then(|| Warning {
         severe: true,
         message: format!("The store failed with a disk error: {why}."),
         action: match why.contains("removed or replaced") {
@@ -78,7 +80,7 @@ fn failed(now: &Reading) -> Option<Warning> {
 
 fn full(now: &Reading) -> Option<Warning> {
     let free = now.integer("ringwood_disk_available_bytes");
-    (now.node.state == State::DiskFull).then(|| Warning {
+    (now.node.state == NodeState::DiskFull).then(|| Warning {
         severe: true,
         message: format!("The disk is full: {} free.", human::bytes(free)),
         action: "Delete keys or free disk space in another way. Puts then resume automatically."
@@ -96,25 +98,26 @@ fn damaged(now: &Reading) -> Option<Warning> {
             human::count(human::round(read))
         ),
         action: format!(
-            "Run `ringwood verify {}` to list the corrupt files, then see docs/troubleshooting.md.",
-            now.node.data_dir
+            "Run `ringwood verify {}` to list the corrupt files, then see \"Corruption\" in \
+             docs/troubleshooting.md.",
+            now.node.data_dir.display()
         ),
     })
 }
 
 fn waiting_for_peers(now: &Reading) -> Option<Warning> {
-    let awaits = now.cluster.awaits.as_ref()?;
+    let awaits = now.cluster.summary.awaits.as_ref()?;
     Some(Warning {
         severe: true,
         message: format!("This node is waiting: {awaits}."),
         action: "The wait ends once the other members are up and connected. If some are lost or \
-            were also copied, see docs/operations/nodes.md."
+            were also copied, see \"Stale or copied data directory\" in docs/troubleshooting.md."
             .to_owned(),
     })
 }
 
 fn leaderless(now: &Reading) -> Option<Warning> {
-    let cluster = &now.cluster;
+    let cluster = &now.cluster.summary;
     (cluster.cluster.is_some() && cluster.leader.is_none()).then(|| Warning {
         severe: true,
         message: "This node knows no metadata leader: members, partitions and namespaces cannot \
@@ -122,7 +125,8 @@ fn leaderless(now: &Reading) -> Option<Warning> {
             .to_owned(),
         action: "Running nodes keep serving while enough replicas respond. A leader is elected \
             once a majority of the voters can reach each other; the log shows why they cannot. If \
-            a majority lost their disks or were restored from copies, see docs/troubleshooting.md."
+            a majority lost their disks or were restored from copies, see \"Lost quorum\" in \
+            docs/troubleshooting.md."
             .to_owned(),
     })
 }
@@ -139,7 +143,7 @@ fn clock_ahead(now: &Reading) -> Option<Warning> {
         ),
         action: format!(
             "Correct this machine's clock, stop the node, and run `ringwood reset-clock {}`.",
-            now.node.data_dir
+            now.node.data_dir.display()
         ),
     })
 }
@@ -159,7 +163,7 @@ fn long_gap(now: &Reading) -> Option<Warning> {
         action: format!(
             "If the clock was wrong, stop the server, correct the clock, and run `ringwood \
              reset-clock {}`.",
-            now.node.data_dir
+            now.node.data_dir.display()
         ),
     })
 }
@@ -191,7 +195,7 @@ fn clock_set_back(now: &Reading) -> Option<Warning> {
         action: format!(
             "Correct the clock. If it is correct and was wrong earlier, stop the server and run \
              `ringwood reset-clock {}`.",
-            now.node.data_dir
+            now.node.data_dir.display()
         ),
     })
 }
@@ -210,14 +214,14 @@ fn clock_behind(now: &Reading) -> Option<Warning> {
 }
 
 fn stuck(now: &Reading) -> Option<Warning> {
-    let stuck = now.cluster.partitions_stuck;
+    let stuck = now.cluster.summary.partitions_stuck as u64;
     (stuck > 0).then(|| Warning {
         severe: true,
         message: format!(
             "{} of {} partitions lost too many replicas to be rebuilt safely. Requests for their \
              keys are rejected.",
             human::count(stuck),
-            human::count(now.cluster.partitions)
+            human::count(now.cluster.summary.partitions as u64)
         ),
         action: "Start every node whose disk still exists. If that is not enough, `ringwood \
             cluster accept-loss` continues without the data of the lost disks."
@@ -240,7 +244,7 @@ fn degraded_peer(now: &Reading) -> Option<Warning> {
 }
 
 fn disputed(now: &Reading) -> Option<Warning> {
-    let keys = now.cluster.keys_disputed;
+    let keys = now.cluster.summary.keys_disputed;
     (keys > 0).then(|| Warning {
         severe: false,
         message: format!(
@@ -258,7 +262,7 @@ fn down(now: &Reading) -> Option<Warning> {
     let down = now.members.iter().filter(|one| is_down(&one.state));
     let down: Vec<&str> = down.map(|one| &*one.name).collect();
     let first = *down.first()?;
-    let brake = now.cluster.brake.as_ref();
+    let brake = now.cluster.summary.brake.as_ref();
     let brake = brake.map_or(String::new(), |brake| {
         format!(" Automatic failure declaration is suspended: {brake}.")
     });
@@ -279,7 +283,8 @@ fn empty_member(now: &Reading) -> Option<Warning> {
         .iter()
         .filter(|one| one.state == "healthy" && !one.leaving);
     let name = &healthy.find(|one| one.partitions == 0)?.name;
-    let is_stable = now.cluster.moves == 0 && now.cluster.partitions_under_replicated == 0;
+    let is_stable =
+        now.cluster.summary.moves == 0 && now.cluster.summary.partitions_under_replicated == 0;
     is_stable.then(|| Warning {
         severe: false,
         message: format!("{name} has joined but stores no partitions."),
@@ -297,7 +302,7 @@ fn nearly_full(now: &Reading) -> Option<Warning> {
     let used = disk_used(now);
     let kept_free = (used.saturating_add(free) / 8).min(4 << 30);
     let wanted = (used / 10).max(2 * kept_free);
-    (now.node.state == State::Ready && free < wanted).then(|| Warning {
+    (now.node.state == NodeState::Ready && free < wanted).then(|| Warning {
         severe: false,
         message: format!("The disk is nearly full: {} free.", human::bytes(free)),
         action: format!(
