@@ -1,2 +1,16 @@
+//! Anti-entropy: the background work that makes the replicas of a partition converge.
+//!
+//! A quorum write can miss a replica, a new replica starts empty, and a disk can lose data without
+//! reporting an error. The modules here find and close those gaps:
+//!
+//! - `streaming` copies the versions that a replica lacks from another replica. Repair, partition
+//!   moves and rebuilds all use it.
+//! - `scrub` compares stored data by Merkle tree, and so finds losses that the seen-clocks hide.
+//! - `scheduler` decides when to stream, repair, scrub, purge tombstones and deliver hints.
+//! - `progress` holds the figures that a node reports about this work.
+
+mod forwarders;
+pub(crate) mod progress;
+pub(crate) mod scheduler;
 pub(crate) mod scrub;
 pub(crate) mod streaming;

@@ -1,14 +1,16 @@
-//! What a cluster tells a node that joins it, and the node keeps until it hears more.
+//! The bootstrap state: the cluster's response to an accepted join request.
+//!
+//! A new member stores it, and uses it to find its peers until it has received the topology.
 //!
 //! # Format
-//! As it travels, and in keyspace `system` under the key `welcome`:
+//! The same on the wire and in keyspace `system` under the key `welcome`:
 //! ```text
-//! cluster u128 | node u64 | generation varint | partitions u32 | seed varint | epoch varint | term varint, index varint | cursor secret 32 bytes |
-//! members: (node, peer address) …
+//! cluster u128 | node u64 | generation varint | partitions u32 | seed varint | epoch varint
+//! | term varint, index varint | cursor secret 32 bytes | members: (node, peer address) …
 //! ```
 
 use ringwood_lsm::{Batch, Keyspace};
-use ringwood_protocol::consensus::{Index, Term};
+use ringwood_protocol::raft::{Index, Term};
 use ringwood_types::{ClusterId, Epoch, NodeId, PartitionCount, Ring};
 use ringwood_wire::{Encoded, Reader, Writer};
 
@@ -16,40 +18,43 @@ use crate::error::OpenError;
 
 const KEY: &[u8] = b"welcome";
 
-/// What a new member must know.
+/// The state that a new member needs before it has the topology.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: BootstrapState
 pub struct Welcome {
-    /// The cluster.
+    /// The id of the cluster.
     pub cluster: ClusterId,
-    /// Who the newcomer is: itself, or the member whose disk was lost and whose place it takes.
+    /// The id that the node is to use: its own, or that of the member whose lost disk it replaces.
     pub node: NodeId,
-    /// The last start of that node of which the cluster has heard: it has lost its disk, and its clock may be behind.
+    /// The last generation of that node that the cluster knows. A node with a new disk cannot
+    /// derive it from its clock, which may be behind.
     pub generation: u64,
-    /// Where keys belong.
+    /// The hash ring that maps keys to partitions.
     pub ring: Ring,
-    /// What `members` is true of.
+    /// The topology epoch in which `members` was current.
     pub epoch: Epoch,
-    /// In which term of the metadata group it was taken in, and where the group's log ended: it gives no vote in that
-    /// term or an earlier, and stands for none before it has that log.
+    /// The Raft term and the last log index at the time of admission. The node casts no vote in
+    /// that term or an earlier one, and does not stand for election until its log has reached the
+    /// index.
     pub log_end: (Term, Index),
-    /// Signs cursors.
+    /// The secret that signs cursors.
     pub cursor_secret: [u8; 32],
-    /// All others, with their peer addresses.
+    /// All other members, with their peer addresses.
     pub members: Vec<(NodeId, String)>,
 }
 
 impl Welcome {
-    /// Adds it to what a new store is made with.
+    /// Adds a write of this state to `batch`.
     pub(crate) fn store(&self, system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
         batch.put(system.id(), KEY, &self.to_vec())
     }
 
-    /// Removes the stored one: it is of a cluster that this node belongs to no more.
-    pub(crate) fn forget(system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
+    /// Adds the deletion of the stored state to `batch`, for a node that leaves its cluster.
+    pub(crate) fn delete(system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
         batch.delete(system.id(), KEY)
     }
 
-    /// The stored one; `None` for a node that has joined nobody.
+    /// Reads the stored state, or returns `None` if the node has never joined a cluster.
     pub(crate) fn load(system: &Keyspace) -> Result<Option<Self>, OpenError> {
         let Some(stored) = system.get(KEY)? else {
             return Ok(None);

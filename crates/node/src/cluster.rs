@@ -1,777 +1,523 @@
-//! This node as a member of its cluster: one machine over the metadata group, the detector of failures, and the
-//! duties that follow from both.
+//! The control plane of a node: the sans-I/O state machine that makes it a member of a cluster.
 //!
-//! How to read it: [`Cluster`] takes [`Input`]s and wants [`Effect`]s done, as all machines here; whoever owns it
-//! carries messages and waits for disks. `seam` is what goes in and out, `message` what nodes ask of each other
-//! beside the machines' own messages. `proposals` holds commands until they are decided, `founding` is how a
-//! store becomes a member, `namespaces` what clients want of them. Who leads the metadata group has more
-//! duties: `voters`, `admission` of nodes that join, `settling` of incarnations that are gone, and `duties`. `moves` is
-//! what each node does of moves and rebuilding, `repairs` keeps replicas equal, `handoffs` brings them what they missed,
-//! `audits` looks at what they hold, `clocks` compares times, and `health` is what follows from silence.
+//! [`Cluster`] combines three state machines: the metadata Raft group, which commits the topology;
+//! the SWIM failure detector; and the anti-entropy scheduler. It takes [`Input`]s and emits
+//! [`Effect`]s (both in `interface`). Its owner sends the messages and waits for the disk. Client
+//! requests do not pass through it.
+//!
+//! This file routes events between the components. Each component owns its state, and receives the
+//! shared state as a `Context`.
+//!
+//! | Runs on | Component | Job |
+//! |---|---|---|
+//! | every node | `registration`, `rollback_check` | registers this boot; detects a stale directory |
+//! | every node | `clock_skew` | compares this node's clock with those of its peers |
+//! | every node | `view_publisher` | passes the committed topology to the data path |
+//! | every node | `moves` | advances the moves and rebuilds in which this node takes part |
+//! | the leader | `admission` | admits new nodes, and readmits members that have lost data |
+//! | the leader | `reconciler` | chooses voters, places replicas, runs incarnation GC |
 //!
 //! # Invariants
-//! - `cluster-1`: a command is applied once, however often it is tried, and its owner is told what is true.
-//! - `cluster-2` (1, 7, 10): a node answers for data once its start is registered in place of one that its disk
-//!   knows. A disk that does not know the last one, or of which others have later writes, is an older copy: it has
-//!   forgotten what it acknowledged, and takes new incarnations first. So is one that has never begun what it is to
-//!   answer for, or lacks deletes that all have seen. And who finds another start registered after its own stops.
-//! - `cluster-3`: nobody takes the place of a member that answers.
-//!
-//! *Not here*: sockets, threads, clocks; requests for data.
+//! - `cluster-1`: a command is applied once, however often it is retried, and its proposer is given
+//!   the true outcome.
+//! - `cluster-2` (1, 7, 10): a node serves data only after its boot id has been registered in place
+//!   of one that its disk knows. The disk is stale if it does not know the last registered boot id,
+//!   if peers hold later writes of it, if it never began an incarnation that it is to serve, or if
+//!   it lacks deletes that all replicas have seen. A stale disk has lost acknowledged writes, so
+//!   the node first takes new incarnations. A node stops if a later boot is registered for it.
+//! - `cluster-3`: no node takes the place of a member that still responds.
 
 mod admission;
 mod bootstrap;
 mod clock_skew;
-mod handoffs;
+mod context;
 mod health;
 mod incarnation_gc;
 mod interface;
 mod message;
 mod moves;
 mod namespaces;
+mod node_info;
+mod outbox;
+mod peers;
 mod proposals;
+mod quotas;
 mod reconciler;
-mod repair_precheck;
-mod repairs;
-mod reports;
+mod registration;
+mod report;
 mod rollback_check;
-mod scrubs;
-mod stream_progress;
-mod tombstone_gc;
+mod status;
+mod view_publisher;
 mod voters;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::consensus::{Role, Status};
-use ringwood_protocol::coordinator::Health;
-use ringwood_protocol::handoff::{self, Handoff};
-use ringwood_protocol::membership::{self, Detector, MemberView, Standing};
-use ringwood_protocol::topology::{
-    Command, CommandId, Namespace, NewNode, NodeState, Outcome, Refused, Settings, Topology, View,
-};
-use ringwood_protocol::transfer;
-use ringwood_types::{NamespaceId, NodeId};
+use ringwood_protocol::handoff::Pile;
+use ringwood_protocol::streaming::{Failure, Page};
+use ringwood_protocol::swim::{self, State};
+use ringwood_protocol::topology::{Command, CommandId, Outcome, Refused, Settings, View};
+use ringwood_types::{NodeId, PartitionId};
 
-use crate::bootstrap_state::Welcome;
-use crate::identity::boot_ids::Starts;
-use crate::metadata::{self, Decided, Metadata};
-use crate::node::Node;
+use crate::anti_entropy::scheduler::{self, Scheduler};
+use crate::anti_entropy::streaming::Words;
+use crate::metadata::{self, Decided};
+use crate::node::slow_peers::Work;
 
-pub use bootstrap::Site;
 pub use interface::{Effect, Input, Message, Stopped};
 pub use message::{Join, Joined, Propose, Proposed};
+pub use node_info::Site;
+pub use quotas::{ClusterQuotas, Usage};
+pub use report::{AskReport, Report};
 pub use rollback_check::Awaited;
 
-use admission::Readmission;
-use proposals::Proposals;
+use admission::Admission;
+use clock_skew::ClockSkew;
+use context::Context;
+use moves::Moves;
+use outbox::{PendingRpc, Purpose, StatusPurpose};
+use reconciler::Reconciler;
+use registration::Registration;
+use view_publisher::ViewPublisher;
 
-/// How often it looks after its duties.
+/// The interval of the periodic work.
 const TICK: Duration = Duration::from_millis(100);
-/// Commands of its own are tried for so long; what they are for is looked at again then.
-const DUTY_WITHIN: Duration = Duration::from_secs(10);
 
-/// Whoever has heard from no leader of the metadata group for so long asks whether it is still a member.
-const ASK_AFTER: Duration = Duration::from_secs(5);
-/// The same, where it leaves and has handed over everything: clients that still ask it are refused once it was removed.
-const LEAVER_ASKS_AFTER: Duration = Duration::from_millis(500);
-
-/// Batches that one log of the metadata group has here, at most.
-const WRITES_OF_LOG: u64 = 1 << 40;
-
-/// A node's part in its cluster.
+/// The control plane of one node: its membership in a cluster.
 #[derive(Debug)]
 pub struct Cluster {
-    node: Node,
-    me: NodeId,
-    site: Site,
-    metadata: Metadata,
-    /// How often its log was begun anew in this start.
-    log_life: u64,
-    detector: Detector,
-    starts: Starts,
-    /// What may be registered as this disk's last start, while the present one is not.
-    unregistered: Option<Vec<u64>>,
-    recall: rollback_check::Recall,
-    proposals: Proposals<Purpose>,
-    /// Commands of others that are decided here, and the questions that brought them.
-    asked: BTreeMap<CommandId, u64>,
-    /// What this node has asked of others.
-    asking: BTreeMap<u64, Asking>,
-    /// Who is said to lead the metadata group, where this node does not hear from it.
-    hint: Option<NodeId>,
-    /// Members that are taken in anew.
-    readmitting: Vec<Readmission>,
-    last_number: u64,
-    /// Members and their addresses as this node was welcomed, until the topology says so.
-    welcome: Option<Welcome>,
-    /// Where others have said themselves that they are reached. What was decided says it of nodes that this one has
-    /// heard of: whoever leads now may have come, or moved, while it was away.
-    met: BTreeMap<NodeId, String>,
-    /// Others that are not healthy.
-    unwell: BTreeMap<NodeId, Health>,
-    namespaces: BTreeMap<NamespaceId, u64>,
+    cx: Context,
+    registration: Registration,
+    clock_skew: ClockSkew,
+    view_publisher: ViewPublisher,
+    moves: Moves,
+    admission: Admission,
+    reconciler: Reconciler,
+    anti_entropy: Scheduler,
+    /// Commands that peers have forwarded to this node, each with the request that awaits it.
+    forwarded: BTreeMap<CommandId, u64>,
+    /// The cluster settings that the components currently use.
     settings: Settings,
-    clocks: clock_skew::Clocks,
-    /// What was decided last, until this node may act by it.
-    untold: Option<Arc<View>>,
-    duties: reconciler::Duties,
-    settling: incarnation_gc::Settling,
-    moves: moves::Moves,
-    repairs: repairs::Repairs,
-    audits: scrubs::Audits,
-    purges: tombstone_gc::Purges,
-    throttle: transfer::Throttle,
-    handoff: Handoff,
-    /// When who leads the metadata group has spoken last.
-    heard_at: Time,
-    tick_at: Time,
-    has_stopped: bool,
-    effects: VecDeque<Effect>,
-}
-
-/// What a command is for.
-#[derive(Clone, Debug)]
-enum Purpose {
-    /// Its owner waits for the outcome.
-    Owner(u64),
-    /// This node's start is to be registered.
-    Start,
-    /// Whether its start is still the one that is registered.
-    Confirm,
-    /// A node joins, and waits for the answer to this question.
-    Newcomer(u64, NewNode),
-    /// A member is taken in anew, and waits for the answer to this question.
-    Readmitted(u64, NodeId),
-    /// It shows in the topology.
-    Duty,
-}
-
-/// A question of this node to another.
-#[derive(Debug)]
-enum Asking {
-    Propose(CommandId),
-    /// Whether this member lives, whose name and address a newcomer has.
-    Lives {
-        ask: u64,
-        newcomer: NewNode,
-        member: NodeId,
-    },
-    /// To be taken in anew.
-    Readmit,
-    /// For its word on partitions.
-    Word {
-        about: About,
-        of: NodeId,
-        /// By the monotonic clock.
-        asked: Duration,
-    },
-}
-
-/// What another's word is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum About {
-    /// Moves and repairs.
-    Partitions,
-    /// The check before a repair, which began then.
-    Check(Time),
-    /// What it has of this node's writes.
-    Recall,
-    /// What is gone, and hints of that.
-    Gone,
-    /// Only its time.
-    Time,
+    next_tick: Time,
 }
 
 impl Cluster {
-    /// Takes what happened.
+    /// Processes one input. Collect the resulting effects with [`Self::poll_effect`].
     pub fn handle(&mut self, now: Time, input: Input) {
-        if self.has_stopped {
+        if self.cx.outbox.has_stopped() {
             return;
         }
+        let cx = &mut self.cx;
         match input {
             Input::Wake => {}
             Input::Superseded { generation } => {
-                return self.stop(Stopped::Superseded { generation });
+                return self.registration.on_superseded(cx, generation);
             }
-            Input::Met { node, address } => self.met(node, address),
-            Input::Told { from, message } => self.told(now, from, message),
-            Input::Written { number, result } => self.written(now, number, result),
+            Input::Met { node, address } => cx.peers.learn_address(&mut cx.outbox, node, address),
+            Input::Told { from, message } => self.on_message(now, from, message),
+            Input::Written { number, result } => cx.on_log_written(now, number, result),
             Input::Propose {
                 tag,
                 command,
                 until,
-            } => {
-                self.proposals.add(now, command, Purpose::Owner(tag), until);
+            } => (cx.outbox.proposals).add(now, command, Purpose::Client(tag), until),
+            Input::AskedToPropose { ask, from, propose } => {
+                self.on_propose_request(now, ask, from, propose);
             }
-            Input::AskedToPropose { ask, from, propose } => self.asked(now, ask, from, propose),
-            Input::AskedToJoin { ask, join } => self.asked_to_join(now, ask, join),
-            Input::Proposed { number, answer } => self.proposed(now, number, answer),
-            Input::Joined { number, answer } => self.joined(now, number, answer),
+            Input::AskedToJoin { ask, join } => {
+                admission::on_join_request(cx, &self.registration, now, ask, join);
+            }
+            Input::Proposed { number, answer } => self.on_propose_response(now, number, answer),
+            Input::Joined { number, answer } => self.on_join_response(now, number, answer),
+            Input::Words { number, words } => self.on_status_response(now, number, words),
             Input::Paged {
                 partition,
                 number,
                 result,
-            } => self.paged(now, partition, number, result),
-            Input::Words { number, words } => self.words(now, number, words),
+            } => self.on_chunk(now, partition, number, result),
             Input::Handed { number, handed } => {
-                self.tell_handoff(now, handoff::Input::Handed { number, handed });
+                self.schedule(now, scheduler::Input::HintsDelivered { number, handed });
             }
             Input::TakenOver { partition, is_gap } => {
-                self.repairs.taken_over(now, partition, is_gap);
-                if is_gap {
-                    self.audits.want(partition);
-                }
+                self.schedule(now, scheduler::Input::HintsReceived { partition, is_gap });
             }
-            Input::Audited(result) => self.audited(now, result),
-            Input::Purged(span) => self
-                .purges
-                .ended(now, span, self.settings.streaming_throughput),
-            Input::LetGone { partition, applied } => self.let_go(now, partition, applied),
-            Input::Change(change) => self.metadata.handle(now, metadata::Input::Change(change)),
+            Input::Audited(result) => self.schedule(now, scheduler::Input::Scrubbed(result)),
+            Input::Purged(span) => self.schedule(now, scheduler::Input::Purged(span)),
+            Input::LetGone { partition, applied } => {
+                self.moves.on_cleaned_up(cx, now, partition, applied);
+            }
+            Input::Change(change) => cx.metadata.handle(now, metadata::Input::Change(change)),
         }
-        self.wake(now);
-        self.settle(now);
-        if !self.has_stopped {
-            self.give_turns(now);
-            self.effects.extend(self.purges.next(now));
+        self.fire_timers(now);
+        self.run_until_idle(now);
+        if !self.cx.outbox.has_stopped() {
+            self.schedule(now, scheduler::Input::Dispatch);
         }
     }
 
-    /// What it wants done next, in order.
+    /// Returns the next effect. The owner must carry out the effects in this order.
     pub fn poll_effect(&mut self) -> Option<Effect> {
-        self.effects.pop_front()
+        self.cx.outbox.pop()
     }
 
-    /// When [`Input::Wake`] is wanted, if nothing comes before.
+    /// Returns the time at which [`Input::Wake`] is due, or `None` if the node has stopped.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        let metadata = self.metadata.next_deadline();
-        let machines = [
-            // It stands still meanwhile, and its moment passes.
-            metadata.filter(|_| !self.is_silent()),
-            self.detector.next_deadline(),
-            self.proposals.next_deadline(),
-            self.moves.next_deadline(),
-            self.repairs.next_deadline(),
-            self.throttle.next_deadline(),
-            self.handoff.next_deadline(),
+        let cx = &self.cx;
+        let deadlines = [
+            // Suspended Raft is not woken, so its deadline would stay in the past.
+            (cx.metadata.next_deadline()).filter(|_| !self.registration.suspends_raft(cx)),
+            cx.health.detector.next_deadline(),
+            cx.outbox.proposals.next_deadline(),
+            self.anti_entropy.next_deadline(),
         ];
-        let first = machines.into_iter().flatten().fold(self.tick_at, Time::min);
-        (!self.has_stopped).then_some(first)
-    }
-
-    /// Who this is.
-    #[must_use]
-    pub const fn id(&self) -> NodeId {
-        self.me
-    }
-
-    /// Which start of this node it is: goes up with each.
-    #[must_use]
-    pub const fn generation(&self) -> u64 {
-        self.starts.generation()
-    }
-
-    /// What was decided, as far as it is known here. `None`: nothing was heard of it yet.
-    #[must_use]
-    pub const fn topology(&self) -> Option<&Topology> {
-        self.metadata.topology()
-    }
-
-    /// How it stands in the metadata group.
-    #[must_use]
-    pub fn status(&self) -> Status {
-        self.metadata.status()
-    }
-
-    /// All others, as this node sees them.
-    pub fn members(&self) -> impl Iterator<Item = MemberView> + '_ {
-        self.detector.members()
-    }
-
-    /// Why nobody is given up at the moment, if that is so.
-    #[must_use]
-    pub const fn brake(&self) -> Option<membership::Brake> {
-        self.detector.brake()
-    }
-
-    /// Where others are reached that are known: by id, with their peer addresses.
-    #[must_use]
-    pub fn addresses(&self) -> Vec<(NodeId, String)> {
-        let topology = self.topology();
-        let nodes = topology.into_iter().flat_map(Topology::nodes);
-        let (gone, known): (Vec<_>, Vec<_>) =
-            nodes.partition(|node| node.state == NodeState::Removed);
-        let mut addresses: BTreeMap<NodeId, String> = known
+        let first = deadlines
             .into_iter()
-            .map(|node| (node.id, node.peer_address.clone()))
-            .collect();
-        // A newcomer hears first what the cluster was long before: it would look for nodes that are gone, and for
-        // none that came since.
-        let epoch = topology.map(Topology::epoch);
-        if let Some(welcome) = &self.welcome
-            && epoch < Some(welcome.epoch)
-        {
-            addresses = welcome.members.iter().cloned().collect();
-        }
-        addresses.extend(self.met.clone());
-        addresses.retain(|&node, _| node != self.me && !gone.iter().any(|one| one.id == node));
-        addresses.into_iter().collect()
+            .flatten()
+            .fold(self.next_tick, Time::min);
+        (!cx.outbox.has_stopped()).then_some(first)
     }
 
-    fn met(&mut self, node: NodeId, address: String) {
-        if self.met.get(&node) != Some(&address) {
-            self.met.insert(node, address);
-            self.effects.push_back(Effect::Addresses);
+    fn fire_timers(&mut self, now: Time) {
+        let is_due = |deadline: Option<Time>| deadline.is_some_and(|due| due <= now);
+        let cx = &mut self.cx;
+        if is_due(cx.metadata.next_deadline()) && !self.registration.suspends_raft(cx) {
+            cx.metadata.handle(now, metadata::Input::Wake);
         }
-    }
-
-    fn told(&mut self, now: Time, from: NodeId, message: Message) {
-        match message {
-            Message::Consensus(_) if self.is_silent() => {}
-            Message::Consensus(message) => {
-                // Others answer who asks for votes, also after its removal.
-                if message.is_of_leader() {
-                    self.heard_at = now;
-                }
-                let received = metadata::Input::Received { from, message };
-                self.metadata.handle(now, received);
-            }
-            Message::Membership(message) => {
-                let received = membership::Input::Received { from, message };
-                self.detector.handle(now, received);
-            }
+        if is_due(cx.health.detector.next_deadline()) {
+            cx.health.detector.handle(now, swim::Input::Wake);
+        }
+        self.schedule(now, scheduler::Input::Wake);
+        for purpose in self.cx.outbox.proposals.take_expired(now) {
+            self.on_proposal_expired(purpose);
+        }
+        if self.next_tick <= now {
+            self.next_tick = now.after(TICK);
+            self.tick(now);
         }
     }
 
-    fn wake(&mut self, now: Time) {
-        let due = self.metadata.next_deadline();
-        if due.is_some_and(|due| due <= now) && !self.is_silent() {
-            self.metadata.handle(now, metadata::Input::Wake);
+    fn tick(&mut self, now: Time) {
+        let cx = &mut self.cx;
+        self.registration.tick(cx, now);
+        self.clock_skew.tick(cx, now);
+        self.publish_view();
+        let cx = &mut self.cx;
+        self.admission
+            .tick(cx, now, self.registration.is_leader(cx));
+        match self.registration.is_leader(cx) {
+            true => (self.reconciler).tick(cx, now, self.admission.is_readmitting()),
+            false => self.reconciler.reset(),
         }
-        if self.detector.next_deadline().is_some_and(|due| due <= now) {
-            self.detector.handle(now, membership::Input::Wake);
-        }
-        self.wake_moves(now);
-        self.wake_repairs(now);
-        if self.handoff.next_deadline().is_some_and(|due| due <= now) {
-            self.tell_handoff(now, handoff::Input::Wake);
-        }
-        for purpose in self.proposals.given_up(now) {
-            self.given_up(purpose);
-        }
-        if self.tick_at <= now {
-            self.tick_at = now.after(TICK);
-            self.look_after_itself(now);
-            self.look_after_clocks(now);
-            self.tell_node();
-            self.look_after_duties(now);
-            self.look_after_moves(now);
-            self.look_after_leftovers();
-            self.look_after_repairs(now);
-            self.look_after_audits(now);
-            self.look_after_hints(now);
-        }
+        self.moves.advance(cx, &mut self.anti_entropy, now);
+        self.moves.clean_up_leftovers(cx, &self.clock_skew);
+        self.schedule(now, scheduler::Input::Tick);
+        self.offer_hints(now);
     }
 
-    /// Carries what the machines want to each other, until nothing is left.
-    fn settle(&mut self, now: Time) {
+    /// Routes the effects of Raft and the failure detector, and submits the proposals that are
+    /// due, until none are left.
+    fn run_until_idle(&mut self, now: Time) {
         loop {
-            while let Some(effect) = self.metadata.poll_effect() {
-                self.of_metadata(now, effect);
+            while let Some(effect) = self.cx.metadata.poll_effect() {
+                self.on_metadata_effect(now, effect);
             }
-            while let Some(effect) = self.detector.poll_effect() {
-                self.of_detector(now, effect);
+            while let Some(effect) = self.cx.health.detector.poll_effect() {
+                self.on_detector_effect(now, effect);
             }
-            let due = self.proposals.due(now);
-            if due.is_empty() || self.has_stopped {
+            let due = self.cx.outbox.proposals.take_due(now);
+            if due.is_empty() || self.cx.outbox.has_stopped() {
                 return;
             }
             for request in due {
-                match self.leader(now) {
-                    None => self.proposals.failed(now, request.id),
-                    Some(leader) if leader == self.me => {
-                        let propose = metadata::Input::Propose(request);
-                        self.metadata.handle(now, propose);
-                    }
-                    Some(to) => {
-                        let number = self.ask(Asking::Propose(request.id));
-                        let propose = Propose(request);
-                        self.effects.push_back(Effect::Propose {
-                            to,
-                            number,
-                            propose,
-                        });
-                    }
-                }
+                let is_leader = self.is_leader();
+                self.cx.submit(now, request, is_leader);
             }
         }
     }
 
-    fn of_metadata(&mut self, now: Time, effect: metadata::Effect) {
+    fn on_message(&mut self, now: Time, from: NodeId, message: Message) {
+        let cx = &mut self.cx;
+        match message {
+            Message::Consensus(_) if self.registration.suspends_raft(cx) => {}
+            Message::Consensus(message) => {
+                // Only a leader's message proves membership: peers also answer the vote requests
+                // of a removed node.
+                if message.is_of_leader() {
+                    cx.peers.on_leader_contact(now);
+                }
+                let received = metadata::Input::Received { from, message };
+                cx.metadata.handle(now, received);
+            }
+            Message::Membership(message) => {
+                let received = swim::Input::Received { from, message };
+                cx.health.detector.handle(now, received);
+            }
+        }
+    }
+
+    fn on_metadata_effect(&mut self, now: Time, effect: metadata::Effect) {
+        let cx = &mut self.cx;
         match effect {
             metadata::Effect::Send { to, message } => {
                 let message = Message::Consensus(message);
-                self.effects.push_back(Effect::Tell { to, message });
+                cx.outbox.push(Effect::Tell { to, message });
             }
-            metadata::Effect::Write { number, ticket } => {
-                let number = number + self.log_life * WRITES_OF_LOG;
-                self.effects.push_back(Effect::Write { number, ticket });
-            }
-            metadata::Effect::View(view) => self.learned(now, view),
-            metadata::Effect::Decided(id, decided) => match self.asked.remove(&id) {
-                Some(ask) => {
+            metadata::Effect::Write { number, ticket } => cx.await_log_write(number, ticket),
+            metadata::Effect::View(view) => self.on_topology(now, view),
+            metadata::Effect::Decided(id, decided) => match (self.forwarded.remove(&id), decided) {
+                (Some(ask), decided) => {
                     let answer = match decided {
                         Decided::Outcome(outcome) => Proposed::Decided(outcome),
-                        Decided::NotHere => Proposed::NotHere(self.known_leader()),
+                        Decided::NotHere => Proposed::NotHere(cx.peers.leader(&cx.metadata)),
                         Decided::Unknown => Proposed::Unknown,
                     };
-                    self.effects
-                        .push_back(Effect::AnswerProposed { ask, answer });
+                    cx.outbox.push(Effect::AnswerProposed { ask, answer });
                 }
-                None => match decided {
-                    Decided::Outcome(outcome) => self.decided(now, id, outcome),
-                    Decided::NotHere | Decided::Unknown => self.proposals.failed(now, id),
-                },
+                (None, Decided::Outcome(outcome)) => self.on_committed(now, id, outcome),
+                (None, Decided::NotHere | Decided::Unknown) => cx.outbox.proposals.retry(now, id),
             },
         }
     }
 
-    /// Another topology rules.
-    fn learned(&mut self, now: Time, view: Arc<View>) {
-        let Some(topology) = self.metadata.topology() else {
+    fn on_detector_effect(&mut self, now: Time, effect: swim::Effect) {
+        match effect {
+            swim::Effect::Send { to, message } => {
+                let message = Message::Membership(message);
+                self.cx.outbox.push(Effect::Tell { to, message });
+            }
+            swim::Effect::Changed {
+                node,
+                from,
+                to,
+                why,
+                ..
+            } => {
+                let name = self.cx.name_of(node);
+                tracing::info!(node = name, %from, %to, %why, "a member's health has changed");
+                if to == State::Healthy {
+                    self.schedule(now, scheduler::Input::PeerRecovered(node));
+                }
+                self.cx.health.record(&mut self.cx.outbox, node, to);
+            }
+            swim::Effect::Propose { node, silent_for } if self.is_leader() => {
+                tracing::warn!(
+                    node = self.cx.name_of(node),
+                    ?silent_for,
+                    "marking a member as permanently failed: it has been unresponsive for too long"
+                );
+                let by_operator = false;
+                let command = Command::MarkPermanentlyFailed { node, by_operator };
+                self.cx.outbox.propose(now, command);
+            }
+            swim::Effect::Propose { .. } => {}
+            swim::Effect::Superseded { generation } => {
+                self.registration.on_superseded(&mut self.cx, generation);
+            }
+        }
+    }
+
+    /// Brings every component up to date with a newly committed topology.
+    fn on_topology(&mut self, now: Time, view: Arc<View>) {
+        let cx = &mut self.cx;
+        let Some(topology) = cx.metadata.topology() else {
             return;
         };
-        // What is decided says the same by now, and later whatever is newer.
-        let is_news = |node: &NodeId, address: &mut String| {
-            let known = topology.node(*node);
-            known.is_none_or(|known| known.peer_address != *address)
-        };
-        self.met.retain(is_news);
-        let members = topology
-            .nodes()
-            .filter(|one| one.state != NodeState::Removed);
-        let standings = members.map(|one| Standing {
-            node: one.id,
-            has_failed: !one.state.lives(),
-        });
-        let standings = membership::Input::Members(standings.collect());
-        let settings = *topology.settings();
+        cx.peers.on_topology(topology);
+        let (settings, members) = (*topology.settings(), health::members(topology));
         if settings != self.settings {
             self.settings = settings;
-            let tuning = membership::Input::Tune(bootstrap::tuning(&settings));
-            self.detector.handle(now, tuning);
-            self.node.shared.hints.set(&settings);
-            // Anew: what is owed at a low rate would hold up a higher one.
-            self.throttle = transfer::Throttle::new(now, settings.streaming_throughput);
-            let throughput = handoff::Input::Throughput(settings.streaming_throughput);
-            self.tell_handoff(now, throughput);
+            let tuning = swim::Input::Tune(health::tuning(&settings));
+            cx.health.detector.handle(now, tuning);
+            cx.node.shared.hints.set(&settings);
+            let throughput = scheduler::Input::Throughput(settings.streaming_throughput);
+            self.schedule(now, throughput);
         }
-        self.detector.handle(now, standings);
-        self.effects.push_back(Effect::Addresses);
-        self.look_after_itself(now);
-        self.look_after_clocks(now);
-        self.untold = Some(view);
-        self.tell_node();
-        self.look_after_moves(now);
+        let cx = &mut self.cx;
+        cx.health.detector.handle(now, members);
+        cx.outbox.push(Effect::Addresses);
+        self.registration.tick(cx, now);
+        self.clock_skew.tick(cx, now);
+        self.view_publisher.stage(view);
+        self.publish_view();
+        (self.moves).advance(&mut self.cx, &mut self.anti_entropy, now);
     }
 
-    /// INVARIANT cluster-2, and clocks-1.
-    fn tell_node(&mut self) {
-        if self.unregistered.is_some() || !self.clocks.are_known() {
-            return;
-        }
-        let (Some(topology), Some(view)) = (self.metadata.topology(), self.untold.take()) else {
-            return;
-        };
-        let revisions = || topology.namespaces().map(|one| (one.id, one.revision));
-        let namespaces = (!revisions().eq(self.namespaces.iter().map(|(&id, &at)| (id, at))))
-            .then(|| topology.namespaces().cloned().collect::<Vec<Namespace>>());
-        if namespaces.is_some() {
-            self.namespaces = revisions().collect();
-        }
-        self.effects.push_back(Effect::View { view, namespaces });
-    }
-
-    /// Its start is registered, it is where it says, and nobody has given it up.
-    fn look_after_itself(&mut self, now: Time) {
-        if self.leads() {
-            self.heard_at = now;
-        }
-        let me = self.topology().and_then(|topology| topology.node(self.me));
-        let known = me.map(|me| (me.state, me.start));
-        // Nobody tells a node any more that was removed, though it be before it heard that it was let in: it has to ask.
-        // That its start is registered again changes nothing.
-        let is_registered = known.is_none_or(|(_, start)| start == self.starts.token());
-        if is_registered && self.is_left_alone(now) {
-            let earlier = self.unregistered.as_ref().and_then(|all| all.first());
-            let command = Command::Start {
-                node: self.me,
-                previous: *earlier.unwrap_or(&self.starts.token()),
-                start: self.starts.token(),
-            };
-            let purpose = match self.unregistered {
-                Some(_) => Purpose::Start,
-                None => Purpose::Confirm,
-            };
-            self.want(now, command, purpose);
-        }
-        let Some((state, start)) = known else {
-            return;
-        };
-        if state == NodeState::Removed {
-            return self.stop(Stopped::Removed);
-        }
-        if start == self.starts.token() {
-            if self.unregistered.is_some() && !self.is_registered(now) {
-                return;
-            }
-        } else if let Some(earlier) = &self.unregistered {
-            let Some(&previous) = earlier.first() else {
-                return self.wait_for_admission(now);
-            };
-            if !self.recalls(now) || self.is_distrusted(now) {
-                return;
-            }
-            let command = Command::Start {
-                node: self.me,
-                previous,
-                start: self.starts.token(),
-            };
-            return self.want(now, command, Purpose::Start);
-        } else {
-            // INVARIANT cluster-2: the topology goes on from the state in which this start was registered.
-            return self.stop(Stopped::Replaced);
-        }
-        if state == NodeState::PermanentlyFailed {
-            self.duty(now, Command::Returned { node: self.me });
-        }
-        self.say_where_it_is(now);
-    }
-
-    /// The others learn its addresses, if they have changed.
-    fn say_where_it_is(&mut self, now: Time) {
-        let known = self.topology().and_then(|topology| topology.node(self.me));
-        if let Some(change) = known.and_then(|known| self.site.change(known)) {
-            let node = self.me;
-            self.duty(now, Command::SetNode { node, change });
+    /// INVARIANT cluster-2, clocks-1: the data path gets no view, and so serves nothing, until this
+    /// boot is registered and the clock has been compared with the peers' clocks.
+    fn publish_view(&mut self) {
+        if self.registration.is_registered() && self.clock_skew.is_measured() {
+            self.view_publisher.publish(&mut self.cx);
         }
     }
 
-    fn written(&mut self, now: Time, number: u64, result: Result<(), ringwood_lsm::Error>) {
-        // What belonged to a log that is forgotten says nothing of this one.
-        if number / WRITES_OF_LOG == self.log_life {
-            let number = number % WRITES_OF_LOG;
-            let written = metadata::Input::Written { number, result };
-            self.metadata.handle(now, written);
-        }
-    }
-
-    fn asked(&mut self, now: Time, ask: u64, from: NodeId, Propose(request): Propose) {
-        // Whoever comes over a connection speaks for itself only.
+    fn on_propose_request(&mut self, now: Time, ask: u64, from: NodeId, Propose(request): Propose) {
+        let cx = &mut self.cx;
+        // A peer may propose only under its own id.
         if request.id.proposer != from {
             let answer = Proposed::NotHere(None);
-            self.effects
-                .push_back(Effect::AnswerProposed { ask, answer });
-            return;
+            return cx.outbox.push(Effect::AnswerProposed { ask, answer });
         }
-        // It was asked before, and has given that up.
-        if let Some(ask) = self.asked.insert(request.id, ask) {
+        // A retry replaces the earlier request, for which the peer has stopped waiting.
+        if let Some(ask) = self.forwarded.insert(request.id, ask) {
             let answer = Proposed::Unknown;
-            self.effects
-                .push_back(Effect::AnswerProposed { ask, answer });
+            cx.outbox.push(Effect::AnswerProposed { ask, answer });
         }
-        self.metadata.handle(now, metadata::Input::Propose(request));
+        cx.metadata.handle(now, metadata::Input::Propose(request));
     }
 
-    fn proposed(&mut self, now: Time, number: u64, answer: Option<Proposed>) {
-        let Some(Asking::Propose(id)) = self.asking.remove(&number) else {
+    fn on_propose_response(&mut self, now: Time, number: u64, response: Option<Proposed>) {
+        let Some(PendingRpc::Propose(id)) = self.cx.outbox.finish_rpc(number) else {
             return;
         };
-        match answer {
-            Some(Proposed::Decided(outcome)) => return self.decided(now, id, outcome),
-            Some(Proposed::NotHere(leader)) => self.take_hint(leader),
-            Some(Proposed::Unknown) | None => self.hint = None,
-        }
-        self.proposals.failed(now, id);
+        let leader = match response {
+            Some(Proposed::Decided(outcome)) => return self.on_committed(now, id, outcome),
+            Some(Proposed::NotHere(leader)) => leader,
+            Some(Proposed::Unknown) | None => None,
+        };
+        self.cx.set_leader_hint(leader);
+        self.cx.outbox.proposals.retry(now, id);
     }
 
-    fn joined(&mut self, now: Time, number: u64, answer: Option<Joined>) {
-        match self.asking.remove(&number) {
-            Some(Asking::Lives {
-                ask,
-                newcomer,
-                member,
-            }) => self.lives(now, ask, newcomer, member, answer),
-            Some(Asking::Readmit) => self.readmitted(now, answer),
-            Some(Asking::Propose(_) | Asking::Word { .. }) | None => {}
+    fn on_join_response(&mut self, now: Time, number: u64, response: Option<Joined>) {
+        let is_leader = self.is_leader();
+        let cx = &mut self.cx;
+        match cx.outbox.finish_rpc(number) {
+            Some(PendingRpc::Probe(probe)) => {
+                (self.admission).on_probe_response(cx, now, &probe, response, is_leader);
+            }
+            Some(PendingRpc::Readmit) => self.registration.on_readmission(cx, now, response),
+            Some(PendingRpc::Propose(_) | PendingRpc::Status { .. }) | None => {}
         }
     }
 
-    fn decided(&mut self, now: Time, id: CommandId, outcome: Outcome) {
-        match (self.proposals.decided(id), outcome) {
-            (Some(Purpose::Owner(tag)), outcome) => {
+    fn on_status_response(&mut self, now: Time, number: u64, response: Option<Words>) {
+        let cx = &mut self.cx;
+        let Some(PendingRpc::Status {
+            purpose,
+            peer,
+            sent_at,
+        }) = cx.outbox.finish_rpc(number)
+        else {
+            return;
+        };
+        if let Some(response) = &response {
+            cx.node.shared.disk_marks.hear(response.mark);
+            (self.clock_skew).on_peer_time(cx, peer, sent_at, response.time);
+        }
+        match (purpose, response) {
+            (StatusPurpose::RollbackCheck { .. }, response) => {
+                self.registration
+                    .on_status(cx, now, peer, response.as_ref());
+            }
+            (StatusPurpose::IncarnationGc, Some(response)) => {
+                self.reconciler.incarnation_gc.on_status(peer, response);
+            }
+            (StatusPurpose::Replication, Some(response)) => {
+                for status in response.words {
+                    self.schedule(now, scheduler::Input::Status(&status));
+                    self.moves.on_status(status);
+                }
+                (self.moves).advance(&mut self.cx, &mut self.anti_entropy, now);
+            }
+            (StatusPurpose::Precheck(began), Some(response)) => {
+                let input = scheduler::Input::PrecheckStatus {
+                    began,
+                    from: peer,
+                    statuses: response.words,
+                };
+                self.schedule(now, input);
+            }
+            (StatusPurpose::Time, _) | (_, None) => {}
+        }
+    }
+
+    fn on_chunk(
+        &mut self,
+        now: Time,
+        partition: PartitionId,
+        number: u64,
+        result: Result<Page, Failure>,
+    ) {
+        let node = &self.cx.node;
+        let is_slow = |id| node.is_slow(id, Work::Read) || node.is_slow(id, Work::Write);
+        let source = self.anti_entropy.inbound().source(partition);
+        let input = scheduler::Input::Chunk {
+            partition,
+            number,
+            result,
+            is_congested: is_slow(self.cx.me) || source.is_some_and(is_slow),
+        };
+        self.schedule(now, input);
+        if self.anti_entropy.inbound().finished(partition).is_some() {
+            (self.moves).advance(&mut self.cx, &mut self.anti_entropy, now);
+        }
+    }
+
+    /// Passes the outcome of one of this node's commands to the component that proposed it.
+    fn on_committed(&mut self, now: Time, id: CommandId, outcome: Outcome) {
+        let cx = &mut self.cx;
+        match (cx.outbox.proposals.finish(id), outcome) {
+            (Some(Purpose::Client(tag)), outcome) => {
                 let outcome = Some(outcome);
-                self.effects.push_back(Effect::Decided { tag, outcome });
+                cx.outbox.push(Effect::Decided { tag, outcome });
             }
-            // INVARIANT cluster-2: whoever has taken its place hears what is decided, and this one does not.
-            (Some(Purpose::Confirm), Err(Refused::AnotherStart)) => self.stop(Stopped::Replaced),
-            (Some(Purpose::Start | Purpose::Confirm), Err(refused)) => self.not_registered(refused),
-            (Some(Purpose::Newcomer(ask, newcomer)), outcome) => match outcome {
-                Ok(_) => self.welcome(ask, newcomer.id),
-                Err(Refused::NameTaken {
-                    by,
-                    same_address: true,
-                }) => self.ask_whether_it_lives(ask, newcomer, by),
-                Err(refused) => self.answer_joined(ask, Joined::Refused(refused)),
+            // INVARIANT cluster-2: the topology is sent to the process that replaced this one, so
+            // only this refusal reveals the replacement.
+            (Some(Purpose::Confirm), Err(Refused::AnotherStart)) => {
+                cx.outbox.stop(Stopped::Replaced);
+            }
+            (Some(Purpose::Register | Purpose::Confirm), outcome) => match outcome {
+                Ok(_) => registration::on_accepted(cx, now),
+                Err(refused) => self.registration.on_refused(cx, refused),
             },
-            (Some(Purpose::Readmitted(ask, node)), outcome) => {
-                self.readmitting.retain(|one| one.member != node);
-                match outcome {
-                    Ok(_) => self.welcome(ask, node),
-                    Err(refused) => self.answer_joined(ask, Joined::Refused(refused)),
-                }
+            (Some(Purpose::Admit(ask, newcomer)), outcome) => {
+                admission::on_admitted(cx, ask, newcomer, outcome);
             }
-            (Some(Purpose::Duty), Err(refused)) => {
-                tracing::debug!(%refused, "the cluster has refused a duty: it is looked at again");
-                self.duties.look_again(now);
+            (Some(Purpose::Readmit(ask, member)), outcome) => {
+                self.admission.on_readmitted(cx, ask, member, Some(outcome));
             }
-            // Where it listens elsewhere now, it hears of nothing that is decided until the others know.
-            (Some(Purpose::Start | Purpose::Confirm), Ok(_)) => {
-                self.heard_at = now;
-                self.say_where_it_is(now);
+            (Some(Purpose::Internal), Err(refused)) => {
+                tracing::debug!(%refused, "an internal command was refused; reevaluating");
+                self.reconciler.replan(now);
             }
-            (Some(Purpose::Duty), Ok(_)) | (None, _) => {}
+            (Some(Purpose::Internal), Ok(_)) | (None, _) => {}
         }
     }
 
-    /// The start before this one is another: the next that it may be is tried.
-    fn not_registered(&mut self, refused: Refused) {
-        match refused {
-            Refused::AnotherStart => {
-                if let Some(earlier) = &mut self.unregistered
-                    && !earlier.is_empty()
-                {
-                    earlier.remove(0);
-                    if earlier.is_empty() {
-                        tracing::warn!(
-                            "this disk does not know the last start of its node: it is an older copy. What it \
-                             promised since is forgotten, and it is taken in anew"
-                        );
-                    }
-                }
-            }
-            Refused::NodeRemoved { .. } | Refused::NodeGoes { .. } => self.stop(Stopped::Removed),
-            refused => tracing::warn!(%refused, "the start of this node is not registered"),
-        }
-    }
-
-    fn given_up(&mut self, purpose: Purpose) {
+    fn on_proposal_expired(&mut self, purpose: Purpose) {
+        let cx = &mut self.cx;
         match purpose {
-            Purpose::Owner(tag) => {
-                let outcome = None;
-                self.effects.push_back(Effect::Decided { tag, outcome });
-            }
-            Purpose::Newcomer(ask, _) => self.answer_joined(ask, Joined::NotNow),
-            Purpose::Readmitted(ask, node) => {
-                self.readmitting.retain(|one| one.member != node);
-                self.answer_joined(ask, Joined::NotNow);
-            }
-            Purpose::Start | Purpose::Confirm | Purpose::Duty => {}
+            Purpose::Client(tag) => cx.outbox.push(Effect::Decided { tag, outcome: None }),
+            Purpose::Admit(ask, _) => cx.outbox.reply_to_join(ask, Joined::NotNow),
+            Purpose::Readmit(ask, member) => self.admission.on_readmitted(cx, ask, member, None),
+            Purpose::Register | Purpose::Confirm | Purpose::Internal => {}
         }
     }
 
-    /// Has a command decided that shows in the topology, unless that is under way.
-    fn duty(&mut self, now: Time, command: Command) {
-        self.want(now, command, Purpose::Duty);
-    }
-
-    fn want(&mut self, now: Time, command: Command, purpose: Purpose) {
-        if !self.proposals.has(&command) {
-            let until = now.after(DUTY_WITHIN);
-            self.proposals.add(now, command, purpose, until);
-        }
-    }
-
-    fn ask(&mut self, about: Asking) -> u64 {
-        self.last_number += 1;
-        self.asking.insert(self.last_number, about);
-        self.last_number
-    }
-
-    /// Whom to ask to have a command decided. Where this node hears of no leader, it asks any of the others.
-    fn leader(&self, now: Time) -> Option<NodeId> {
-        // Of the next leader nobody tells a node that was removed meanwhile.
-        let still = |&leader: &NodeId| match leader == self.me {
-            true => self.leads(),
-            false => !self.is_left_alone(now),
+    /// Gives the scheduler the hint queues that can be delivered: those whose target is healthy,
+    /// and those whose partition has moved, which go to its current replicas.
+    fn offer_hints(&mut self, now: Time) {
+        let cx = &self.cx;
+        let queues = cx.node.shared.hints.piles();
+        let Some(view) = cx.node.view().filter(|_| !queues.is_empty()) else {
+            return;
         };
-        let heard = self.metadata.status().leader.filter(still);
-        heard.or(self.hint).or_else(|| {
-            let others = self.addresses();
-            // Taken in turns, questions that are always asked two at a time would only ever reach half of them.
-            let any = self.node.shared.random.next_u64() % others.len().max(1) as u64;
-            let any = usize::try_from(any).expect("an index");
-            others.get(any).map(|(node, _)| *node)
-        })
-    }
-
-    /// Who leads the metadata group, and where that is, for another that asks.
-    fn known_leader(&self) -> Option<(NodeId, String)> {
-        let leader = self.metadata.status().leader?;
-        self.addresses()
-            .into_iter()
-            .find(|(node, _)| *node == leader)
-    }
-
-    /// Another says who leads. That may be a node of which this one has never heard; or this one, which knows better.
-    fn take_hint(&mut self, leader: Option<(NodeId, String)>) {
-        let leader = leader.filter(|(node, _)| *node != self.me);
-        self.hint = leader.map(|(node, address)| {
-            if !self.addresses().iter().any(|(known, _)| *known == node) {
-                self.met(node, address);
-            }
-            node
-        });
-    }
-
-    /// Whether nobody who leads the metadata group has spoken to it for long.
-    fn is_left_alone(&self, now: Time) -> bool {
-        let me = self.topology().and_then(|topology| topology.node(self.me));
-        let leaves = me.is_some_and(|me| me.state == NodeState::Leaving);
-        let has_left = leaves
-            && self
-                .topology()
-                .is_some_and(|topology| !topology.holds(self.me));
-        let patience = match has_left {
-            true => LEAVER_ASKS_AFTER,
-            false => ASK_AFTER,
+        let is_deliverable = |queue: &Pile| {
+            let is_replica = view.replicas(queue.partition).contains(queue.target);
+            !is_replica || !cx.health.is_unhealthy(queue.target)
         };
-        now.since(self.heard_at) >= patience
+        let deliverable = queues.into_iter().filter(is_deliverable).collect();
+        self.schedule(now, scheduler::Input::HintsDeliverable(deliverable));
     }
 
-    fn leads(&self) -> bool {
-        self.metadata.status().role == Role::Leader && !self.is_forgetful()
+    fn schedule(&mut self, now: Time, input: scheduler::Input<'_>) {
+        self.cx.schedule(&mut self.anti_entropy, now, input);
     }
 
-    fn name_of(&self, node: NodeId) -> String {
-        let known = self.topology().and_then(|topology| topology.node(node));
-        known.map_or_else(|| node.to_string(), |known| known.name.clone())
-    }
-
-    fn stop(&mut self, why: Stopped) {
-        let store = &self.node.shared.store;
-        if let Stopped::Superseded { generation } = why
-            && let Err(error) = self
-                .starts
-                .superseded(store.db(), store.system(), generation)
-        {
-            tracing::warn!(%error, "that others know a later start cannot be noted");
-        }
-        self.has_stopped = true;
-        self.effects.push_back(Effect::Stopped(why));
+    fn is_leader(&self) -> bool {
+        self.registration.is_leader(&self.cx)
     }
 }

@@ -1,7 +1,11 @@
-//! Who a node is: written once when its store is made, checked whenever it comes up.
+//! The identity of a node: its id, its first incarnation and the fixed parameters of its cluster.
+//!
+//! The identity is written once, when the store is created, and checked at every start. Two child
+//! modules protect it against a data directory that was copied or restored: `boot_ids` records the
+//! node's boots, and `watermark` tracks how far each disk has been synced.
 //!
 //! # Format
-//! Keyspace `system`, key `identity`: JSON, with a format version of its own.
+//! Keyspace `system`, key `identity`: JSON, with its own format version.
 
 pub(crate) mod boot_ids;
 pub(crate) mod watermark;
@@ -20,16 +24,16 @@ use crate::error::OpenError;
 const KEY: &[u8] = b"identity";
 const FORMAT: u32 = 1;
 
-/// Who a node is, and what its cluster fixed when it was made.
+/// A node's identity, and the parameters that were fixed when its cluster was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The node.
+    /// The id of the node.
     pub node: NodeId,
-    /// The stint of its disk, under which it mints versions.
+    /// The incarnation under which this disk first assigns versions.
     pub incarnation: Incarnation,
-    /// Where keys belong.
+    /// The hash ring that maps keys to partitions.
     pub ring: Ring,
-    /// Signs cursors.
+    /// The secret that signs cursors.
     pub(crate) secret: Secret,
 }
 
@@ -43,26 +47,27 @@ struct Stored {
     secret: [u8; 32],
 }
 
-/// Read before the rest, whose shape depends on it.
+/// The format version, which is read first because it determines the other fields.
 #[derive(Deserialize)]
 struct StoredFormat {
     format: u32,
 }
 
-/// Names a new cluster.
-pub(crate) fn draw_cluster(random: &dyn Random) -> ClusterId {
+/// Generates a random id for a new cluster.
+pub(crate) fn new_cluster_id(random: &dyn Random) -> ClusterId {
     ClusterId::new(u128::from(random.next_u64()) << 64 | u128::from(random.next_u64()))
 }
 
 impl Identity {
-    /// What signs cursors.
+    /// Returns the secret that signs cursors.
     #[must_use]
     pub const fn cursor_secret(&self) -> &[u8; 32] {
         &self.secret.0
     }
 
-    /// Draws a new one.
+    /// Generates the identity of a new node. A joining node takes the parameters of its cluster.
     pub(crate) fn draw(config: &NodeConfig) -> Self {
+        // rename: generate
         let random: &dyn Random = &*config.engine.random;
         let mut secret = [0; 32];
         for part in secret.chunks_exact_mut(8) {
@@ -80,7 +85,7 @@ impl Identity {
                 secret,
                 welcome,
             }) => Self {
-                node: welcome.as_ref().map_or(own.node, |(told, _)| told.node),
+                node: welcome.as_ref().map_or(own.node, |(state, _)| state.node),
                 ring: *ring,
                 secret: *secret,
                 ..own
@@ -89,7 +94,7 @@ impl Identity {
         }
     }
 
-    /// The stored one, if any.
+    /// Reads the stored identity, if there is one.
     pub(crate) fn load(system: &Keyspace, path: &Path) -> Result<Option<Self>, OpenError> {
         let Some(stored) = system.get(KEY)? else {
             return Ok(None);
@@ -117,7 +122,7 @@ impl Identity {
         }))
     }
 
-    /// Adds it to what a new store is made with.
+    /// Adds the identity to the batch that initializes a new store.
     pub(crate) fn store(&self, system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
         let stored = Stored {
             format: FORMAT,
@@ -127,11 +132,11 @@ impl Identity {
             seed: self.ring.seed(),
             secret: self.secret.0,
         };
-        let json = serde_json::to_vec(&stored).expect("numbers are JSON");
+        let json = serde_json::to_vec(&stored).expect("integers always serialize");
         batch.put(system.id(), KEY, &json)
     }
 
-    /// Refuses a configuration that is not this node's.
+    /// Rejects a configuration whose partition count differs from the stored one.
     pub(crate) fn check(&self, config: &NodeConfig) -> Result<(), OpenError> {
         let stored = self.ring.partitions();
         match config.partitions {

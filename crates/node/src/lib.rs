@@ -48,7 +48,6 @@ mod namespace;
 mod node;
 mod offline;
 mod replica_acks;
-mod report;
 mod request;
 mod scan;
 mod storage;
@@ -60,14 +59,15 @@ pub mod plant {
     pub use crate::injected_bugs::{Plant, plant};
 }
 
-pub use anti_entropy::scrub::{AuditStep, Audited, Auditor, Inquiry, Testimony};
+pub use anti_entropy::progress::{Backlog, Fill, Filled};
+pub use anti_entropy::scrub::{AuditStep, Audited, Auditor, Inquiry, Scrub, Testimony};
 pub use anti_entropy::streaming::{
-    AskWords, Fingerprints, Item, Pull, Pulled, PulledPage, Word, Words,
+    AskWords, Fingerprints, Item, Pull, Pulled, PulledPage, Streaming, Word, Words,
 };
 pub use bootstrap_state::Welcome;
 pub use cluster::{
-    Awaited, Cluster, Effect as ClusterEffect, Input as ClusterInput, Join, Joined,
-    Message as ClusterMessage, Propose, Proposed, Site, Stopped,
+    AskReport, Awaited, Cluster, ClusterQuotas, Effect as ClusterEffect, Input as ClusterInput,
+    Join, Joined, Message as ClusterMessage, Propose, Proposed, Report, Site, Stopped, Usage,
 };
 pub use config::{Fixed, NodeConfig};
 pub use coverage::Rare;
@@ -101,7 +101,6 @@ pub use offline::force_new_cluster::Survivor;
 pub use offline::reset_clock::{expiry_filters, reset_clock};
 pub use offline::user_key::{UserKey, UserKeys};
 pub use replica_acks::Answered;
-pub use report::{AskReport, Backlog, Fill, Filled, Report, Usage};
 pub use request::limits::KEY_LEN_MAX;
 pub use request::{
     BatchItem, Consistency, KeyReply, NamespacePage, Page, PageEntry, Put, Reply, Request, Scan,

@@ -1,7 +1,7 @@
-//! This node as a member of the group that decides what the cluster is.
+//! This node's member of the metadata Raft group, which commits the cluster's topology.
 //!
-//! How to read it: `log` is where the group's log lies in the engine; [`Metadata`] (in `member`) puts the
-//! consensus of `ringwood_protocol`, that log and the topology together.
+//! `log` stores the Raft log in the engine. [`Metadata`], in `member`, combines the Raft state
+//! machine of `ringwood_protocol` with that log and with the topology to which entries are applied.
 
 mod log;
 mod member;

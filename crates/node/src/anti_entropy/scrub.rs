@@ -1,25 +1,43 @@
-//! The audit: whether replicas hold what their clocks say (CAUSALITY rule 23).
+//! Scrub: verifies by Merkle tree that replicas store the versions that their seen-clocks cover
+//! (`models/CAUSALITY.md`, rule 23).
 //!
-//! Repair believes clocks, so it never finds what a replica has seen and lost without a sign. For that each replica
-//! compares what it holds with the next one of its partition, a span of keys at a time, by a hash `tree`: the root,
-//! then the leaves, then the keys of leaves that differ. Of those keys it asks all others for an outline, judges, and
-//! fetches only what it has lost itself. `auditor` asks ([`Node::audit`]); `witness` answers ([`Node::testify`]) and
-//! remembers nothing.
+//! Anti-entropy repair trusts the seen-clocks, so it cannot find a version that a replica has seen
+//! and then lost without an error. To find such losses, each replica compares its stored data with
+//! the next replica of the partition, one span of keys at a time:
+//!
+//! 1. It compares the roots of the two Merkle trees, then the leaves, then the keys of the leaves
+//!    that differ.
+//! 2. For each key that differs, it requests a digest of the versions from all other replicas.
+//! 3. It fetches the versions that it has lost itself. It never writes to another replica.
+//!
+//! `initiator` drives the comparison ([`Scrub::begin`]), and the stateless `responder` answers it
+//! ([`Scrub::respond`]). The anti-entropy scheduler decides when and how fast to scrub.
 //!
 //! # Invariants
-//! - `audit-1` (22): a tree is made of what the engine shows, each time, and with another salt.
-//! - `audit-2` (10): a replica looks at its own version of a key before it asks for the others'. What it had purged by
-//!   then, they had all seen deleted.
-//!
-//! *Not here*: when it is done, and how fast (`cluster/audits`).
-//!
-//! [`Node::audit`]: crate::Node::audit
-//! [`Node::testify`]: crate::Node::testify
+//! - `scrub-1` (22): every tree is built from the data that the engine returns, with a new salt.
+//! - `scrub-2` (10): a replica reads its own versions of a key before it requests those of the
+//!   other replicas. All of them had seen the deletion of any version that it had purged by then.
 
 mod initiator;
 mod merkle_tree;
 mod message;
 mod responder;
 
+use crate::node::Node;
+
 pub use initiator::{AuditStep, Audited, Auditor};
 pub use message::{Inquiry, Testimony};
+
+/// A node's part in scrubs, as initiator or responder. See [`Node::scrub`].
+#[derive(Clone, Copy, Debug)]
+pub struct Scrub<'a> {
+    node: &'a Node,
+}
+
+impl Node {
+    /// Returns the interface through which this node runs and answers scrubs.
+    #[must_use]
+    pub const fn scrub(&self) -> Scrub<'_> {
+        Scrub { node: self }
+    }
+}

@@ -1,27 +1,58 @@
-//! What replicas tell each other of whole partitions: when one joins or is rebuilt, and to repair.
+//! Streaming: copies a partition's versions between replicas, for anti-entropy repair and to fill a
+//! joining or rebuilding replica.
 //!
-//! Whoever lacks something asks another replica for page after page ([`Node::next_page`], a [`Pull`]); that
-//! answers each by itself and remembers nothing ([`Node::pull`], a [`Pulled`]); and what came is applied
-//! ([`Node::take`]), with how far it has come. So either side may stop and start at any time, and it goes on behind
-//! the last page. Clients write meanwhile. And they give each other their word on what they have seen
-//! ([`Node::words`]), so that each knows what it may forget ([`Node::purge`]).
+//! The destination pulls one chunk at a time. It builds a request ([`Streaming::next_pull`]), the
+//! source answers without keeping any state ([`Streaming::pull`]), and the destination applies the
+//! chunk and stores its position ([`Streaming::apply`]). Either side can therefore restart at any
+//! time, and the session resumes after the last chunk. Client writes continue meanwhile.
+//!
+//! Replicas also exchange their status ([`Streaming::status`]), from which each one learns which
+//! tombstones it may purge ([`Streaming::purge`]).
 //!
 //! # Invariants
-//! - `exchange-1` (9): whoever has taken all pages of a run holds what its source had when it began, or
-//!   something later, and has let go of what was deleted there.
-//!
-//! [`Node::next_page`]: crate::Node::next_page
-//! [`Node::pull`]: crate::Node::pull
-//! [`Node::take`]: crate::Node::take
-//! [`Node::words`]: crate::Node::words
-//! [`Node::purge`]: crate::Node::purge
+//! - `exchange-1` (9): a replica that has applied all chunks of a session holds every version that
+//!   the source had when the session began, or a later one, and has removed the versions that were
+//!   deleted there.
 
+mod cleanup;
 mod destination;
 mod fingerprints;
 mod message;
 mod source;
 mod status;
 
+use std::fmt;
+
+use crate::node::Node;
+use crate::storage::PartitionStore;
+use crate::storage::catalog::Catalog;
+
 pub use fingerprints::Fingerprints;
 pub use message::{Item, Pull, Pulled, PulledPage};
 pub use status::{AskWords, Word, Words};
+
+/// A node's part in streaming and in exchanging replica statuses. See [`Node::streaming`].
+#[derive(Clone, Copy)]
+pub struct Streaming<'a> {
+    node: &'a Node,
+    store: &'a PartitionStore,
+    catalog: &'a Catalog,
+}
+
+impl Node {
+    /// Returns the interface through which this node streams partitions and reports their status.
+    #[must_use]
+    pub fn streaming(&self) -> Streaming<'_> {
+        Streaming {
+            node: self,
+            store: &self.shared.store,
+            catalog: &self.shared.catalog,
+        }
+    }
+}
+
+impl fmt::Debug for Streaming<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Streaming").finish_non_exhaustive()
+    }
+}

@@ -1,107 +1,55 @@
-//! How a store becomes a member of a cluster: as its first node, or as one that joins; and how it comes back.
+//! Opens the control plane of a node: as the first node of a new cluster, as a node that has been
+//! admitted to a cluster, or as a member that restarts.
 //!
-//! A store of a node that was alone is taken as it is: nothing of it is written anew.
+//! The store of a standalone node becomes the first member of a cluster without rewriting any data.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use ringwood_lsm::{Batch, Durability, Keyspace};
 use ringwood_protocol::Time;
-use ringwood_protocol::consensus::Tuning;
-use ringwood_protocol::handoff::Handoff;
-use ringwood_protocol::membership::{self, Detector};
-use ringwood_protocol::topology::{
-    Command, CommandId, NewNode, Node as TopologyNode, NodeChange, Origin, Request, Settings,
-    Topology,
-};
-use ringwood_protocol::transfer::Throttle;
-use ringwood_types::{ClusterId, NodeId};
+use ringwood_protocol::raft::Tuning;
+use ringwood_protocol::swim::Detector;
+use ringwood_protocol::topology::{Command, CommandId, Origin, Request, Settings, Topology};
+use ringwood_types::ClusterId;
 
-use super::clock_skew::Clocks;
-use super::incarnation_gc::Settling;
+use super::admission::Admission;
+use super::clock_skew::ClockSkew;
+use super::context::Context;
+use super::health::{self, PeerHealth};
 use super::moves::Moves;
+use super::node_info::Site;
+use super::outbox::Outbox;
+use super::peers::Peers;
 use super::proposals::Proposals;
-use super::reconciler::Duties;
-use super::repairs::Repairs;
-use super::rollback_check::Recall;
-use super::scrubs::Audits;
-use super::tombstone_gc::Purges;
+use super::reconciler::Reconciler;
+use super::registration::Registration;
+use super::rollback_check::RollbackCheck;
+use super::view_publisher::ViewPublisher;
 use super::{Cluster, TICK};
+use crate::anti_entropy::scheduler::Scheduler;
 use crate::bootstrap_state::Welcome;
 use crate::error::OpenError;
 use crate::identity::boot_ids::Starts;
-use crate::identity::draw_cluster;
+use crate::identity::new_cluster_id;
 use crate::metadata::{Metadata, MetadataLog};
 use crate::node::Node;
-use crate::offline::force_new_cluster::check_is_all_there;
-
-/// What others are told of a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Site {
-    /// What people call it: 1 to 63 of `a`–`z`, `0`–`9`, `.`, `_` and `-`.
-    pub name: String,
-    /// Where other nodes reach it.
-    pub peer_address: String,
-    /// Where clients reach it.
-    pub client_address: String,
-    /// What fails together with it; empty for none.
-    pub zone: String,
-    /// Its part of everything, relative to the others'; 100 is usual.
-    pub weight: u32,
-}
-
-impl Site {
-    /// As it is told to a cluster.
-    #[must_use]
-    pub fn as_new(&self, id: NodeId, start: u64) -> NewNode {
-        NewNode {
-            id,
-            name: self.name.clone(),
-            peer_address: self.peer_address.clone(),
-            client_address: self.client_address.clone(),
-            zone: self.zone.clone(),
-            weight: self.weight,
-            start,
-        }
-    }
-
-    /// What the cluster does not know yet.
-    pub(super) fn change(&self, known: &TopologyNode) -> Option<NodeChange> {
-        let other = |ours: &String, theirs: &String| (ours != theirs).then(|| ours.clone());
-        let change = NodeChange {
-            peer_address: other(&self.peer_address, &known.peer_address),
-            client_address: other(&self.client_address, &known.client_address),
-            zone: other(&self.zone, &known.zone),
-            weight: (self.weight != known.weight).then_some(self.weight),
-        };
-        (change != NodeChange::default()).then_some(change)
-    }
-}
-
-/// The times of failure detection, as they are set for the cluster.
-pub(super) const fn tuning(settings: &Settings) -> membership::Tuning {
-    membership::Tuning {
-        gossip_interval: Duration::from_millis(settings.gossip_interval_ms),
-        suspicion_threshold: Duration::from_millis(settings.suspicion_threshold_ms),
-        down_threshold: Duration::from_millis(settings.down_threshold_ms),
-        permanent_failure_threshold: Duration::from_millis(settings.permanent_failure_threshold_ms),
-    }
-}
+use crate::offline::force_new_cluster::check_no_lost_entries;
 
 impl Cluster {
-    /// Whether a node's store belongs to a cluster already.
+    /// Returns whether the node's store already belongs to a cluster.
     ///
     /// # Errors
-    /// As reads do.
+    /// Fails if the store cannot be read.
     pub fn is_member(node: &Node) -> Result<bool, OpenError> {
         let system = node.shared.store.system();
         Ok(has_log(system)? || Welcome::load(system)?.is_some())
     }
 
-    /// What a node that belongs to no cluster looks like as one of its own. It wants no more replicas than it has.
+    /// Describes a standalone node as a cluster of one node with one replica per partition.
     #[must_use]
-    pub fn of_one(node: &Node, site: &Site) -> Topology {
-        let mut topology = Topology::bootstrap(origin(node, site, 0, ClusterId::new(0)));
+    // rename: standalone_topology
+    pub fn of_one(node: &Node, info: &Site) -> Topology {
+        let mut topology = Topology::bootstrap(origin(node, info, 0, ClusterId::new(0)));
         let before = *topology.settings();
         let after = Settings {
             replicas: 1,
@@ -112,99 +60,72 @@ impl Cluster {
             number: 1,
         };
         let command = Command::SetSettings { before, after };
-        let settled = topology.apply(&Request { id, command });
-        debug_assert!(settled.is_ok(), "one replica is sound: {settled:?}");
+        let outcome = topology.apply(&Request { id, command });
+        debug_assert!(
+            outcome.is_ok(),
+            "one replica is a valid setting: {outcome:?}"
+        );
         topology
     }
 
-    /// This node's part in its cluster, another start of it. Where its store belongs to none yet, it is the first
-    /// node of a new one, or a node that was welcomed ([`Fixed::of`](crate::Fixed::of)). Durable on return.
+    /// Opens the control plane and durably records a new boot of the node.
+    ///
+    /// A store that belongs to no cluster becomes the first node of a new one, unless it was
+    /// created from a join response ([`ClusterParams`](crate::ClusterParams)).
     ///
     /// # Errors
-    /// [`OpenError::DamagedSystemRecord`], or as a synced write.
-    pub fn open(node: &Node, site: Site, now: Time) -> Result<Self, OpenError> {
+    /// [`OpenError::DamagedSystemRecord`], [`OpenError::LostEntries`], or a failed synced write.
+    pub fn open(node: &Node, info: Site, now: Time) -> Result<Self, OpenError> {
         let (db, system) = (node.shared.store.db(), node.shared.store.system());
         let random = &*node.shared.random;
         let me = node.identity().node;
-        check_is_all_there(system)?;
-        let welcome = Welcome::load(system)?;
+        check_no_lost_entries(system)?;
+        let bootstrap = Welcome::load(system)?;
         if !has_log(system)? {
-            match &welcome {
-                Some(welcome) => Metadata::join(db, system.clone(), me, welcome.log_end)?,
-                None => found(node, &site)?,
+            match &bootstrap {
+                Some(state) => Metadata::join(db, system.clone(), me, state.log_end)?,
+                None => create_cluster(node, &info)?,
             }
         }
-        // INVARIANT starts-2: the store's time may be ahead at a start, by what no other disk knows.
-        let starts = Starts::begin(db, system, random, node.shared.clock.wall())?;
-        node.shared.disk_marks.set_own(starts.disk());
-        let (db, system) = (db.clone(), system.clone());
-        let seed = random.next_u64();
-        let recall = Recall::begin(now, starts.is_copied(&db));
+        // INVARIANT starts-2: use the wall clock. The store's time can be ahead of it by an amount
+        // that a replacement disk would not know.
+        let boot_ids = Starts::begin(db, system, random, node.shared.clock.wall())?;
+        let generation = boot_ids.generation();
+        node.shared.disk_marks.set_own(boot_ids.disk());
+        let check = RollbackCheck::begin(now, boot_ids.is_copied(db));
+        let (db, system, seed) = (db.clone(), system.clone(), random.next_u64());
         let metadata = Metadata::open(db, system, me, seed, now, Tuning::default())?;
-        let metadata = metadata.expect("it was made a member");
-        let settings = metadata
-            .topology()
-            .map_or_else(Settings::default, |topology| *topology.settings());
+        let metadata = metadata.expect("the log exists or was just created");
+        let topology = metadata.topology();
+        let settings = topology.map_or_else(Settings::default, |topology| *topology.settings());
+        let is_member = topology.is_some_and(|topology| topology.node(me).is_some());
         node.shared.hints.set(&settings);
-        // INVARIANT older-2: unless it has begun anew in the group by then, and hears from it what there is.
-        let knows_itself = (metadata.topology()).is_some_and(|known| known.node(me).is_some());
-        let has_forgotten = starts.is_outdated() && knows_itself;
-        let unregistered = match has_forgotten {
-            true => Vec::new(),
-            false => starts.earlier(),
-        };
-        let detector = Detector::new(
-            me,
-            starts.generation(),
-            tuning(&settings),
-            random.next_u64(),
-            now,
-        );
+        let tuning = health::tuning(&settings);
+        let detector = Detector::new(me, generation, tuning, random.next_u64(), now);
         let mut cluster = Self {
-            node: node.clone(),
-            me,
-            site,
-            metadata,
-            detector,
-            unregistered: Some(unregistered),
-            recall,
-            proposals: Proposals::new(me, starts.generation()),
-            starts,
-            asked: BTreeMap::new(),
-            asking: BTreeMap::new(),
-            last_number: 0,
-            hint: None,
-            readmitting: Vec::new(),
-            log_life: 0,
-            welcome,
-            met: BTreeMap::new(),
-            unwell: BTreeMap::new(),
-            namespaces: BTreeMap::new(),
+            cx: Context {
+                node: node.clone(),
+                me,
+                info,
+                metadata,
+                log_resets: 0,
+                health: PeerHealth::new(detector),
+                peers: Peers::new(now, me, bootstrap),
+                outbox: Outbox::new(node.clone(), Proposals::new(me, generation)),
+            },
+            registration: Registration::new(boot_ids, check, is_member),
+            clock_skew: ClockSkew::new(now),
+            view_publisher: ViewPublisher::default(),
+            moves: Moves::new(node),
+            admission: Admission::default(),
+            reconciler: Reconciler::default(),
+            anti_entropy: Scheduler::new(now, me, settings.streaming_throughput, random.next_u64()),
+            forwarded: BTreeMap::new(),
             settings,
-            clocks: Clocks::new(now),
-            untold: None,
-            duties: Duties::default(),
-            settling: Settling::default(),
-            moves: Moves::of(node),
-            repairs: Repairs::default(),
-            audits: Audits::default(),
-            purges: Purges::new(node.shared.random.next_u64()),
-            throttle: Throttle::new(now, settings.streaming_throughput),
-            handoff: Handoff::new(now, settings.streaming_throughput),
-            heard_at: now,
-            tick_at: now.after(TICK),
-            has_stopped: false,
-            effects: VecDeque::new(),
+            next_tick: now.after(TICK),
         };
-        cluster.settle(now);
+        cluster.run_until_idle(now);
         Ok(cluster)
-    }
-
-    /// The cluster's id. `None`: this node has joined one of which it has not heard yet, and its welcome is gone.
-    #[must_use]
-    pub fn cluster_id(&self) -> Option<ClusterId> {
-        let welcome = self.welcome.as_ref().map(|welcome| welcome.cluster);
-        self.topology().map(Topology::cluster).or(welcome)
     }
 }
 
@@ -213,24 +134,24 @@ fn has_log(system: &Keyspace) -> Result<bool, OpenError> {
     Ok(stored.is_some())
 }
 
-/// Takes the store of a node that was alone as the beginning of a cluster.
-fn found(node: &Node, site: &Site) -> Result<(), OpenError> {
+/// Makes a standalone node the first member of a new cluster.
+fn create_cluster(node: &Node, info: &Site) -> Result<(), OpenError> {
     let (db, system) = (node.shared.store.db(), node.shared.store.system());
     let random = &*node.shared.random;
-    let start = random.next_u64();
+    let boot_id = random.next_u64();
     let mut batch = Batch::new();
-    Starts::put_first(db, system, &mut batch, start, 0)?;
+    Starts::put_first(db, system, &mut batch, boot_id, 0)?;
     db.write(&batch, Durability::Synced)?;
-    let first = Topology::bootstrap(origin(node, site, start, draw_cluster(random)));
+    let first = Topology::bootstrap(origin(node, info, boot_id, new_cluster_id(random)));
     Metadata::bootstrap(db, system.clone(), node.identity().node, &first)
 }
 
-fn origin(node: &Node, site: &Site, start: u64, cluster: ClusterId) -> Origin {
+fn origin(node: &Node, info: &Site, boot_id: u64, cluster: ClusterId) -> Origin {
     let identity = node.identity();
     let (namespaces, next_namespace) = node.shared.catalog.committed();
     Origin {
         cluster,
-        node: site.as_new(identity.node, start),
+        node: info.as_new(identity.node, boot_id),
         incarnation: identity.incarnation,
         ring: identity.ring,
         cursor_secret: *identity.cursor_secret(),

@@ -1,158 +1,156 @@
-//! How far this node's time is ahead of the others'. They refuse versions of a time that is far ahead of theirs; once
-//! it has come, such a version would beat all that was written since.
+//! Measures the skew between this node's clock and the clocks of its peers.
 //!
-//! Whatever a node is asked for, it says its own time along, never what it has heard: or a wrong time would outlive its clock.
-//! What passes on the way makes no node look wrong.
+//! Peers reject versions whose timestamp is far in their future. Once that time arrived, such a
+//! version would win over everything written in the meantime. A node must therefore know whether
+//! its own clock is ahead.
+//!
+//! Every status response carries the responder's own time. It never carries a time learned from
+//! another node, because a wrong time would then outlive the clock that produced it. Each sample is
+//! an interval that spans the round trip, so network delay cannot make a clock look wrong.
 //!
 //! # Invariants
-//! - `clocks-1` (28): where the last write wins, a node whose time is ahead of most others' by more than they take mints
-//!   nothing; and one that has just come up does nothing before it has heard the time of some.
-//! - `clocks-2` (19): once most nodes have called a clock wrong, it gives no deadline, and requests are not timed by it.
-//! - `clocks-3` (27): a leap of the machine's clock is followed, however long, where half of the others show that time too.
+//! - `clocks-1` (28): in a last-write-wins namespace, a node assigns no versions while its time is
+//!   ahead of most peers by more than they accept. After a start, a node serves nothing until it
+//!   has sampled the time of some peers.
+//! - `clocks-2` (19): once most nodes show a clock to be wrong, that clock sets no expiry time and
+//!   times no request.
+//! - `clocks-3` (27): a jump of the system clock is followed, however large, if half of the peers
+//!   show the same time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_types::{Hlc, NodeId, PartitionId};
+use ringwood_types::{Hlc, NodeId};
 
-use super::interface::Effect;
-use super::{About, Asking, Cluster};
-use crate::anti_entropy::streaming::AskWords;
+use super::context::Context;
+use super::outbox::StatusPurpose;
 use crate::coverage::sometimes;
 use crate::storage::Heard;
 
-/// How often one of the others is asked, if only for that; and while this node's time seems to be ahead.
-const ASK_EVERY: Duration = Duration::from_secs(5);
-const ASK_AGAIN: Duration = Duration::from_millis(200);
-/// How many of the others are heard before it serves; at most half of them, if they agree with it.
-const HEARD_FIRST: usize = 2;
-/// Then it serves, though nobody answers: they are down.
-const HEAR_WITHIN: Duration = Duration::from_secs(3);
+/// The usual time between two samples.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+/// The time between two samples while this node's clock appears to be ahead.
+const RESAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+/// The number of peers to sample before serving. Half of the peers suffice if they agree.
+const STARTUP_SAMPLES: usize = 2;
+/// After this time the node serves without enough samples, assuming that the peers are down.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What others have said of their time.
+/// The latest time sample of each peer.
 #[derive(Debug)]
-pub(super) struct Clocks {
-    /// When this node came up.
+pub(super) struct ClockSkew {
+    /// When this node started.
     since: Time,
-    heard: BTreeMap<NodeId, Heard>,
-    /// Who was asked last: the next one comes next.
+    samples: BTreeMap<NodeId, Heard>,
+    /// The peer that was sampled last. Peers are sampled in round-robin order.
     last: Option<NodeId>,
-    asked: Time,
-    /// Whether enough were heard since this node came up.
-    are_known: bool,
+    sampled_at: Time,
+    /// Whether the start-up measurement has finished.
+    is_measured: bool,
     is_ahead: bool,
 }
 
-impl Clocks {
+impl ClockSkew {
     pub(super) const fn new(now: Time) -> Self {
         Self {
             since: now,
-            heard: BTreeMap::new(),
+            samples: BTreeMap::new(),
             last: None,
-            asked: now,
-            are_known: false,
+            sampled_at: now,
+            is_measured: false,
             is_ahead: false,
         }
     }
 
-    /// Whether a node has answered since this one came up, and was not given up since.
-    pub(super) fn has_heard(&self, node: NodeId) -> bool {
-        self.heard.contains_key(&node)
+    /// Returns whether a peer has responded since this node started, and is still an active member.
+    pub(super) fn has_responded(&self, node: NodeId) -> bool {
+        self.samples.contains_key(&node)
     }
 
-    pub(super) const fn are_known(&self) -> bool {
-        self.are_known
+    pub(super) const fn is_measured(&self) -> bool {
+        self.is_measured
     }
-}
 
-impl Cluster {
-    /// Asks another for its word, and so for its time.
-    pub(super) fn ask_for_word(
+    /// Records the time in a response to a request that was sent at the monotonic time `sent_at`.
+    pub(super) fn on_peer_time(
         &mut self,
-        about: About,
-        of: NodeId,
-        partitions: impl IntoIterator<Item = PartitionId>,
+        cx: &Context,
+        peer: NodeId,
+        sent_at: Duration,
+        time: Hlc,
     ) {
-        let asked = self.node.shared.clock.monotonic();
-        let number = self.ask(Asking::Word { about, of, asked });
-        let partitions = partitions.into_iter().collect();
-        let disk = match about {
-            About::Recall => self.starts.disk(),
-            _ => 0,
+        let minus = |elapsed: Duration| {
+            let elapsed = i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX);
+            time.millis().cast_signed() - elapsed
         };
-        let (to, ask) = (of, AskWords { partitions, disk });
-        self.effects.push_back(Effect::AskWords { to, number, ask });
-    }
-
-    pub(super) fn heard_time(&mut self, of: NodeId, asked: Duration, time: Hlc) {
-        let less = |passed: Duration| {
-            let passed = i64::try_from(passed.as_millis()).unwrap_or(i64::MAX);
-            time.millis().cast_signed() - passed
-        };
-        if of != self.me {
-            let (earliest, latest) = (less(self.node.shared.clock.monotonic()), less(asked));
-            self.clocks.heard.insert(of, Heard { earliest, latest });
-            self.note_lead();
+        if peer != cx.me {
+            let (earliest, latest) = (minus(cx.node.shared.clock.monotonic()), minus(sent_at));
+            self.samples.insert(peer, Heard { earliest, latest });
+            self.evaluate(cx);
         }
     }
 
-    pub(super) fn look_after_clocks(&mut self, now: Time) {
-        let topology = self.metadata.topology();
+    /// Samples the next peer if that is due, and reevaluates the skew.
+    pub(super) fn tick(&mut self, cx: &mut Context, now: Time) {
+        let topology = cx.metadata.topology();
         let nodes = topology.into_iter().flat_map(|topology| topology.nodes());
-        let others = nodes.filter(|node| node.id != self.me && node.state.lives());
-        let others: Vec<NodeId> = others.map(|node| node.id).collect();
-        let clocks = &mut self.clocks;
-        clocks.heard.retain(|node, _| others.contains(node));
-        let store = &self.node.shared.store;
-        // Of two that differ a third says who is right.
+        let peers = nodes.filter(|node| node.id != cx.me && node.state.lives());
+        let peers: Vec<NodeId> = peers.map(|node| node.id).collect();
+        self.samples.retain(|node, _| peers.contains(node));
+        let store = &cx.node.shared.store;
+        // If two clocks disagree, a third one decides.
         let enough = match store.lead().is_off(store.own_time()) {
-            true => others.len().min(HEARD_FIRST),
-            false => others.len().div_ceil(2).min(HEARD_FIRST),
+            true => peers.len().min(STARTUP_SAMPLES),
+            false => peers.len().div_ceil(2).min(STARTUP_SAMPLES),
         };
-        let is_late = now.since(clocks.since) >= HEAR_WITHIN;
-        clocks.are_known |= topology.is_some() && (clocks.heard.len() >= enough || is_late);
-        let every = match (clocks.are_known, clocks.is_ahead) {
+        let is_late = now.since(self.since) >= STARTUP_TIMEOUT;
+        self.is_measured |= topology.is_some() && (self.samples.len() >= enough || is_late);
+        let interval = match (self.is_measured, self.is_ahead) {
             (false, _) => Duration::ZERO,
-            (true, true) => ASK_AGAIN,
-            (true, false) => ASK_EVERY,
+            (true, true) => RESAMPLE_INTERVAL,
+            (true, false) => SAMPLE_INTERVAL,
         };
-        if now.since(clocks.asked) >= every {
-            clocks.asked = now;
-            let next = others.iter().find(|node| Some(**node) > clocks.last);
-            clocks.last = next.or(others.first()).copied();
-            if let Some(next) = clocks.last {
-                self.ask_for_word(About::Time, next, []);
+        if now.since(self.sampled_at) >= interval {
+            self.sampled_at = now;
+            let next = peers.iter().find(|node| Some(**node) > self.last);
+            self.last = next.or(peers.first()).copied();
+            if let Some(next) = self.last {
+                cx.outbox.request_status(StatusPurpose::Time, next, []);
             }
         }
-        self.note_lead();
+        self.evaluate(cx);
     }
 
-    /// INVARIANT clocks-1.
-    fn note_lead(&mut self) {
-        let store = &self.node.shared.store;
-        store.lead().set(self.clocks.heard.values());
-        // INVARIANT clocks-3. ORDER: a store that follows the machine's clock is not behind what that has shown before.
-        let wall = self.node.shared.clock.wall();
+    /// INVARIANT clocks-1: passes the samples to the store, which assigns versions.
+    fn evaluate(&mut self, cx: &Context) {
+        let store = &cx.node.shared.store;
+        store.lead().set(self.samples.values());
+        // INVARIANT clocks-3. ORDER: read the wall clock first. A store that follows that clock is
+        // then never behind the reading.
+        let wall = cx.node.shared.clock.wall();
         let is_held_back = store.db().now() < wall;
-        let heard = self.clocks.heard.values();
-        let witnesses = heard.filter(|one| store.lead().agrees(**one, wall)).count();
-        if is_held_back && 2 * witnesses >= self.clocks.heard.len().max(1) {
+        let samples = self.samples.values();
+        let agreeing = samples
+            .filter(|one| store.lead().agrees(**one, wall))
+            .count();
+        if is_held_back && 2 * agreeing >= self.samples.len().max(1) {
             sometimes!(ClockConfirmed);
             store.db().confirm_clock(wall);
         }
         let time = store.own_time();
         let is_ahead = store.lead().is_too_long(time);
-        if std::mem::replace(&mut self.clocks.is_ahead, is_ahead) == is_ahead {
+        if std::mem::replace(&mut self.is_ahead, is_ahead) == is_ahead {
             return;
         }
         match is_ahead {
             true => tracing::warn!(
                 ahead = ?store.lead().of(time),
-                "this node's time is ahead of most others': they give writes their versions. Set this machine's clock right; \
-                 if the others' are right already, stop the node, and `ringwood reset-clock` takes its time back"
+                "this node's time is ahead of most other nodes, so they assign versions to its \
+                 writes. Correct this machine's clock. If the clocks are already correct, stop the \
+                 node and run `ringwood reset-clock`"
             ),
-            false => tracing::info!("this node's time is no longer ahead of the others'"),
+            false => tracing::info!("this node's time is no longer ahead of the other nodes"),
         }
     }
 }

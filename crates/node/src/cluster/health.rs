@@ -1,84 +1,72 @@
-//! What the detector of failures finds, and what follows: coordinators ask the others first, and who is silent for too
-//! long is given up.
+//! The health of peers, as determined by the SWIM failure detector.
+//!
+//! The set of unhealthy peers is published to the data path, whose coordinators contact healthy
+//! replicas first.
 
-use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::Health;
-use ringwood_protocol::membership::{self, State};
-use ringwood_protocol::topology::Command;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringwood_protocol::quorum::Health;
+use ringwood_protocol::swim::{self, Detector, Standing, State};
+use ringwood_protocol::topology::{NodeState, Settings, Topology};
 use ringwood_types::NodeId;
 
-use super::Cluster;
-use super::interface::{Effect, Message, Stopped};
+use super::interface::Effect;
+use super::outbox::Outbox;
 
-impl Cluster {
-    pub(super) fn of_detector(&mut self, now: Time, effect: membership::Effect) {
-        match effect {
-            membership::Effect::Send { to, message } => {
-                let message = Message::Membership(message);
-                self.effects.push_back(Effect::Tell { to, message });
-            }
-            membership::Effect::Changed {
-                node,
-                from,
-                to,
-                why,
-                ..
-            } => {
-                let name = self.name_of(node);
-                tracing::info!(node = name, %from, %to, %why, "a member's health has changed");
-                if to == State::Healthy {
-                    self.back(now, Some(node));
-                }
-                self.note_health(node, to);
-            }
-            membership::Effect::Propose { node, silent_for } => {
-                if self.leads() {
-                    let name = self.name_of(node);
-                    tracing::warn!(
-                        node = name,
-                        ?silent_for,
-                        "a member is given up: it is silent for too long"
-                    );
-                    let by_operator = false;
-                    self.duty(now, Command::MarkPermanentlyFailed { node, by_operator });
-                }
-            }
-            membership::Effect::Superseded { generation } => {
-                self.stop(Stopped::Superseded { generation });
-            }
+/// The failure detector, and the peers that it has reported as unhealthy.
+#[derive(Debug)]
+pub(super) struct PeerHealth {
+    pub(super) detector: Detector,
+    unhealthy: BTreeMap<NodeId, Health>,
+}
+
+impl PeerHealth {
+    pub(super) const fn new(detector: Detector) -> Self {
+        Self {
+            detector,
+            unhealthy: BTreeMap::new(),
         }
     }
 
-    /// What is wrong with this node that no detector finds, as it answers all the same.
-    pub(super) fn trouble(&self) -> Option<String> {
-        let engine = self.node.engine();
-        Some(if let Some(failure) = engine.failure() {
-            format!("its store has failed: {failure}")
-        } else if let Some(awaited) = self.awaits() {
-            format!("it waits: {awaited}")
-        } else if engine.is_disk_full() {
-            "its disk is full".to_owned()
-        } else if self.metadata.has_stopped() {
-            "it hears of no changes until it is started again".to_owned()
-        } else if !self.node.knows_its_cluster() {
-            "it waits to hear from its cluster".to_owned()
-        } else {
-            return None;
-        })
+    pub(super) fn is_unhealthy(&self, node: NodeId) -> bool {
+        self.unhealthy.contains_key(&node)
     }
 
-    fn note_health(&mut self, node: NodeId, state: State) {
+    /// Records the new state of a peer, and publishes the set of unhealthy peers if it changed.
+    pub(super) fn record(&mut self, outbox: &mut Outbox, node: NodeId, state: State) {
         let health = match state {
             State::Healthy | State::Removed => None,
             State::Suspicious => Some(Health::Suspicious),
             State::Down | State::PermanentlyFailed => Some(Health::Down),
         };
         let before = match health {
-            Some(health) => self.unwell.insert(node, health),
-            None => self.unwell.remove(&node),
+            Some(health) => self.unhealthy.insert(node, health),
+            None => self.unhealthy.remove(&node),
         };
         if before != health {
-            self.effects.push_back(Effect::Unwell(self.unwell.clone()));
+            outbox.push(Effect::Unwell(self.unhealthy.clone()));
         }
+    }
+}
+
+/// Builds the input that gives the failure detector the members of a topology.
+pub(super) fn members(topology: &Topology) -> swim::Input {
+    let nodes = topology.nodes();
+    let members = nodes.filter(|one| one.state != NodeState::Removed);
+    let states = members.map(|one| Standing {
+        node: one.id,
+        has_failed: !one.state.lives(),
+    });
+    swim::Input::Members(states.collect())
+}
+
+/// Extracts the timing of the failure detector from the cluster settings.
+pub(super) const fn tuning(settings: &Settings) -> swim::Tuning {
+    swim::Tuning {
+        gossip_interval: Duration::from_millis(settings.gossip_interval_ms),
+        suspicion_threshold: Duration::from_millis(settings.suspicion_threshold_ms),
+        down_threshold: Duration::from_millis(settings.down_threshold_ms),
+        permanent_failure_threshold: Duration::from_millis(settings.permanent_failure_threshold_ms),
     }
 }

@@ -1,8 +1,15 @@
-//! What whoever leads the metadata group does about incarnations that are gone, so that dots which nobody has hold up no
-//! purge for ever (CAUSALITY rule 14): they are closed, all replicas say the same of them, and nobody lists them any
-//! more. And nodes that leave are let go of.
+//! Incarnation GC: the metadata leader removes retired incarnations from the seen-clocks.
 //!
-//! Nothing is remembered that the topology says: the next leader goes on from there.
+//! A retired incarnation may have assigned dots that no surviving replica holds. Those gaps would
+//! block tombstone GC forever (`models/CAUSALITY.md`, rule 14). The leader takes each retired
+//! incarnation through three steps:
+//!
+//! 1. Close it, once no active member holds a hint that could contain one of its dots.
+//! 2. Settle it, once all replicas have seen the same dots of it.
+//! 3. Prune it from the topology, once the seen-clocks of all replicas cover it.
+//!
+//! The same pass removes leaving nodes that hold neither partitions nor hints. All progress is in
+//! the topology, so a new leader continues where the previous one stopped.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,113 +20,118 @@ use ringwood_protocol::topology::{
 };
 use ringwood_types::{Clock, Epoch, Incarnation, NodeId, PartitionId};
 
-use super::{About, Cluster};
+use super::context::Context;
+use super::outbox::StatusPurpose;
 use crate::anti_entropy::streaming::{Word, Words};
 
-/// How often it looks, and takes what was said since.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// Partitions that are looked after at once.
-const AT_ONCE_MAX: usize = 64;
+/// The time between two passes. Each pass evaluates the responses to the previous one.
+const PASS_INTERVAL: Duration = Duration::from_secs(2);
+/// The maximum number of partitions whose statuses one pass requests.
+const BATCH_MAX: usize = 64;
 
-/// What nodes have said since the last look.
+/// The leader's state between two passes.
 #[derive(Debug, Default)]
-pub(super) struct Settling {
-    looked: Time,
-    /// How many were asked for: the next ones come next, and none that is stuck holds up all others.
-    turn: usize,
-    heard: Heard,
+pub(super) struct IncarnationGc {
+    last_pass: Time,
+    /// The round-robin position among the partitions, so that a stuck partition cannot block
+    /// others.
+    cursor: usize,
+    responses: Responses,
 }
 
+/// The responses that have arrived since the last pass.
 #[derive(Debug, Default)]
-struct Heard {
-    /// Who holds no hint of what was gone in which epoch.
-    clear: Vec<(NodeId, Epoch)>,
-    words: BTreeMap<(PartitionId, Incarnation), Word>,
+struct Responses {
+    /// Each node with an epoch: it holds no hint of an incarnation that was retired by that epoch.
+    hint_free: Vec<(NodeId, Epoch)>,
+    statuses: BTreeMap<(PartitionId, Incarnation), Word>,
 }
 
-impl Cluster {
-    pub(super) fn look_after_gone(&mut self, now: Time) {
-        if now.since(self.settling.looked) < LOOK_EVERY {
+impl IncarnationGc {
+    pub(super) fn tick(&mut self, cx: &mut Context, now: Time) {
+        if now.since(self.last_pass) < PASS_INTERVAL {
             return;
         }
-        self.settling.looked = now;
-        let heard = std::mem::take(&mut self.settling.heard);
-        let Some(topology) = self.metadata.topology() else {
+        self.last_pass = now;
+        let responses = std::mem::take(&mut self.responses);
+        let Some(topology) = cx.metadata.topology() else {
             return;
         };
         let partitions = topology.ring().partitions().iter();
-        let with_gone = partitions.zip(topology.partitions());
-        let with_gone = with_gone.filter(|(_, partition)| !partition.gone.is_empty());
-        let with_gone: Vec<_> = with_gone.collect();
-        let leaves = |node: &&Node| node.state == NodeState::Leaving && !topology.holds(node.id);
-        let leaving: Vec<&Node> = topology.nodes().filter(leaves).collect();
-        if with_gone.is_empty() && leaving.is_empty() {
+        let with_retired = partitions.zip(topology.partitions());
+        let with_retired = with_retired.filter(|(_, partition)| !partition.gone.is_empty());
+        let with_retired: Vec<_> = with_retired.collect();
+        let is_drained =
+            |node: &&Node| node.state == NodeState::Leaving && !topology.holds(node.id);
+        let leaving: Vec<&Node> = topology.nodes().filter(is_drained).collect();
+        if with_retired.is_empty() && leaving.is_empty() {
             return;
         }
-        // ORDER: nobody speaks to who has left, and the group may need its vote to take that vote away. Until that is
-        // committed, the next leader may know nothing of it.
-        let status = self.metadata.status();
+        // ORDER: a node loses its vote before it is removed. No peer talks to a removed node, and
+        // Raft may need its vote to commit the demotion. Until that commit, the next leader may not
+        // know of the demotion.
+        let status = cx.metadata.status();
         let may_vote = |node| !status.members_are_settled || status.members.has_voter(node);
         let free = leaving.iter().filter(|node| !may_vote(node.id));
-        let left = free.filter_map(|node| heard.left(node));
+        let left = free.filter_map(|node| responses.remove_drained(node));
         let mut commands: Vec<Command> = left.collect();
-        commands.extend(heard.close(topology, &with_gone));
-        for &(id, partition) in &with_gone {
+        commands.extend(responses.close(topology, &with_retired));
+        for &(id, partition) in &with_retired {
             let gone = partition.gone.iter();
-            commands.extend(gone.filter_map(|gone| heard.next(id, partition, gone)));
+            commands.extend(gone.filter_map(|gone| responses.next_step(id, partition, gone)));
         }
-        let turn = with_gone
+        let batch = with_retired
             .iter()
             .cycle()
-            .skip(self.settling.turn % with_gone.len().max(1));
-        let turn: Vec<_> = turn.take(AT_ONCE_MAX.min(with_gone.len())).collect();
-        self.settling.turn += turn.len();
-        let living = topology.nodes().filter(|node| node.state.lives());
-        let asked = living.filter(|node| !with_gone.is_empty() || leaves(node));
-        let asked: Vec<_> = asked
+            .skip(self.cursor % with_retired.len().max(1));
+        let batch: Vec<_> = batch.take(BATCH_MAX.min(with_retired.len())).collect();
+        self.cursor += batch.len();
+        let active = topology.nodes().filter(|node| node.state.lives());
+        let targets = active.filter(|node| !with_retired.is_empty() || is_drained(node));
+        let targets: Vec<_> = targets
             .map(|node| {
                 let has = |at: &Partition| at.members().any(|one| one.node == node.id);
-                let its = turn.iter().filter(|(_, partition)| has(partition));
+                let its = batch.iter().filter(|(_, partition)| has(partition));
                 let partitions: Vec<_> = its.map(|(id, _)| *id).collect();
                 (node.id, partitions)
             })
             .collect();
-        for (node, partitions) in asked {
-            self.ask_for_word(About::Gone, node, partitions);
+        for (node, partitions) in targets {
+            cx.outbox
+                .request_status(StatusPurpose::IncarnationGc, node, partitions);
         }
         for command in commands {
-            self.duty(now, command);
+            cx.outbox.propose(now, command);
         }
     }
 
-    pub(super) fn heard_of_gone(&mut self, from: NodeId, words: Words) {
-        let Heard {
-            clear,
-            words: known,
-        } = &mut self.settling.heard;
-        clear.push((from, words.clear));
-        let of = |word: &Word| (word.partition, word.witness.incarnation);
-        known.extend(words.words.into_iter().map(|word| (of(&word), word)));
+    pub(super) fn on_status(&mut self, from: NodeId, response: Words) {
+        self.responses.hint_free.push((from, response.clear));
+        for status in response.words {
+            let replica = (status.partition, status.witness.incarnation);
+            self.responses.statuses.insert(replica, status);
+        }
     }
 }
 
-impl Heard {
-    /// Lets a node go that leaves, holds no partition any more, and keeps no hints.
-    fn left(&self, node: &Node) -> Option<Command> {
+impl Responses {
+    /// Returns the command that removes a drained node, if the node holds no hints.
+    fn remove_drained(&self, node: &Node) -> Option<Command> {
         let (node, since) = (node.id, node.since);
-        let clear = self.clear.iter().find(|(one, _)| *one == node)?.1;
+        let clear = self.hint_free.iter().find(|(one, _)| *one == node)?.1;
         (clear >= since).then_some(Command::Left { node, clear })
     }
 
-    /// Closes all that is retired, and of which no node that lives holds a hint.
+    /// Returns the command that closes the retired incarnations of which no active member holds a
+    /// hint.
     fn close(
         &self,
         topology: &Topology,
         partitions: &[(PartitionId, &Partition)],
     ) -> Option<Command> {
-        let mut living = topology.nodes().filter(|node| node.state.lives());
-        let clear = |node: NodeId| self.clear.iter().find(|(one, _)| *one == node);
-        let clear_in = living.try_fold(topology.epoch(), |least, node| {
+        let mut active = topology.nodes().filter(|node| node.state.lives());
+        let clear = |node: NodeId| self.hint_free.iter().find(|(one, _)| *one == node);
+        let clear_in = active.try_fold(topology.epoch(), |least, node| {
             clear(node.id).map(|(_, epoch)| least.min(*epoch))
         })?;
         let retired = partitions.iter().flat_map(|(id, partition)| {
@@ -131,42 +143,47 @@ impl Heard {
         let closing: Vec<_> = retired.collect();
         (!closing.is_empty()).then(|| Command::Close {
             closing,
-            clear: self.clear.clone(),
+            clear: self.hint_free.clone(),
         })
     }
 
-    /// What comes next for an incarnation that is closed, or settled.
-    fn next(&self, partition: PartitionId, at: &Partition, gone: &Gone) -> Option<Command> {
+    /// Returns the command that settles a closed incarnation or prunes a settled one, if it is due.
+    fn next_step(&self, partition: PartitionId, at: &Partition, gone: &Gone) -> Option<Command> {
         let incarnation = gone.incarnation;
-        // Words of before a replica was replaced say nothing of all that there are now.
+        // A status from before the last change of replicas is no evidence about the current set.
         let since = gone.since.max(at.members_since);
-        let words = at.members().map(|one| {
-            let word = self.words.get(&(partition, one.incarnation))?;
-            (word.witness.applied >= since).then_some(word)
+        let statuses = at.members().map(|one| {
+            let status = self.statuses.get(&(partition, one.incarnation))?;
+            (status.witness.applied >= since).then_some(status)
         });
-        let words: Vec<&Word> = words.collect::<Option<_>>()?;
-        let witnesses = || -> Vec<Witness> { words.iter().map(|word| word.witness).collect() };
+        let statuses: Vec<&Word> = statuses.collect::<Option<_>>()?;
+        let attestations =
+            || -> Vec<Witness> { statuses.iter().map(|status| status.witness).collect() };
         match gone.stage {
             GoneStage::Closed => {
-                let seen: Vec<Clock> = words.iter().map(|word| word.seen.of(incarnation)).collect();
-                // Whoever may hold more than it has seen has to find out first.
-                let knows =
-                    |(word, seen): (&&Word, &Clock)| seen.contains(&word.taken.of(incarnation));
+                let seen: Vec<Clock> = statuses
+                    .iter()
+                    .map(|status| status.seen.of(incarnation))
+                    .collect();
+                // A replica that may store more than its seen-clock covers must reconcile the clock
+                // first.
+                let is_reconciled =
+                    |(status, seen): (&&Word, &Clock)| seen.contains(&status.taken.of(incarnation));
                 let agree = seen.windows(2).all(|two| two[0] == two[1])
-                    && words.iter().zip(&seen).all(knows);
+                    && statuses.iter().zip(&seen).all(is_reconciled);
                 agree.then(|| Command::Settle {
                     partition,
                     incarnation,
-                    agreed: witnesses(),
+                    agreed: attestations(),
                 })
             }
             GoneStage::Settled { .. } => {
                 let end = gone.up_to.unwrap_or(u64::MAX);
-                let covers = |word: &&Word| word.seen.base(incarnation) >= end;
-                words.iter().all(covers).then(|| Command::Forget {
+                let covers = |status: &&Word| status.seen.base(incarnation) >= end;
+                statuses.iter().all(covers).then(|| Command::Forget {
                     partition,
                     incarnation,
-                    covered: witnesses(),
+                    covered: attestations(),
                 })
             }
             GoneStage::Retired | GoneStage::Open { .. } => None,

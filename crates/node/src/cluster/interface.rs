@@ -1,4 +1,4 @@
-//! What goes into a node's part in its cluster, and what comes out.
+//! The inputs and effects of the control plane, and the reasons for which it stops.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,12 +7,12 @@ use std::sync::Arc;
 use ringwood_lsm::{Error, Ticket};
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
-use ringwood_protocol::consensus::{self, Change};
-use ringwood_protocol::coordinator::Health;
 use ringwood_protocol::handoff::{Handed, Pile};
-use ringwood_protocol::membership;
+use ringwood_protocol::quorum::Health;
+use ringwood_protocol::raft::{self, Change};
+use ringwood_protocol::streaming::{Failure, Page, Source};
+use ringwood_protocol::swim;
 use ringwood_protocol::topology::{Command, Namespace, Outcome, View};
-use ringwood_protocol::transfer::{Failure, Page, Source};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::message::{Join, Joined, Propose, Proposed};
@@ -20,273 +20,311 @@ use crate::anti_entropy::scrub::Audited;
 use crate::anti_entropy::streaming::{AskWords, Words};
 use crate::storage::{KeyAt, Purged, Stable};
 
-/// What machines of the same kind say to each other. May get lost: they repeat what matters.
+/// A one-way message between control planes. It may be lost, because both protocols retransmit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// Members of the metadata group.
-    Consensus(consensus::Message),
-    /// Detectors of failures.
-    Membership(membership::Message),
+    /// A Raft message of the metadata group.
+    // rename: Raft
+    Consensus(raft::Message),
+    /// A SWIM message of the failure detector.
+    // rename: Swim
+    Membership(swim::Message),
 }
 
-/// What happens to it.
+/// An event for the control plane.
 #[derive(Debug)]
 pub enum Input {
-    /// The moment of [`Cluster::next_deadline`](super::Cluster::next_deadline) has come.
+    /// The time returned by [`Cluster::next_deadline`](super::Cluster::next_deadline) has come.
     Wake,
-    /// Others hear a process that was started later as this node.
+    /// Peers know a process that was started later with this node's identity.
     Superseded {
-        /// That one's generation.
+        /// The generation of that process.
         generation: u64,
     },
-    /// Another node has said where it is reached. The caller vouches for it.
+    /// A peer has announced its address. The caller must have authenticated the peer.
+    // rename: PeerAddress
     Met {
-        /// Which.
+        /// The peer.
         node: NodeId,
         /// Its peer address.
         address: String,
     },
-    /// A message has come. The caller vouches for the sender.
+    /// A message has arrived. The caller must have authenticated the sender.
+    // rename: Received
     Told {
-        /// Whose.
+        /// The sender.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
-    /// What [`Effect::Write`] was about has ended.
+    /// The write of an [`Effect::Write`] has completed.
     Written {
-        /// As it was given.
+        /// The number from the effect.
         number: u64,
-        /// How.
+        /// The result of the write.
         result: Result<(), Error>,
     },
-    /// A command is to be decided. Answered by [`Effect::Decided`].
+    /// Commit a command through the metadata group. Answered by [`Effect::ProposalEnded`].
     Propose {
-        /// Comes back with the outcome.
+        /// A value that is returned with the outcome.
         tag: u64,
         /// The command.
         command: Command,
-        /// How long it is tried.
+        /// The time until which the command is retried.
         until: Time,
     },
-    /// Another node has a command decided. Answered by [`Effect::AnswerProposed`], or not at all.
+    /// A peer forwards a command. Answered by [`Effect::ReplyToPropose`], or not at all.
+    // rename: ProposeRequested
     AskedToPropose {
-        /// Comes back with the answer.
+        /// A number that is returned with the response.
         ask: u64,
-        /// Who asks. The caller vouches for it.
+        /// The peer, which the caller must have authenticated.
         from: NodeId,
-        /// What.
+        /// The request.
         propose: Propose,
     },
-    /// A node wants to join. Answered by [`Effect::AnswerJoined`].
+    /// A node asks to join. Answered by [`Effect::ReplyToJoin`].
+    // rename: JoinRequested
     AskedToJoin {
-        /// Comes back with the answer.
+        /// A number that is returned with the response.
         ask: u64,
-        /// What.
+        /// The request.
         join: Join,
     },
-    /// The answer to [`Effect::Propose`]; `None`: there is none.
+    /// The RPC of an [`Effect::Propose`] has ended.
+    // rename: ProposeReplied
     Proposed {
-        /// As it was given.
+        /// The number from the effect.
         number: u64,
-        /// What was answered.
+        /// The response, or `None` if the RPC failed.
         answer: Option<Proposed>,
     },
-    /// The answer to [`Effect::Join`]; `None`: there is none.
+    /// The RPC of an [`Effect::Join`] has ended.
+    // rename: JoinReplied
     Joined {
-        /// As it was given.
+        /// The number from the effect.
         number: u64,
-        /// What was answered.
+        /// The response, or `None` if the RPC failed.
         answer: Option<Joined>,
     },
-    /// What became of [`Effect::Page`].
+    /// The result of an [`Effect::PullChunk`].
+    // rename: ChunkPulled
     Paged {
-        /// As it was given.
+        /// The partition from the effect.
         partition: PartitionId,
-        /// As it was given.
+        /// The number from the effect.
         number: u64,
-        /// The page that was applied.
+        /// A summary of the applied chunk, or the failure.
         result: Result<Page, Failure>,
     },
-    /// The answer to [`Effect::AskWords`]; `None`: there is none.
+    /// The RPC of an [`Effect::RequestStatus`] has ended.
+    // rename: StatusReplied
     Words {
-        /// As it was given.
+        /// The number from the effect.
         number: u64,
-        /// What was answered.
+        /// The response, or `None` if the RPC failed.
+        // rename: response
         words: Option<Words>,
     },
-    /// What became of [`Effect::HandOver`].
+    /// The result of an [`Effect::DeliverHints`].
+    // rename: HintsDelivered
     Handed {
-        /// As it was given.
+        /// The number from the effect.
         number: u64,
-        /// What became of it.
+        /// The result of the delivery.
+        // rename: result
         handed: Handed,
     },
-    /// This node has taken over a page of what another kept for it: [`Node::take_over`](crate::Node::take_over).
+    /// This node has applied a batch of hints that a peer delivered.
+    // rename: HintsReceived
     TakenOver {
-        /// Of this partition.
+        /// The partition of the hints.
         partition: PartitionId,
-        /// Whether some was dropped, as a page without any says, or was refused here.
+        /// Whether hints were lost: the peer dropped some and sent an empty batch, or this node
+        /// rejected some.
         is_gap: bool,
     },
-    /// What became of [`Effect::Audit`].
+    /// The result of an [`Effect::Scrub`].
+    // rename: Scrubbed
     Audited(Result<Audited, Failure>),
-    /// What became of [`Effect::Purge`]; the default, where it failed.
+    /// The result of an [`Effect::Purge`]. Pass the default value if the purge failed.
     Purged(Purged),
-    /// What became of [`Effect::LetGo`].
+    /// The result of an [`Effect::CleanUp`].
+    // rename: CleanedUp
     LetGone {
-        /// As it was given.
+        /// The partition from the effect.
         partition: PartitionId,
-        /// The epoch that had been applied here before, where it is gone.
+        /// The epoch that this node had applied before the deletion, or `None` if the data was
+        /// kept.
         applied: Option<Epoch>,
     },
-    /// A person changes the members of the metadata group, where this node leads it.
+    /// An operator changes the Raft configuration. This has an effect only on the leader.
     Change(Change),
 }
 
-/// What it wants done.
+/// An action that the owner of the control plane must carry out.
 #[derive(Debug)]
 pub enum Effect {
-    /// Send this, or drop it: never keep it for later.
+    /// Send a message now or drop it. It must not be queued for later.
+    // rename: Send
     Tell {
-        /// To this node.
+        /// The recipient.
         to: NodeId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// Ask another node to have a command decided: [`Input::Proposed`].
+    /// Forward a command to a peer. Answered by [`Input::ProposeReplied`].
     Propose {
-        /// This one.
+        /// The peer.
         to: NodeId,
-        /// Comes back.
+        /// A number to return with the result.
         number: u64,
-        /// What.
+        /// The request.
         propose: Propose,
     },
-    /// Ask a member whether it lives, whose name and address a newcomer has: [`Input::Joined`].
+    /// Send a join request, to probe a member whose place a newcomer claims or to have this node
+    /// readmitted. Answered by [`Input::JoinReplied`].
     Join {
-        /// This one.
+        /// The peer.
         to: NodeId,
-        /// Comes back.
+        /// A number to return with the result.
         number: u64,
-        /// What the newcomer asked.
+        /// The request.
         join: Join,
     },
-    /// Ask a source for the next page of a partition, and apply it: [`Node::next_page`](crate::Node::next_page),
-    /// [`Node::pull`](crate::Node::pull) there, [`Node::take`](crate::Node::take) here. Answered by [`Input::Paged`].
+    /// Pull the next chunk of a partition and apply it. Call
+    /// [`Streaming::next_pull`](crate::Streaming::next_pull) here,
+    /// [`Streaming::pull`](crate::Streaming::pull) on the source, and then
+    /// [`Streaming::apply`](crate::Streaming::apply) here. Answered by [`Input::ChunkPulled`].
+    // rename: PullChunk
     Page {
-        /// Comes back.
+        /// The partition, to return with the result.
         partition: PartitionId,
-        /// Comes back.
+        /// A number to return with the result.
         number: u64,
-        /// Whom.
+        /// The replica to pull from.
         source: Source,
-        /// For what.
+        /// Whether to pull only unseen versions or to compare all keys.
         path: Path,
     },
-    /// Ask a node, which may be this one, for its word on partitions ([`Node::words`](crate::Node::words)): answered
-    /// by [`Input::Words`].
+    /// Call [`Streaming::status`](crate::Streaming::status) on a node, which may be this one.
+    /// Answered by [`Input::StatusReplied`].
+    // rename: RequestStatus
     AskWords {
-        /// This one.
+        /// The node.
         to: NodeId,
-        /// Comes back.
+        /// A number to return with the result.
         number: u64,
-        /// What.
+        /// The request.
+        // rename: request
         ask: AskWords,
     },
-    /// Hand over a page of what is kept for a replica, which may be this node: [`Node::hand_over`](crate::Node::hand_over),
-    /// [`Node::take_over`](crate::Node::take_over) there, [`Node::handed_over`](crate::Node::handed_over) here. Answered
-    /// by [`Input::Handed`].
+    /// Deliver the next batch of a hint queue to its replica, which may be on this node. Answered
+    /// by [`Input::HintsDelivered`].
+    // rename: DeliverHints
     HandOver {
-        /// Comes back.
+        /// A number to return with the result.
         number: u64,
-        /// Which.
+        /// The hint queue.
+        // rename: queue
         pile: Pile,
     },
-    /// Audit a span of a partition, step by step: [`Node::audit`](crate::Node::audit). Answered by [`Input::Audited`];
-    /// there is no other before that.
+    /// Scrub one span of a partition, starting with [`Scrub::begin`](crate::Scrub::begin). Answered
+    /// by [`Input::Scrubbed`]. Only one scrub runs at a time.
+    // rename: Scrub
     Audit {
-        /// Which.
+        /// The partition.
         partition: PartitionId,
-        /// Behind what.
+        /// The key after which the span starts, or `None` for the start of the partition.
         after: Option<KeyAt>,
     },
-    /// Let go of a partition that this node is no replica of any more: [`Node::let_go`](crate::Node::let_go), answered
-    /// by [`Input::LetGone`].
+    /// Delete the data of a partition that has moved away, with
+    /// [`Streaming::clean_up`](crate::Streaming::clean_up). Answered by [`Input::CleanedUp`].
+    // rename: CleanUp
     LetGo {
-        /// Comes back.
+        /// The partition, to return with the result.
         partition: PartitionId,
     },
-    /// Forget what all replicas of a partition have seen deleted: [`Node::purge`](crate::Node::purge). Answered by
-    /// [`Input::Purged`]; there is no other before that.
+    /// Purge tombstones in one span of a partition, with
+    /// [`Streaming::purge`](crate::Streaming::purge). Answered by [`Input::Purged`]. Only one purge
+    /// runs at a time.
     Purge {
-        /// Which.
+        /// The partition.
         partition: PartitionId,
-        /// What all of them have seen.
+        /// The state that all replicas have reached.
         stable: Stable,
-        /// Behind what.
+        /// The key after which the span starts, or `None` for the start of the partition.
         after: Option<KeyAt>,
     },
-    /// The answer to [`Input::AskedToPropose`].
+    /// Send the response to an [`Input::ProposeRequested`].
+    // rename: ReplyToPropose
     AnswerProposed {
-        /// As it was asked.
+        /// The number from the input.
         ask: u64,
-        /// The answer.
+        /// The response.
         answer: Proposed,
     },
-    /// The answer to [`Input::AskedToJoin`].
+    /// Send the response to an [`Input::JoinRequested`].
+    // rename: ReplyToJoin
     AnswerJoined {
-        /// As it was asked.
+        /// The number from the input.
         ask: u64,
-        /// The answer.
+        /// The response.
         answer: Joined,
     },
-    /// Say when this ticket is complete: [`Input::Written`].
+    /// Wait for a write to the metadata log, and report it with [`Input::Written`].
     Write {
-        /// Comes back.
+        /// A number to return with the result.
         number: u64,
-        /// The ticket.
+        /// The ticket of the write.
         ticket: Ticket,
     },
-    /// Others may be reached elsewhere from now on: [`Cluster::addresses`](super::Cluster::addresses).
+    /// Peer addresses may have changed. Read them with
+    /// [`Cluster::addresses`](super::Cluster::addresses).
     Addresses,
-    /// The cluster is this from now on: [`Node::set_view`](crate::Node::set_view), which waits for the disk. A
-    /// later one makes it needless, but for the namespaces.
+    /// Install a new view with [`Node::set_view`](crate::Node::set_view), which blocks on disk I/O.
+    /// A view may be skipped in favour of a later one, but its namespaces must still be applied.
     View {
-        /// What the data path sees.
+        /// The topology as the data path sees it.
         view: Arc<View>,
-        /// All namespaces, where any has changed: [`Node::set_namespaces`](crate::Node::set_namespaces).
+        /// All namespaces if any has changed, for
+        /// [`Node::set_namespaces`](crate::Node::set_namespaces).
         namespaces: Option<Vec<Namespace>>,
     },
-    /// These others are not healthy, and no more: [`Node::set_health`](crate::Node::set_health).
+    /// Pass the complete set of unhealthy peers to [`Node::set_health`](crate::Node::set_health).
+    // rename: Unhealthy
     Unwell(BTreeMap<NodeId, Health>),
-    /// What became of a command; `None`: nobody knows, it may still be applied.
+    /// The result of an [`Input::Propose`].
+    // rename: ProposalEnded
     Decided {
-        /// As it was proposed.
+        /// The tag from the input.
         tag: u64,
-        /// What became of it.
+        /// The outcome, or `None` if it is unknown and the command may still be applied.
         outcome: Option<Outcome>,
     },
-    /// It takes no part any more, and the node must not serve.
+    /// The control plane has stopped, and the node must stop serving.
     Stopped(Stopped),
 }
 
-/// Why a node takes no part in its cluster any more.
+/// The reason why a node has stopped taking part in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+// rename: StopReason
 pub enum Stopped {
-    /// It was removed.
+    /// The node was removed from the cluster.
     Removed,
-    /// Another process was started from its data directory, or a copy of it, later.
+    /// Another process was started later from the node's data directory, or from a copy of it.
     Superseded {
-        /// That one's generation.
+        /// The generation of that process.
         generation: u64,
     },
-    /// Another start was registered for it.
+    /// The cluster has registered another boot for this node.
     Replaced,
-    /// Its disk is an older copy, and only there stood what was decided for the cluster.
+    /// The data directory is or may be stale, and no other voter exists that could readmit the
+    /// node.
+    // rename: StaleSoleVoter
     DecidedAlone,
-    /// Its part in the cluster ended by a defect.
+    /// The control plane failed because of a bug or a disk error.
     Broken,
 }
 
@@ -294,26 +332,30 @@ impl fmt::Display for Stopped {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Removed => f.write_str(
-                "this node was removed from its cluster; to come back it joins as a new one, with an empty data \
-                 directory",
+                "this node was removed from its cluster; to add it again, join it as a new node with \
+                 an empty data directory",
             ),
             Self::Superseded { generation } => write!(
                 f,
-                "another process runs as this node (its start number {generation}): two were started from one data \
-                 directory, or from copies of it; stop one of them. If there is no other, a clock was wrong: start this one again"
+                "another process runs as this node (generation {generation}); two processes were \
+                 started from the same data directory or from copies of it. Stop one of them. If \
+                 there is no other process, a clock was wrong: restart this node"
             ),
             Self::Replaced => f.write_str(
-                "another process was registered as this node after this one: two were started from one data \
-                 directory, or from copies of it, or a new one has taken its name and address; stop one of them",
+                "another process was registered as this node; it was started from the same data \
+                 directory or a copy of it, or it took over this node's name and address. Stop one \
+                 of the two processes",
             ),
             Self::Broken => f.write_str(
-                "this node's part in its cluster has failed, and the log says how: that is a defect of the program, or of its disk",
+                "this node's control plane failed because of a bug or a disk error; see the log \
+                 for the cause",
             ),
             Self::DecidedAlone => f.write_str(
-                "this data directory is a copy, and lacks what this node has answered for, or nobody can tell. As it alone \
-                 decided who is in the cluster, nobody can take it in anew. If the copy was made after the node had stopped, \
-                 `ringwood vouch` says so. Else stop the node that has all data, make it the first of a new cluster with \
-                 `ringwood recover`, and let this one join it with an empty data directory",
+                "the data directory is a copy that is or may be stale, and this node was the only \
+                 voter, so no other node can readmit it. If the copy was taken after the node last \
+                 stopped, run `ringwood vouch DIR`. Otherwise stop the node that has all the data, \
+                 run `ringwood recover` there to start a new cluster, and join this node to it with \
+                 an empty data directory",
             ),
         }
     }

@@ -1,12 +1,12 @@
-//! What nodes ask of each other about their cluster.
+//! The control plane's RPCs: forwarding a proposal to the leader, and joining a cluster.
 //!
 //! # Format
 //! ```text
-//! Propose   a command, as the metadata group's log has it
-//! Proposed  1 done: epoch, namespace? | 2 refused: why | 3 not here: leader? | 4 unknown
-//! Join      what the node is that joins
-//! Joined    1 Welcome | 2 refused: why | 3 the node lives: node u64 | 4 not now |
-//!           5 ask that one: peer address
+//! ProposeRequest   a command, encoded as in the metadata log
+//! ProposeResponse  1 applied: epoch, namespace? | 2 refused: reason | 3 not leader: leader? | 4 unknown
+//! JoinRequest      the record of the joining node
+//! JoinResponse     1 BootstrapState | 2 refused: reason | 3 member is running: node u64
+//!                  | 4 retry later | 5 redirect: node u64, peer address
 //! ```
 
 use ringwood_protocol::topology::{NewNode, Outcome, Refused, Request};
@@ -15,37 +15,48 @@ use ringwood_wire::{Encoded, Kind, Question, Reader, Writer};
 
 use crate::bootstrap_state::Welcome;
 
-/// A command for whoever leads the metadata group.
+/// A command that a node forwards to the metadata leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: ProposeRequest
 pub struct Propose(pub Request);
 
-/// What became of it.
+/// The response to a [`ProposeRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: ProposeResponse
 pub enum Proposed {
-    /// It was applied, or refused by all.
+    /// The command was committed, and every node applies or refuses it with this outcome.
+    // rename: Committed
     Decided(Outcome),
-    /// It was not put in order: this node does not lead. That one may, which is reached there.
+    /// The command was not appended, because the responder is not the leader. Carries the leader
+    /// and its address, if they are known.
+    // rename: NotLeader
     NotHere(Option<(NodeId, String)>),
-    /// Nobody knows here: it may be proposed again under its id.
+    /// The outcome is unknown. The command may be proposed again under the same id.
     Unknown,
 }
 
-/// A node wants to join: one that belongs to no cluster, or a member whose disk was lost or is an older copy.
+/// A request to join a cluster, from a new node or from a member whose disk was lost or is stale.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: JoinRequest
 pub struct Join(pub NewNode);
 
-/// What is answered to that.
+/// The response to a [`JoinRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: JoinResponse
 pub enum Joined {
-    /// It is a member now.
+    /// The node is a member.
+    // rename: Accepted
     Welcome(Box<Welcome>),
-    /// The cluster refuses it.
+    /// The cluster refuses the node.
     Refused(Refused),
-    /// A member has its name and address, and answers: there would be two of it.
+    /// The node claims the place of this member, which is still running.
+    // rename: MemberRunning
     Lives(NodeId),
-    /// The cluster cannot decide at the moment. It may ask again, as the same.
+    /// The cluster cannot decide at present. The node may repeat the same request.
+    // rename: RetryLater
     NotNow,
-    /// Who leads the metadata group decides it: that one, there.
+    /// The request must go to this metadata leader, at this address.
+    // rename: Redirect
     Ask(NodeId, String),
 }
 
@@ -151,18 +162,18 @@ impl Encoded for Joined {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringwood_protocol::consensus::{Index, Term};
+    use ringwood_protocol::raft::{Index, Term};
     use ringwood_protocol::topology::{Applied, Command, CommandId};
     use ringwood_types::{ClusterId, Epoch, PartitionCount, Ring};
 
-    fn reads_back<T: Encoded + PartialEq + std::fmt::Debug>(value: &T) {
+    fn assert_round_trip<T: Encoded + PartialEq + std::fmt::Debug>(value: &T) {
         let bytes = value.to_vec();
         assert_eq!(T::decode(&bytes).as_ref(), Ok(value));
         assert!((0..bytes.len()).all(|cut| T::decode(&bytes[..cut]).is_err()));
     }
 
     #[test]
-    fn questions_and_answers_are_read_back() {
+    fn requests_and_responses_round_trip() {
         let node = NodeId::new(7);
         let new = NewNode {
             id: node,
@@ -177,11 +188,11 @@ mod tests {
             proposer: node,
             number: 3,
         };
-        reads_back(&Propose(Request {
+        assert_round_trip(&Propose(Request {
             id,
             command: Command::AddNode { node: new.clone() },
         }));
-        reads_back(&Join(new));
+        assert_round_trip(&Join(new));
         let applied = Applied {
             epoch: Epoch::new(4),
             namespace: None,
@@ -192,7 +203,7 @@ mod tests {
             Proposed::NotHere(Some((node, "n1:7410".into()))),
             Proposed::Unknown,
         ] {
-            reads_back(&proposed);
+            assert_round_trip(&proposed);
         }
         for joined in [
             Joined::Welcome(Box::new(Welcome {
@@ -210,7 +221,7 @@ mod tests {
             Joined::NotNow,
             Joined::Ask(node, "n1:7410".into()),
         ] {
-            reads_back(&joined);
+            assert_round_trip(&joined);
         }
     }
 }

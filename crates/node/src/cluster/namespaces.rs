@@ -1,5 +1,6 @@
-//! What clients want of a cluster's namespaces, as the commands that have it decided. Each node then makes, changes
-//! or drops its own.
+//! Validates namespace changes and turns them into commands for the metadata group.
+//!
+//! Once a command is committed, every node applies it to its own catalog.
 
 use ringwood_protocol::topology::{self, Command};
 
@@ -9,12 +10,12 @@ use crate::namespace::{Policy, PolicyChange};
 use crate::storage::catalog;
 
 impl Cluster {
-    /// Makes a namespace.
+    /// Returns the command that creates a namespace.
     ///
     /// # Errors
-    /// As [`Node::create_namespace`](crate::Node::create_namespace), before anything is written.
+    /// The validation errors of [`Node::create_namespace`](crate::Node::create_namespace).
     pub fn create_namespace(&self, name: &str, policy: &Policy) -> Result<Command, NodeError> {
-        let shared = &self.node.shared;
+        let shared = &self.cx.node.shared;
         let policy = policy.clone().settled();
         shared
             .catalog
@@ -25,10 +26,11 @@ impl Cluster {
         })
     }
 
-    /// Changes a namespace's policy, as it is known here: where somebody else has changed it meanwhile, that is refused.
+    /// Returns the command that changes the policy of a namespace. The command is refused if the
+    /// policy has changed since the revision that this node knows.
     ///
     /// # Errors
-    /// As [`Node::update_namespace`](crate::Node::update_namespace), before anything is written.
+    /// The validation errors of [`Node::update_namespace`](crate::Node::update_namespace).
     pub fn update_namespace(
         &self,
         name: &str,
@@ -48,7 +50,7 @@ impl Cluster {
         })
     }
 
-    /// Drops a namespace with all its keys.
+    /// Returns the command that drops a namespace and all of its keys.
     ///
     /// # Errors
     /// [`NodeError::NoSuchNamespace`].

@@ -1,42 +1,48 @@
-//! What whoever leads the metadata group sees to: who votes, that missing replicas are placed, and that moves
-//! begin. All of it follows from what is decided, so that the next leader goes on where this one stopped.
+//! The reconciliation loop of the metadata leader.
+//!
+//! On each tick the leader adjusts the Raft voters (`voters`), places missing replicas, aborts
+//! moves that cannot finish, starts planned moves, and runs incarnation GC. Every step follows from
+//! the committed topology, so a new leader continues where the previous one stopped.
 
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::membership::State;
+use ringwood_protocol::swim::State;
 use ringwood_protocol::topology::placement::Goal;
 use ringwood_protocol::topology::{Command, Partition, Plan, Stage, Topology};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
-use super::{Cluster, voters};
+use super::context::Context;
+use super::incarnation_gc::IncarnationGc;
+use super::voters;
 use crate::metadata;
 
-/// Nodes that join together are planned for together.
-const JOIN_TOGETHER: Duration = Duration::from_millis(300);
-/// Partitions that a node takes or gives at once.
+/// How long a layout must be stable before planning, so that nodes that join together share a plan.
+const PLANNING_DELAY: Duration = Duration::from_millis(300);
+/// The maximum number of partitions that one node receives or sends concurrently.
 const STREAMS_MAX: usize = 64;
 
-/// What is remembered between two looks.
+/// The leader's state between two ticks.
 #[derive(Debug, Default)]
-pub(super) struct Duties {
-    /// The layout that was seen last, and since when.
+pub(super) struct Reconciler {
+    /// The epoch of the latest layout, and the time at which it was first seen.
     layout: Option<(Epoch, Time)>,
-    /// The layout in which nothing is missing that can be placed.
+    /// The layout in which every replica that can be placed has been placed.
     complete: Option<Epoch>,
+    pub(super) incarnation_gc: IncarnationGc,
 }
 
-impl Duties {
-    /// Something was refused: what seemed done may not be.
-    pub(super) fn look_again(&mut self, now: Time) {
+impl Reconciler {
+    /// Plans again after a command was refused, because work that seemed done may not be.
+    pub(super) fn replan(&mut self, now: Time) {
         self.complete = None;
         if let Some((_, since)) = &mut self.layout {
             *since = now;
         }
     }
 
-    /// Whether to look for what is missing in a layout: when it has stood for a while, and once.
-    fn plans(&mut self, now: Time, layout: Epoch) -> bool {
+    /// Returns whether to plan for a layout: it must be stable, and not known to be complete.
+    fn should_plan(&mut self, now: Time, layout: Epoch) -> bool {
         let since = match self.layout {
             Some((seen, since)) if seen == layout => since,
             _ => {
@@ -44,64 +50,64 @@ impl Duties {
                 now
             }
         };
-        self.complete != Some(layout) && now.since(since) >= JOIN_TOGETHER
+        self.complete != Some(layout) && now.since(since) >= PLANNING_DELAY
     }
-}
 
-impl Cluster {
-    pub(super) fn look_after_duties(&mut self, now: Time) {
-        self.go_on_readmitting(now);
-        if !self.leads() {
-            self.duties = Duties::default();
-            return;
-        }
-        let Some(topology) = self.metadata.topology() else {
+    /// Discards the planning state, because this node is not the leader.
+    pub(super) const fn reset(&mut self) {
+        (self.layout, self.complete) = (None, None);
+    }
+
+    /// Runs one pass of the loop. This node must be the leader.
+    pub(super) fn tick(&mut self, cx: &mut Context, now: Time, is_readmitting: bool) {
+        let Some(topology) = cx.metadata.topology() else {
             return;
         };
-        let (me, detector) = (self.me, &self.detector);
-        let answers = |node| node == me || detector.state(node) == Some(State::Healthy);
-        // Whoever is taken in anew goes from the group first, and is not brought back meanwhile.
-        let change = match self.readmitting.is_empty() {
-            true => voters::next_change(topology, &self.metadata.status(), answers),
-            false => None,
+        let (me, detector) = (cx.me, &cx.health.detector);
+        let is_healthy = |node| node == me || detector.state(node) == Some(State::Healthy);
+        // A member that is being readmitted is removed from Raft, and must not be added back yet.
+        let change = match is_readmitting {
+            true => None,
+            false => voters::next_change(topology, &cx.metadata.status(), is_healthy),
         };
         let mut commands: Vec<Command> = Vec::new();
         let layout = topology.layout();
-        if self.duties.plans(now, layout) {
-            // Of what is missing there is no telling how much it is before it is there.
+        if self.should_plan(now, layout) {
+            // The size of a missing replica is unknown, so the plan is made without sizes.
             let plan = Plan::new(topology, Goal::Repair, &[]);
             match plan.is_empty() {
-                true => self.duties.complete = Some(layout),
+                true => self.complete = Some(layout),
                 false => commands.push(plan.command()),
             }
         }
-        commands.extend(moves_beyond_hope(topology));
+        commands.extend(abort_stuck_moves(topology));
         let due = topology.due(STREAMS_MAX).into_iter();
         commands.extend(due.map(|partition| Command::Begin { partition }));
         if let Some(change) = change {
-            self.metadata.handle(now, metadata::Input::Change(change));
+            cx.metadata.handle(now, metadata::Input::Change(change));
         }
         for command in commands {
-            self.duty(now, command);
+            cx.outbox.propose(now, command);
         }
-        self.look_after_gone(now);
+        self.incarnation_gc.tick(cx, now);
     }
 }
 
-/// Moves that wait for somebody who was given up: they are undone, and what is missing is planned for anew.
-fn moves_beyond_hope(topology: &Topology) -> impl Iterator<Item = Command> + '_ {
+/// Aborts the moves that wait for a permanently failed node. The next plan replaces them.
+fn abort_stuck_moves(topology: &Topology) -> impl Iterator<Item = Command> + '_ {
     let is_lost = |node: NodeId| topology.node(node).is_none_or(|node| !node.state.lives());
-    let undone = move |(partition, at): (PartitionId, &Partition)| {
-        let moves = at.transition.as_ref()?;
-        let is_in_time = matches!(moves.stage, Stage::Join | Stage::Streamed);
-        let joins_no_more = moves.joins.is_some_and(|joins| is_lost(joins.node));
-        // Of two that are lost another step takes the other first; where the leaver is one, this is that step.
-        let lacks_witness =
-            !moves.leaves.is_some_and(is_lost) && at.replicas.iter().any(|one| is_lost(one.node));
-        let began = moves.began;
-        (is_in_time && (joins_no_more || lacks_witness))
+    let abort = move |(partition, at): (PartitionId, &Partition)| {
+        let transition = at.transition.as_ref()?;
+        let can_abort = matches!(transition.stage, Stage::Join | Stage::Streamed);
+        let is_joiner_lost = transition.joins.is_some_and(|joins| is_lost(joins.node));
+        // If two replicas are lost, the move that replaces the other one goes first. If the leaving
+        // replica is lost, this move is such a replacement.
+        let is_source_lost = !transition.leaves.is_some_and(is_lost)
+            && at.replicas.iter().any(|one| is_lost(one.node));
+        let began = transition.began;
+        (can_abort && (is_joiner_lost || is_source_lost))
             .then_some(Command::Abort { partition, began })
     };
     let ids = topology.ring().partitions().iter();
-    ids.zip(topology.partitions()).filter_map(undone)
+    ids.zip(topology.partitions()).filter_map(abort)
 }

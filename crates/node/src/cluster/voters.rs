@@ -1,33 +1,36 @@
-//! Who votes in the metadata group: one, three or five nodes, as there are, in different zones where they can
-//! be. All others learn.
+//! Chooses the voters of the metadata Raft group.
+//!
+//! The group has one, three or five voters, depending on the size of the cluster, and spreads them
+//! over zones where possible. All other nodes are learners.
 //!
 //! # Invariants
-//! - `voters-1`: the group grows and shrinks by two: two voters stop when either dies. Their number is even only behind
-//!   one that was removed or is taken in anew, or that has left a group of five without a successor.
-//! - `voters-2`: three stay three until one leaves or is removed. One that was given up may come back, and be the second
-//!   of a majority.
+//! - `voters-1`: the number of voters changes by two, because a group of two stops if either fails.
+//!   The number is even only after a voter was removed or is being readmitted, or has left a group
+//!   of five without a successor.
+//! - `voters-2`: a group of three stays at three until a voter leaves or is removed. A permanently
+//!   failed voter may return and complete a majority.
 
 use std::cmp::Ordering::{Equal, Greater, Less};
 
-use ringwood_protocol::consensus::{Change, Status};
+use ringwood_protocol::raft::{Change, Status};
 use ringwood_protocol::topology::{Node, NodeState, Topology};
 use ringwood_types::NodeId;
 
-/// How many vote in a cluster of so many nodes that live.
-const fn wanted(living: usize) -> usize {
-    match living {
+/// Returns the target number of voters for a cluster with this many joined nodes.
+const fn wanted(joined: usize) -> usize {
+    match joined {
         0..=2 => 1,
         3..=4 => 3,
         _ => 5,
     }
 }
 
-/// The next change that brings the members of the group nearer to what they should be. `status` is the leader's, and
-/// `answers` says who is heard from.
+/// Returns the next change that brings the Raft configuration closer to its target. `status` is the
+/// leader's status, and `is_healthy` tells whether a node responds.
 pub(super) fn next_change(
     topology: &Topology,
     status: &Status,
-    answers: impl Fn(NodeId) -> bool,
+    is_healthy: impl Fn(NodeId) -> bool,
 ) -> Option<Change> {
     let members = &status.members;
     if members.is_joint() {
@@ -47,35 +50,36 @@ pub(super) fn next_change(
         nodes.filter_map(|&node| topology.node(node)).collect()
     };
     let mut candidates = known(&status.caught_up);
-    candidates.retain(|node| node.state == NodeState::Joined && answers(node.id));
-    let board = Board {
+    candidates.retain(|node| node.state == NodeState::Joined && is_healthy(node.id));
+    let selection = Selection {
         topology,
         voters: known(members.voters()),
         candidates,
         leader: status.leader,
-        answers: &answers,
+        is_healthy: &is_healthy,
     };
-    (board.clone().resize())
-        .or_else(|| board.replace())
-        .or_else(|| board.release_leaver())
+    (selection.clone().resize())
+        .or_else(|| selection.replace())
+        .or_else(|| selection.release_leaver())
 }
 
 fn belongs(state: NodeState) -> bool {
     !matches!(state, NodeState::Removing | NodeState::Removed)
 }
 
+/// The voters and the candidates while a change is being chosen.
 #[derive(Clone)]
-struct Board<'a> {
+struct Selection<'a> {
     topology: &'a Topology,
     voters: Vec<&'a Node>,
-    /// Learners that could vote at once.
+    /// Learners that have caught up and could vote immediately.
     candidates: Vec<&'a Node>,
     leader: Option<NodeId>,
-    answers: &'a dyn Fn(NodeId) -> bool,
+    is_healthy: &'a dyn Fn(NodeId) -> bool,
 }
 
-impl<'a> Board<'a> {
-    /// INVARIANT voters-1: by two, unless their number is even.
+impl<'a> Selection<'a> {
+    /// INVARIANT voters-1: changes the number of voters by two, or by one if it is even.
     fn resize(mut self) -> Option<Change> {
         let is_odd = self.voters.len() % 2 == 1;
         match (self.voters.len().cmp(&self.wanted()), is_odd) {
@@ -96,11 +100,12 @@ impl<'a> Board<'a> {
         })
     }
 
-    /// Who waits for nothing but a successor goes without one. The group refuses where the others need its vote.
+    /// Demotes a drained voter for which there is no successor. Raft refuses the change if the
+    /// others need its vote.
     fn release_leaver(&self) -> Option<Change> {
         let mut leavers = self.voters.iter().filter(|node| leaves(node));
         let ready = leavers.find(|node| !self.topology.holds(node.id))?;
-        // Two that are left would both be needed.
+        // In a group of three, both remaining voters would be needed for a majority.
         (self.voters.len() > 3).then_some(Change::Demote(ready.id))
     }
 
@@ -114,7 +119,7 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// The learner that would be the best voter.
+    /// Returns the learner that would be the best voter.
     fn best(&self) -> Option<&'a Node> {
         let candidates = self.candidates.iter().copied();
         candidates.min_by_key(|node| (self.others_in_zone(node), node.id))
@@ -127,11 +132,12 @@ impl<'a> Board<'a> {
         Some(best.id)
     }
 
-    /// The others must be a majority without it, or nothing is decided any more, not even to undo this: so the silent go
-    /// first, and whoever leads, and lives for certain, last.
+    /// Chooses a voter to demote. The remaining voters must form a responsive majority, or the
+    /// group could not even undo the change. Unresponsive voters therefore go first, and the
+    /// leader, which is certainly running, goes last.
     fn demote(&mut self) -> Option<NodeId> {
         let spare = self.voters.iter().max_by_key(|node| {
-            let is_away = (!(self.answers)(node.id), !node.state.lives());
+            let is_away = (!(self.is_healthy)(node.id), !node.state.lives());
             let follows = Some(node.id) != self.leader;
             (is_away, self.badness(node), follows, node.id)
         });
@@ -140,7 +146,8 @@ impl<'a> Board<'a> {
         Some(spare)
     }
 
-    /// Who leaves or has failed for good is worse than who crowds a zone. Silence alone is no reason: it passes.
+    /// Ranks a voter: leaving or permanently failed is worse than sharing a zone. Being
+    /// unresponsive does not count, because it is usually temporary.
     fn badness(&self, node: &Node) -> (bool, bool) {
         let goes = node.state != NodeState::Joined;
         (goes, self.others_in_zone(node) > 0)
@@ -159,7 +166,7 @@ fn leaves(node: &Node) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringwood_protocol::consensus::{Index, Members, Role, Term};
+    use ringwood_protocol::raft::{Index, Members, Role, Term};
     use ringwood_protocol::topology::{Command, CommandId, NewNode, Origin, Request};
     use ringwood_types::{ClusterId, Incarnation, NamespaceId, PartitionCount, Ring};
 
@@ -181,7 +188,7 @@ mod tests {
         topology.apply(&Request { id, command }).unwrap();
     }
 
-    /// Nodes 1, 2, … in these zones.
+    /// Builds a topology with the nodes 1, 2, … in these zones.
     fn topology(zones: &[&str]) -> Topology {
         let mut topology = Topology::bootstrap(Origin {
             cluster: ClusterId::new(1),
@@ -199,11 +206,16 @@ mod tests {
         topology
     }
 
-    /// What the group is in the end, and by how many changes; like the group, but nobody lags.
-    fn settled(topology: &Topology, mut members: Members, silent: &[u64]) -> (Vec<u64>, usize) {
-        let answers = |node: NodeId| !silent.contains(&node.get());
+    /// Applies changes until there are none, with no learner lagging. Returns the final voters and
+    /// the number of changes.
+    fn converge(
+        topology: &Topology,
+        mut members: Members,
+        unresponsive: &[u64],
+    ) -> (Vec<u64>, usize) {
+        let is_healthy = |node: NodeId| !unresponsive.contains(&node.get());
         for changes in 0..100 {
-            let Some(change) = next_change(topology, &status(&members), answers) else {
+            let Some(change) = next_change(topology, &status(&members), is_healthy) else {
                 let voters = members.voters().iter().map(|node| node.get());
                 return (voters.collect(), changes);
             };
@@ -215,21 +227,21 @@ mod tests {
                 Change::PromoteTwo(nodes) => (nodes.to_vec(), vec![]),
                 Change::DemoteTwo(nodes) => (vec![], nodes.to_vec()),
                 Change::Replace { joins, leaves } => (vec![joins], vec![leaves]),
-                Change::Remove(_) => unreachable!("nobody is removed here"),
+                Change::Remove(_) => unreachable!("these tests remove no node"),
             };
             voters.retain(|node| !demoted.contains(node));
             learners.retain(|node| !promoted.contains(node));
             voters.extend(promoted);
             learners.extend(demoted);
             assert_eq!(voters.len() % 2, 1, "voters-1");
-            let heard = voters.iter().filter(|&&node| answers(node)).count();
+            let healthy = voters.iter().filter(|&&node| is_healthy(node)).count();
             assert!(
-                2 * heard > voters.len(),
-                "{voters:?} decide nothing without {silent:?}"
+                2 * healthy > voters.len(),
+                "{voters:?} have no majority without {unresponsive:?}"
             );
             members = Members::from_parts(voters, learners, []);
         }
-        panic!("it never ends");
+        panic!("the changes do not converge");
     }
 
     fn status(members: &Members) -> Status {
@@ -250,31 +262,31 @@ mod tests {
     }
 
     #[test]
-    fn one_three_or_five_vote_in_different_zones() {
-        assert_eq!(settled(&topology(&["", ""]), first(), &[]).0, [1]);
-        assert_eq!(settled(&topology(&[""; 4]), first(), &[]).0, [1, 2, 3]);
-        assert_eq!(settled(&topology(&[""; 7]), first(), &[]).0.len(), 5);
+    fn one_three_or_five_voters_are_spread_over_zones() {
+        assert_eq!(converge(&topology(&["", ""]), first(), &[]).0, [1]);
+        assert_eq!(converge(&topology(&[""; 4]), first(), &[]).0, [1, 2, 3]);
+        assert_eq!(converge(&topology(&[""; 7]), first(), &[]).0.len(), 5);
         let zones = topology(&["a", "a", "b", "c"]);
-        assert_eq!(settled(&zones, first(), &[]).0, [1, 3, 4]);
-        // Who does not answer gets no vote, but does not lose it either.
-        assert_eq!(settled(&topology(&[""; 4]), first(), &[2]).0, [1, 3, 4]);
+        assert_eq!(converge(&zones, first(), &[]).0, [1, 3, 4]);
+        // An unresponsive node is not promoted, but it is not demoted either.
+        assert_eq!(converge(&topology(&[""; 4]), first(), &[2]).0, [1, 3, 4]);
         let all = Members::of_voters([1, 2, 3].map(NodeId::new));
-        assert_eq!(settled(&topology(&[""; 3]), all, &[2]).0, [1, 2, 3]);
+        assert_eq!(converge(&topology(&[""; 3]), all, &[2]).0, [1, 2, 3]);
     }
 
     #[test]
-    fn a_group_that_shrinks_keeps_a_majority_that_answers() {
-        for (all, silent, left) in [(3, &[1][..], vec![2]), (5, &[1, 2], vec![3, 4, 5])] {
+    fn shrinking_group_keeps_a_responsive_majority() {
+        for (all, unresponsive, left) in [(3, &[1][..], vec![2]), (5, &[1, 2], vec![3, 4, 5])] {
             let mut topology = topology(&vec![""; all]);
             let members = Members::of_voters(topology.nodes().map(|node| node.id));
             let node = *members.voters().last().unwrap();
             apply(&mut topology, 50, Command::Leave { node, fewer: true });
-            assert_eq!(settled(&topology, members, silent).0, left);
+            assert_eq!(converge(&topology, members, unresponsive).0, left);
         }
     }
 
     #[test]
-    fn who_goes_gives_its_vote_to_another() {
+    fn permanently_failed_voter_is_replaced() {
         let mut topology = topology(&[""; 4]);
         let members = Members::from_parts([1, 2, 3].map(NodeId::new), [NodeId::new(4)], []);
         let node = NodeId::new(2);
@@ -284,22 +296,22 @@ mod tests {
             50,
             Command::MarkPermanentlyFailed { node, by_operator },
         );
-        assert_eq!(settled(&topology, members, &[2]).0, [1, 3, 4]);
+        assert_eq!(converge(&topology, members, &[2]).0, [1, 3, 4]);
     }
 
     #[test]
-    fn voters_2_three_stay_three_when_one_is_given_up() {
+    fn voters_2_three_voters_remain_when_one_fails_permanently() {
         let mut topology = topology(&[""; 3]);
         let (node, by_operator) = (NodeId::new(3), true);
         let given_up = Command::MarkPermanentlyFailed { node, by_operator };
         apply(&mut topology, 50, given_up);
         let all = Members::of_voters([1, 2, 3].map(NodeId::new));
-        assert_eq!(settled(&topology, all, &[3]).0, [1, 2, 3]);
+        assert_eq!(converge(&topology, all, &[3]).0, [1, 2, 3]);
     }
 
-    /// The leaver has joined, and holds nothing yet.
+    /// The leaving node has joined recently and holds no partitions.
     #[test]
-    fn who_leaves_waits_for_no_learner_that_lags_unless_two_would_be_left() {
+    fn leaving_voter_does_not_wait_for_a_lagging_learner_unless_two_would_remain() {
         for (all, voters) in [(7, 5), (5, 3)] {
             let mut topology = topology(&vec![""; all]);
             let [leaves, lags, joins] = [voters, voters + 1, voters + 2].map(NodeId::new);

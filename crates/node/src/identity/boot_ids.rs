@@ -1,18 +1,20 @@
-//! What a disk remembers of the starts of its node.
+//! The stored record of a node's boots, which lets the cluster detect a stale data directory.
 //!
-//! Each start draws a token, and has the cluster register it in place of the one before. A disk that does not
-//! know the registered one is an older copy, or another process runs on a copy of it: it has forgotten what it
-//! promised, and must take new incarnations.
+//! Each boot generates a random boot id, and has the cluster register it in place of the previous
+//! one. If a disk does not know the registered id, it was restored from an earlier state, or
+//! another process has run on a copy of it. Such a disk may lack acknowledged writes, so its node
+//! must take new incarnations.
 //!
 //! # Invariants
-//! - `starts-1`: a start's token is on disk before anybody hears of it; so of two starts of one disk the later
-//!   one knows whatever the earlier one registered.
-//! - `starts-2`: generations go up from start to start, and where the disk does not know the last one, by the clock;
-//!   where that fails, the start after it is above what others have named.
+//! - `starts-1`: a boot id is durable before it is sent to any peer. A later boot of the same disk
+//!   therefore knows every id that an earlier boot may have registered.
+//! - `starts-2`: the generation increases with every boot. A disk that does not know the last
+//!   generation relies on the wall clock. If that fails too, the next boot uses a generation above
+//!   the one that peers have reported.
 //!
 //! # Format
-//! Keyspace `system`, key `starts`: generation varint | registered varint | drawn since: varint … | disk varint
-//! | flag, [held varint] | flag, [place varint]
+//! Keyspace `system`, key `starts`: generation varint | registered id varint | later ids: varint …
+//! | disk id varint | flag, [last change varint] | flag, [directory id varint]
 
 use ringwood_env::{Random, UnixMillis};
 use ringwood_lsm::{Batch, Db, Durability, Keyspace};
@@ -21,146 +23,159 @@ use ringwood_wire::{Encoded, encoded_fields};
 use crate::error::OpenError;
 
 const KEY: &[u8] = b"starts";
-/// Starts that are remembered while none of them can be registered.
-const DRAWN_MAX: usize = 1000;
-/// The place of files that were put in the place of newer ones.
-const NOWHERE: Option<u64> = Some(0);
+/// The maximum number of boot ids that are kept while none of them can be registered.
+const GENERATED_MAX: usize = 1000;
+/// A directory id that matches no directory. It marks files that were restored over newer ones.
+const NO_DIRECTORY: Option<u64> = Some(0);
 
-/// The starts of a node, the present one included.
+/// The boots of a node, including the current one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+// rename: BootIds
 pub(crate) struct Starts {
     generation: u64,
+    /// The last boot id that is known to be registered, or 0 if the disk is marked as stale.
     registered: u64,
-    /// The present one is the last.
-    drawn: Vec<u64>,
-    /// Names this disk and its copies, until one is known to be a copy.
+    /// The boot ids that were generated since. The last one is the current boot's.
+    generated: Vec<u64>,
+    /// The id of this disk. Copies share it until one of them is found to be stale.
     disk: u64,
-    /// The last change that was on it when the registered start was over; `None` while that one runs.
-    held: Option<u64>,
-    /// Where the registered start has run ([`OpenReport::place`](ringwood_lsm::OpenReport::place)).
-    place: Option<u64>,
+    /// The last change on the disk when the registered boot ended. `None` while that boot is
+    /// running.
+    last_change: Option<u64>,
+    /// The id of the directory in which the registered boot ran
+    /// ([`OpenReport::place`](ringwood_lsm::OpenReport::place)).
+    directory_id: Option<u64>,
 }
 
 encoded_fields!(Starts {
     generation,
     registered,
-    drawn,
+    generated,
     disk,
-    held,
-    place
+    last_change,
+    directory_id
 });
 
 impl Starts {
-    /// Adds what is there before the first start of a member: the cluster knows `token` for it, and earlier starts up to
-    /// `generation`.
+    /// Adds the initial record of a member to `batch`. The cluster has registered `boot_id` for the
+    /// node, and knows earlier boots up to `generation`.
     pub(crate) fn put_first(
         db: &Db,
         system: &Keyspace,
         batch: &mut Batch,
-        token: u64,
+        boot_id: u64,
         generation: u64,
     ) -> ringwood_lsm::Result<()> {
-        let starts = Self {
+        let ids = Self {
             generation,
-            registered: token,
-            place: db.open_report().place,
+            registered: boot_id,
+            directory_id: db.open_report().place,
             ..Self::default()
         };
-        batch.put(system.id(), KEY, &starts.to_vec())
+        batch.put(system.id(), KEY, &ids.to_vec())
     }
 
-    /// Whether a store belongs to a member of a cluster.
+    /// Returns whether the store has a record of boots, which only cluster members have.
+    // rename: exist
     pub(crate) fn are_there(system: &Keyspace) -> ringwood_lsm::Result<bool> {
         Ok(system.get(KEY)?.is_some())
     }
 
-    /// What the disk remembers; `None` where it belongs to no member of a cluster.
+    /// Reads the record, or returns `None` if the store does not belong to a cluster member.
     pub(crate) fn load(system: &Keyspace) -> Result<Option<Self>, OpenError> {
         let damaged = |_| OpenError::DamagedSystemRecord {
             record: KEY.escape_ascii().to_string(),
         };
         let stored = system.get(KEY)?;
-        let starts = stored.map(|stored| Self::decode(&stored).map_err(damaged));
-        starts.transpose()
+        let ids = stored.map(|stored| Self::decode(&stored).map_err(damaged));
+        ids.transpose()
     }
 
-    /// The last one that this disk heard to be registered.
+    /// Returns the last boot id that this disk knows to be registered.
     pub(crate) const fn last_registered(&self) -> u64 {
         self.registered
     }
 
-    /// Whether others have told that the disk lacks something, and it was not taken in anew since.
+    /// Returns whether the disk is marked as stale and has not been readmitted since.
+    // rename: is_stale
     pub(crate) const fn is_outdated(&self) -> bool {
         self.registered == 0
     }
 
-    /// Notes what the last start that was registered has left, before anything is written; `rested`: nothing has written
-    /// since it was closed in order. Durable on return.
-    pub(crate) fn note_held(db: &Db, system: &Keyspace, rested: bool) -> Result<(), OpenError> {
-        let Some(mut starts) = Self::load(system)? else {
+    /// Durably records the last change that the registered boot left on the disk. Must be called
+    /// before any other write. `is_untouched` means that nothing was written after the node's clean
+    /// shutdown.
+    // rename: record_last_change
+    pub(crate) fn note_held(
+        db: &Db,
+        system: &Keyspace,
+        is_untouched: bool,
+    ) -> Result<(), OpenError> {
+        let Some(mut ids) = Self::load(system)? else {
             return Ok(());
         };
-        let (before, found) = (starts.clone(), db.open_report());
+        let (before, found) = (ids.clone(), db.open_report());
         if found.is_set_back {
-            starts.place = NOWHERE;
+            ids.directory_id = NO_DIRECTORY;
         }
-        if starts.held.is_none() {
-            // What else has opened and closed a copy has moved its changes on: it may have held less.
-            let is_known = rested || !found.clean || !starts.is_copied(db);
-            starts.held = Some(if is_known { found.last_change.get() } else { 0 });
+        if ids.last_change.is_none() {
+            // Another program that opened and closed a copy has advanced its sequence number, so
+            // the copy may hold less than that number suggests.
+            let is_known = is_untouched || !found.clean || !ids.is_copied(db);
+            ids.last_change = Some(if is_known { found.last_change.get() } else { 0 });
         }
-        if starts != before {
-            starts.write_to(db, system)?;
+        if ids != before {
+            ids.write_to(db, system)?;
         }
         Ok(())
     }
 
-    /// Whether the last registered start has run in another directory, of which this one is a copy. One that was made of
-    /// the whole volume does not show.
+    /// Returns whether this directory is a copy of the one in which the last registered boot ran. A
+    /// copy of the whole volume is not detected.
     pub(crate) fn is_copied(&self, db: &Db) -> bool {
-        self.place != db.open_report().place
+        self.directory_id != db.open_report().place
     }
 
-    /// Takes note that a copied directory has all that its node had. Others who know better are heard all the same.
-    /// Durable on return.
+    /// Durably marks a copied directory as up to date. A peer can still prove it stale.
     pub(crate) fn vouch(mut self, db: &Db, system: &Keyspace) -> ringwood_lsm::Result<()> {
-        self.place = db.open_report().place;
-        if self.held == Some(0) {
-            self.held = Some(db.open_report().last_change.get());
+        self.directory_id = db.open_report().place;
+        if self.last_change == Some(0) {
+            self.last_change = Some(db.open_report().last_change.get());
         }
         self.write_to(db, system)
     }
 
-    /// Begins another start. Durable on return.
+    /// Durably records a new boot.
     pub(crate) fn begin(
         db: &Db,
         system: &Keyspace,
         random: &dyn Random,
         now: UnixMillis,
     ) -> Result<Self, OpenError> {
-        let mut starts = Self::load(system)?.unwrap_or_default();
-        // INVARIANT starts-2: a disk that is new, or an older copy, has forgotten how far its node had come.
+        let mut ids = Self::load(system)?.unwrap_or_default();
+        // INVARIANT starts-2: a new or stale disk does not know the node's last generation.
         let seconds = (now / 1000).min(u64::from(u32::MAX));
-        starts.generation = seconds.max(starts.generation + 1);
-        if starts.disk == 0 {
-            starts.disk = random.next_u64();
+        ids.generation = seconds.max(ids.generation + 1);
+        if ids.disk == 0 {
+            ids.disk = random.next_u64();
         }
-        if starts.drawn.len() >= DRAWN_MAX {
-            starts.drawn.remove(0);
+        if ids.generated.len() >= GENERATED_MAX {
+            ids.generated.remove(0);
         }
-        starts.drawn.push(random.next_u64());
-        starts.write_to(db, system)?;
-        Ok(starts)
+        ids.generated.push(random.next_u64());
+        ids.write_to(db, system)?;
+        Ok(ids)
     }
 
-    /// Others know a start of this generation, which may have had a wrong clock: the next one is above it. Durable on return.
-    pub(crate) fn superseded(
+    /// Durably records a generation that peers know, so that the next boot exceeds it. The boot
+    /// that used it may have had a wrong clock.
+    pub(crate) fn mark_superseded(
         &self,
         db: &Db,
         system: &Keyspace,
         generation: u64,
     ) -> ringwood_lsm::Result<()> {
-        // INVARIANT starts-2, as far as any clock leads.
+        // INVARIANT starts-2, up to the highest generation that a clock can produce.
         let generation = generation.min(u32::MAX.into()).max(self.generation);
         Self {
             generation,
@@ -169,20 +184,20 @@ impl Starts {
         .write_to(db, system)
     }
 
-    /// The present start was registered. With `disk` the disk is another to others, who know the old name. Durable on return:
-    /// the node answers for something from now on.
-    pub(crate) fn registered(
+    /// Durably records that the current boot is registered, after which the node may serve. `disk`
+    /// replaces the disk id, which invalidates the watermarks that peers hold for the old one.
+    pub(crate) fn mark_registered(
         &mut self,
         db: &Db,
         system: &Keyspace,
         disk: Option<u64>,
     ) -> ringwood_lsm::Result<()> {
-        let present = self.token();
+        let present = self.current();
         let registered = Self {
             registered: present,
-            drawn: vec![present],
-            held: None,
-            place: db.open_report().place,
+            generated: vec![present],
+            last_change: None,
+            directory_id: db.open_report().place,
             disk: disk.unwrap_or(self.disk),
             ..*self
         };
@@ -191,49 +206,50 @@ impl Starts {
         Ok(())
     }
 
-    /// This disk is an older copy, though it knows the start that is registered: what it remembers of starts says nothing
-    /// of what it holds. The present one gets a token that nobody knows. Durable on return.
-    pub(crate) fn forget(
+    /// Durably marks the disk as stale, although it knows the registered boot id. The current boot
+    /// gets a new id, and the disk too.
+    pub(crate) fn mark_stale(
         &mut self,
         db: &Db,
         system: &Keyspace,
         random: &dyn Random,
     ) -> ringwood_lsm::Result<()> {
-        let forgotten = Self {
+        let stale = Self {
             registered: 0,
-            drawn: vec![random.next_u64()],
+            generated: vec![random.next_u64()],
             disk: random.next_u64(),
-            held: None,
+            last_change: None,
             ..*self
         };
-        forgotten.write_to(db, system)?;
-        *self = forgotten;
+        stale.write_to(db, system)?;
+        *self = stale;
         Ok(())
     }
 
-    /// Tells this start from others of the node: each later one has a higher one.
+    /// Returns the generation of the current boot. Each later boot has a higher one.
     pub(crate) const fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Names this disk to others.
+    /// Returns the id under which peers track this disk's watermark.
     pub(crate) const fn disk(&self) -> u64 {
         self.disk
     }
 
-    /// Whether it lacks a change that was on it before the last registered start was over.
+    /// Returns whether the disk lacks a change that was durable during the last registered boot.
     pub(crate) fn lacks(&self, change: u64) -> bool {
-        self.held.is_some_and(|held| change > held)
+        self.last_change
+            .is_some_and(|last_change| change > last_change)
     }
 
-    /// The present one's.
-    pub(crate) fn token(&self) -> u64 {
-        *self.drawn.last().expect("a start has begun")
+    /// Returns the id of the current boot.
+    pub(crate) fn current(&self) -> u64 {
+        *self.generated.last().expect("a boot has begun")
     }
 
-    /// What may be registered for this disk, the likeliest first.
-    pub(crate) fn earlier(&self) -> Vec<u64> {
-        let others = self.drawn.iter().rev().skip(1).copied();
+    /// Returns the earlier boot ids that may be registered for this disk, the most likely first.
+    pub(crate) fn candidates(&self) -> Vec<u64> {
+        let others = self.generated.iter().rev().skip(1).copied();
         let others = others.filter(|&one| one != self.registered);
         std::iter::once(self.registered).chain(others).collect()
     }
@@ -252,7 +268,7 @@ mod tests {
     use ringwood_lsm::{KeyspaceOptions, Options};
 
     #[test]
-    fn starts_1_and_2_a_start_knows_whatever_earlier_ones_registered() {
+    fn starts_1_and_2_a_boot_knows_all_ids_that_earlier_boots_may_have_registered() {
         let directory = tempfile::tempdir().unwrap();
         let db = Db::open(Options::new(directory.path())).unwrap();
         let system = db
@@ -262,17 +278,17 @@ mod tests {
         let begin_at = |now| Starts::begin(&db, &system, &random, now).unwrap();
         let begin = || begin_at(0);
         let mut first = begin();
-        first.registered(&db, &system, None).unwrap();
+        first.mark_registered(&db, &system, None).unwrap();
         let (second, third) = (begin(), begin());
         assert_eq!([&first, &second, &third].map(Starts::generation), [1, 2, 3]);
-        // The second one may have been registered without hearing of it.
-        assert!(third.earlier().contains(&first.token()));
-        assert!(third.earlier().contains(&second.token()));
-        assert!(!third.earlier().contains(&third.token()));
+        // The second boot may have been registered without learning of it.
+        assert!(third.candidates().contains(&first.current()));
+        assert!(third.candidates().contains(&second.current()));
+        assert!(!third.candidates().contains(&third.current()));
         let mut fourth = begin();
-        fourth.registered(&db, &system, None).unwrap();
-        assert_eq!(begin().earlier(), [fourth.token()]);
-        // A clock that is set back changes nothing.
+        fourth.mark_registered(&db, &system, None).unwrap();
+        assert_eq!(begin().candidates(), [fourth.current()]);
+        // Setting the clock back does not lower the generation.
         let generations = [9_000, 2_000, 60_000].map(|millis| begin_at(millis).generation());
         assert_eq!(generations, [9, 10, 60]);
     }

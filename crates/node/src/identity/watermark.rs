@@ -1,18 +1,20 @@
-//! How far the disks of nodes have come, as others were told.
+//! Durability watermarks: how far each node's disk has been synced, as recorded by its peers.
 //!
-//! A disk that was put back from a copy lacks what its node has answered for since, and does not know it. But whatever
-//! says that something is durable says along how far the disk has come; whoever hears that remembers it, and a node that
-//! comes up asks the others before it answers for anything.
+//! A disk that was restored from a copy lacks the writes that its node has acknowledged since, and
+//! cannot detect that alone. Every reply that acknowledges a durable write therefore carries the
+//! disk's synced sequence number, and the receiver keeps the highest one. A starting node asks its
+//! peers for that number before it serves.
 //!
-//! It is remembered in memory, and over restarts in order. Who was killed says that it does not know, until it hears
-//! from the disk again.
+//! Watermarks are kept in memory and stored at a clean shutdown. After a crash, a node reports the
+//! watermark of a disk as unknown until it receives a new one.
 //!
 //! # Invariants
-//! - `disk-mark-1` (1): of whatever a node has answered for to another, that one knows a mark which is not below it, or
-//!   that it does not know.
+//! - `disk-mark-1` (1): if a node has acknowledged a write to a peer, that peer either holds a
+//!   watermark that covers the write or reports the watermark as unknown.
 //!
 //! # Format
-//! Keyspace `system`, key `marks`: last change before varint | all are there bool | number u32, DiskMark …
+//! Keyspace `system`, key `marks`: preceding change varint | is complete bool | count u32,
+//! DurableWatermark …
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,15 +24,16 @@ use arc_swap::ArcSwap;
 use ringwood_lsm::{Batch, Db, Durability, Keyspace};
 use ringwood_wire::{Encoded, encoded_fields};
 
-/// Disks that are remembered; each is one that a node had.
+/// The maximum number of disks that are tracked. A node adds one each time its disk is replaced.
 const DISKS_MAX: usize = 10_000;
 
-/// How far a disk has come.
+/// The sequence number up to which a disk is durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+// rename: DurableWatermark
 pub struct DiskMark {
-    /// Names the disk and all copies of it; 0: it is no member's.
+    /// The id of the disk and of all its copies, or 0 if the node is not a cluster member.
     pub disk: u64,
-    /// All changes up to this one are on it.
+    /// All changes up to and including this sequence number are durable.
     pub change: u64,
 }
 
@@ -38,52 +41,57 @@ encoded_fields!(DiskMark { disk, change });
 
 const KEY: &[u8] = b"marks";
 
-/// What was known when the node was closed.
+/// The watermarks as stored at a clean shutdown.
 #[derive(Debug)]
-struct AtRest {
-    /// Where the store has later changes than this record, others were heard.
+struct Stored {
+    /// The last change before this record. If the store has a change after the record, the node has
+    /// run since and the record is out of date.
     after: u64,
-    are_all: bool,
-    heard: Vec<DiskMark>,
+    is_complete: bool,
+    received: Vec<DiskMark>,
 }
 
-encoded_fields!(AtRest {
+encoded_fields!(Stored {
     after,
-    are_all,
-    heard
+    is_complete,
+    received
 });
 
-/// What is known of disks.
+/// This node's disk id, and the watermarks that it has received from its peers.
 #[derive(Debug, Default)]
+// rename: Watermarks
 pub(crate) struct DiskMarks {
-    /// This node's.
+    /// The id of this node's disk.
     own: AtomicU64,
-    /// Of others, by disk.
-    heard: ArcSwap<BTreeMap<u64, Arc<AtomicU64>>>,
-    /// Whether nothing was heard of any other disk.
-    are_all: bool,
+    /// The highest watermark received, by disk id.
+    received: ArcSwap<BTreeMap<u64, Arc<AtomicU64>>>,
+    /// Whether the map is complete: a disk without an entry has never sent a watermark.
+    is_complete: bool,
 }
 
 impl DiskMarks {
-    /// Of a node that was never a member of a cluster.
+    /// Creates the empty, complete set of a node that has never been a cluster member.
+    // rename: empty
     pub(crate) fn none() -> Self {
         Self {
-            are_all: true,
+            is_complete: true,
             ..Self::default()
         }
     }
 
-    /// What was known when the node was closed; `None` where it was not, or something else has written since.
+    /// Reads the watermarks that a clean shutdown has stored. Returns `None` if there are none, or
+    /// if the store has been written since.
+    // rename: load
     pub(crate) fn at_rest(db: &Db, system: &Keyspace) -> ringwood_lsm::Result<Option<Self>> {
         let stored = system.get(KEY)?;
-        let known = stored.and_then(|stored| AtRest::decode(&stored).ok());
+        let known = stored.and_then(|stored| Stored::decode(&stored).ok());
         let last = db.open_report().last_change.get();
         Ok(known
             .filter(|known| known.after + 1 == last)
             .map(|known| Self {
-                are_all: known.are_all,
-                heard: ArcSwap::from_pointee(
-                    (known.heard.iter())
+                is_complete: known.is_complete,
+                received: ArcSwap::from_pointee(
+                    (known.received.iter())
                         .map(|mark| (mark.disk, Arc::new(mark.change.into())))
                         .collect(),
                 ),
@@ -91,25 +99,26 @@ impl DiskMarks {
             }))
     }
 
-    /// Keeps what is known while the node is closed: the last that is written. Durable on return.
+    /// Durably stores the watermarks. This must be the last write before the store is closed.
+    // rename: save
     pub(crate) fn rest(&self, db: &Db, system: &Keyspace) -> ringwood_lsm::Result<()> {
-        let heard = self.heard.load();
+        let received = self.received.load();
         let mark = |(&disk, change): (&u64, &Arc<AtomicU64>)| DiskMark {
             disk,
             change: change.load(Relaxed),
         };
         db.sync()?;
-        let known = AtRest {
+        let known = Stored {
             after: db.synced().get(),
-            are_all: self.are_all,
-            heard: heard.iter().map(mark).collect(),
+            is_complete: self.is_complete,
+            received: received.iter().map(mark).collect(),
         };
         let mut batch = Batch::new().essential();
         batch.put(system.id(), KEY, &known.to_vec())?;
         db.write(&batch, Durability::Synced).map(drop)
     }
 
-    /// How far this node's disk has come, of which everything up to `change` is synced.
+    /// Returns this node's watermark, given that all changes up to `change` are synced.
     pub(crate) fn own(&self, change: u64) -> DiskMark {
         match self.own.load(Relaxed) {
             0 => DiskMark::default(),
@@ -117,21 +126,23 @@ impl DiskMarks {
         }
     }
 
-    /// This node's disk has this name.
+    /// Sets the id of this node's disk.
     pub(crate) fn set_own(&self, disk: u64) {
         self.own.store(disk, Relaxed);
     }
 
+    /// Records a watermark that a peer has sent.
+    // rename: record
     pub(crate) fn hear(&self, mark: DiskMark) {
         if mark.disk == 0 {
             return;
         }
         loop {
-            if let Some(change) = self.heard.load().get(&mark.disk) {
+            if let Some(change) = self.received.load().get(&mark.disk) {
                 change.fetch_max(mark.change, Relaxed);
                 return;
             }
-            self.heard.rcu(|known| {
+            self.received.rcu(|known| {
                 let mut known = BTreeMap::clone(known);
                 if known.len() >= DISKS_MAX {
                     known.pop_first();
@@ -142,11 +153,12 @@ impl DiskMarks {
         }
     }
 
-    /// The change up to which this disk has everything, as its node once told this one; 0: it told nothing. `None`: this
-    /// one does not know what it was told.
+    /// Returns the highest watermark received from a disk: 0 if there was none, and `None` if this
+    /// node may have lost it.
+    // rename: highest
     pub(crate) fn heard(&self, disk: u64) -> Option<u64> {
-        let heard = self.heard.load();
-        let heard = heard.get(&disk).map(|change| change.load(Relaxed));
-        heard.or(self.are_all.then_some(0))
+        let received = self.received.load();
+        let received = received.get(&disk).map(|change| change.load(Relaxed));
+        received.or(self.is_complete.then_some(0))
     }
 }

@@ -1,11 +1,11 @@
-//! Where the log of the metadata group lies in the engine.
+//! Stores the Raft log of the metadata group in the engine.
 //!
 //! # Invariants
-//! - `metalog-1`: what [`MetadataLog::open`] gives back is what the batches made of it that are in the
-//!   engine's log: each whole or not at all, in the order in which they were added.
+//! - `metalog-1`: [`MetadataLog::open`] returns the result of the batches that reached the engine's
+//!   write-ahead log, each applied atomically and in the order in which they were added.
 //!
 //! # Format
-//! Keyspace `system`, values as `ringwood_protocol::consensus` encodes them:
+//! Keyspace `system`, with values in the encoding of `ringwood_protocol::raft`:
 //! ```text
 //! "metadata/hard"                      → HardState
 //! "metadata/snapshot"                  → Snapshot
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use ringwood_lsm::{Batch, Keyspace, ReadOptions};
-use ringwood_protocol::consensus::{Entry, HardState, Index, Persist, Snapshot, Stored, Term};
+use ringwood_protocol::raft::{Entry, HardState, Index, Persist, Snapshot, Stored, Term};
 use ringwood_wire::Encoded;
 
 use crate::error::OpenError;
@@ -26,18 +26,19 @@ const SNAPSHOT: &[u8] = b"metadata/snapshot";
 const LOG: &[u8] = b"metadata/log/";
 const LOG_END: &[u8] = b"metadata/log0";
 
-/// The log's place, and what stands in it once everything that was added is written.
+/// Translates Raft's persistence requests into engine batches.
 #[derive(Debug)]
 pub struct MetadataLog {
     system: Keyspace,
+    /// The term of each entry, as of when all added batches have been written.
     terms: BTreeMap<Index, Term>,
 }
 
 impl MetadataLog {
-    /// Reads the log; `None` where this node never was a member of a group.
+    /// Reads the log. The stored state is `None` if this node has never been a member of a group.
     ///
     /// # Errors
-    /// [`OpenError::DamagedSystemRecord`], or as reads do.
+    /// [`OpenError::DamagedSystemRecord`], or a failed read.
     pub fn open(system: Keyspace) -> Result<(Self, Option<Stored>), OpenError> {
         let hard = read::<HardState>(&system, HARD)?;
         let snapshot = read::<Snapshot>(&system, SNAPSHOT)?;
@@ -57,10 +58,10 @@ impl MetadataLog {
         Ok((Self { system, terms }, stored))
     }
 
-    /// Adds what a new member begins with.
+    /// Adds writes to `batch` that replace the log with the initial state of a new member.
     ///
     /// # Errors
-    /// As [`Batch::put`].
+    /// The errors of [`Batch::put`].
     pub fn add_first(&mut self, stored: &Stored, batch: &mut Batch) -> ringwood_lsm::Result<()> {
         self.terms.clear();
         batch.delete_range(self.system.id(), LOG, LOG_END)?;
@@ -69,20 +70,25 @@ impl MetadataLog {
         self.put_entries(batch, &stored.entries)
     }
 
-    /// Adds a batch of the group. The engine must get it behind all earlier ones.
+    /// Adds one persistence request to `batch`. Batches must reach the engine in the order of the
+    /// calls.
     ///
     /// # Errors
-    /// As [`Batch::put`].
+    /// The errors of [`Batch::put`].
     pub fn add(&mut self, persist: &Persist, batch: &mut Batch) -> ringwood_lsm::Result<()> {
         if let Some(hard) = &persist.hard {
             self.put(batch, HARD, hard)?;
         }
         if let Some(snapshot) = &persist.snapshot {
             self.put(batch, SNAPSHOT, snapshot)?;
-            let goes_on = self.terms.get(&snapshot.index) == Some(&snapshot.term);
+            let is_contiguous = self.terms.get(&snapshot.index) == Some(&snapshot.term);
             let behind = self.terms.split_off(&snapshot.index.next());
-            self.terms = if goes_on { behind } else { BTreeMap::new() };
-            let end = match goes_on {
+            self.terms = if is_contiguous {
+                behind
+            } else {
+                BTreeMap::new()
+            };
+            let end = match is_contiguous {
                 true => entry_key(snapshot.index.next()).to_vec(),
                 false => LOG_END.to_vec(),
             };
@@ -152,7 +158,7 @@ mod tests {
     use ringwood_env::FaultyDisk;
     use ringwood_env::faulty::CrashMode;
     use ringwood_lsm::{Db, Durability, KeyspaceOptions, Options};
-    use ringwood_protocol::consensus::{Members, Payload};
+    use ringwood_protocol::raft::{Members, Payload};
     use ringwood_types::NodeId;
 
     use super::*;
@@ -184,15 +190,15 @@ mod tests {
         Stored::bootstrapped(NodeId::new(1), Arc::from(*b"state"))
     }
 
-    /// What the seam says that a batch makes of what is stored.
+    /// The model: applies a persistence request as the Raft interface specifies.
     fn apply(stored: &mut Stored, persist: &Persist) {
         stored.hard = persist.hard.unwrap_or(stored.hard);
         if let Some(snapshot) = &persist.snapshot {
-            let goes_on = stored
+            let is_contiguous = stored
                 .entries
                 .iter()
                 .any(|entry| (entry.index, entry.term) == (snapshot.index, snapshot.term));
-            let behind = |entry: &Entry| goes_on && entry.index > snapshot.index;
+            let behind = |entry: &Entry| is_contiguous && entry.index > snapshot.index;
             stored.entries.retain(behind);
             stored.snapshot = snapshot.clone();
         }
@@ -202,7 +208,7 @@ mod tests {
         }
     }
 
-    /// A batch that a group could emit behind `stored`.
+    /// Builds a persistence request that Raft could emit in the state `stored`.
     fn batch(stored: &Stored, (kind, at, len, term): (u8, u64, u64, u64)) -> Persist {
         let (base, last) = (
             stored.snapshot.index.get(),
@@ -225,7 +231,7 @@ mod tests {
             let known = stored.entries.iter().find(|one| one.index.get() == cut);
             persist.snapshot = Some(Snapshot {
                 index: Index::new(cut),
-                // Another term than the log's: what lies behind it goes too.
+                // If the snapshot's term differs from the log's, the later entries are deleted too.
                 term: known
                     .filter(|_| kind < 5)
                     .map_or(Term::new(term + 1), |one| one.term),
@@ -242,7 +248,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn metalog_1_what_was_added_is_read_back_also_after_a_crash(
+        fn metalog_1_added_batches_survive_a_crash(
             steps in prop::collection::vec((0u8..6, 0u64..9, 0u64..4, 1u64..5), 0..24), seed: u64,
         ) {
             let disk = FaultyDisk::new(seed);
@@ -268,7 +274,7 @@ mod tests {
             drop((log, db));
             let (_db, mut log, stored) = open(&disk.image(seed));
             prop_assert_eq!(stored.as_ref(), Some(&model));
-            // It goes on from what it read as from what it wrote.
+            // A reopened log continues exactly like one that stayed open.
             let persist = batch(&model, (0, 0, 2, 9));
             log.add(&persist, &mut Batch::new()).unwrap();
             apply(&mut model, &persist);
@@ -278,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_said_and_names_the_record() {
+    fn corruption_error_names_the_record() {
         let disk = FaultyDisk::new(1);
         let (db, mut log, _) = open(&disk);
         let mut batch = Batch::new();

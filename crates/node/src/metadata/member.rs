@@ -1,13 +1,14 @@
-//! A member of the metadata group: a machine of consensus, its log in the engine, and the topology that the
-//! log's entries are applied to.
+//! A member of the metadata Raft group, as a sans-I/O state machine.
+//!
+//! It drives Raft, writes Raft's state to the engine, applies committed entries to the topology,
+//! and compacts the log into snapshots. The control plane (`cluster`) decides which commands to
+//! propose and carries the messages.
 //!
 //! # Invariants
-//! - `metadata-1`: batches of the group reach the engine in the order in which it emits them, and what
-//!   promises something leaves once its batch is durable (the order of `ringwood_protocol::consensus`).
-//! - `metadata-2`: the topology is what the committed entries make of the snapshot, in their order, each
-//!   applied once; a member that cannot read one applies nothing behind it.
-//!
-//! *Not here*: who proposes what, where other members are, and what a view is good for.
+//! - `metadata-1`: Raft's batches reach the engine in the order in which Raft emits them, and a
+//!   message that depends on a batch is sent only after that batch is durable.
+//! - `metadata-2`: the topology is the result of applying the committed entries to the snapshot, in
+//!   order and once each. A member that cannot decode an entry applies no later entry.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, Ticket};
 use ringwood_protocol::Time;
-use ringwood_protocol::consensus::{
+use ringwood_protocol::raft::{
     self, Change, Entry, Group, Index, Message, Outcome, Payload, Persist, ProposalId, Status,
     Stored, Term, Tuning,
 };
@@ -26,114 +27,119 @@ use ringwood_types::NodeId;
 use super::log::MetadataLog;
 use crate::error::OpenError;
 
-/// Entries applied since the last snapshot at which the next one is cut.
-const SNAPSHOT_EVERY: u64 = 256;
-/// When the engine is asked again that has held a batch back.
-const WRITE_AGAIN: Duration = Duration::from_millis(10);
-/// The same, where its disk is full.
-const LOOK_FOR_ROOM: Duration = Duration::from_millis(250);
-/// Batches that wait are written as one, up to so many bytes.
-const TOGETHER_LEN: usize = 64 << 10;
+/// The number of applied entries after which a new snapshot is taken.
+const SNAPSHOT_INTERVAL: u64 = 256;
+/// The delay before a batch is submitted again after a write stall.
+const STALL_RETRY: Duration = Duration::from_millis(10);
+/// The delay before a batch is submitted again when the disk is full.
+const DISK_FULL_RETRY: Duration = Duration::from_millis(250);
+/// Queued batches are merged up to this size in bytes.
+const MERGED_LEN_MAX: usize = 64 << 10;
 
-/// This node's part in the metadata group.
+/// This node's member of the metadata Raft group.
 pub struct Metadata {
     db: Db,
     log: MetadataLog,
-    group: Group,
-    /// `None` until the first snapshot has come.
+    raft: Group,
+    /// `None` until the first snapshot has arrived.
     topology: Option<Topology>,
     applied: Index,
     snapshot_at: Index,
-    /// Of what was proposed here and is not decided.
+    /// The local proposals that Raft has not resolved yet.
     proposed: BTreeMap<ProposalId, CommandId>,
     next_proposal: u64,
-    /// What this node's own proposals came to, until the group says so.
+    /// The outcomes of applied entries, kept until Raft resolves the local proposals.
     outcomes: BTreeMap<Index, topology::Outcome>,
-    /// Batches that wait for the one before them, or for the engine until this time.
-    held_back: VecDeque<Held>,
+    /// Batches that wait for the preceding batch, or until `write_at` for the engine.
+    queued: VecDeque<PendingBatch>,
     write_at: Time,
-    /// Its disk is full. It is as a process that stands still: another takes the lead, and nothing piles up here.
+    /// Set while the disk is full. The member then behaves like a frozen process, so that another
+    /// node becomes leader and no batches accumulate.
     is_paused: bool,
-    /// INVARIANT metadata-1: one at a time. A full disk may refuse a batch and take the next.
-    writing: Option<Held>,
+    /// INVARIANT metadata-1: only one batch is in flight, because a full disk can reject one batch
+    /// and accept the next.
+    writing: Option<PendingBatch>,
     effects: VecDeque<Effect>,
-    /// It takes no part any more: its log could not be written, or not be understood.
+    /// Set when the log could not be written or decoded. The member then ignores all input.
     stopped: bool,
 }
 
-/// A batch that is to be written.
-struct Held {
+/// A batch to write, and the messages to send once it is written.
+struct PendingBatch {
     number: u64,
     batch: Batch,
     durability: Durability,
     then_send: Vec<(NodeId, Message)>,
 }
 
-/// What happens to a member.
+/// An event for a member of the metadata group.
 #[derive(Debug)]
 pub enum Input {
-    /// The moment of [`Metadata::next_deadline`] has come.
+    /// The time returned by [`Metadata::next_deadline`] has come.
     Wake,
-    /// A message of another member.
+    /// A message from another member has arrived.
     Received {
-        /// Whose.
+        /// The sender.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
-    /// What [`Effect::Write`] was about has ended.
+    /// The write of an [`Effect::Write`] has completed.
     Written {
-        /// As it was given.
+        /// The number from the effect.
         number: u64,
-        /// How.
+        /// The result of the write.
         result: Result<(), Error>,
     },
-    /// A command is to be decided. Answered by [`Effect::Decided`], or not at all: it may be proposed again
-    /// under its id.
+    /// Propose a command. Answered by [`Effect::Decided`], or not at all; the command may then be
+    /// proposed again under the same id.
     Propose(Request),
-    /// The members of the group are to change, if this one leads.
+    /// Change the Raft configuration. This has an effect only on the leader.
     Change(Change),
 }
 
-/// What a member wants done.
+/// An action that the owner of a member must carry out.
 #[derive(Debug)]
 pub enum Effect {
-    /// Send this.
+    /// Send a message.
     Send {
-        /// To this member.
+        /// The recipient.
         to: NodeId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// Say when this ticket is complete: [`Input::Written`].
+    /// Wait for a write to the log, and report it with [`Input::Written`].
     Write {
-        /// Comes back.
+        /// A number to return with the result.
         number: u64,
-        /// The ticket.
+        /// The ticket of the write.
         ticket: Ticket,
     },
     /// The topology has changed.
     View(Arc<View>),
-    /// What became of a command that was proposed here.
+    /// The result of a command that was proposed to this member.
     Decided(CommandId, Decided),
 }
 
-/// What became of a command.
+/// The result of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: ProposalResult
 pub enum Decided {
-    /// It was applied, or refused by all.
+    /// The command was committed, and every member applies or refuses it with this outcome.
     Outcome(topology::Outcome),
-    /// It was not put in order: this member does not lead. It may be proposed to the one that does.
+    /// The command was not appended, because this member is not the leader. It may be proposed to
+    /// the leader.
+    // rename: NotLeader
     NotHere,
-    /// Nobody knows here: it may be proposed again under its id.
+    /// The outcome is unknown. The command may be proposed again under the same id.
     Unknown,
 }
 
 impl Metadata {
-    /// Makes this node the only member of a new group. Durable on return.
+    /// Durably makes this node the only member of a new group.
     ///
     /// # Errors
-    /// As a synced write.
+    /// Fails if the synced write fails.
     pub fn bootstrap(
         db: &Db,
         system: Keyspace,
@@ -141,29 +147,32 @@ impl Metadata {
         first: &Topology,
     ) -> Result<(), OpenError> {
         let state: Arc<[u8]> = first.to_snapshot().into();
-        begin(db, system, &Stored::bootstrapped(me, state))
+        create_log(db, system, &Stored::bootstrapped(me, state))
     }
 
-    /// Makes this node one that may be told by a group, which has taken it in during `term` with a log that ended
-    /// at `last`, and knows nothing of it yet. Durable on return.
+    /// Durably creates the empty log of a node that a group has admitted in `term`, when the
+    /// leader's log ended at `last`.
     ///
     /// # Errors
-    /// As a synced write.
+    /// Fails if the synced write fails.
     pub fn join(
         db: &Db,
         system: Keyspace,
         me: NodeId,
         (term, last): (Term, Index),
     ) -> Result<(), OpenError> {
-        begin(db, system, &Stored::newcomer(me, term, last))
+        create_log(db, system, &Stored::newcomer(me, term, last))
     }
 
-    /// All that a store knows of what was decided, its log's end included: what is not known to be decided there may be,
-    /// and a member that is elected has it decided. `None` where it knows nothing.
+    /// Returns the topology that results from the whole stored log, or `None` if there is no
+    /// snapshot.
+    ///
+    /// This includes entries that are not known to be committed. They may be committed elsewhere,
+    /// and this member would commit them if it were elected.
     ///
     /// # Errors
-    /// [`OpenError::DamagedSystemRecord`], or as reads do.
-    pub(crate) fn recall(system: Keyspace) -> Result<Option<Topology>, OpenError> {
+    /// [`OpenError::DamagedSystemRecord`], or a failed read.
+    pub(crate) fn replay(system: Keyspace) -> Result<Option<Topology>, OpenError> {
         let (_, stored) = MetadataLog::open(system)?;
         let Some(stored) = stored.filter(|stored| stored.snapshot.index != Index::ZERO) else {
             return Ok(None);
@@ -171,17 +180,17 @@ impl Metadata {
         let mut topology = Topology::from_snapshot(&stored.snapshot.state).map_err(damaged)?;
         for entry in &stored.entries {
             if let Payload::Data(data) = &entry.payload {
-                // Refused or not, as it would be by all.
+                // Every member would reach the same outcome, so a refusal needs no handling.
                 let _ = topology.apply(&Request::from_bytes(data).map_err(damaged)?);
             }
         }
         Ok(Some(topology))
     }
 
-    /// The member as the store remembers it; `None` where it never was one.
+    /// Restores the member from the store, or returns `None` if the node has never been a member.
     ///
     /// # Errors
-    /// [`OpenError::DamagedSystemRecord`], or as reads do.
+    /// [`OpenError::DamagedSystemRecord`], or a failed read.
     pub fn open(
         db: Db,
         system: Keyspace,
@@ -199,131 +208,130 @@ impl Metadata {
             Index::ZERO => None,
             _ => Some(Topology::from_snapshot(&stored.snapshot.state).map_err(damaged)?),
         };
-        let group = Group::restore(me, seed, now, stored, tuning).map_err(damaged)?;
+        let raft = Group::restore(me, seed, now, stored, tuning).map_err(damaged)?;
         let mut member = Self {
             db,
             log,
-            group,
+            raft,
             topology,
             applied: at,
             snapshot_at: at,
             proposed: BTreeMap::new(),
             next_proposal: 0,
             outcomes: BTreeMap::new(),
-            held_back: VecDeque::new(),
+            queued: VecDeque::new(),
             write_at: now,
             is_paused: false,
             writing: None,
             effects: VecDeque::new(),
             stopped: false,
         };
-        member.tell();
-        member.carry_out(now);
+        member.publish_view();
+        member.drain_raft(now);
         Ok(Some(member))
     }
 
-    /// Takes what happened.
+    /// Processes one input. Collect the resulting effects with [`Self::poll_effect`].
     pub fn handle(&mut self, now: Time, input: Input) {
         if self.stopped {
             return;
         }
         match input {
-            Input::Written { number, result } => self.written(now, number, result),
+            Input::Written { number, result } => self.on_written(now, number, result),
             _ if self.is_paused => {}
-            Input::Wake => self.group.handle(now, consensus::Input::Wake),
+            Input::Wake => self.raft.handle(now, raft::Input::Wake),
             Input::Received { from, message } => {
-                let input = consensus::Input::Received { from, message };
-                self.group.handle(now, input);
+                let input = raft::Input::Received { from, message };
+                self.raft.handle(now, input);
             }
             Input::Propose(request) => self.propose(now, &request),
             Input::Change(change) => {
-                let id = self.proposal();
-                self.group
-                    .handle(now, consensus::Input::Change { id, change });
+                let id = self.next_proposal_id();
+                self.raft.handle(now, raft::Input::Change { id, change });
             }
         }
-        self.carry_out(now);
+        self.drain_raft(now);
     }
 
-    /// What it wants done next, in order.
+    /// Returns the next effect. The owner must carry out the effects in this order.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }
 
-    /// When [`Input::Wake`] is wanted, if nothing comes before.
+    /// Returns the time at which [`Input::Wake`] is due.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        let is_held_back = self.writing.is_none() && !self.held_back.is_empty();
-        let write_at = is_held_back.then_some(self.write_at);
-        let of_group = self.group.next_deadline().filter(|_| !self.is_paused);
-        let deadlines = of_group.into_iter().chain(write_at);
+        let is_waiting = self.writing.is_none() && !self.queued.is_empty();
+        let write_at = is_waiting.then_some(self.write_at);
+        let of_raft = self.raft.next_deadline().filter(|_| !self.is_paused);
+        let deadlines = of_raft.into_iter().chain(write_at);
         deadlines.min().filter(|_| !self.stopped)
     }
 
-    /// How it stands in the group.
+    /// Returns the Raft status of this member.
     #[must_use]
     pub fn status(&self) -> Status {
-        self.group.status()
+        self.raft.status()
     }
 
-    /// What was decided, as far as it is known here.
+    /// Returns the latest committed topology that this member has applied.
     #[must_use]
     pub const fn topology(&self) -> Option<&Topology> {
         self.topology.as_ref()
     }
 
-    /// Whether it takes no part any more until it is opened again.
+    /// Returns whether the member has stopped because of an error. It must be reopened to continue.
     #[must_use]
     pub const fn has_stopped(&self) -> bool {
         self.stopped
     }
 
-    fn proposal(&mut self) -> ProposalId {
+    fn next_proposal_id(&mut self) -> ProposalId {
         self.next_proposal += 1;
         ProposalId(self.next_proposal)
     }
 
     fn propose(&mut self, now: Time, request: &Request) {
-        // It is on its way. Each copy more would make the way longer, and more of them come.
+        // Ignore a retry of a command that is in flight. Each duplicate would lengthen the queue,
+        // and so cause more retries.
         if self.proposed.values().any(|&id| id == request.id) {
             return;
         }
-        let id = self.proposal();
+        let id = self.next_proposal_id();
         self.proposed.insert(id, request.id);
         let data = request.to_bytes().into();
-        self.group
-            .handle(now, consensus::Input::Propose { id, data });
+        self.raft.handle(now, raft::Input::Propose { id, data });
     }
 
-    fn written(&mut self, now: Time, number: u64, result: Result<(), Error>) {
-        let Some(held) = self.writing.take_if(|held| held.number == number) else {
+    fn on_written(&mut self, now: Time, number: u64, result: Result<(), Error>) {
+        let Some(pending) = self.writing.take_if(|pending| pending.number == number) else {
             return;
         };
         if let Err(error) = result {
-            return self.not_written(now, held, &error);
+            return self.on_write_failed(now, pending, &error);
         }
         self.is_paused = false;
-        let sends = held.then_send.into_iter();
+        let sends = pending.then_send.into_iter();
         self.effects
             .extend(sends.map(|(to, message)| Effect::Send { to, message }));
-        self.group
-            .handle(now, consensus::Input::Persisted { number });
+        self.raft.handle(now, raft::Input::Persisted { number });
     }
 
-    fn carry_out(&mut self, now: Time) {
+    fn drain_raft(&mut self, now: Time) {
         while !self.stopped {
-            let Some(effect) = self.group.poll_effect() else {
+            let Some(effect) = self.raft.poll_effect() else {
                 break;
             };
             match effect {
-                consensus::Effect::Send { to, message } => {
+                raft::Effect::Send { to, message } => {
                     self.effects.push_back(Effect::Send { to, message });
                 }
-                consensus::Effect::Persist(persist) => self.persist(persist),
-                consensus::Effect::Apply(entries) => self.apply(now, &entries),
-                consensus::Effect::Resolved { id, outcome } => self.resolve(id, outcome),
-                // Nobody asks for reads: who needs the latest topology proposes.
-                consensus::Effect::ReadAt { .. } | consensus::Effect::ReadRefused { .. } => {}
+                raft::Effect::Persist(persist) => self.persist(persist),
+                raft::Effect::Apply(entries) => self.apply(now, &entries),
+                raft::Effect::Resolved { id, outcome } => self.resolve(id, outcome),
+                // No linearizable reads are requested: a node that needs the latest topology
+                // proposes.
+                raft::Effect::ReadAt { .. } | raft::Effect::ReadRefused { .. } => {}
             }
         }
         if self.write_at <= now {
@@ -340,55 +348,56 @@ impl Metadata {
                 Err(error) => return self.stop(&format_args!("a snapshot is unreadable: {error}")),
             }
             (self.applied, self.snapshot_at) = (snapshot.index, snapshot.index);
-            self.tell();
+            self.publish_view();
         }
-        let has_room = |last: &mut Held| last.batch.encoded_len() < TOGETHER_LEN;
-        let mut held = self
-            .held_back
+        let has_room = |last: &mut PendingBatch| last.batch.encoded_len() < MERGED_LEN_MAX;
+        let mut pending = self
+            .queued
             .pop_back_if(has_room)
-            .unwrap_or_else(|| Held {
+            .unwrap_or_else(|| PendingBatch {
                 number: persist.number,
-                // Also on a full disk: who removes what may have to be decided.
+                // Allowed on a full disk, because freeing space may require a committed command.
                 batch: Batch::new().essential(),
                 durability: Durability::Buffered,
                 then_send: Vec::new(),
             });
-        if let Err(error) = self.log.add(&persist, &mut held.batch) {
+        if let Err(error) = self.log.add(&persist, &mut pending.batch) {
             return self.stop(&format_args!("its log cannot be written: {error}"));
         }
         if persist.sync {
-            held.durability = Durability::Synced;
+            pending.durability = Durability::Synced;
         }
-        held.number = persist.number;
-        held.then_send.extend(persist.then_send);
-        self.held_back.push_back(held);
+        pending.number = persist.number;
+        pending.then_send.extend(persist.then_send);
+        self.queued.push_back(pending);
     }
 
-    /// Gives the engine what is to be written next.
+    /// Submits the next queued batch to the engine.
     fn write(&mut self, now: Time) {
         let is_free = self.writing.is_none() && !self.stopped;
-        let Some(held) = self.held_back.pop_front_if(|_| is_free) else {
+        let Some(pending) = self.queued.pop_front_if(|_| is_free) else {
             return;
         };
-        match self.db.submit(&held.batch, held.durability) {
+        match self.db.submit(&pending.batch, pending.durability) {
             Ok(ticket) => {
-                let number = held.number;
-                self.writing = Some(held);
+                let number = pending.number;
+                self.writing = Some(pending);
                 self.effects.push_back(Effect::Write { number, ticket });
             }
-            Err(error) => self.not_written(now, held, &error),
+            Err(error) => self.on_write_failed(now, pending, &error),
         }
     }
 
-    /// While the engine's background work is behind the group waits as it does for a slow disk.
-    fn not_written(&mut self, now: Time, held: Held, error: &Error) {
+    /// Requeues a batch that the engine has rejected. To Raft, a write stall looks like a slow
+    /// disk.
+    fn on_write_failed(&mut self, now: Time, pending: PendingBatch, error: &Error) {
         let wait = match error {
-            _ if error.is_disk_full() => LOOK_FOR_ROOM,
-            Error::Stalled | Error::Blocked { .. } => WRITE_AGAIN,
+            _ if error.is_disk_full() => DISK_FULL_RETRY,
+            Error::Stalled | Error::Blocked { .. } => STALL_RETRY,
             _ => return self.stop(&format_args!("its log cannot be written: {error}")),
         };
         self.is_paused |= error.is_disk_full();
-        self.held_back.push_front(held);
+        self.queued.push_front(pending);
         self.write_at = now.after(wait);
     }
 
@@ -420,24 +429,23 @@ impl Metadata {
             self.applied = entry.index;
         }
         if changed {
-            self.tell();
+            self.publish_view();
         }
         self.compact(now);
     }
 
     fn compact(&mut self, now: Time) {
-        let due = self.applied.get() - self.snapshot_at.get() >= SNAPSHOT_EVERY;
+        let due = self.applied.get() - self.snapshot_at.get() >= SNAPSHOT_INTERVAL;
         if let Some(topology) = self.topology.as_ref().filter(|_| due) {
             let (index, state) = (self.applied, topology.to_snapshot().into());
             self.snapshot_at = index;
-            self.group
-                .handle(now, consensus::Input::Compact { index, state });
+            self.raft.handle(now, raft::Input::Compact { index, state });
         }
     }
 
     fn resolve(&mut self, id: ProposalId, outcome: Outcome) {
         let Some(command) = self.proposed.remove(&id) else {
-            return; // a change of members: it shows in the status
+            return; // A configuration change, whose result shows in the status.
         };
         let decided = match outcome {
             Outcome::Applied(index) => match self.outcomes.remove(&index) {
@@ -453,7 +461,7 @@ impl Metadata {
         self.effects.push_back(Effect::Decided(command, decided));
     }
 
-    fn tell(&mut self) {
+    fn publish_view(&mut self) {
         if let Some(topology) = &self.topology {
             let view = Arc::new(View::new(topology));
             self.effects.push_back(Effect::View(view));
@@ -461,7 +469,7 @@ impl Metadata {
     }
 
     fn stop(&mut self, why: &dyn fmt::Display) {
-        tracing::error!(%why, "this node takes no part in the metadata group until it is started again");
+        tracing::error!(%why, "the metadata Raft member has stopped; restart this node");
         self.stopped = true;
     }
 }
@@ -469,7 +477,7 @@ impl Metadata {
 impl fmt::Debug for Metadata {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Metadata")
-            .field("status", &self.group.status())
+            .field("status", &self.raft.status())
             .field("applied", &self.applied)
             .field("stopped", &self.stopped)
             .finish_non_exhaustive()
@@ -482,7 +490,7 @@ fn damaged<E>(_: E) -> OpenError {
     }
 }
 
-fn begin(db: &Db, system: Keyspace, stored: &Stored) -> Result<(), OpenError> {
+fn create_log(db: &Db, system: Keyspace, stored: &Stored) -> Result<(), OpenError> {
     let (mut log, _) = MetadataLog::open(system)?;
     let mut batch = Batch::new();
     log.add_first(stored, &mut batch)?;

@@ -1,18 +1,18 @@
-//! Makes a node the first of a new cluster with what its disk has, where so many disks are lost that the old cluster
-//! can never decide anything again.
+//! Offline changes to a node's cluster membership: `ringwood recover`, `ringwood vouch`, and the
+//! marker that an offline repair leaves after data loss.
 //!
-//! The new cluster has an id of its own, by which nodes refuse each other: whoever of the old one lives yet has another
-//! history of the same epochs and incarnations, and must never be heard.
-//!
-//! And keeps a member from going on with a disk of which something is lost, while others live that have it; or takes a
-//! person's word that nothing is.
+//! If a majority of the voters has lost its disks, the cluster can never commit again. Recovery
+//! makes one surviving node the first member of a new cluster, with the data on its disk. The new
+//! cluster has a new id, so its nodes reject the survivors of the old one, which have a different
+//! history for the same epochs and incarnations.
 //!
 //! # Invariants
-//! - `recover-1` (1): what a damaged disk has seen and no longer holds would be taken for deleted (CAUSALITY rule 12): its
-//!   node does not start with it again, unless it is all that is left.
+//! - `recover-1` (1): a node does not start with a disk that has lost entries, unless that disk is
+//!   all that remains of the cluster. A version that the disk has seen and does not hold would be
+//!   treated as deleted (`models/CAUSALITY.md`, rule 12).
 //!
 //! # Format
-//! Keyspace `system`, key `lost entries`: nothing. It is there on a disk that is not to be a member's any more.
+//! Keyspace `system`, key `lost entries`: an empty value, present if the disk must not rejoin.
 
 use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, Options};
 use ringwood_protocol::topology::{NodeState, Partition, Topology};
@@ -22,31 +22,33 @@ use crate::bootstrap_state::Welcome;
 use crate::error::OpenError;
 use crate::identity::boot_ids::Starts;
 use crate::identity::watermark::DiskMarks;
-use crate::identity::{Identity, draw_cluster};
+use crate::identity::{Identity, new_cluster_id};
 use crate::metadata::Metadata;
 use crate::node::SYSTEM;
 use crate::offline::reset_clock::expiry_filters;
 
 const LOST_ENTRIES: &[u8] = b"lost entries";
 
-/// The store of a node whose cluster is lost. Nobody else can open it meanwhile.
+/// The store of a stopped cluster member, opened exclusively.
 #[derive(Debug)]
+// rename: OfflineMember
 pub struct Survivor {
     db: Db,
     system: Keyspace,
     me: NodeId,
-    starts: Starts,
-    /// What it knows of others' disks, if it was closed in order.
-    marks: Option<DiskMarks>,
+    boot_ids: Starts,
+    /// The peers' watermarks, if the node was shut down cleanly.
+    watermarks: Option<DiskMarks>,
     topology: Topology,
     cluster: ClusterId,
 }
 
 impl Survivor {
-    /// Opens a node's directory, which no process may have open. Changes nothing of what the node is.
+    /// Opens a node's data directory, without changing its identity or its membership.
     ///
     /// # Errors
-    /// [`OpenError::NoCluster`]; [`OpenError::Engine`], also where it is open elsewhere.
+    /// [`OpenError::NoCluster`] if the node is not a cluster member. [`OpenError::Engine`] if the
+    /// store cannot be opened, for example because another process has it open.
     pub fn open(engine: &Options) -> Result<Self, OpenError> {
         let no_cluster = || OpenError::NoCluster {
             path: engine.path.clone(),
@@ -61,11 +63,12 @@ impl Survivor {
             system => system?,
         };
         let identity = Identity::load(&system, &engine.path)?;
-        let marks = DiskMarks::at_rest(&db, &system)?;
-        Starts::note_held(&db, &system, marks.is_some())?;
-        let starts = Starts::load(&system)?;
-        let topology = Metadata::recall(system.clone())?;
-        let (Some(identity), Some(starts), Some(topology)) = (identity, starts, topology) else {
+        let watermarks = DiskMarks::at_rest(&db, &system)?;
+        Starts::note_held(&db, &system, watermarks.is_some())?;
+        let boot_ids = Starts::load(&system)?;
+        let topology = Metadata::replay(system.clone())?;
+        let (Some(identity), Some(boot_ids), Some(topology)) = (identity, boot_ids, topology)
+        else {
             return Err(no_cluster());
         };
         let me = identity.node;
@@ -77,21 +80,21 @@ impl Survivor {
             db,
             system,
             me,
-            starts,
-            marks,
+            boot_ids,
+            watermarks,
             topology,
-            cluster: draw_cluster(&*engine.random),
+            cluster: new_cluster_id(&*engine.random),
         })
     }
 
-    /// What people call the node.
+    /// Returns the name of the node.
     #[must_use]
     pub fn name(&self) -> &str {
         let node = self.topology.node(self.me);
         node.map_or("", |node| &node.name)
     }
 
-    /// The other members that it knows, by name: they are given up.
+    /// Returns the sorted names of the other members, which a new cluster would abandon.
     #[must_use]
     pub fn others(&self) -> Vec<&str> {
         let nodes = self.topology.nodes();
@@ -101,71 +104,81 @@ impl Survivor {
         names
     }
 
-    /// How many partitions there are, and how many of them the disk has a whole replica of.
+    /// Returns the number of partitions, and the number of them with an in-sync replica on this
+    /// disk.
     #[must_use]
     pub fn partitions(&self) -> (usize, usize) {
         let partitions = self.topology.partitions();
-        let is_whole = |one: &&Partition| {
+        let is_in_sync = |one: &&Partition| {
             let replica = one.replica(self.me);
             replica.is_some_and(|replica| !replica.rebuilding)
         };
-        (partitions.len(), partitions.iter().filter(is_whole).count())
+        (
+            partitions.len(),
+            partitions.iter().filter(is_in_sync).count(),
+        )
     }
 
-    /// Makes it the only node of a new cluster, whose id is given back. What only others had is lost. Durable on return.
+    /// Durably makes this node the only member of a new cluster, and returns the cluster's id. Data
+    /// that only other nodes held is lost.
     ///
     /// # Errors
-    /// As a synced write: it is done wholly, or not at all.
+    /// Fails if a synced write fails. The new cluster is created atomically.
+    // rename: force_new_cluster
     pub fn found(self) -> Result<ClusterId, OpenError> {
         let Self {
             db,
             system,
             me,
-            starts,
+            boot_ids,
             topology,
             cluster,
             ..
         } = self;
-        let first = topology.survived_by(me, cluster, starts.last_registered());
-        let first = first.expect("it was found to be a member");
+        let first = topology.survived_by(me, cluster, boot_ids.last_registered());
+        let first = first.expect("`open` has checked that the node is a member");
         Metadata::bootstrap(&db, system.clone(), me, &first)?;
         let mut batch = Batch::new();
-        Welcome::forget(&system, &mut batch)?;
+        Welcome::delete(&system, &mut batch)?;
         batch.delete(system.id(), LOST_ENTRIES)?;
         db.write(&batch, Durability::Synced)?;
         db.close()?;
         Ok(cluster)
     }
 
-    /// Whether the directory was copied since the node has run in the cluster.
+    /// Returns whether the directory was copied after the node last ran in the cluster.
     #[must_use]
     pub fn is_copied(&self) -> bool {
-        self.starts.is_copied(&self.db)
+        self.boot_ids.is_copied(&self.db)
     }
 
-    /// Whether others have told that it lacks something: what it held counts no more, until they have made it whole.
+    /// Returns whether peers have shown the directory to be stale. Its data does not count until
+    /// the node has been rebuilt.
     #[must_use]
+    // rename: is_stale
     pub fn is_outdated(&self) -> bool {
-        self.starts.is_outdated()
+        self.boot_ids.is_outdated()
     }
 
-    /// Takes note that this copy of a directory has all that its node had when it stopped: nobody is waited for who could
-    /// say otherwise. Durable on return.
+    /// Durably watermarks this copy as containing everything that the node had when it stopped. The node
+    /// then does not wait for unreachable members to confirm it.
     ///
     /// # Errors
-    /// As a synced write.
+    /// Fails if a synced write fails.
     pub fn vouch(self) -> Result<(), OpenError> {
-        self.starts.vouch(&self.db, &self.system)?;
-        if let Some(marks) = &self.marks {
-            marks.rest(&self.db, &self.system)?;
+        self.boot_ids.vouch(&self.db, &self.system)?;
+        if let Some(watermarks) = &self.watermarks {
+            watermarks.rest(&self.db, &self.system)?;
         }
         Ok(self.db.close()?)
     }
 
-    /// Takes note that entries of this store are lost: its node does not start with it any more. Durable on return.
+    /// Durably records that this store has lost entries, which prevents the node from starting with
+    /// it.
     ///
     /// # Errors
-    /// As a synced write.
+    /// Fails if the synced write fails.
+    // rename: mark_lost_entries
     pub fn note_losses(self) -> Result<(), OpenError> {
         let mut batch = Batch::new().essential();
         batch.put(self.system.id(), LOST_ENTRIES, b"")?;
@@ -174,8 +187,8 @@ impl Survivor {
     }
 }
 
-/// INVARIANT recover-1.
-pub(crate) fn check_is_all_there(system: &Keyspace) -> Result<(), OpenError> {
+/// INVARIANT recover-1: fails if the store is marked as having lost entries.
+pub(crate) fn check_no_lost_entries(system: &Keyspace) -> Result<(), OpenError> {
     match system.get(LOST_ENTRIES)? {
         None => Ok(()),
         Some(_) => Err(OpenError::LostEntries),

@@ -1,4 +1,5 @@
-//! Takes a node's time back: the engine's, and that of the versions it mints.
+//! Sets the time of a stopped node back to the system clock, after the node has followed a clock
+//! that was ahead. This covers the engine's time and the timestamps of new versions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +10,8 @@ use crate::error::OpenError;
 use crate::node::{DATA, SYSTEM};
 use crate::storage;
 
-/// For whoever opens a node's store without the node: what has expired stays for its other replicas.
+/// Returns the expiry filters with which a tool must open a node's store. They keep expired
+/// versions, which the other replicas may still need.
 #[must_use]
 pub fn expiry_filters() -> BTreeMap<String, Arc<dyn ExpiryFilter>> {
     let filter: Arc<dyn ExpiryFilter> = Arc::new(storage::Elsewhere::default());
@@ -17,16 +19,15 @@ pub fn expiry_filters() -> BTreeMap<String, Arc<dyn ExpiryFilter>> {
     BTreeMap::from([(DATA.into(), filter), (SYSTEM.into(), counts)])
 }
 
-/// Takes the time of a node's directory back to what the machine's clock says, where a wrong clock was
-/// believed that was ahead of it. No process may have it open. Durable on return. What it means for keys
-/// that expire, see [`ringwood_lsm::reset_clock`].
+/// Durably sets the time of a node's data directory back to the system clock. No process may have
+/// the directory open. See [`ringwood_lsm::reset_clock`] for the effect on keys with a TTL.
 ///
-/// Versions that were minted meanwhile stay as they are; later ones have the right time, so to whoever
-/// compares times alone they are older.
+/// Existing versions keep their timestamps. Later versions get the correct time, so they look older
+/// in a comparison by timestamp alone.
 ///
 /// # Errors
-/// [`OpenError::Engine`]: one that ended half-way, say on a full disk, is done again and goes on from there;
-/// nothing is lost. [`OpenError::DamagedSystemRecord`].
+/// [`OpenError::Engine`] or [`OpenError::DamagedSystemRecord`]. An interrupted reset, for example
+/// on a full disk, loses nothing and continues when it is run again.
 pub fn reset_clock(engine: &Options) -> Result<ClockReset, OpenError> {
     let options = Options {
         create: false,
@@ -37,7 +38,7 @@ pub fn reset_clock(engine: &Options) -> Result<ClockReset, OpenError> {
     let db = Db::open(options)?;
     match db.keyspace(SYSTEM) {
         Ok(system) => {
-            // A reset that ended in between leaves the mark.
+            // An interrupted reset may have left the timestamp mark ahead of the engine's time.
             if let Some(mark) = storage::take_time_back(&db, &system, reset.now)? {
                 reset.before = reset.before.max(mark);
                 reset.taken_back = true;

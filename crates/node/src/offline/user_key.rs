@@ -1,4 +1,5 @@
-//! What users call the keys of a store that no node has open, for tools that find keys in its files.
+//! Translates stored keys into the namespace and key that a user knows, for offline tools that
+//! report keys found in a store's files.
 
 use std::collections::BTreeMap;
 
@@ -10,29 +11,29 @@ use crate::node::{DATA, SYSTEM};
 use crate::storage::catalog::Catalog;
 use crate::storage::split;
 
-/// A key, as users know it.
+/// A key as a user knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserKey {
-    /// The namespace's name, or its id where the catalog has none.
+    /// The name of the namespace, or its id if the catalog does not list it.
     pub namespace: String,
-    /// The partition that the key is in.
+    /// The partition of the key.
     pub partition: PartitionId,
     /// The key.
     pub key: Vec<u8>,
 }
 
-/// Names of namespaces, to name keys with.
+/// A table of namespace names, for translating stored keys.
 #[derive(Clone, Debug, Default)]
 pub struct UserKeys {
     names: BTreeMap<NamespaceId, String>,
 }
 
 impl UserKeys {
-    /// Reads the catalog of a store that no process has open. Without one, [`UserKeys::default`] names
-    /// namespaces by their ids.
+    /// Reads the catalog of a store that no process has open. Without a catalog, use
+    /// [`UserKeys::default`], which names namespaces by their ids.
     ///
     /// # Errors
-    /// [`OpenError`]; a store of something else has no catalog.
+    /// Fails if the store cannot be opened, or has no catalog because it does not belong to a node.
     pub fn read(options: Options) -> Result<Self, OpenError> {
         let db = Db::open(Options {
             create: false,
@@ -46,7 +47,7 @@ impl UserKeys {
         Ok(Self { names })
     }
 
-    /// Whose key this is; `None`: no user's.
+    /// Translates a stored key. Returns `None` if it is not a user's key.
     #[must_use]
     pub fn name(&self, keyspace: &str, stored_key: &[u8]) -> Option<UserKey> {
         if keyspace != DATA {
@@ -67,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stored_keys_are_taken_apart() {
+    fn stored_keys_are_decoded() {
         let names = BTreeMap::from([(NamespaceId::new(1), "default".to_owned())]);
         let keys = UserKeys { names };
         let name = |stored: &[u8]| keys.name(DATA, stored);

@@ -1,4 +1,5 @@
-//! The audit of one span, from question to question.
+//! The initiating side of a scrub: a state machine that compares one span with the other replicas,
+//! and restores the versions that this replica has lost.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,74 +7,85 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_protocol::causality::Conflict;
-use ringwood_protocol::causality::audit::{judge, restore};
-use ringwood_protocol::transfer::Failure;
+use ringwood_protocol::causality::scrub::{judge, restore};
+use ringwood_protocol::streaming::Failure;
 use ringwood_types::{Epoch, NodeId, Object, PartitionId, Sibling};
 
-use super::merkle_tree::{Tree, outline, outline_of};
-use super::message::{About, Inquiry, Says, Span, Testimony};
-use super::responder::KEYS_AT_ONCE;
+use super::Scrub;
+use super::merkle_tree::{MerkleTree, digest, digest_of};
+use super::message::{Inquiry, Query, Reply, Span, Testimony};
+use super::responder::KEYS_PER_REQUEST;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
 use crate::node::{Node, Shared};
 use crate::request::limits::check_key;
 use crate::storage::{KeyAt, Told};
 
-/// Disputed keys of a span that the log names.
-const NAMED_MAX: u64 = 16;
+/// The maximum number of disputed keys that are logged per span.
+const LOGGED_KEYS_MAX: u64 = 16;
 
-/// How an audit goes on.
+/// The next step of a scrub.
 #[derive(Debug)]
+// rename: ScrubStep
 pub enum AuditStep {
-    /// Ask this node ([`Node::testify`] there), and give its answer to [`Auditor::hear`].
+    /// Send the request to this node, which answers with [`Scrub::respond`]. Pass the response to
+    /// [`ScrubSession::on_response`].
+    // rename: Request
     Ask(NodeId, Inquiry, Box<Auditor>),
-    /// The span is done.
+    /// The span has been scrubbed.
     Done(Audited),
 }
 
-/// What came of the audit of a span.
+/// The result of scrubbing one span.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+// rename: ScrubOutcome
 pub struct Audited {
-    /// Its last key. `None`: that was the end of the partition.
+    /// The last key of the span, or `None` if the span reached the end of the partition.
     pub up_to: Option<KeyAt>,
-    /// Bytes that were read for it here, or came.
+    /// The number of bytes that were read locally or fetched.
     pub len: u64,
-    /// Keys of which this node had lost something, and has it again.
+    /// The number of keys for which lost versions were restored.
+    // rename: restored
     pub mended: u64,
-    /// Keys in which replicas differ, and nothing says who is right.
+    /// The number of keys on which replicas differ in a way that the scrub cannot resolve.
     pub disputed: u64,
 }
 
-/// An audit that waits for an answer. To drop it does no harm.
+/// A scrub of one span that is waiting for a response. It is safe to drop.
 #[derive(Debug)]
+// rename: ScrubSession
 pub struct Auditor {
     partition: PartitionId,
     epoch: Epoch,
-    /// The other replicas, from the next one on: trees are compared with that.
+    /// The other replicas, starting with the next one, with which the trees are compared.
     others: Vec<NodeId>,
     span: Span,
-    tree: Tree,
-    /// Keys that differ, and were not looked at yet.
+    tree: MerkleTree,
+    /// Keys that differ and have not been examined yet.
     suspects: BTreeSet<KeyAt>,
-    /// Those that are looked at a second time: a write or a purge came between verdict and mend.
-    put_off: BTreeSet<KeyAt>,
-    /// Those that are being looked at, and what this node knew before it did.
+    /// Keys that are examined a second time, because a write or a purge came between the verdict
+    /// and the restore.
+    retried: BTreeSet<KeyAt>,
+    /// The keys that are being examined.
     cases: Vec<Case>,
-    told: Told,
-    awaits: Awaits,
-    found: Audited,
+    /// This replica's status from before `cases` were read.
+    status: Told,
+    awaiting: Awaiting,
+    outcome: Audited,
 }
 
+/// The response that the session is waiting for.
 #[derive(Clone, Copy, Debug)]
-enum Awaits {
+enum Awaiting {
     Leaves,
     Differences,
-    /// Of the other replica at this place.
-    Outlines(usize),
+    /// Digests from the replica at this index of `others`.
+    Digests(usize),
+    /// Full versions from the replica at this index of `others`.
     Objects(usize),
 }
 
-/// A key that differs. Versions are outlines here.
+/// A key that differs between replicas. All versions in it are digests.
 #[derive(Debug)]
 struct Case {
     namespace: Arc<Namespace>,
@@ -91,95 +103,101 @@ impl Case {
         }
     }
 
-    /// The first of the others that has all that was lost. Where none has, the key is being written.
+    /// Returns the index of the first other replica that has all lost versions. If none has, the
+    /// key is being written.
     fn source(&self) -> Option<usize> {
         let has_all = |other: &Object| self.lost.iter().all(|one| other.siblings().contains(one));
         let source = self.others.iter().position(has_all);
         source.filter(|_| !self.lost.is_empty())
     }
 
-    /// The key with what it has lost, unless it has changed here or at its source since it was judged.
-    fn mended(&self, mut held: Object, source: &Object) -> Option<Object> {
-        if outline(&held) != self.held {
+    /// Returns `held` with the lost versions restored, or `None` if the key has changed here or at
+    /// the source since the verdict.
+    fn restored(&self, mut held: Object, source: &Object) -> Option<Object> {
+        if digest(&held) != self.held {
             return None;
         }
         for lost in &self.lost {
             let found = source
                 .get(lost.dot())
-                .filter(|one| outline_of(one) == *lost)?;
+                .filter(|one| digest_of(one) == *lost)?;
             restore(&mut held, found.clone(), self.conflict());
         }
         Some(held)
     }
 }
 
-impl Node {
-    /// Begins to audit the span of a partition behind `after`. Waits for the disk.
+impl Scrub<'_> {
+    /// Begins to scrub the span of a partition that follows the key `after`. Blocks on disk I/O.
     ///
     /// # Errors
-    /// [`Failure::NoReplica`] unless this node is one of several that are all whole; [`Failure::Destination`].
-    pub fn audit(
+    /// [`Failure::NoReplica`] unless the partition has several replicas, all in sync, and one is on
+    /// this node. [`Failure::Destination`] if the local data cannot be read.
+    pub fn begin(
         &self,
         now: UnixMillis,
         partition: PartitionId,
         after: Option<KeyAt>,
     ) -> Result<AuditStep, Failure> {
-        let view = self.view().ok_or(Failure::NoReplica)?;
+        let view = self.node.view().ok_or(Failure::NoReplica)?;
         let replicas = view.replicas(partition);
         let all = replicas.nodes();
-        let are_whole = all.len() > 1 && replicas.readers().as_slice().len() == all.len();
-        let me = all.iter().position(|&node| node == self.identity().node);
-        let me = me.filter(|_| are_whole).ok_or(Failure::NoReplica)?;
+        let are_in_sync = all.len() > 1 && replicas.readers().as_slice().len() == all.len();
+        let me = all
+            .iter()
+            .position(|&node| node == self.node.identity().node);
+        let me = me.filter(|_| are_in_sync).ok_or(Failure::NoReplica)?;
         let mut span = Span {
             after,
             up_to: None,
-            salt: self.shared.random.next_u64(),
+            salt: self.node.shared.random.next_u64(),
             now,
         };
-        let tree = Tree::read(&self.shared, partition, &span).map_err(failed_here)?;
+        let tree = MerkleTree::read(&self.node.shared, partition, &span).map_err(local_failure)?;
         span.up_to.clone_from(&tree.cut);
-        let auditor = Box::new(Auditor {
+        let session = Box::new(Auditor {
             partition,
             epoch: replicas.epoch(),
             others: [&all[me + 1..], &all[..me]].concat(),
             span,
-            found: Audited {
+            outcome: Audited {
                 len: tree.len,
                 ..Audited::default()
             },
             tree,
             suspects: BTreeSet::new(),
-            put_off: BTreeSet::new(),
+            retried: BTreeSet::new(),
             cases: Vec::new(),
-            told: self.shared.store.told(partition),
-            awaits: Awaits::Leaves,
+            status: self.node.shared.store.told(partition),
+            awaiting: Awaiting::Leaves,
         });
-        Ok(auditor.ask_root())
+        Ok(session.ask_root())
     }
 }
 
 impl Auditor {
-    /// Goes on with the answer, on the node that began it. Waits for the disk.
+    /// Continues the scrub with a response. `node` is the node that began it. Blocks on disk I/O.
     ///
     /// # Errors
-    /// [`Failure`]. What was mended stays; begin the span again.
+    /// Any [`Failure`]. Restored versions stay restored; scrub the span again.
+    // rename: on_response
     pub fn hear(
         mut self: Box<Self>,
         node: &Node,
         now: UnixMillis,
-        testimony: Testimony,
+        response: Testimony,
     ) -> Result<AuditStep, Failure> {
         let node = &*node.shared;
-        match (self.awaits, testimony.says) {
-            (_, Says::Not { why }) => return Err(why),
-            (Awaits::Leaves, Says::Same {}) => {}
-            (Awaits::Leaves, Says::Shorter { up_to }) if self.is_inside(&up_to) => {
+        match (self.awaiting, response.reply) {
+            (_, Reply::Failed { failure }) => return Err(failure),
+            (Awaiting::Leaves, Reply::Same {}) => {}
+            (Awaiting::Leaves, Reply::Shorter { up_to }) if self.is_inside(&up_to) => {
                 self.tree.end_at(&up_to);
                 self.span.up_to = Some(up_to);
                 return Ok(self.ask_root());
             }
-            (Awaits::Leaves, Says::Leaves { hashes }) => return Ok(self.ask_leaves(&hashes)),
-            (Awaits::Differences, Says::Differences { keys, unknown }) => {
+            (Awaiting::Leaves, Reply::Leaves { hashes }) => return Ok(self.ask_leaves(&hashes)),
+            (Awaiting::Differences, Reply::Differences { keys, unknown }) => {
                 let unknown = BTreeSet::from_iter(unknown);
                 let own = self
                     .tree
@@ -188,25 +206,25 @@ impl Auditor {
                     .filter(|key| unknown.contains(&key.hash));
                 self.suspects = own.map(|key| key.place.clone()).chain(keys).collect();
             }
-            (Awaits::Outlines(of), Says::Objects { objects })
+            (Awaiting::Digests(of), Reply::Objects { objects })
                 if objects.len() == self.cases.len() =>
             {
                 for (case, object) in self.cases.iter_mut().zip(objects) {
                     case.others.push(decode(object)?);
                 }
                 if of + 1 < self.others.len() {
-                    return Ok(self.ask_outlines(of + 1));
+                    return Ok(self.ask_digests(of + 1));
                 }
                 self.judge(now);
             }
-            (Awaits::Objects(_), Says::Objects { objects })
+            (Awaiting::Objects(_), Reply::Objects { objects })
                 if (1..=self.cases.len()).contains(&objects.len()) =>
             {
-                self.mend(node, objects)?;
+                self.restore_versions(node, objects)?;
             }
             _ => return Err(Failure::Malformed),
         }
-        self.go_on(node)
+        self.advance(node)
     }
 
     fn is_inside(&self, place: &KeyAt) -> bool {
@@ -214,44 +232,45 @@ impl Auditor {
         after.as_ref() < Some(place) && up_to.as_ref().is_none_or(|end| place < end)
     }
 
-    /// Fetches what was lost, looks at more keys, or is done.
-    fn go_on(mut self: Box<Self>, node: &Shared) -> Result<AuditStep, Failure> {
+    /// Fetches lost versions, examines more keys, or finishes the span.
+    fn advance(mut self: Box<Self>, node: &Shared) -> Result<AuditStep, Failure> {
         if let Some(source) = self.cases.first().and_then(Case::source) {
             let its = self
                 .cases
                 .iter()
                 .filter(|case| case.source() == Some(source));
             let keys = its.map(|case| case.place.clone()).collect();
-            return Ok(self.ask(Awaits::Objects(source), About::Objects { keys }));
+            return Ok(self.ask(Awaiting::Objects(source), Query::Objects { keys }));
         }
         if self.suspects.is_empty() {
-            self.found.up_to = self.span.up_to;
-            return Ok(AuditStep::Done(self.found));
+            self.outcome.up_to = self.span.up_to;
+            return Ok(AuditStep::Done(self.outcome));
         }
-        self.open_cases(node).map_err(failed_here)?;
-        match self.told.stint.epoch == self.epoch {
-            true => Ok(self.ask_outlines(0)),
+        self.open_cases(node).map_err(local_failure)?;
+        match self.status.stint.epoch == self.epoch {
+            true => Ok(self.ask_digests(0)),
             false => Err(Failure::Void),
         }
     }
 
-    /// ORDER: audit-2. The clock, then all that it covers becomes visible, then the keys; and then others are asked.
+    /// ORDER: scrub-2. Take the seen-clock, wait until every write that it covers is visible, and
+    /// then read the keys. The other replicas are asked afterwards.
     fn open_cases(&mut self, node: &Shared) -> Result<(), NodeError> {
         let Shared { store, catalog, .. } = node;
-        let (told, ticket) = store.say(self.partition)?;
+        let (status, ticket) = store.say(self.partition)?;
         store.db().finish(ticket)?;
-        self.told = told;
-        while self.cases.len() < KEYS_AT_ONCE
+        self.status = status;
+        while self.cases.len() < KEYS_PER_REQUEST
             && let Some(place) = self.suspects.pop_first()
         {
-            // Its namespace may be dropped by now; and nobody vouches for what another node names.
+            // The key comes from a peer and must be validated. Its namespace may have been dropped.
             if let Ok(namespace) = catalog.find_id(place.namespace)
                 && check_key(&place.key).is_ok()
                 && store.partition(&namespace, &place.key) == self.partition
             {
                 self.cases.push(Case {
                     namespace,
-                    held: outline(&store.held(self.partition, &place)?),
+                    held: digest(&store.held(self.partition, &place)?),
                     place,
                     others: Vec::new(),
                     lost: Vec::new(),
@@ -261,21 +280,21 @@ impl Auditor {
         Ok(())
     }
 
-    /// Keeps the cases in which something is to be fetched, by their sources.
+    /// Judges every case, and keeps those that need a fetch, grouped by source.
     fn judge(&mut self, now: UnixMillis) {
-        let seen = self.told.known.clocks().seen();
+        let seen = self.status.known.clocks().seen();
         for case in &mut self.cases {
             let verdict = judge((&case.held, seen), &case.others, case.conflict(), now);
             case.lost = verdict.lost;
-            // What is being dropped goes at one replica after the other.
+            // Replicas drop a namespace at different times, which is not a dispute.
             let is_disputed = verdict.is_disputed && case.namespace.check_alive().is_ok();
-            self.found.disputed += u64::from(is_disputed);
-            if is_disputed && self.found.disputed <= NAMED_MAX {
+            self.outcome.disputed += u64::from(is_disputed);
+            if is_disputed && self.outcome.disputed <= LOGGED_KEYS_MAX {
                 tracing::error!(
                     namespace = case.namespace.name(),
                     key = %case.place.key.escape_ascii(),
-                    "replicas of a key differ, and nothing says who is right: `ringwood cluster where` shows what each \
-                     holds; write it again, or delete it"
+                    "replicas of a key differ, and the scrub cannot determine the correct value. Run \
+                     `ringwood cluster where` to see each replica's value, then write or delete the key"
                 );
             }
         }
@@ -283,20 +302,20 @@ impl Auditor {
         self.cases.sort_by_key(Case::source);
     }
 
-    fn mend(&mut self, node: &Shared, objects: Vec<Box<[u8]>>) -> Result<(), Failure> {
+    fn restore_versions(&mut self, node: &Shared, objects: Vec<Box<[u8]>>) -> Result<(), Failure> {
         for (case, object) in self.cases.drain(..objects.len()).zip(objects) {
-            self.found.len += object.len() as u64;
+            self.outcome.len += object.len() as u64;
             let source = decode(object)?;
             let at = (self.partition, &case.place);
-            let change = |held| case.mended(held, &source);
-            let is_mended = node.store.mend(&case.namespace, at, &self.told, change);
-            if is_mended.map_err(failed_here)? {
-                self.found.mended += 1;
+            let change = |held| case.restored(held, &source);
+            let is_restored = node.store.mend(&case.namespace, at, &self.status, change);
+            if is_restored.map_err(local_failure)? {
+                self.outcome.mended += 1;
                 node.counters.keys_mended.add(1);
-            } else if self.put_off.insert(case.place.clone()) {
+            } else if self.retried.insert(case.place.clone()) {
                 self.suspects.insert(case.place);
             } else {
-                return Err(Failure::Void); // so the audit stays due
+                return Err(Failure::Void); // the scrub stays due
             }
         }
         Ok(())
@@ -304,7 +323,7 @@ impl Auditor {
 
     fn ask_root(self: Box<Self>) -> AuditStep {
         let (span, root, width) = (self.span.clone(), self.tree.root(), self.tree.width());
-        self.ask(Awaits::Leaves, About::Root { span, root, width })
+        self.ask(Awaiting::Leaves, Query::Root { span, root, width })
     }
 
     fn ask_leaves(self: Box<Self>, theirs: &[u32]) -> AuditStep {
@@ -313,32 +332,32 @@ impl Auditor {
         let differs = |&leaf: &u16| ours.get(usize::from(leaf)) != theirs.get(usize::from(leaf));
         let leaves: Vec<u16> = (0..width).filter(differs).collect();
         let keys = self.tree.keys_of(width, &leaves);
-        let about = About::Leaves {
+        let query = Query::Leaves {
             span: self.span.clone(),
             width,
             leaves,
             hashes: keys.iter().map(|key| key.hash).collect(),
         };
-        self.ask(Awaits::Differences, about)
+        self.ask(Awaiting::Differences, query)
     }
 
-    fn ask_outlines(self: Box<Self>, of: usize) -> AuditStep {
+    fn ask_digests(self: Box<Self>, of: usize) -> AuditStep {
         let keys = self.cases.iter().map(|case| case.place.clone()).collect();
-        self.ask(Awaits::Outlines(of), About::Outlines { keys })
+        self.ask(Awaiting::Digests(of), Query::Digests { keys })
     }
 
-    fn ask(mut self: Box<Self>, awaits: Awaits, about: About) -> AuditStep {
-        self.awaits = awaits;
-        let to = match awaits {
-            Awaits::Leaves | Awaits::Differences => self.others[0],
-            Awaits::Outlines(of) | Awaits::Objects(of) => self.others[of],
+    fn ask(mut self: Box<Self>, awaiting: Awaiting, query: Query) -> AuditStep {
+        self.awaiting = awaiting;
+        let to = match awaiting {
+            Awaiting::Leaves | Awaiting::Differences => self.others[0],
+            Awaiting::Digests(of) | Awaiting::Objects(of) => self.others[of],
         };
-        let inquiry = Inquiry {
+        let request = Inquiry {
             partition: self.partition,
             epoch: self.epoch,
-            about,
+            query,
         };
-        AuditStep::Ask(to, inquiry, self)
+        AuditStep::Ask(to, request, self)
     }
 }
 
@@ -346,7 +365,7 @@ fn decode(object: Box<[u8]>) -> Result<Object, Failure> {
     Object::decode(&Bytes::from(object), None).map_err(|_| Failure::Malformed)
 }
 
-fn failed_here(error: NodeError) -> Failure {
-    tracing::warn!(%error, "cannot audit what this node holds");
+fn local_failure(error: NodeError) -> Failure {
+    tracing::warn!(%error, "cannot scrub this node's data");
     Failure::Destination
 }

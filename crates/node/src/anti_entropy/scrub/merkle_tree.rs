@@ -1,6 +1,8 @@
-//! A hash tree of two levels over a span of keys: a leaf is the exclusive or of its keys' hashes, the root that of all.
+//! A two-level Merkle tree over a span of keys. A leaf is the XOR of the hashes of its keys, and
+//! the root is the XOR of all key hashes.
 //!
-//! Hashes have 32 bits, as they are most of what travels. What one salt hides, once in four billion times, the next shows.
+//! Hashes have 32 bits, because they make up most of the traffic. A collision hides a difference
+//! once in four billion times, and the next scrub finds it with another salt.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -8,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_lsm::Iter;
-use ringwood_protocol::causality::audit::is_audited;
+use ringwood_protocol::causality::scrub::is_audited;
 use ringwood_types::{Kind, Object, PartitionId, Sibling};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -18,39 +20,40 @@ use crate::namespace::Namespace;
 use crate::node::Shared;
 use crate::storage::{KeyAt, PREFIX_LEN};
 
-/// A span ends at so many keys, or bytes: others wait for the disk too.
+/// A span ends at this many keys or at [`LEN_MAX`] bytes, so that other work gets the disk.
 const KEYS_MAX: usize = 8192;
 const LEN_MAX: u64 = 8 << 20;
-/// Where one key in a thousand differs, all leaves then take as many bytes as the keys of those that differ.
-const KEYS_OF_LEAF: usize = 32;
+/// The average number of keys per leaf. If one key in a thousand differs, all leaf hashes then take
+/// as many bytes as the key hashes of the leaves that differ.
+const KEYS_PER_LEAF: usize = 32;
 
-/// What a replica holds of a span.
+/// The Merkle tree of one replica's data in a span.
 #[derive(Debug, Default)]
-pub(super) struct Tree {
-    keys: Vec<Hashed>,
-    /// Where it ends, if that is before the end of its span.
+pub(super) struct MerkleTree {
+    keys: Vec<HashedKey>,
+    /// The last key of the tree, if a size limit ended it before the end of the span.
     pub(super) cut: Option<KeyAt>,
-    /// Bytes that were read for it.
+    /// The number of bytes that were read to build the tree.
     pub(super) len: u64,
 }
 
 #[derive(Debug)]
-pub(super) struct Hashed {
+pub(super) struct HashedKey {
     pub(super) place: KeyAt,
-    /// Of the key alone: chooses its leaf.
+    /// The hash of the key alone, which selects the leaf.
     of_key: u32,
-    /// Of the key and its versions.
+    /// The hash of the key and its versions.
     pub(super) hash: u32,
 }
 
-impl Hashed {
+impl HashedKey {
     fn leaf(&self, width: u16) -> u16 {
         u16::try_from(self.of_key % u32::from(width)).expect("less than the width")
     }
 }
 
-impl Tree {
-    /// INVARIANT audit-1. Waits for the disk.
+impl MerkleTree {
+    /// INVARIANT scrub-1: builds the tree from a snapshot of the engine. Blocks on disk I/O.
     pub(super) fn read(
         node: &Shared,
         partition: PartitionId,
@@ -83,7 +86,7 @@ impl Tree {
         Ok(tree)
     }
 
-    /// Leaves out what is behind a key.
+    /// Removes all keys after `last`.
     pub(super) fn end_at(&mut self, last: &KeyAt) {
         self.keys.retain(|key| key.place <= *last);
     }
@@ -92,12 +95,12 @@ impl Tree {
         self.keys.iter().fold(0, |root, key| root ^ key.hash)
     }
 
-    /// How many leaves it had best have.
+    /// Returns the preferred number of leaves.
     pub(super) fn width(&self) -> u16 {
-        u16::try_from(self.keys.len() / KEYS_OF_LEAF + 1).expect("a span has few keys")
+        u16::try_from(self.keys.len() / KEYS_PER_LEAF + 1).expect("a span has few keys")
     }
 
-    /// Its leaves, where there are `width`, at least one.
+    /// Returns the leaf hashes of a tree with `width` leaves. `width` must not be zero.
     pub(super) fn leaves(&self, width: u16) -> Vec<u32> {
         let mut leaves = vec![0; width.into()];
         for key in &self.keys {
@@ -106,47 +109,48 @@ impl Tree {
         leaves
     }
 
-    pub(super) fn keys(&self) -> &[Hashed] {
+    pub(super) fn keys(&self) -> &[HashedKey] {
         &self.keys
     }
 
-    /// The keys of some of `width` leaves.
-    pub(super) fn keys_of(&self, width: u16, leaves: &[u16]) -> Vec<&Hashed> {
+    /// Returns the keys in the given leaves of a tree with `width` leaves.
+    pub(super) fn keys_of(&self, width: u16, leaves: &[u16]) -> Vec<&HashedKey> {
         let leaves: BTreeSet<_> = leaves.iter().collect();
-        let is_in = |key: &&Hashed| leaves.contains(&key.leaf(width));
+        let is_in = |key: &&HashedKey| leaves.contains(&key.leaf(width));
         self.keys.iter().filter(is_in).collect()
     }
 }
 
-/// `None`: nothing is there that all must hold. What is no record is as good as lost.
+/// Hashes a record. Returns `None` if it has no version that every replica must hold. A record that
+/// cannot be decoded is treated as lost.
 #[allow(clippy::cast_possible_truncation)] // any bits of a hash will do
-fn hashed(place: KeyAt, iter: &Iter, span: &Span) -> Option<Hashed> {
+fn hashed(place: KeyAt, iter: &Iter, span: &Span) -> Option<HashedKey> {
     let object = Object::decode(&Bytes::from_owner(iter.pin_value()), iter.deadline()).ok()?;
-    let audited = object
+    let compared = object
         .siblings()
         .iter()
         .filter(|one| is_audited(&object, one, span.now));
-    let audited: Object = audited.map(outline_of).collect();
+    let compared: Object = compared.map(digest_of).collect();
     let of_key = xxh3_64_with_seed(iter.key(), span.salt);
-    (!audited.is_empty()).then(|| Hashed {
+    (!compared.is_empty()).then(|| HashedKey {
         place,
         of_key: of_key as u32,
-        hash: xxh3_64_with_seed(&audited.to_vec(), of_key) as u32,
+        hash: xxh3_64_with_seed(&compared.to_vec(), of_key) as u32,
     })
 }
 
-/// All that it takes to judge a key.
-pub(super) fn outline(object: &Object) -> Object {
-    object.siblings().iter().map(outline_of).collect()
+/// Returns the digests of all versions of a key, which suffice to judge it.
+pub(super) fn digest(object: &Object) -> Object {
+    object.siblings().iter().map(digest_of).collect()
 }
 
-/// A version with a hash in the place of what its user wrote.
-pub(super) fn outline_of(sibling: &Sibling) -> Sibling {
-    let mut outline = sibling.clone();
+/// Returns the digest of a version: a copy whose value and content type are replaced by a hash.
+pub(super) fn digest_of(sibling: &Sibling) -> Sibling {
+    let mut digest = sibling.clone();
     if sibling.kind == Kind::Live {
         let hash = xxh3_64_with_seed(&sibling.value, xxh3_64(sibling.content_type.as_bytes()));
-        outline.value = Bytes::copy_from_slice(&hash.to_le_bytes());
-        outline.content_type.clear();
+        digest.value = Bytes::copy_from_slice(&hash.to_le_bytes());
+        digest.content_type.clear();
     }
-    outline
+    digest
 }

@@ -1,77 +1,80 @@
-//! What an audit asks, and what is answered, byte for byte.
+//! The scrub RPC and its encoding.
 //!
 //! # Format
 //! ```text
-//! Inquiry    partition u16 | epoch varint | 1 Span | root u32 | leaves u16
-//!                                         | 2 Span | leaves u16 | list of leaf u16 | list of hash u32
-//!                                         | 3 list of KeyAt
-//!                                         | 4 list of KeyAt
-//! Testimony  1 same | 2 KeyAt | 3 list of hash u32 | 4 list of KeyAt | list of hash u32
-//!            | 5 list of object bytes | 6 why not u8
-//! Span       after flag, [KeyAt] | up to flag, [KeyAt] | salt varint | time varint
+//! ScrubRequest   partition u16 | epoch varint | 1 Span | root u32 | leaves u16
+//!                                             | 2 Span | leaves u16 | list of leaf u16 | list of hash u32
+//!                                             | 3 list of KeyAt
+//!                                             | 4 list of KeyAt
+//! ScrubResponse  1 same | 2 KeyAt | 3 list of hash u32 | 4 list of KeyAt | list of hash u32
+//!                | 5 list of object bytes | 6 failure u8
+//! Span           after flag, [KeyAt] | up to flag, [KeyAt] | salt varint | time varint
 //! ```
 
 use ringwood_env::UnixMillis;
-use ringwood_protocol::transfer::Failure;
+use ringwood_protocol::streaming::Failure;
 use ringwood_types::{Epoch, PartitionId};
 use ringwood_wire::{Kind, Question, encoded_fields, encoded_variants};
 
 use crate::storage::KeyAt;
 
-/// A question of an audit.
+/// A request from the initiator of a scrub to another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: ScrubRequest
 pub struct Inquiry {
     pub(super) partition: PartitionId,
-    /// Of the partition: it is answered in no other.
+    /// The partition's epoch. A responder in any other epoch refuses the request.
     pub(super) epoch: Epoch,
-    pub(super) about: About,
+    pub(super) query: Query,
 }
 
-/// The answer.
+/// The response to a [`ScrubRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: ScrubResponse
 pub struct Testimony {
-    pub(super) says: Says,
+    pub(super) reply: Reply,
 }
 
-/// Keys of a partition that make one tree.
+/// The range of keys that one Merkle tree covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) after: Option<KeyAt>,
-    /// Included. `None`: to the end.
+    /// The last key, inclusive. `None` means the end of the partition.
     pub(super) up_to: Option<KeyAt>,
     pub(super) salt: u64,
-    /// What has expired by then is left out.
+    /// Versions that have expired by this time are left out.
     pub(super) now: UnixMillis,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum About {
-    /// Is that your root? If not, what are your leaves, if there are so many?
+pub(super) enum Query {
+    /// Compare this root, and return the hashes of `width` leaves if it differs.
     Root { span: Span, root: u32, width: u16 },
-    /// In these leaves I have keys with these hashes: where do you differ?
+    /// Compare these key hashes, which are all of the initiator's keys in `leaves`.
     Leaves {
         span: Span,
         width: u16,
         leaves: Vec<u16>,
         hashes: Vec<u32>,
     },
-    /// The versions of these keys, with hashes for their values.
-    Outlines { keys: Vec<KeyAt> },
-    /// The versions of these keys, or of the first few.
+    /// Return the digests of the versions of these keys.
+    Digests { keys: Vec<KeyAt> },
+    /// Return the full versions of these keys, or of the first few.
     Objects { keys: Vec<KeyAt> },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Says {
+pub(super) enum Reply {
     Same {},
-    /// Here the span has too much for one tree.
+    /// The responder's span is too large for one tree, and must end at this key.
     Shorter {
         up_to: KeyAt,
     },
     Leaves {
         hashes: Vec<u32>,
     },
-    /// Keys here whose hashes were not named, and hashes that no key here has.
+    /// The responder's keys whose hashes were not in the request, and the requested hashes that
+    /// match none of its keys.
     Differences {
         keys: Vec<KeyAt>,
         unknown: Vec<u32>,
@@ -79,36 +82,36 @@ pub(super) enum Says {
     Objects {
         objects: Vec<Box<[u8]>>,
     },
-    Not {
-        why: Failure,
+    Failed {
+        failure: Failure,
     },
 }
 
 encoded_fields!(Inquiry {
     partition,
     epoch,
-    about
+    query
 });
-encoded_fields!(Testimony { says });
+encoded_fields!(Testimony { reply });
 encoded_fields!(Span {
     after,
     up_to,
     salt,
     now
 });
-encoded_variants!(About {
+encoded_variants!(Query {
     1 => Root { span, root, width },
     2 => Leaves { span, width, leaves, hashes },
-    3 => Outlines { keys },
+    3 => Digests { keys },
     4 => Objects { keys },
 });
-encoded_variants!(Says {
+encoded_variants!(Reply {
     1 => Same {},
     2 => Shorter { up_to },
     3 => Leaves { hashes },
     4 => Differences { keys, unknown },
     5 => Objects { objects },
-    6 => Not { why },
+    6 => Failed { failure },
 });
 
 impl Question for Inquiry {

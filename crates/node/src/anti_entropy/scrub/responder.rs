@@ -1,106 +1,108 @@
-//! Answers the questions of an audit, each by itself.
+//! The responding side of a scrub. It answers each request from the stored data, and keeps no state
+//! between requests.
 
 use std::collections::BTreeSet;
 
-use ringwood_protocol::transfer::Failure;
+use ringwood_protocol::streaming::Failure;
 use ringwood_types::PartitionId;
 
-use super::merkle_tree::{Hashed, Tree, outline};
-use super::message::{About, Inquiry, Says, Testimony};
+use super::Scrub;
+use super::merkle_tree::{HashedKey, MerkleTree, digest};
+use super::message::{Inquiry, Query, Reply, Testimony};
 use crate::error::NodeError;
-use crate::node::{Node, Shared};
+use crate::node::Shared;
 use crate::storage::KeyAt;
 
-/// Keys whose versions are asked for at once.
-pub(super) const KEYS_AT_ONCE: usize = 64;
-/// Bytes at which an answer with values ends; the last one may go beyond.
-const LEN_AT_ONCE: usize = 1 << 20;
+/// The maximum number of keys whose versions one request asks for.
+pub(super) const KEYS_PER_REQUEST: usize = 64;
+/// The size in bytes at which a response with values ends. The last value may exceed it.
+const RESPONSE_LEN_MAX: usize = 1 << 20;
 
-impl Node {
-    /// Answers a question of another replica's audit. Changes nothing. Waits for the disk.
+impl Scrub<'_> {
+    /// Answers a scrub request from another replica. Changes nothing. Blocks on disk I/O.
     #[must_use]
-    pub fn testify(&self, inquiry: &Inquiry) -> Testimony {
+    pub fn respond(&self, request: &Inquiry) -> Testimony {
         let Inquiry {
             partition,
             epoch,
-            ref about,
-        } = *inquiry;
-        let store = &self.shared.store;
-        let is_witness = || {
+            ref query,
+        } = *request;
+        let store = &self.node.shared.store;
+        let can_respond = || {
             let is_known = partition.index() < store.ring().partitions().get() as usize;
-            let stint = (is_known && self.view().is_some()).then(|| store.stint(partition));
-            stint.is_some_and(|stint| stint.is_whole && stint.epoch == epoch)
+            let state = (is_known && self.node.view().is_some()).then(|| store.stint(partition));
+            state.is_some_and(|state| state.is_whole && state.epoch == epoch)
         };
-        // Also afterwards: it may have let go of the partition meanwhile.
-        let says = is_witness().then(|| self.shared.look_up(partition, about));
-        let says = match says.filter(|_| is_witness()) {
-            Some(Ok(says)) => says,
+        // Check again after the read, because the partition may have been cleaned up meanwhile.
+        let reply = can_respond().then(|| look_up(&self.node.shared, partition, query));
+        let reply = match reply.filter(|_| can_respond()) {
+            Some(Ok(reply)) => reply,
             Some(Err(error)) => {
-                tracing::warn!(%partition, %error, "cannot read a partition for another node's audit");
-                Says::Not { why: Failure::Disk }
-            }
-            None => Says::Not {
-                why: Failure::Behind,
-            },
-        };
-        Testimony { says }
-    }
-}
-
-impl Shared {
-    fn look_up(&self, partition: PartitionId, about: &About) -> Result<Says, NodeError> {
-        Ok(match about {
-            About::Root { span, root, width } if *width > 0 => {
-                let tree = Tree::read(self, partition, span)?;
-                match tree.cut {
-                    Some(up_to) => Says::Shorter { up_to },
-                    None if tree.root() == *root => Says::Same {},
-                    None => Says::Leaves {
-                        hashes: tree.leaves(*width),
-                    },
+                tracing::warn!(%partition, %error, "cannot read a partition for another node's scrub");
+                Reply::Failed {
+                    failure: Failure::Disk,
                 }
             }
-            About::Leaves {
-                span,
-                width,
-                leaves,
-                hashes,
-            } if *width > 0 => {
-                let tree = Tree::read(self, partition, span)?;
-                differences(&tree.keys_of(*width, leaves), hashes)
-            }
-            About::Outlines { keys } if keys.len() <= KEYS_AT_ONCE => {
-                let of = |key| Ok(outline(&self.store.held(partition, key)?).to_vec().into());
-                let objects = keys.iter().map(of).collect::<Result<_, NodeError>>()?;
-                Says::Objects { objects }
-            }
-            About::Objects { keys } if keys.len() <= KEYS_AT_ONCE => {
-                self.objects(partition, keys)?
-            }
-            _ => Says::Not {
-                why: Failure::Malformed,
+            None => Reply::Failed {
+                failure: Failure::Behind,
             },
-        })
-    }
-
-    fn objects(&self, partition: PartitionId, keys: &[KeyAt]) -> Result<Says, NodeError> {
-        let (mut objects, mut len) = (Vec::new(), 0);
-        for key in keys {
-            let object = self.store.held(partition, key)?.to_vec();
-            len += object.len();
-            objects.push(object.into());
-            if len >= LEN_AT_ONCE {
-                break;
-            }
-        }
-        Ok(Says::Objects { objects })
+        };
+        Testimony { reply }
     }
 }
 
-fn differences(here: &[&Hashed], there: &[u32]) -> Says {
-    let mut unknown: BTreeSet<u32> = there.iter().copied().collect();
-    let others = here.iter().filter(|key| !unknown.remove(&key.hash));
-    Says::Differences {
+fn look_up(node: &Shared, partition: PartitionId, query: &Query) -> Result<Reply, NodeError> {
+    Ok(match query {
+        Query::Root { span, root, width } if *width > 0 => {
+            let tree = MerkleTree::read(node, partition, span)?;
+            match tree.cut {
+                Some(up_to) => Reply::Shorter { up_to },
+                None if tree.root() == *root => Reply::Same {},
+                None => Reply::Leaves {
+                    hashes: tree.leaves(*width),
+                },
+            }
+        }
+        Query::Leaves {
+            span,
+            width,
+            leaves,
+            hashes,
+        } if *width > 0 => {
+            let tree = MerkleTree::read(node, partition, span)?;
+            differences(&tree.keys_of(*width, leaves), hashes)
+        }
+        Query::Digests { keys } if keys.len() <= KEYS_PER_REQUEST => {
+            let of = |key| Ok(digest(&node.store.held(partition, key)?).to_vec().into());
+            let objects = keys.iter().map(of).collect::<Result<_, NodeError>>()?;
+            Reply::Objects { objects }
+        }
+        Query::Objects { keys } if keys.len() <= KEYS_PER_REQUEST => {
+            objects(node, partition, keys)?
+        }
+        _ => Reply::Failed {
+            failure: Failure::Malformed,
+        },
+    })
+}
+
+fn objects(node: &Shared, partition: PartitionId, keys: &[KeyAt]) -> Result<Reply, NodeError> {
+    let (mut objects, mut len) = (Vec::new(), 0);
+    for key in keys {
+        let object = node.store.held(partition, key)?.to_vec();
+        len += object.len();
+        objects.push(object.into());
+        if len >= RESPONSE_LEN_MAX {
+            break;
+        }
+    }
+    Ok(Reply::Objects { objects })
+}
+
+fn differences(local: &[&HashedKey], remote: &[u32]) -> Reply {
+    let mut unknown: BTreeSet<u32> = remote.iter().copied().collect();
+    let others = local.iter().filter(|key| !unknown.remove(&key.hash));
+    Reply::Differences {
         keys: others.map(|key| key.place.clone()).collect(),
         unknown: unknown.into_iter().collect(),
     }

@@ -1,16 +1,20 @@
-//! What a destination holds already, so that a full compare does not send it again: a rebuilding has two sources, and
-//! an older disk most of what it needs. It goes by what is held, never by what was seen (CAUSALITY row 73).
+//! Hashes of the records that a destination already stores, so that a full comparison does not send
+//! them again.
+//!
+//! This saves most of the traffic when a rebuild reads its second source, or starts from a stale
+//! disk. Fingerprints describe stored records, never the seen-clock (`models/CAUSALITY.md`, row
+//! 73).
 
 use ringwood_lsm::Iter;
 use ringwood_wire::{Encoded, Reader, Writer};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A hash of each of some keys, with its record and its deadline.
+/// The hashes of a range of records. Each covers the key, the record and its expiry time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fingerprints {
-    /// Drawn for each page: nobody can choose two values that look alike.
+    /// Random for each chunk, so that a client cannot construct two values with the same hash.
     pub(super) salt: u64,
-    /// Sorted; or else more is sent than need be.
+    /// Sorted. An unsorted list only causes more records to be sent than necessary.
     pub(super) hashes: Vec<u64>,
 }
 
@@ -20,7 +24,7 @@ impl Fingerprints {
     }
 }
 
-/// Of the entry that an iterator stands at.
+/// Hashes the entry at the iterator's position.
 pub(super) fn hash(entry: &Iter, salt: u64) -> u64 {
     let deadline = entry.deadline().unwrap_or(u64::MAX).to_le_bytes();
     let parts = [entry.key(), &deadline, entry.value()];

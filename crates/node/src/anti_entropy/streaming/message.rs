@@ -1,48 +1,49 @@
-//! A question for a page of a partition, and its answer, byte for byte.
+//! The streaming RPC and its encoding: a request for one chunk of a partition, and the chunk.
 //!
 //! # Format
 //! ```text
-//! Pull     partition u16 | epoch varint | source u64 | destination u64 | path u8 (1 fast, 2 full)
-//!          | seen clock | after flag, [KeyAt] | length u32 | salt u64 | held bytes (u64 …)
-//! Pulled   1 | PulledPage, or 2 | why not u8
-//! PulledPage  source: incarnation u64, applied epoch varint | epoch varint | path u8 | destination u64
-//!          | seen clock | purged clock | hybrid time u64 | Item … behind their number u32 | up to flag, [KeyAt]
-//!          | bytes left flag, [varint] | same: KeyAt … behind their number u32 | bytes read varint
-//! Item     KeyAt | deadline flag, [milliseconds varint] | record bytes
-//! KeyAt    namespace u32 | key bytes
+//! PullRequest   partition u16 | epoch varint | source u64 | destination u64 | path u8 (1 fast, 2 full)
+//!               | seen clock | after flag, [KeyAt] | length u32 | salt u64 | fingerprint bytes (u64 …)
+//! PullResponse  1 | PulledChunk, or 2 | failure u8
+//! PulledChunk   source: incarnation u64, applied epoch varint | epoch varint | path u8 | destination u64
+//!               | seen clock | purged clock | hybrid time u64 | count u32, StreamEntry … | up to flag, [KeyAt]
+//!               | bytes left flag, [varint] | same: count u32, KeyAt … | bytes read varint
+//! StreamEntry   KeyAt | expiry flag, [milliseconds varint] | record bytes
+//! KeyAt         namespace u32 | key bytes
 //! ```
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_protocol::causality::{Path, Session};
+use ringwood_protocol::streaming::Failure;
 use ringwood_protocol::topology::Witness;
-use ringwood_protocol::transfer::Failure;
 use ringwood_types::{Clock, Epoch, Incarnation, PartitionId};
 use ringwood_wire::{Encoded, Kind, Question, Reader, Writer, encoded_fields};
 
 use super::fingerprints::Fingerprints;
 use crate::storage::KeyAt;
 
-/// A question for a page of a partition.
+/// A request for the next chunk of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: PullRequest
 pub struct Pull {
-    /// Which.
+    /// The partition.
     pub partition: PartitionId,
-    /// Of the partition, as the destination has applied it.
+    /// The partition's epoch, as the destination has applied it.
     pub epoch: Epoch,
-    /// The stint that is asked.
+    /// The incarnation of the replica that is asked.
     pub source: Incarnation,
-    /// The stint that asks.
+    /// The incarnation of the replica that asks.
     pub destination: Incarnation,
-    /// What is wanted.
+    /// Whether to send only unseen versions or to compare all keys.
     pub path: Path,
-    /// What the destination has seen.
+    /// The destination's seen-clock. It is empty in a full comparison.
     pub seen: Clock,
-    /// Behind what.
+    /// The key after which the chunk starts, or `None` for the start of the partition.
     pub after: Option<KeyAt>,
-    /// Bytes at which the page ends; the last value may go beyond.
+    /// The size in bytes at which the chunk ends. The last value may exceed it.
     pub len_max: u32,
-    /// What the destination holds there already.
+    /// The fingerprints of the records that the destination already stores in this range.
     pub held: Fingerprints,
 }
 
@@ -64,34 +65,38 @@ impl Question for Pull {
     const ANSWER: Kind = Kind::Pulled;
 }
 
-/// The answer.
+/// The response to a [`PullRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "nearly all are pages")]
+// rename: PullResponse
 pub enum Pulled {
-    /// Here it is.
+    /// The requested chunk.
+    // rename: Chunk
     Page(PulledPage),
-    /// There is none.
+    /// The source cannot provide the chunk.
+    // rename: Failed
     Not(Failure),
 }
 
-/// What a source has of a partition, from behind where it was asked to the end of the page.
+/// The source's records in one range of a partition, starting after the requested key.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: PulledChunk
 pub struct PulledPage {
-    /// Who speaks, and what it has applied of the topology.
+    /// The source's incarnation, and the topology epoch that its node has applied.
     pub source: Witness,
-    /// Of the partition, as the source has applied it.
+    /// The partition's epoch, as the source has applied it.
     pub epoch: Epoch,
-    /// What the source had seen before it read the page.
+    /// The source's clocks from before it read the chunk.
     pub session: Session,
-    /// In the order of their places.
+    /// The records, in key order.
     pub items: Vec<Item>,
-    /// The last key that was looked at. `None`: that was the end.
+    /// The last key that the source examined, or `None` if it reached the end of the partition.
     pub up_to: Option<KeyAt>,
-    /// Bytes that come behind it, where that can be guessed.
+    /// An estimate of the bytes that follow this chunk, if there is one.
     pub left: Option<u64>,
-    /// Keys that the source holds just as the destination does, in order.
+    /// The keys whose records match the destination's fingerprints, in key order.
     pub same: Vec<KeyAt>,
-    /// Bytes that were read for it.
+    /// The number of bytes that the source read for this chunk.
     pub read: u64,
 }
 
@@ -106,19 +111,20 @@ encoded_fields!(PulledPage {
     read
 });
 
-/// A key as a source has it, a tombstone and what has expired too.
+/// One stored record of the source. It may be a tombstone or have expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: StreamEntry
 pub struct Item {
-    /// The key.
+    /// The namespace and the key.
     pub place: KeyAt,
-    /// When it expires.
+    /// The expiry time, if the record has one.
     pub deadline: Option<UnixMillis>,
-    /// As it is stored.
+    /// The record in its stored encoding.
     pub record: Bytes,
 }
 
 impl Item {
-    /// Bytes that it counts for.
+    /// Returns the size in bytes that counts towards progress and throttling.
     pub(super) fn len(&self) -> u64 {
         (self.place.key.len() + self.record.len()) as u64
     }
@@ -254,7 +260,7 @@ mod tests {
         prop_oneof![9 => page, 1 => Just(Pulled::Not(Failure::Purged))]
     }
 
-    fn there_and_back<T: Encoded + PartialEq + std::fmt::Debug>(value: &T) {
+    fn assert_round_trip<T: Encoded + PartialEq + std::fmt::Debug>(value: &T) {
         let bytes = value.to_vec();
         assert_eq!(T::decode(&bytes).as_ref(), Ok(value));
         assert!((0..bytes.len()).all(|cut| T::decode(&bytes[..cut]).is_err()));
@@ -263,13 +269,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_asked_and_answered_is_read_back(pull in pull(), pulled in pulled()) {
-            there_and_back(&pull);
-            there_and_back(&pulled);
+        fn requests_and_responses_round_trip(pull in pull(), pulled in pulled()) {
+            assert_round_trip(&pull);
+            assert_round_trip(&pulled);
         }
 
         #[test]
-        fn any_bytes_are_read_or_refused(bytes: Vec<u8>) {
+        fn arbitrary_bytes_decode_canonically_or_fail(bytes: Vec<u8>) {
             if let Ok(pull) = Pull::decode(&bytes) {
                 prop_assert_eq!(pull.to_vec(), &bytes[..]);
             }

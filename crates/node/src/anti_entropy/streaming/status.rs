@@ -1,68 +1,80 @@
-//! What a replica says of itself to the others of its partition, and what they may forget when all have.
+//! The status RPC, with which a node reports the durable state of its replicas.
+//!
+//! Repair, moves, tombstone GC, incarnation GC and the rollback check all use it. Each response
+//! also carries the node's time and its durability watermark.
 //!
 //! # Format
 //! ```text
-//! AskWords  partitions: u16 … behind their number u32 | disk varint
-//! Words     Word … behind their number u32 | clear epoch varint | time u64 | DiskMark | flag, [change varint]
-//!           | epoch varint, node u64 … behind their number u32
-//! DiskMark  disk varint | change varint
-//! Word      partition u16 | incarnation u64 | applied epoch varint | epoch varint | seen clock | taken clock
-//!           | purged clock | hybrid time u64
+//! StatusRequest     count u32, partition u16 … | disk varint
+//! StatusResponse    count u32, ReplicaStatus … | hint-free epoch varint | time u64 | DurableWatermark
+//!                   | flag, [change varint] | epoch varint | count u32, node u64 …
+//! DurableWatermark  disk varint | change varint
+//! ReplicaStatus     partition u16 | incarnation u64 | applied epoch varint | epoch varint | seen clock
+//!                   | taken clock | purged clock | hybrid time u64
 //! ```
 
-use ringwood_env::UnixMillis;
 use ringwood_protocol::topology::Witness;
 use ringwood_types::{Clock, Epoch, Hlc, NodeId, PartitionId};
 use ringwood_wire::{Kind, Question, encoded_fields};
 
+use super::Streaming;
 use crate::error::NodeError;
 use crate::identity::watermark::DiskMark;
-use crate::node::{Node, Shared};
-use crate::storage::{KeyAt, Purged, Stable};
 
-/// A question for the word of a replica on some partitions.
+/// A request for the status of a node's replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: StatusRequest
 pub struct AskWords {
-    /// Which.
+    /// The partitions to report.
     pub partitions: Vec<PartitionId>,
-    /// How far has this disk come, as it was told? 0: nobody wants to know.
+    /// The id of a disk whose watermark the responder is to report, or 0 for none.
     pub disk: u64,
 }
 
-/// The answer: those of the partitions that it is a replica of.
+/// The response to a [`StatusRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: StatusResponse
 pub struct Words {
-    /// In the order in which they were asked for.
+    /// The status of each requested partition that the responder replicates, in request order.
+    // rename: statuses
     pub words: Vec<Word>,
-    /// No hint is held here of an incarnation that was gone in this epoch (CAUSALITY rule 14).
+    /// The responder holds no hint of an incarnation that was retired by this epoch
+    /// (`models/CAUSALITY.md`, rule 14).
+    // rename: hint_free_epoch
     pub clear: Epoch,
-    /// What time it is here, whatever others say.
+    /// The responder's own time, not adjusted to any peer.
     pub time: Hlc,
-    /// How far the disk here has come.
+    /// The watermark of the responder's disk.
+    // rename: watermark
     pub mark: DiskMark,
-    /// The change up to which the disk that was asked for has everything, as it was told here; 0: nobody told. `None`: that
-    /// is not known here.
+    /// The highest watermark that the responder has received from the requested disk: 0 if it has
+    /// received none, and `None` if it may have lost that knowledge.
+    // rename: peer_watermark
     pub told: Option<u64>,
-    /// Who takes part in the cluster, and since which epoch nothing else is known here.
+    /// The epoch of the responder's topology, and the active members in it.
+    // rename: active_members
     pub living: (Epoch, Vec<NodeId>),
 }
 
-/// What a replica has applied, seen and purged of a partition: all of it durable.
+/// The durable state of one replica: the epoch that it has applied, and the dots that it has seen
+/// and purged.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: ReplicaStatus
 pub struct Word {
-    /// Which.
+    /// The partition.
     pub partition: PartitionId,
-    /// Who speaks, and what it has applied of the topology.
+    /// The replica's incarnation, and the topology epoch that its node has applied.
+    // rename: attestation
     pub witness: Witness,
-    /// Of the partition, as it has applied it.
+    /// The partition's epoch, as the replica has applied it.
     pub epoch: Epoch,
-    /// What it has seen; of its own, all that was minted.
+    /// The seen-clock. It includes every dot that the replica has assigned itself.
     pub seen: Clock,
-    /// What it may hold beside that, of whole partitions that it has begun to take.
+    /// Further dots that the replica may store, from streaming sessions that it has begun.
     pub taken: Clock,
-    /// What it has purged.
+    /// The dots that the replica has purged.
     pub purged: Clock,
-    /// Whatever it mints from now on is later than this time.
+    /// Every version that the replica assigns in the future has a later timestamp than this.
     pub hybrid: Hlc,
 }
 
@@ -91,105 +103,71 @@ impl Question for AskWords {
     const ANSWER: Kind = Kind::WordSaid;
 }
 
-impl Node {
-    /// This node's word on some partitions. Waits for the disk, once.
+impl Streaming<'_> {
+    /// Returns the status of this node's replicas of some partitions. Waits for one disk sync.
     ///
     /// # Errors
-    /// As a synced write.
-    pub fn words(&self, asked: &AskWords) -> Result<Words, NodeError> {
-        let Shared {
-            store,
-            catalog,
-            view,
-            ..
-        } = &*self.shared;
-        let mut words = Vec::new();
-        let view = view.load_full();
-        // Before it knows its cluster it answers for nothing, but to one that asks what others know of its own disk.
-        if view.is_none() && asked.disk == 0 {
-            return Ok(self.say_words(asked, words, Epoch::default()));
+    /// Fails if the store cannot be read or synced.
+    pub fn status(&self, request: &AskWords) -> Result<Words, NodeError> {
+        let (store, catalog) = (self.store, self.catalog);
+        let mut statuses = Vec::new();
+        let view = self.node.shared.view.load_full();
+        // A node without a view does not serve, so it reports replicas only to a rollback check.
+        if view.is_none() && request.disk == 0 {
+            return Ok(self.status_response(request, statuses, Epoch::default()));
         }
         let applied = view.as_ref().map_or(Epoch::default(), |view| view.epoch());
         let namespaces = catalog.by_id();
         let mut last = None;
-        for &partition in &asked.partitions {
+        for &partition in &request.partitions {
             if partition.index() >= store.ring().partitions().get() as usize {
                 continue;
             }
             store.take_stock(partition, &namespaces)?;
-            let (told, ticket) = store.say(partition)?;
+            let (local, ticket) = store.say(partition)?;
             last = Some(ticket);
-            let Some(incarnation) = told.stint.incarnation else {
+            let Some(incarnation) = local.stint.incarnation else {
                 continue;
             };
-            let clocks = told.known.clocks();
-            words.push(Word {
+            let clocks = local.known.clocks();
+            statuses.push(Word {
                 partition,
                 witness: Witness {
                     incarnation,
                     applied,
                 },
-                epoch: told.stint.epoch,
+                epoch: local.stint.epoch,
                 seen: clocks.seen().clone(),
-                taken: told.known.taken().clone(),
+                taken: local.known.taken().clone(),
                 purged: clocks.purged().clone(),
-                hybrid: told.hybrid,
+                hybrid: local.hybrid,
             });
         }
-        // What is written later is durable later.
+        // Writes become durable in order, so waiting for the last ticket covers all of them.
         if let Some(ticket) = last {
             store.db().finish(ticket)?;
         }
-        // ORDER: the view is older than the look at the hints. Of what was gone in it none comes any more.
-        let clear = match self.shared.hints.waiting().count {
+        // ORDER: the view was read before the hints are counted. No hint of an incarnation that was
+        // retired in that view can arrive afterwards.
+        let clear = match self.node.shared.hints.waiting().count {
             0 => applied,
             _ => Epoch::default(),
         };
-        Ok(self.say_words(asked, words, clear))
+        Ok(self.status_response(request, statuses, clear))
     }
 
-    fn say_words(&self, asked: &AskWords, words: Vec<Word>, clear: Epoch) -> Words {
-        let living = self.view().map_or_else(Default::default, |view| {
+    fn status_response(&self, request: &AskWords, statuses: Vec<Word>, clear: Epoch) -> Words {
+        let living = self.node.view().map_or_else(Default::default, |view| {
             let living = view.nodes().iter().filter(|node| node.state.lives());
             (view.epoch(), living.map(|node| node.id).collect())
         });
         Words {
-            words,
+            words: statuses,
             clear,
-            time: Hlc::at(self.engine().now()),
-            mark: self.disk_mark(),
-            told: self.shared.disk_marks.heard(asked.disk),
+            time: Hlc::at(self.node.engine().now()),
+            mark: self.node.disk_mark(),
+            told: self.node.shared.disk_marks.heard(request.disk),
             living,
         }
-    }
-
-    /// Forgets tombstones of a partition, and what has expired, as far as `stable` allows it, in a span
-    /// behind `after`. Waits for the disk.
-    ///
-    /// # Errors
-    /// As reads and writes. What was forgotten by then may be.
-    pub fn purge(
-        &self,
-        now: UnixMillis,
-        partition: PartitionId,
-        stable: &Stable,
-        after: Option<&KeyAt>,
-    ) -> Result<Purged, NodeError> {
-        let Shared { store, catalog, .. } = &*self.shared;
-        store.purge(partition, &catalog.by_id(), stable, after, now)
-    }
-
-    /// Lets go of all that this node holds of a partition, durably, if it is no replica of it. Gives whether that
-    /// is so. Waits for the disk.
-    ///
-    /// # Errors
-    /// As a synced write; then all of it is still there.
-    pub fn let_go(&self, partition: PartitionId) -> Result<bool, NodeError> {
-        let Shared { store, catalog, .. } = &*self.shared;
-        // ORDER: whoever misses what goes finds a view that says why.
-        if self.shared.check_still_held(partition).is_ok() {
-            return Ok(false);
-        }
-        store.let_go(partition, &catalog.by_id())
     }
 }

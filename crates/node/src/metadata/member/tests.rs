@@ -1,4 +1,4 @@
-//! A few members over disks of their own, with a network that loses messages and machines that stop.
+//! Runs a few members on simulated disks, with message loss and crashes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ringwood_env::SeededRandom;
 use ringwood_env::faulty::{CrashMode, FaultyDisk};
 use ringwood_lsm::{KeyspaceOptions, Options};
-use ringwood_protocol::consensus::{Index, Role, Term};
+use ringwood_protocol::raft::{Index, Role, Term};
 use ringwood_protocol::topology::{Command, NewNode, Origin};
 use ringwood_types::{ClusterId, Incarnation, NamespaceId, PartitionCount, Ring};
 
@@ -80,7 +80,7 @@ struct World {
     messages: Vec<(usize, usize, Message)>,
     decided: BTreeMap<CommandId, Decided>,
     drop: f64,
-    /// Chance that a disk is done within a step.
+    /// The probability that a write completes within one step.
     written: f64,
 }
 
@@ -134,7 +134,7 @@ impl World {
                     self.machines[at].writing.push((number, ticket));
                 }
                 Effect::View(view) => {
-                    // topology-3: epochs never go back, within one life.
+                    // topology-3: the epoch never decreases while a member runs.
                     let epoch = view.epoch().get();
                     assert!(epoch >= self.machines[at].epoch);
                     self.machines[at].epoch = epoch;
@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// A hundredth of a second.
+    /// Advances the simulation by 10 ms.
     fn step(&mut self) {
         self.now = Time::from_micros(self.now.micros() + STEP_MICROS);
         let mut messages = std::mem::take(&mut self.messages);
@@ -226,7 +226,7 @@ impl World {
         panic!("it never comes to be");
     }
 
-    /// All members get a vote.
+    /// Makes every member a voter.
     fn grow(&mut self) {
         for at in 1..self.machines.len() {
             for change in [Change::AddLearner(node(at)), Change::Promote(node(at))] {
@@ -254,7 +254,7 @@ impl World {
 }
 
 #[test]
-fn metadata_1_and_2_members_agree_whatever_crashes() {
+fn metadata_1_and_2_members_agree_despite_crashes() {
     for seed in 0..30 {
         let mut world = World::new(seed * 100, 3);
         world.grow();
@@ -276,7 +276,7 @@ fn metadata_1_and_2_members_agree_whatever_crashes() {
                 world.step();
             }
             if world.random.chance(0.4) {
-                // Best where something is lost by it.
+                // Prefer a member that loses something in the crash.
                 let busy = |machine: &Machine| !machine.writing.is_empty();
                 let at = world.random.index(3);
                 let at = world.machines.iter().position(busy).unwrap_or(at);
@@ -306,9 +306,9 @@ fn metadata_1_and_2_members_agree_whatever_crashes() {
     }
 }
 
-/// Whoever asks for a command hears nothing for long where disks are slow, and asks again.
+/// With slow disks a proposer waits a long time for its response, and retries.
 #[test]
-fn a_command_on_its_way_takes_one_place_in_the_log() {
+fn retried_command_is_appended_once() {
     let mut world = World::new(5, 3);
     world.drop = 0.0;
     world.grow();
@@ -327,9 +327,9 @@ fn a_command_on_its_way_takes_one_place_in_the_log() {
     assert!(matches!(world.decided[&id], Decided::Outcome(Ok(_))));
 }
 
-/// Its background work is behind: that passes.
+/// A write stall is temporary, so the member must not stop.
 #[test]
-fn a_member_waits_for_an_engine_that_holds_writes_back() {
+fn member_waits_out_a_write_stall() {
     let mut world = World::new(6, 1);
     world.steps_until(1000, |world| world.leader().is_some());
     let db = world.machines[0].member.as_ref().unwrap().0.clone();
@@ -347,10 +347,10 @@ fn a_member_waits_for_an_engine_that_holds_writes_back() {
 }
 
 #[test]
-fn a_member_whose_disk_was_full_goes_on_and_has_left_nothing_out() {
+fn member_resumes_without_gaps_after_a_full_disk() {
     let mut world = World::new(6, 1);
     world.steps_until(1000, |world| world.leader().is_some());
-    // Opened without a free byte, the engine has no log to write to.
+    // An engine that is opened with no free space has no write-ahead log to append to.
     let (now, machine) = (world.now, &mut world.machines[0]);
     machine.disk.crash(CrashMode::LoseAll);
     (machine.member, machine.writing, machine.epoch) = (None, Vec::new(), 0);
@@ -363,12 +363,12 @@ fn a_member_whose_disk_was_full_goes_on_and_has_left_nothing_out() {
     let id = world.propose_a_node(0);
     world.steps_until(1000, |world| world.decided.contains_key(&id));
     let (db, _) = world.machines[0].member.as_ref().unwrap();
-    let stored = Metadata::recall(db.keyspace("system").unwrap()).unwrap();
+    let stored = Metadata::replay(db.keyspace("system").unwrap()).unwrap();
     assert_eq!(stored.unwrap().nodes().count(), 2);
 }
 
 #[test]
-fn a_leader_whose_disk_is_full_leaves_the_lead_to_another() {
+fn leader_with_a_full_disk_is_replaced() {
     let mut world = World::new(5, 3);
     world.drop = 0.0;
     world.grow();
@@ -384,16 +384,16 @@ fn a_leader_whose_disk_is_full_leaves_the_lead_to_another() {
     });
 }
 
-/// Enough commands that snapshots are cut and sent, to members that were away.
+/// Commits enough commands that snapshots are taken, and sent to members that were down.
 #[test]
-fn a_member_that_was_away_catches_up_by_a_snapshot() {
+fn lagging_member_catches_up_from_a_snapshot() {
     let mut world = World::new(77, 3);
     world.drop = 0.0;
     world.grow();
     world.machines[2].member = None;
     world.machines[2].writing.clear();
     let mut number = 0;
-    while number < 3 * SNAPSHOT_EVERY {
+    while number < 3 * SNAPSHOT_INTERVAL {
         let Some(at) = world.leader() else {
             world.step();
             continue;
@@ -428,5 +428,5 @@ fn a_member_that_was_away_catches_up_by_a_snapshot() {
         snapshot(0).is_some() && (1..3).all(|at| snapshot(at) == snapshot(0))
     });
     let (_, member) = world.machines[2].member.as_ref().unwrap();
-    assert!(!member.has_stopped() && member.snapshot_at > Index::new(SNAPSHOT_EVERY));
+    assert!(!member.has_stopped() && member.snapshot_at > Index::new(SNAPSHOT_INTERVAL));
 }

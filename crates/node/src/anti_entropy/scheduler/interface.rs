@@ -1,0 +1,94 @@
+//! The inputs and effects of the anti-entropy scheduler.
+
+use std::collections::BTreeSet;
+
+use ringwood_protocol::Time;
+use ringwood_protocol::causality::Path;
+use ringwood_protocol::handoff::{Handed, Pile};
+use ringwood_protocol::streaming::{Failure, Page, Source};
+use ringwood_types::{NodeId, PartitionId};
+
+use crate::anti_entropy::scrub::Audited;
+use crate::anti_entropy::streaming::Word;
+use crate::storage::{KeyAt, Purged, Stable};
+
+/// An event for the scheduler.
+#[derive(Debug)]
+pub(crate) enum Input<'a> {
+    /// Time has passed: fire the timers that are due.
+    Wake,
+    /// The periodic tick, which starts the repairs and scrubs that are due.
+    Tick,
+    /// Start the throttled work that is ready. The owner sends this after each of its own inputs.
+    Dispatch,
+    /// The `streaming_throughput` setting has changed to this many bytes per second.
+    Throughput(u64),
+    /// Only these partitions are moving or rebuilding. Inbound streams of all others are dropped.
+    Moving(&'a [PartitionId]),
+    /// Start or update the inbound stream of this partition, if this node's replica needs one.
+    Stream(PartitionId),
+    /// A peer is healthy again. Either side may have missed writes.
+    PeerRecovered(NodeId),
+    /// The result of [`Effect::PullChunk`].
+    Chunk {
+        partition: PartitionId,
+        number: u64,
+        result: Result<Page, Failure>,
+        /// Whether client requests are slow on this node or on the source of the inbound stream.
+        is_congested: bool,
+    },
+    /// The status of a replica, requested outside a precheck.
+    Status(&'a Word),
+    /// The response to an [`Effect::RequestStatus`] of the precheck that started at `began`.
+    PrecheckStatus {
+        began: Time,
+        from: NodeId,
+        statuses: Vec<Word>,
+    },
+    /// The hint queues that can be delivered at present.
+    HintsDeliverable(BTreeSet<Pile>),
+    /// The result of [`Effect::DeliverHints`].
+    HintsDelivered { number: u64, handed: Handed },
+    /// A peer has delivered a batch of hints to this node.
+    HintsReceived {
+        partition: PartitionId,
+        /// Whether hints were dropped by the peer or rejected by this node.
+        is_gap: bool,
+    },
+    /// The result of [`Effect::Scrub`].
+    Scrubbed(Result<Audited, Failure>),
+    /// The result of [`Effect::Purge`].
+    Purged(Purged),
+}
+
+/// Work that the scheduler asks its owner to do.
+#[derive(Debug)]
+pub(crate) enum Effect {
+    /// Pull the next chunk of a partition from `source` and apply it.
+    PullChunk {
+        partition: PartitionId,
+        number: u64,
+        source: Source,
+        path: Path,
+    },
+    /// Request the status of a replica, which may be on this node.
+    RequestStatus {
+        to: NodeId,
+        partition: PartitionId,
+        /// The start time of the precheck that needs the status, if any.
+        precheck: Option<Time>,
+    },
+    /// Deliver the next batch of a hint queue.
+    DeliverHints { number: u64, queue: Pile },
+    /// Scrub the span of a partition that follows the key `after`.
+    Scrub {
+        partition: PartitionId,
+        after: Option<KeyAt>,
+    },
+    /// Purge the tombstones that `stable` covers, in the span that follows the key `after`.
+    Purge {
+        partition: PartitionId,
+        stable: Stable,
+        after: Option<KeyAt>,
+    },
+}

@@ -1,0 +1,363 @@
+//! Schedules anti-entropy repair: this node pulls the versions that it lacks from the other
+//! replicas of each of its partitions.
+//!
+//! Every partition is repaired periodically, and soon after this node or a peer was unreachable.
+//! Hinted handoff goes first, because a repair need not search for a write that a hint delivers.
+//! A repair has three phases:
+//!
+//! 1. The precheck (`repair_precheck`) compares seen-clocks. A replica that has nothing new is
+//!    skipped, so replicas that are in sync exchange small messages and read no data.
+//! 2. A transfer pulls the missing versions from the remaining replicas.
+//! 3. If all replicas responded, the repair requests the status of each. Tombstones that all of
+//!    them have seen become eligible for tombstone GC (`models/CAUSALITY.md`, rules 7, 8, 15, 16).
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use ringwood_protocol::Time;
+use ringwood_protocol::causality::Views;
+use ringwood_protocol::streaming::{self, Task, Transfer};
+use ringwood_protocol::topology::{GoneStage, Partition, Stage, Witness};
+use ringwood_types::{Incarnation, NodeId, PartitionId};
+
+use super::context::{Context, Outbox, shared_partitions};
+use super::interface::Effect;
+use super::repair_precheck::Prechecks;
+use crate::anti_entropy::streaming::Word;
+use crate::storage::Stable;
+
+/// The usual time between two repairs of a partition.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(600);
+/// The time between two repairs while the control plane waits for the replicas to converge.
+const CONVERGENCE_INTERVAL: Duration = Duration::from_secs(5);
+/// How long [`CONVERGENCE_INTERVAL`] applies before the usual interval takes over again.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The maximum number of partitions that are repaired concurrently.
+const CONCURRENCY_MAX: usize = 4;
+/// How long phase 3 waits for the statuses. After that, the next repair requests them again.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an expedited repair waits for hinted handoff to start.
+const HINTS_GRACE: Duration = Duration::from_secs(3);
+/// Hinted handoff counts as finished when no batch has arrived for this long.
+const HINTS_IDLE: Duration = Duration::from_secs(1);
+/// The longest time for which continuing hinted handoff postpones an expedited repair.
+const HINTS_WAIT_MAX: Duration = Duration::from_secs(60);
+/// A gap of this length between two ticks means that this node may have missed writes.
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
+
+/// The repairs of this node's partitions.
+#[derive(Debug, Default)]
+pub(super) struct Repairs {
+    prechecks: Prechecks,
+    running: BTreeMap<PartitionId, Repair>,
+    /// When each partition was last repaired, whether or not all replicas responded.
+    attempted: BTreeMap<PartitionId, Time>,
+    /// When each partition was last repaired from all of its replicas.
+    completed: BTreeMap<PartitionId, Time>,
+    /// Partitions that go ahead of the periodic repairs, each with its earliest start.
+    expedited: BTreeMap<PartitionId, Time>,
+    /// Expedited partitions for which hints were lost. They do not wait for hinted handoff.
+    gaps: BTreeSet<PartitionId>,
+    /// When a peer last delivered hints to this node.
+    hints_received_at: Time,
+    /// The seen-clocks that the replicas of each partition have reported.
+    views: BTreeMap<PartitionId, Views>,
+    /// Since when the control plane has been waiting for the replicas of a partition to converge.
+    converging: BTreeMap<PartitionId, Time>,
+    ticked_at: Time,
+    keys_fetched: u64,
+    events: VecDeque<RepairEvent>,
+}
+
+/// A result of a repair on which other work depends.
+#[derive(Debug)]
+pub(super) enum RepairEvent {
+    /// The partition was repaired from all of its other replicas.
+    Completed(PartitionId),
+    /// All replicas of the partition have reported that they have seen this much.
+    Stable(PartitionId, Stable),
+}
+
+#[derive(Debug)]
+struct Repair {
+    transfer: Transfer,
+    /// In phase 3: the replicas whose status is outstanding, and the deadline for it.
+    awaited: Option<(BTreeSet<Incarnation>, Time)>,
+}
+
+impl Repair {
+    fn has_timed_out(&self, now: Time) -> bool {
+        (self.awaited.as_ref()).is_some_and(|(_, deadline)| *deadline <= now)
+    }
+}
+
+impl Repairs {
+    /// Starts the prechecks and repairs that are due. `mine` holds the partitions that this node
+    /// replicates together with another node.
+    pub(super) fn tick(
+        &mut self,
+        cx: &Context<'_>,
+        outbox: &mut Outbox,
+        mine: &BTreeSet<PartitionId>,
+        is_streaming: impl Fn(PartitionId) -> bool,
+    ) {
+        if cx.now.since(self.ticked_at) >= PAUSE_THRESHOLD {
+            self.expedite(cx, None);
+        }
+        self.ticked_at = cx.now;
+        self.sync_with_topology(cx, mine);
+        for partition in self.due(cx.now, mine, is_streaming) {
+            self.begin_precheck(cx, outbox, partition);
+        }
+        while let Some((partition, began)) = self.prechecks.next_local_request(cx.now) {
+            outbox.push(Effect::RequestStatus {
+                to: cx.me,
+                partition,
+                precheck: Some(began),
+            });
+        }
+        let running: Vec<_> = self.running.keys().copied().collect();
+        for partition in running {
+            self.update_sources(cx, outbox, partition);
+        }
+        while self.running.len() < CONCURRENCY_MAX
+            && let Some((partition, skipped)) = self.prechecks.next_finished(cx.now)
+        {
+            self.begin_transfer(cx, outbox, partition, &skipped);
+        }
+    }
+
+    /// Expedites the partitions shared with `peer`, which was unreachable. `None` means that this
+    /// node was, and expedites all partitions.
+    pub(super) fn expedite(&mut self, cx: &Context<'_>, peer: Option<NodeId>) {
+        for partition in shared_partitions(cx.topology, cx.me, peer) {
+            let start = cx.now.after(HINTS_GRACE);
+            self.expedited.entry(partition).or_insert(start);
+        }
+    }
+
+    /// Cancels the repair of a partition in favour of an inbound stream. The stream copies
+    /// everything, and two sessions on one partition would keep restarting each other.
+    pub(super) fn cancel(&mut self, partition: PartitionId) {
+        self.prechecks.cancel(partition);
+        self.running.remove(&partition);
+    }
+
+    /// Records a batch of hints from a peer. `is_gap` means that hints were dropped or rejected.
+    pub(super) fn on_hints(&mut self, now: Time, partition: PartitionId, is_gap: bool) {
+        if is_gap {
+            self.expedited.insert(partition, now);
+            self.gaps.insert(partition);
+        } else {
+            self.hints_received_at = now;
+        }
+    }
+
+    /// Records statuses for the prechecks that started at `began`.
+    pub(super) fn on_precheck_status(&mut self, began: Time, is_local: bool, statuses: Vec<Word>) {
+        self.prechecks.on_status(began, is_local, statuses);
+    }
+
+    /// Records the status of a replica in phase 3. The last status ends the repair.
+    pub(super) fn on_status(&mut self, cx: &Context<'_>, status: &Word) {
+        let (partition, incarnation) = (status.partition, status.witness.incarnation);
+        let repair = self.running.get_mut(&partition);
+        let Some((awaited, _)) = repair.and_then(|repair| repair.awaited.as_mut()) else {
+            return;
+        };
+        if !awaited.remove(&incarnation) {
+            return;
+        }
+        let views = self.views.entry(partition).or_default();
+        let last = status.seen.last(incarnation);
+        views.heard(incarnation, &status.seen, last, status.hybrid);
+        if awaited.is_empty() {
+            self.running.remove(&partition);
+            let stable = cx.partition(partition).map(|at| stable_state(views, at));
+            (self.events).extend(stable.map(|stable| RepairEvent::Stable(partition, stable)));
+        }
+    }
+
+    /// Passes an input to the transfer of `partition`, if there is one.
+    pub(super) fn drive(
+        &mut self,
+        cx: &Context<'_>,
+        outbox: &mut Outbox,
+        partition: PartitionId,
+        input: streaming::Input,
+    ) {
+        if let Some(repair) = self.running.get_mut(&partition) {
+            repair.transfer.handle(cx.now, input);
+            self.poll(cx, outbox, partition);
+        }
+    }
+
+    pub(super) fn poll_event(&mut self) -> Option<RepairEvent> {
+        self.events.pop_front()
+    }
+
+    pub(super) fn transfers(&self) -> impl Iterator<Item = (PartitionId, &Transfer)> + Clone {
+        self.running.iter().map(|(&id, one)| (id, &one.transfer))
+    }
+
+    pub(super) const fn completed(&self) -> &BTreeMap<PartitionId, Time> {
+        &self.completed
+    }
+
+    pub(super) const fn keys_fetched(&self) -> u64 {
+        self.keys_fetched
+    }
+
+    /// Drops the state of partitions that have moved away, and expedites new partitions.
+    fn sync_with_topology(&mut self, cx: &Context<'_>, mine: &BTreeSet<PartitionId>) {
+        (self.running).retain(|id, one| mine.contains(id) && !one.has_timed_out(cx.now));
+        self.attempted.retain(|id, _| mine.contains(id));
+        self.completed.retain(|id, _| mine.contains(id));
+        self.expedited.retain(|id, _| mine.contains(id));
+        self.gaps.retain(|id| mine.contains(id));
+        self.views.retain(|id, _| mine.contains(id));
+        let must_converge = |id| cx.partition(id).is_some_and(needs_convergence);
+        (self.converging).retain(|id, _| mine.contains(id) && must_converge(*id));
+        for &id in mine {
+            if must_converge(id) {
+                self.converging.entry(id).or_insert(cx.now);
+            }
+            if !self.attempted.contains_key(&id) && !self.has_begun(id) {
+                let start = cx.now.after(HINTS_GRACE);
+                self.expedited.entry(id).or_insert(start);
+            }
+        }
+    }
+
+    /// Returns the partitions whose repair starts now, expedited ones first.
+    fn due(
+        &self,
+        now: Time,
+        mine: &BTreeSet<PartitionId>,
+        is_streaming: impl Fn(PartitionId) -> bool,
+    ) -> Vec<PartitionId> {
+        let delay = match now.since(self.hints_received_at) >= HINTS_IDLE {
+            true => Duration::ZERO,
+            false => HINTS_WAIT_MAX,
+        };
+        let expedited = (self.expedited.iter())
+            .filter(|(id, start)| self.gaps.contains(id) || start.after(delay) <= now)
+            .map(|(id, _)| id);
+        let interval = |id: &PartitionId| match self.converging.get(id) {
+            Some(since) if now.since(*since) < CONVERGENCE_TIMEOUT => CONVERGENCE_INTERVAL,
+            _ => REPAIR_INTERVAL,
+        };
+        let periodic = mine.iter().filter(|id| {
+            let last = self.attempted.get(id);
+            last.is_some_and(|at| now.since(*at) >= interval(id))
+                && !self.expedited.contains_key(id)
+        });
+        // An inbound stream copies everything, so its partition needs no repair.
+        (expedited.chain(periodic).copied())
+            .filter(|&id| !self.has_begun(id) && !is_streaming(id))
+            .take(self.prechecks.free_slots().min(CONCURRENCY_MAX))
+            .collect()
+    }
+
+    fn has_begun(&self, partition: PartitionId) -> bool {
+        self.running.contains_key(&partition) || self.prechecks.contains(partition)
+    }
+
+    fn begin_precheck(&mut self, cx: &Context<'_>, outbox: &mut Outbox, partition: PartitionId) {
+        self.expedited.remove(&partition);
+        self.gaps.remove(&partition);
+        self.prechecks.begin(cx.now, partition);
+        for member in cx.members(partition).filter(|one| one.node != cx.me) {
+            outbox.push(Effect::RequestStatus {
+                to: member.node,
+                partition,
+                precheck: Some(cx.now),
+            });
+        }
+    }
+
+    fn begin_transfer(
+        &mut self,
+        cx: &Context<'_>,
+        outbox: &mut Outbox,
+        partition: PartitionId,
+        skipped: &[Witness],
+    ) {
+        let Some(task) = task(cx, partition, skipped) else {
+            return;
+        };
+        let repair = Repair {
+            transfer: outbox.start_transfer(cx.now, task),
+            awaited: None,
+        };
+        self.running.insert(partition, repair);
+        self.poll(cx, outbox, partition);
+    }
+
+    /// Follows topology changes: a source may have lost its disk or been replaced.
+    fn update_sources(&mut self, cx: &Context<'_>, outbox: &mut Outbox, partition: PartitionId) {
+        if let Some(repair) = self.running.get_mut(&partition)
+            && let Some(task) = task(cx, partition, &[])
+            && repair.transfer.turn_to(&task)
+        {
+            repair.awaited = None;
+            self.poll(cx, outbox, partition);
+        }
+    }
+
+    /// Queues the requests of a transfer, and begins phase 3 when the transfer has finished.
+    fn poll(&mut self, cx: &Context<'_>, outbox: &mut Outbox, partition: PartitionId) {
+        while let Some(repair) = self.running.get_mut(&partition)
+            && let Some(sources) = outbox.poll_transfer(partition, &mut repair.transfer)
+        {
+            self.keys_fetched += repair.transfer.progress().keys;
+            self.attempted.insert(partition, cx.now);
+            if sources.len() + 1 < cx.members(partition).count() {
+                // A replica did not respond. Its recovery expedites the next repair.
+                self.running.remove(&partition);
+                return;
+            }
+            let awaited = cx.members(partition).map(|one| one.incarnation);
+            repair.awaited = Some((awaited.collect(), cx.now.after(STATUS_TIMEOUT)));
+            self.completed.insert(partition, cx.now);
+            self.events.push_back(RepairEvent::Completed(partition));
+            for member in cx.members(partition) {
+                outbox.push(Effect::RequestStatus {
+                    to: member.node,
+                    partition,
+                    precheck: None,
+                });
+            }
+        }
+    }
+}
+
+fn task(cx: &Context<'_>, partition: PartitionId, skipped: &[Witness]) -> Option<Task> {
+    Task::repair(cx.topology?, partition, cx.me, skipped)
+}
+
+/// Returns whether the control plane waits for a state that only repairs can bring about.
+///
+/// A closed incarnation is settled once all replicas have seen the same dots of it. A replica
+/// leaves without a successor once the remaining replicas have seen all of its dots or, if it is
+/// lost, all of each other's.
+fn needs_convergence(at: &Partition) -> bool {
+    let mut transition = at.transition.iter();
+    at.gone.iter().any(|gone| gone.stage == GoneStage::Closed)
+        || transition.any(|one| one.stage == Stage::Join && one.joins.is_none())
+}
+
+/// Computes the state that all current replicas of a partition have reached.
+fn stable_state(views: &mut Views, at: &Partition) -> Stable {
+    let present: Vec<_> = at.members().map(|one| one.incarnation).collect();
+    let retired = at.gone.iter().map(|one| one.incarnation);
+    let origins: Vec<_> = present.iter().copied().chain(retired).collect();
+    views.keep(&origins);
+    let seen = views.stable(&present);
+    Stable {
+        epoch: at.epoch,
+        horizon: views.horizon(&seen, &origins),
+        settled: views.settled(&seen, &origins),
+        seen,
+    }
+}

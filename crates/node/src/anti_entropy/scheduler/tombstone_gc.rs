@@ -1,0 +1,141 @@
+//! Schedules tombstone GC: purges the tombstones and expired versions that all replicas have seen.
+//!
+//! A repair establishes how much all replicas of a partition have seen. After a delay for reads in
+//! flight, the partition joins a round-robin queue. A purge reads every record, so it runs one span
+//! at a time and at a low rate.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use ringwood_protocol::Time;
+use ringwood_types::PartitionId;
+
+use super::interface::Effect;
+use super::scrubs::pause_after;
+use crate::storage::{KeyAt, Purged, Stable};
+
+/// How long a tombstone is kept after all replicas have seen it, so that earlier reads can finish.
+///
+/// Otherwise a read could get the deleted value from one replica before the delete, and nothing
+/// from another replica after the purge. It would then return the deleted value.
+const READ_GRACE: Duration = Duration::from_secs(20);
+
+/// The tombstone GC of this node's partitions.
+#[derive(Debug, Default)]
+pub(super) struct TombstoneGc {
+    /// Purges that wait for [`READ_GRACE`], ordered by the time at which they may start.
+    delayed: VecDeque<(Time, PartitionId, Stable)>,
+    /// Purges that may start, by their position in the round.
+    ready: BTreeMap<u64, (PartitionId, Stable)>,
+    /// Maps partitions to positions. It is random for each boot, because a round can take longer
+    /// than the node runs.
+    stride: u64,
+    /// The position of the purge in `current`.
+    position: u64,
+    current: Option<(PartitionId, Stable)>,
+    /// The last key that the current purge has examined.
+    after: Option<KeyAt>,
+    is_running: bool,
+    paused_until: Time,
+}
+
+impl TombstoneGc {
+    pub(super) fn new(random: u64) -> Self {
+        Self {
+            stride: random | 1,
+            ..Self::default()
+        }
+    }
+
+    /// Schedules a purge. All replicas of the partition have just reported `stable`.
+    pub(super) fn allow(&mut self, now: Time, partition: PartitionId, stable: Stable) {
+        self.delayed
+            .push_back((now.after(READ_GRACE), partition, stable));
+    }
+
+    /// Starts the next span if one is due.
+    pub(super) fn next(&mut self, now: Time) -> Option<Effect> {
+        let due = self.delayed.partition_point(|(from, ..)| *from <= now);
+        for (_, partition, stable) in self.delayed.drain(..due) {
+            let position = self.stride.wrapping_mul(partition.get().into());
+            self.ready.insert(position, (partition, stable));
+        }
+        if self.is_running || now < self.paused_until {
+            return None;
+        }
+        if self.after.is_none() {
+            let mut round = self
+                .ready
+                .range(self.position.wrapping_add(1)..)
+                .chain(&self.ready);
+            self.position = *round.next()?.0;
+            self.current = self.ready.remove(&self.position);
+        }
+        let (partition, stable) = self.current.clone()?;
+        self.is_running = true;
+        Some(Effect::Purge {
+            partition,
+            stable,
+            after: self.after.take(),
+        })
+    }
+
+    /// Records the result of a span.
+    pub(super) fn on_span(&mut self, now: Time, span: Purged, throughput: u64) {
+        self.is_running = false;
+        self.paused_until = now.after(pause_after(span.len, throughput));
+        self.after = span.up_to;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringwood_types::{Clock, Epoch, Hlc, NamespaceId};
+
+    use super::*;
+
+    #[test]
+    fn purges_one_span_at_a_time_with_the_latest_state_and_a_pause() {
+        let at = |seconds| Time::ZERO.after(Duration::from_secs(seconds));
+        let next = |gc: &mut TombstoneGc, seconds| match gc.next(at(seconds))? {
+            Effect::Purge {
+                partition,
+                stable,
+                after,
+            } => Some((partition.get(), stable.epoch.get(), after)),
+            other => panic!("{other:?}"),
+        };
+        let mut gc = TombstoneGc::new(1);
+        for (seconds, partition) in [(0, 1), (1, 2), (2, 2), (3, 1)] {
+            let stable = Stable {
+                epoch: Epoch::new(seconds),
+                seen: Clock::new(),
+                horizon: Hlc::ZERO,
+                settled: Clock::new(),
+            };
+            gc.allow(at(seconds), PartitionId::new(partition), stable);
+        }
+        assert_eq!(next(&mut gc, 19), None, "reads may be under way");
+        assert_eq!(next(&mut gc, 20), Some((1, 0, None)));
+        assert_eq!(next(&mut gc, 30), None, "one is running");
+        let up_to = Some(KeyAt {
+            namespace: NamespaceId::new(1),
+            key: "m".into(),
+        });
+        gc.on_span(
+            at(30),
+            Purged {
+                keys: 0,
+                len: 1000,
+                up_to: up_to.clone(),
+            },
+            1000,
+        );
+        assert_eq!(next(&mut gc, 37), None, "it is paused");
+        for expected in [(1, 0, up_to), (2, 2, None), (1, 3, None)] {
+            assert_eq!(next(&mut gc, 38), Some(expected));
+            gc.on_span(at(38), Purged::default(), 1000);
+        }
+        assert_eq!(next(&mut gc, 38), None);
+    }
+}

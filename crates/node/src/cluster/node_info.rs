@@ -1,0 +1,49 @@
+//! The configured description of a node that is published in the topology.
+
+use ringwood_protocol::topology::{NewNode, Node as TopologyNode, NodeChange};
+use ringwood_types::NodeId;
+
+/// The name, addresses and placement attributes of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+// rename: NodeInfo
+pub struct Site {
+    /// The node's name: 1 to 63 characters from `a`–`z`, `0`–`9`, `.`, `_` and `-`.
+    pub name: String,
+    /// The address at which other nodes reach the node.
+    pub peer_address: String,
+    /// The address at which clients reach the node.
+    pub client_address: String,
+    /// The node's failure domain, or an empty string for none.
+    pub zone: String,
+    /// The node's share of the data, relative to the other nodes. The usual value is 100.
+    pub weight: u32,
+}
+
+impl Site {
+    /// Builds the record with which the node `id` asks to join. `start` is its boot id.
+    #[must_use]
+    // rename: to_new_node
+    pub fn as_new(&self, id: NodeId, start: u64) -> NewNode {
+        NewNode {
+            id,
+            name: self.name.clone(),
+            peer_address: self.peer_address.clone(),
+            client_address: self.client_address.clone(),
+            zone: self.zone.clone(),
+            weight: self.weight,
+            start,
+        }
+    }
+
+    /// Returns the attributes that differ from the topology's record, if any do.
+    pub(super) fn diff(&self, known: &TopologyNode) -> Option<NodeChange> {
+        let other = |ours: &String, theirs: &String| (ours != theirs).then(|| ours.clone());
+        let change = NodeChange {
+            peer_address: other(&self.peer_address, &known.peer_address),
+            client_address: other(&self.client_address, &known.client_address),
+            zone: other(&self.zone, &known.zone),
+            weight: (self.weight != known.weight).then_some(self.weight),
+        };
+        (change != NodeChange::default()).then_some(change)
+    }
+}

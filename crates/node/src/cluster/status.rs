@@ -1,0 +1,168 @@
+//! The read-only view of the control plane, for status pages, metrics and peer reports.
+
+use std::time::Duration;
+
+use ringwood_protocol::Time;
+use ringwood_protocol::raft::Status;
+use ringwood_protocol::swim::{self, MemberView};
+use ringwood_protocol::topology::Topology;
+use ringwood_types::{ClusterId, NodeId, PartitionId};
+
+use super::Cluster;
+use super::report::Report;
+use super::rollback_check::Awaited;
+use crate::anti_entropy::progress::Backlog;
+
+impl Cluster {
+    /// Returns the id of this node.
+    #[must_use]
+    pub const fn id(&self) -> NodeId {
+        self.cx.me
+    }
+
+    /// Returns the id of the cluster, or `None` if the node has neither a topology nor a join
+    /// response.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        let joined = self.cx.peers.bootstrap.as_ref().map(|state| state.cluster);
+        self.topology().map(Topology::cluster).or(joined)
+    }
+
+    /// Returns the generation of this boot. Each later boot of the node has a higher one.
+    #[must_use]
+    pub const fn generation(&self) -> u64 {
+        self.registration.boot_ids().generation()
+    }
+
+    /// Returns the latest committed topology that this node has applied, if it has received one.
+    #[must_use]
+    pub const fn topology(&self) -> Option<&Topology> {
+        self.cx.metadata.topology()
+    }
+
+    /// Returns the Raft status of this node in the metadata group.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        self.cx.metadata.status()
+    }
+
+    /// Returns the other members, as this node's failure detector sees them.
+    pub fn members(&self) -> impl Iterator<Item = MemberView> + '_ {
+        self.cx.health.detector.members()
+    }
+
+    /// Returns the reason why members are not being marked as permanently failed, if there is one.
+    #[must_use]
+    // rename: failure_guard
+    pub const fn brake(&self) -> Option<swim::Brake> {
+        self.cx.health.detector.brake()
+    }
+
+    /// Returns the peer addresses of all other known nodes, ordered by id.
+    #[must_use]
+    pub fn addresses(&self) -> Vec<(NodeId, String)> {
+        self.cx.addresses()
+    }
+
+    /// If the data directory is a copy that runs at a new address, returns the address of the
+    /// original. The original may still be running, and peers would treat it as superseded as soon
+    /// as this process contacts them.
+    #[must_use]
+    // rename: original_address
+    pub fn original(&self) -> Option<String> {
+        let registered = &self.cx.member(self.cx.me)?.peer_address;
+        let has_moved = *registered != self.cx.info.peer_address;
+        (self.registration.is_copied() && has_moved).then(|| registered.clone())
+    }
+
+    /// Returns the condition that keeps this node from serving data, other than unreachable peers.
+    #[must_use]
+    // rename: startup_blocker
+    pub fn awaits(&self) -> Option<Awaited> {
+        self.registration.blocker(&self.cx)
+    }
+
+    /// Returns the number of keys that anti-entropy repairs have fetched since this node started.
+    /// These are writes that the node missed and that no hint delivered.
+    #[must_use]
+    pub const fn keys_repaired(&self) -> u64 {
+        self.anti_entropy.keys_repaired()
+    }
+
+    /// Returns the number of keys on which the latest scrubs found a difference between replicas
+    /// that they could not resolve.
+    #[must_use]
+    pub fn keys_disputed(&self) -> u64 {
+        self.anti_entropy.keys_disputed()
+    }
+
+    /// Returns the longest time for which a partition of this node has not been repaired, or `None`
+    /// if one has not been repaired since the node started.
+    #[must_use]
+    pub fn repair_age(&self, now: Time) -> Option<Duration> {
+        self.anti_entropy.repair_age(now, self.topology())
+    }
+
+    /// Returns the time since the last repair of each partition that has been repaired since this
+    /// node started.
+    pub fn repair_ages(&self, now: Time) -> impl Iterator<Item = (PartitionId, Duration)> + '_ {
+        let times = self.anti_entropy.repair_times();
+        times.map(move |(partition, at)| (partition, now.since(at)))
+    }
+
+    /// Returns the longest time for which a partition of this node has not been scrubbed, or `None`
+    /// if one has not been scrubbed since the node started.
+    #[must_use]
+    // rename: scrub_age
+    pub fn audit_age(&self, now: Time) -> Option<Duration> {
+        self.anti_entropy.scrub_age(now, self.topology())
+    }
+
+    /// Returns the report that this node sends to peers and operators.
+    #[must_use]
+    pub fn report(&self, now: Time) -> Report {
+        let (node, inbound) = (&self.cx.node, self.anti_entropy.inbound());
+        Report {
+            trouble: self.problem(),
+            fills: inbound.progress(now),
+            usage: node.cluster_quotas().usage(),
+            data_len: node.data_len(),
+            backlog: self.backlog(now),
+            filled: inbound.totals(now),
+            epoch: node.view().map(|view| view.epoch()),
+        }
+    }
+
+    /// Returns the anti-entropy work that is outstanding on this node.
+    #[must_use]
+    pub fn backlog(&self, now: Time) -> Backlog {
+        let (hints, seconds) = (self.cx.node.hints_waiting(), |age: Duration| age.as_secs());
+        Backlog {
+            hints: hints.count,
+            hint_len: hints.len,
+            hints_dropped: hints.dropped,
+            keys_disputed: self.keys_disputed(),
+            hint_age: hints.age(self.cx.node.now()).map(seconds),
+            repair_age: self.repair_age(now).map(seconds),
+            audit_age: self.audit_age(now).map(seconds),
+        }
+    }
+
+    /// Describes a problem that failure detectors cannot see, because the node still responds.
+    fn problem(&self) -> Option<String> {
+        let engine = self.cx.node.engine();
+        Some(if let Some(failure) = engine.failure() {
+            format!("its store has failed: {failure}")
+        } else if let Some(blocker) = self.awaits() {
+            format!("it is not serving data: {blocker}")
+        } else if engine.is_disk_full() {
+            "its disk is full".to_owned()
+        } else if self.cx.metadata.has_stopped() {
+            "it receives no topology changes until it is restarted".to_owned()
+        } else if !self.cx.node.knows_its_cluster() {
+            "it is waiting for contact with its cluster".to_owned()
+        } else {
+            return None;
+        })
+    }
+}
