@@ -1,4 +1,4 @@
-//! Replicas that do not hold what they have seen.
+//! Scrub: finding and restoring versions that a replica has seen but does not store.
 
 use ringwood_lsm::{Batch, Durability};
 use ringwood_node::{AuditStep, Inquiry, Payload, Testimony};
@@ -19,7 +19,7 @@ fn value(len: usize) -> Payload {
 struct Found {
     mended: u64,
     disputed: u64,
-    /// Bytes of all questions and answers.
+    /// The size of all requests and responses, in bytes.
     moved: usize,
 }
 
@@ -31,7 +31,7 @@ impl Cluster {
         }
     }
 
-    /// Three replicas of so many keys.
+    /// Creates three replicas with `keys` keys.
     fn filled(keys: usize, len: usize) -> Self {
         let cluster = Self::replicas(3, 0);
         for n in 0..keys {
@@ -52,8 +52,8 @@ impl Cluster {
         cluster
     }
 
-    /// Changes what is stored, behind the back of a node.
-    fn spoil(&self, at: usize, key: &[u8], record: Option<&[u8]>) {
+    /// Changes a stored record without the node's knowledge.
+    fn corrupt(&self, at: usize, key: &[u8], record: Option<&[u8]>) {
         let engine = self.nodes[at].node().engine();
         let (data, mut batch) = (engine.keyspace("data").unwrap().id(), Batch::new());
         match record {
@@ -70,8 +70,9 @@ impl Cluster {
         }
     }
 
-    /// Every node audits everything. `meanwhile` hears of each question that is answered, while the answer is on its way.
-    fn audit(&self, mut meanwhile: impl FnMut(&Inquiry)) -> Found {
+    /// Scrubs all data on every node. `meanwhile` is called for each request while its response is
+    /// in flight.
+    fn scrub_all(&self, mut meanwhile: impl FnMut(&Inquiry)) -> Found {
         let mut found = Found::default();
         for node in self.nodes.iter().map(|world| world.node()) {
             for partition in self.partitions() {
@@ -103,13 +104,13 @@ impl Cluster {
 }
 
 #[test]
-fn audit_1_one_key_in_a_thousand_is_mended_for_less_than_twice_its_bytes() {
+fn scrub_1_restores_one_key_in_a_thousand_for_less_than_twice_its_size() {
     let cluster = Cluster::filled(30_000, 1000);
     let (right, mut differing) = (cluster.content(0), 0);
     for (n, (key, record)) in right.iter().step_by(1000).enumerate() {
         let changed = [&record[..record.len() - 1], b"!"].concat();
         let wrong = [None, Some(&changed[..]), Some(b"no record")];
-        cluster.spoil(n % 3, key, wrong[n / 3 % 3]);
+        cluster.corrupt(n % 3, key, wrong[n / 3 % 3]);
         differing += key.len() + record.len();
     }
     assert_eq!(
@@ -117,25 +118,25 @@ fn audit_1_one_key_in_a_thousand_is_mended_for_less_than_twice_its_bytes() {
         0,
         "clocks know nothing of it"
     );
-    let (found, again) = (cluster.audit(|_| {}), cluster.audit(|_| {}));
+    let (found, again) = (cluster.scrub_all(|_| {}), cluster.scrub_all(|_| {}));
     println!("{differing} bytes differ: {found:?}, and then {again:?}");
     assert_eq!((found.mended, found.disputed), (30, 0));
     assert!((0..3).all(|at| cluster.content(at) == right));
     assert!(found.moved <= 2 * differing && again.moved < 1000);
 }
 
-/// Seed 879: it waited for the next day's audit.
+/// Regression test for seed 879, in which the restore waited for the next day's scrub.
 #[test]
-fn a_mend_that_a_purge_has_put_off_is_made_all_the_same() {
+fn restore_that_races_with_a_purge_is_retried() {
     for moment in 1..=10 {
         let cluster = Cluster::filled(20, 10);
         let right = cluster.content(0);
         cluster.write_to_all(&Payload::Delete);
         for (key, _) in &right {
-            cluster.spoil(0, key, None);
+            cluster.corrupt(0, key, None);
         }
         let mut asked = 0;
-        cluster.audit(|_| {
+        cluster.scrub_all(|_| {
             asked += 1;
             if asked == moment {
                 cluster.purge_at(&[0]);
@@ -146,7 +147,7 @@ fn a_mend_that_a_purge_has_put_off_is_made_all_the_same() {
 }
 
 #[test]
-fn a_purge_goes_on_behind_its_first_span() {
+fn purge_continues_after_its_first_span() {
     let cluster = Cluster::filled(600, 10_000);
     let version = cluster.mint(0, b"zebra", Payload::Delete);
     for at in 1..3 {
@@ -156,46 +157,46 @@ fn a_purge_goes_on_behind_its_first_span() {
 }
 
 #[test]
-fn more_than_a_span_that_is_lost_comes_back() {
+fn loss_larger_than_one_span_is_restored() {
     let cluster = Cluster::filled(300, 64 << 10);
     let right = cluster.content(0);
     right
         .iter()
-        .for_each(|(key, _)| cluster.spoil(1, key, None));
-    assert_eq!(cluster.audit(|_| {}).mended, 300);
+        .for_each(|(key, _)| cluster.corrupt(1, key, None));
+    assert_eq!(cluster.scrub_all(|_| {}).mended, 300);
     assert!((0..3).all(|at| cluster.content(at) == right));
 }
 
 #[test]
-fn a_lost_delete_is_taken_back_while_anybody_has_it_and_its_value_never_spreads() {
+fn lost_tombstone_is_restored_while_a_replica_has_it_and_the_value_never_spreads() {
     let cluster = Cluster::replicas(3, 0);
     cluster.write_to_all(&value(1));
     let (key, old) = cluster.content(0).remove(0);
     cluster.write_to_all(&Payload::Delete);
     cluster.purge_at(&[1]);
-    cluster.spoil(0, &key, Some(&old));
-    assert_eq!(cluster.audit(|_| {}).mended, 1);
+    cluster.corrupt(0, &key, Some(&old));
+    assert_eq!(cluster.scrub_all(|_| {}).mended, 1);
     assert_eq!(cluster.content(0), cluster.content(2));
 
-    // Now it looks just like the last copy of a write.
+    // The value is indistinguishable from the last copy of a write.
     cluster.purge_at(&[0, 2]);
-    cluster.spoil(0, &key, Some(&old));
-    assert_eq!(cluster.audit(|_| {}).disputed, 1);
+    cluster.corrupt(0, &key, Some(&old));
+    assert_eq!(cluster.scrub_all(|_| {}).disputed, 1);
     assert_eq!([0, 1, 2].map(|at| cluster.content(at).len()), [1, 0, 0]);
     cluster.write_to_all(&Payload::Delete);
-    assert_eq!(cluster.audit(|_| {}).disputed, 0);
+    assert_eq!(cluster.scrub_all(|_| {}).disputed, 0);
 }
 
-/// And audit-2.
+/// Also checks scrub-2.
 #[test]
-fn mend_1_what_is_written_or_deleted_at_any_moment_of_an_audit_stays_so() {
+fn mend_1_writes_and_deletes_during_a_scrub_are_preserved() {
     for moment in 0..6 {
         for later in [value(2), Payload::Delete] {
             let cluster = Cluster::replicas(3, 0);
             cluster.write_to_all(&value(1));
-            cluster.spoil(0, &cluster.content(0)[0].0, None);
+            cluster.corrupt(0, &cluster.content(0)[0].0, None);
             let (mut answers, mut right) = (0.., Vec::new());
-            cluster.audit(|_| {
+            cluster.scrub_all(|_| {
                 if answers.next() == Some(moment) {
                     cluster.write_to_all(&later);
                     if later == Payload::Delete {
@@ -213,10 +214,10 @@ fn mend_1_what_is_written_or_deleted_at_any_moment_of_an_audit_stays_so() {
 }
 
 #[test]
-fn a_question_with_any_byte_changed_is_refused_or_answered() {
+fn corrupted_scrub_request_is_refused_or_answered() {
     let cluster = Cluster::filled(10, 1);
-    cluster.spoil(0, &cluster.content(0)[0].0, None);
-    let found = cluster.audit(|inquiry| {
+    cluster.corrupt(0, &cluster.content(0)[0].0, None);
+    let found = cluster.scrub_all(|inquiry| {
         let bytes = inquiry.to_vec();
         for (at, byte) in (0..bytes.len()).flat_map(|at| [0, 1, 255].map(|byte| (at, byte))) {
             let changed = [&bytes[..at], &[byte], &bytes[at + 1..]].concat();

@@ -1,4 +1,4 @@
-//! One clock of three is wrong.
+//! Clock skew: one clock out of three is wrong.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ impl World {
         &self.machines[at].up.as_ref().unwrap().0
     }
 
-    /// What a client is answered that asks a node about `key`.
+    /// Returns the reply that a client gets from the node at `at`.
     fn request(&self, at: usize, request: Request) -> KeyReply {
         let node = self.node(at);
         let Step::Replicated(step) = node.step(node.now(), Consistency::default(), request) else {
@@ -44,7 +44,7 @@ impl World {
 }
 
 #[test]
-fn clocks_2_a_time_to_live_goes_by_the_time_of_most_nodes() {
+fn clocks_2_ttl_uses_the_time_of_the_majority() {
     for (wrong, others) in [(START + HOUR_MS / 2, START), (START, START + HOUR_MS / 2)] {
         let mut world = World::of(24, 3);
         world.steps(8000, World::at_rest);
@@ -82,9 +82,9 @@ fn clocks_2_a_time_to_live_goes_by_the_time_of_most_nodes() {
     }
 }
 
-/// Found in simulated worlds: it refused all that others wrote, and was never rebuilt.
+/// Found by the simulator: the node rejected all writes of its peers and was never rebuilt.
 #[test]
-fn clocks_3_a_store_that_was_made_hours_behind_follows_when_its_clock_is_set() {
+fn clocks_3_store_created_hours_behind_follows_the_corrected_clock() {
     let mut world = World::of(24, 3);
     world.steps(8000, World::at_rest);
     world.machines[2].up = None;
@@ -99,7 +99,7 @@ fn clocks_3_a_store_that_was_made_hours_behind_follows_when_its_clock_is_set() {
 }
 
 #[test]
-fn clocks_3_another_wrong_clock_confirms_no_leap() {
+fn clocks_3_another_wrong_clock_does_not_confirm_a_jump() {
     let mut world = World::of(24, 3);
     world.steps(8000, World::at_rest);
     world.machines[1].clock.set_wall(START + 9 * HOUR_MS);
@@ -109,9 +109,10 @@ fn clocks_3_another_wrong_clock_confirms_no_leap() {
     assert_eq!(world.node(2).engine().now(), START);
 }
 
-/// Found in simulated worlds: hints of a key that is ahead are refused until repair has brought it, and repair waited for them.
+/// Found by the simulator: hints for a key with a future timestamp are rejected until a repair has
+/// fetched the key, and the repair waited for those hints.
 #[test]
-fn hints_that_keep_coming_do_not_put_off_the_repair_of_a_gap() {
+fn continuing_hints_do_not_delay_the_repair_of_a_gap() {
     let mut world = World::of(24, 3);
     world.steps(8000, World::at_rest);
     (0..3000).for_each(|_| world.step());
@@ -129,9 +130,10 @@ fn hints_that_keep_coming_do_not_put_off_the_repair_of_a_gap() {
     assert!(world.found(1, "key").is_some());
 }
 
-/// Found in simulated worlds: starts are numbered by the clock, and it stopped at each until that time had come.
+/// Found by the simulator: generations come from the clock, and the node stopped at every start
+/// until the clock had caught up.
 #[test]
-fn starts_2_an_older_disk_gets_past_a_start_whose_clock_was_ahead() {
+fn starts_2_stale_disk_overtakes_a_boot_whose_clock_was_ahead() {
     let mut world = World::of(24, 3);
     world.steps(8000, World::at_rest);
     let older = world.machines[2].disk.image(1);
@@ -149,9 +151,10 @@ fn starts_2_an_older_disk_gets_past_a_start_whose_clock_was_ahead() {
     assert!(world.serves(2));
 }
 
-/// A store's time may be ahead at a start. An older disk would not know by how much, and take that start for a later one.
+/// The store's time can be ahead at a start. A stale disk would not know by how much, and would
+/// mistake that start for a later one.
 #[test]
-fn starts_2_go_by_the_clock_of_the_machine() {
+fn starts_2_generations_use_the_system_clock() {
     let mut world = World::of(24, 3);
     world.steps(8000, World::at_rest);
     let right = START + HOUR_MS / 2;

@@ -1,4 +1,5 @@
-//! Nodes as members of one cluster: founding, joining, starts, lost disks, clocks.
+//! The control plane: bootstrap, joining, boot registration, stale and lost disks, voters and
+//! clocks.
 
 use std::ops::Bound::Unbounded;
 use std::time::Duration;
@@ -38,7 +39,7 @@ pub(crate) fn put() -> Payload {
 }
 
 #[test]
-fn a_node_that_was_away_gets_what_it_missed_and_deletes_are_forgotten() {
+fn returning_node_is_repaired_and_tombstones_are_purged() {
     let mut world = World::of(7, 3);
     world.steps(4000, World::is_complete);
     world.write(0, "stays", put());
@@ -50,14 +51,14 @@ fn a_node_that_was_away_gets_what_it_missed_and_deletes_are_forgotten() {
     world.steps(2000, |world| world.serves(2));
     let has = |world: &World, key, of| world.found(2, key) == world.found(of, key);
     world.steps(4000, |world| {
-        // The delete may be forgotten already, where all were heard.
+        // The tombstone may have been purged already, if all replicas have reported their status.
         let goes = world.found(2, "goes");
         let is_gone =
             goes.is_none_or(|found| RecordHead::decode(&found.record).unwrap().is_tombstone());
         has(world, "stays", 0) && has(world, "missed", 1) && is_gone
     });
     assert!(world.found(2, "missed").is_some() && world.found(2, "stays").is_some());
-    // A tombstone, for as long as anybody may lack it.
+    // The tombstone stays for as long as a replica may lack it.
     world.steps(400_000, |world| {
         (0..3).all(|at| world.found(at, "goes").is_none())
     });
@@ -65,7 +66,7 @@ fn a_node_that_was_away_gets_what_it_missed_and_deletes_are_forgotten() {
 }
 
 #[test]
-fn repairs_go_on_though_words_of_replicas_get_lost() {
+fn repairs_continue_when_status_responses_are_lost() {
     let mut world = World::of(9, 3);
     world.steps(4000, World::is_complete);
     world.restart(2);
@@ -79,7 +80,7 @@ fn repairs_go_on_though_words_of_replicas_get_lost() {
 }
 
 #[test]
-fn cluster_1_any_member_has_commands_decided() {
+fn cluster_1_any_member_can_commit_commands() {
     let mut world = World::of(2, 3);
     for (at, name) in ["a", "b", "c"].into_iter().enumerate() {
         let policy = b"{}".to_vec().into();
@@ -103,7 +104,7 @@ fn cluster_1_any_member_has_commands_decided() {
 }
 
 #[test]
-fn cluster_2_starts_are_registered_and_an_older_disk_is_found_out() {
+fn cluster_2_boots_are_registered_and_a_stale_disk_is_detected() {
     let mut world = World::of(3, 3);
     let me = world.id(2);
     let start = |world: &World| world.topology(0).unwrap().node(me).unwrap().start;
@@ -116,7 +117,7 @@ fn cluster_2_starts_are_registered_and_an_older_disk_is_found_out() {
         world.steps(2000, |world| start(world) != last);
     }
     assert_eq!(incarnation(&world), before.1, "its disk has lost nothing");
-    // The disk as it was three starts ago.
+    // Restore the disk from three boots ago.
     world.machines[2].up = None;
     world.machines[2].disk = image;
     let last = start(&world);
@@ -126,9 +127,9 @@ fn cluster_2_starts_are_registered_and_an_older_disk_is_found_out() {
     assert_eq!(world.machines[2].stopped, None);
 }
 
-/// It has joined nobody, so no earlier welcome tells it of the others.
+/// The first node never joined, so it has no earlier bootstrap state that lists its peers.
 #[test]
-fn a_founder_that_was_just_taken_in_anew_knows_its_cluster_after_a_crash() {
+fn readmitted_first_node_finds_its_cluster_after_a_crash() {
     let mut world = World::of(3, 3);
     world.steps(8000, World::at_rest);
     let image = world.machines[0].disk.image(5);
@@ -144,9 +145,9 @@ fn a_founder_that_was_just_taken_in_anew_knows_its_cluster_after_a_crash() {
     world.steps(8000, |world| world.serves(0));
 }
 
-/// 1, 7, 10: it has forgotten what it acknowledged, and which dots it gave.
+/// Invariants 1, 7 and 10: the disk has lost acknowledged writes and the dots that it assigned.
 #[test]
-fn cluster_2_an_older_disk_answers_for_no_data_before_it_is_taken_in_anew() {
+fn cluster_2_stale_disk_serves_nothing_before_readmission() {
     for was_restarted_since in [true, false] {
         let mut world = World::of(8, 3);
         world.steps(4000, World::is_complete);
@@ -162,9 +163,10 @@ fn cluster_2_an_older_disk_answers_for_no_data_before_it_is_taken_in_anew() {
     }
 }
 
-/// disk-mark-1: it has given no dot since, and only those whom it answered know that it has forgotten something.
+/// disk-mark-1: the node has assigned no dot since the copy, so only the watermarks reveal the
+/// loss.
 #[test]
-fn an_older_disk_that_only_stored_what_others_minted_is_found_out() {
+fn stale_disk_that_only_replicated_writes_is_detected() {
     let mut world = World::of(9, 3);
     world.steps(4000, World::is_complete);
     let image = world.machines[2].disk.image(5);
@@ -174,7 +176,7 @@ fn an_older_disk_that_only_stored_what_others_minted_is_found_out() {
     until_it_tells(&mut world, &written);
 }
 
-/// Writes a key at a machine, which has another store it.
+/// Writes a key on one machine and replicates it to another.
 fn write_at_both(world: &World, minter: usize, other: usize) -> Found {
     world.write(minter, "key", put());
     let written = world.found(minter, "key").unwrap();
@@ -187,13 +189,14 @@ fn write_at_both(world: &World, minter: usize, other: usize) -> Found {
     written
 }
 
-/// Stops a machine; it has this disk from now on.
+/// Stops a machine and replaces its disk.
 fn put_back(world: &mut World, at: usize, disk: FaultyDisk) {
     world.machines[at].up = None;
     world.machines[at].disk = disk;
 }
 
-/// Until the last of three machines tells what was written; before, it may say nothing, but nothing else.
+/// Waits until the third machine returns the written value. Until then it may refuse, but must not
+/// return anything else.
 fn until_it_tells(world: &mut World, written: &Found) {
     world.steps(8000, |world| {
         if !world.serves(0) {
@@ -208,9 +211,9 @@ fn until_it_tells(world: &mut World, written: &Found) {
     });
 }
 
-/// older-1: nobody who was answered remembers, and what it had minted shows all the same.
+/// older-1: all watermarks are lost, but the dots that the node assigned still reveal the loss.
 #[test]
-fn an_older_disk_is_found_out_where_all_start_together() {
+fn stale_disk_is_detected_when_all_nodes_restart_together() {
     let mut world = World::of(10, 3);
     world.steps(4000, World::is_complete);
     let image = world.machines[2].disk.image(5);
@@ -225,9 +228,9 @@ fn an_older_disk_is_found_out_where_all_start_together() {
     until_it_tells(&mut world, &written);
 }
 
-/// older-1: others answer, but only one knows what the copy lacks.
+/// older-1: several peers respond, but only one knows of the write that the copy lacks.
 #[test]
-fn a_copy_waits_for_the_one_that_knows_better() {
+fn copied_directory_waits_for_the_only_peer_with_evidence() {
     let mut world = World::of(13, 3);
     world.steps(4000, World::is_complete);
     let copy = world.machines[2].disk.copied(5);
@@ -241,7 +244,8 @@ fn a_copy_waits_for_the_one_that_knows_better() {
     until_it_tells(&mut world, &written);
 }
 
-/// Stops machines, in order or by force, copies their disks file by file, and starts them. Gives of how many that was seen.
+/// Stops the machines, cleanly or by a crash, copies their disks file by file, and restarts them.
+/// Returns how many detected the copy.
 fn copy_disks(world: &mut World, in_order: bool, vouched: bool) -> usize {
     let guests = |world: &World| {
         let topology = world.topology(0).unwrap();
@@ -272,20 +276,20 @@ fn copy_disks(world: &mut World, in_order: bool, vouched: bool) -> usize {
 }
 
 #[test]
-fn copies_of_all_disks_go_on_where_nothing_is_missing() {
+fn cluster_resumes_from_complete_copies_of_all_disks() {
     let mut world = World::of(14, 3);
     world.steps(4000, World::is_complete);
     write_at_both(&world, 0, 2);
     assert_eq!(copy_disks(&mut world, true, false), 3);
     assert_eq!(copy_disks(&mut world, false, true), 3);
     assert_eq!(copy_disks(&mut world, false, false), 0, "nobody could know");
-    // They have waited, and forgotten nothing.
+    // The nodes have waited without discarding anything.
     assert_eq!(copy_disks(&mut world, false, true), 3);
 }
 
-/// What is there is not said to be missing by a node that has not heard of it yet.
+/// A node that has not received the topology must not report an existing namespace as missing.
 #[test]
-fn a_node_that_was_not_told_what_there_is_says_so() {
+fn node_without_a_topology_does_not_report_a_namespace_as_missing() {
     let mut world = World::of(12, 3);
     world.machines[2].up = None;
     world.start(2, None);
@@ -299,9 +303,9 @@ fn a_node_that_was_not_told_what_there_is_says_so() {
     assert!(matches!(found, Err(NodeError::NoSuchNamespace { .. })));
 }
 
-/// Of two nodes the first one votes alone: nobody could take it in anew.
+/// In a cluster of two, the first node is the sole voter, so no other node could readmit it.
 #[test]
-fn whoever_decides_alone_does_not_go_on_with_an_older_disk() {
+fn sole_voter_stops_on_a_stale_disk() {
     let mut world = World::of(11, 2);
     world.steps(4000, |world| {
         let mut partitions = world.topology(0).unwrap().partitions().iter();
@@ -315,9 +319,9 @@ fn whoever_decides_alone_does_not_go_on_with_an_older_disk() {
     assert_eq!(world.machines[0].stopped, Some(Stopped::DecidedAlone));
 }
 
-/// What it remembers of the group is as old as the rest.
+/// The Raft configuration on the disk is as stale as the rest of it.
 #[test]
-fn an_older_disk_of_who_once_decided_alone_is_taken_in_by_those_who_do_now() {
+fn former_sole_voter_with_a_stale_disk_is_readmitted() {
     let mut world = World::of(16, 2);
     let copy = world.machines[0].disk.copied(5);
     world.grow(3);
@@ -333,7 +337,7 @@ fn an_older_disk_of_who_once_decided_alone_is_taken_in_by_those_who_do_now() {
 }
 
 #[test]
-fn cluster_2_two_processes_of_one_disk_do_not_both_go_on() {
+fn cluster_2_two_processes_from_one_disk_do_not_both_run() {
     let mut world = World::of(4, 3);
     let copy = world.machines[2].disk.image(5);
     let at = world.add_machine();
@@ -349,9 +353,9 @@ fn cluster_2_two_processes_of_one_disk_do_not_both_go_on() {
     assert_eq!(stopped.count(), 1);
 }
 
-/// They have the same generation, so no connection tells them apart.
+/// Both have the same generation, so the transport cannot tell them apart.
 #[test]
-fn cluster_2_of_two_copies_that_start_in_the_same_second_one_goes_on() {
+fn cluster_2_one_of_two_copies_started_in_the_same_second_survives() {
     for steps_between in [0, 20, 150] {
         let mut world = World::of(4, 3);
         world.steps(8000, World::at_rest);
@@ -370,14 +374,14 @@ fn cluster_2_of_two_copies_that_start_in_the_same_second_one_goes_on() {
 }
 
 #[test]
-fn cluster_3_a_lost_disk_is_replaced_and_a_living_node_is_not() {
+fn cluster_3_lost_disk_is_replaced_but_a_running_node_is_not() {
     let mut world = World::of(5, 3);
     let (old, lives) = (world.id(2), world.id(1));
-    // Somebody starts another node as n1, which lives.
+    // Start a second node as n1 while n1 is running.
     let stranger = world.add_machine();
     let refused = world.join_as(stranger, site(1), 0);
     assert_eq!(refused, Err(Joined::Lives(lives)));
-    // The disk of n2 is gone.
+    // n2 has lost its disk.
     world.machines[2].up = None;
     world.machines[2].disk = FaultyDisk::new(99);
     world.join(2, 0).unwrap();
@@ -387,9 +391,9 @@ fn cluster_3_a_lost_disk_is_replaced_and_a_living_node_is_not() {
     assert_eq!(state(&world), NodeState::Joined);
 }
 
-/// It asked, was not answered in time, asked again and was let in. Then the first question arrives.
+/// A join request times out, the retry is accepted, and then the first request arrives.
 #[test]
-fn cluster_3_a_late_question_to_be_let_in_ends_no_node() {
+fn cluster_3_delayed_join_request_stops_no_node() {
     let mut world = World::of(7, 3);
     let join = Join(site(2).as_new(world.id(2), 99));
     world.packets.push((2, 0, Packet::Join(0, join)));
@@ -404,7 +408,7 @@ fn cluster_3_a_late_question_to_be_let_in_ends_no_node() {
 }
 
 #[test]
-fn a_removed_node_hears_so() {
+fn removed_node_learns_of_its_removal() {
     let mut world = World::of(6, 4);
     let gone = world.id(3);
     let by_operator = true;
@@ -424,13 +428,13 @@ fn a_removed_node_hears_so() {
         node.state == NodeState::Removed
     });
     world.start(3, None);
-    // It may not even hear of the others any more: it asks to register its start, and is refused.
+    // Even without contact from its peers, the node finds out when its registration is refused.
     world.steps(4000, |world| world.machines[3].stopped.is_some());
     assert_eq!(world.machines[3].stopped, Some(Stopped::Removed));
 }
 
 #[test]
-fn a_node_that_has_left_hears_so_while_it_runs() {
+fn node_that_has_left_learns_of_it_while_running() {
     let mut world = World::of(7, 4);
     world.steps(8000, World::is_complete);
     let node = world.id(3);
@@ -441,7 +445,7 @@ fn a_node_that_has_left_hears_so_while_it_runs() {
 }
 
 #[test]
-fn the_group_decides_on_whoever_leaves_just_after_another_has_died() {
+fn metadata_group_survives_a_leave_right_after_a_crash() {
     for (dead, leaves) in [(1, 0), (1, 2), (2, 1)] {
         let mut world = World::of(7, 3);
         world.steps(8000, World::at_rest);
@@ -466,9 +470,9 @@ fn the_group_decides_on_whoever_leaves_just_after_another_has_died() {
     }
 }
 
-/// It has said that it has the leaving, so nobody can know that it is dead.
+/// The dying node has acknowledged the leave command, so the leader cannot know that it is dead.
 #[test]
-fn voters_1_the_group_decides_on_whoever_dies_just_after_another_was_to_leave() {
+fn voters_1_metadata_group_survives_a_crash_right_after_a_leave() {
     for (dead, leaves) in [(1, 2), (2, 1)] {
         let mut world = World::of(7, 3);
         world.steps(8000, World::at_rest);
@@ -482,7 +486,7 @@ fn voters_1_the_group_decides_on_whoever_dies_just_after_another_was_to_leave() 
 }
 
 #[test]
-fn voters_2_who_was_given_up_comes_back_and_decides_with_any_other() {
+fn voters_2_permanently_failed_voter_returns_and_completes_a_majority() {
     for dies in [0, 1] {
         let mut world = World::of(7, 3);
         world.steps(8000, World::at_rest);
@@ -502,9 +506,9 @@ fn voters(world: &World, at: usize) -> Vec<NodeId> {
     cluster.status().members.voters().to_vec()
 }
 
-/// The first leads, and of two it votes alone.
+/// The first node is the leader and, in a cluster of two, the sole voter.
 #[test]
-fn who_leaves_has_given_up_its_vote_before_it_stops() {
+fn leaving_node_is_demoted_before_it_stops() {
     for (count, leaves) in [(2, 0), (2, 1), (3, 0), (3, 2), (4, 0)] {
         let mut world = World::of(7, count);
         (0..2000).for_each(|_| world.step());
@@ -525,9 +529,9 @@ fn must_decide(world: &mut World, at: usize) {
     world.propose(at, command).unwrap().unwrap();
 }
 
-/// It has nothing to hand over. Another voter is away, and so is the one who could take its vote.
+/// The leaving node holds no partitions. Another voter is down, and so is its possible successor.
 #[test]
-fn who_leaves_stays_while_its_vote_is_needed() {
+fn leaving_node_stays_while_its_vote_is_needed() {
     let mut world = World::of(7, 4);
     world.steps(8000, World::at_rest);
     let node = *voters(&world, 0)
@@ -556,9 +560,9 @@ fn who_leaves_stays_while_its_vote_is_needed() {
     world.steps(8000, |world| world.machines[leaves].stopped.is_some());
 }
 
-/// A node that was given up, and comes back with all that its disk ever had.
+/// A node is marked as permanently failed, and returns with an intact disk.
 #[test]
-fn a_node_that_was_given_up_is_no_older_copy() {
+fn permanently_failed_node_is_not_treated_as_stale() {
     let mut world = World::of(21, 4);
     world.steps(8000, World::at_rest);
     let me = world.id(2);
@@ -583,9 +587,9 @@ fn a_node_that_was_given_up_is_no_older_copy() {
     assert_eq!(guest(&world), before, "its disk has lost nothing");
 }
 
-/// Moves, as whoever balances a cluster begins them, and nothing else.
+/// Runs the moves of a rebalance without any faults.
 #[test]
-fn moves_alone_lose_nothing() {
+fn moves_without_faults_lose_no_data() {
     let mut world = World::of(22, 4);
     world.steps(8000, World::at_rest);
     let view = world.machines[0].up.as_ref().unwrap().0.view().unwrap();
@@ -650,7 +654,7 @@ fn moves_alone_lose_nothing() {
 }
 
 #[test]
-fn replicas_that_have_seen_the_same_read_no_pages_to_each_other() {
+fn replicas_with_equal_seen_clocks_stream_no_chunks() {
     let mut world = World::of(31, 3);
     world.steps(8000, World::is_complete);
     let written = write_at_both(&world, 0, 1);
@@ -663,12 +667,13 @@ fn replicas_that_have_seen_the_same_read_no_pages_to_each_other() {
         all.all(|(_, cluster)| cluster.repair_age(world.now).is_some())
     });
     assert_eq!(world.found(2, "key"), Some(written));
-    // One partition of 64; a start counts the rest of its counters as seen, so the second lacks something too.
+    // One partition of 64. A boot counts its unused counters as seen, so the second replica lacks
+    // dots too.
     assert!((1..=4).contains(&world.pages), "{}", world.pages);
 }
 
 #[test]
-fn what_came_for_a_move_that_is_called_off_goes_again_also_over_a_restart() {
+fn data_of_a_cancelled_move_is_cleaned_up_across_a_restart() {
     for restarts in [false, true] {
         let mut world = World::of(32, 4);
         world.steps(8000, World::is_complete);
@@ -680,7 +685,7 @@ fn what_came_for_a_move_that_is_called_off_goes_again_also_over_a_restart() {
         nodes[0] = world.id(to);
         (0..100).for_each(|_| world.step());
         world.write(from, "key", put());
-        // So the move does not pass its fence.
+        // This keeps the move from passing its fence.
         world.words_lost = u32::MAX;
         let wanted = vec![Wanted { partition, nodes }];
         world
@@ -724,7 +729,7 @@ fn what_came_for_a_move_that_is_called_off_goes_again_also_over_a_restart() {
 }
 
 #[test]
-fn an_hour_without_a_majority_of_voters_gives_nobody_up() {
+fn no_node_is_marked_failed_after_an_hour_without_a_voter_majority() {
     let mut world = World::of(33, 3);
     world.steps(8000, World::at_rest);
     (world.machines[1].up, world.machines[2].up) = (None, None);
@@ -760,12 +765,12 @@ fn an_hour_without_a_majority_of_voters_gives_nobody_up() {
     );
 }
 
-/// Somebody may have read one replica before it heard of a delete, and asks the others still.
+/// A read may have asked one replica before the delete, and still be waiting for the others.
 #[test]
-fn nothing_is_forgotten_while_a_read_may_miss_it() {
+fn tombstone_is_kept_while_a_read_may_miss_it() {
     let mut world = World::of(23, 3);
     world.steps(8000, World::is_complete);
-    // From now on all three can be heard.
+    // From here on all three replicas respond.
     let complete = world.now;
     world.steps(60_000, |world| !world.purges.is_empty());
     let waited = world.now.since(complete);
@@ -774,7 +779,7 @@ fn nothing_is_forgotten_while_a_read_may_miss_it() {
 
 /// clocks-1
 #[test]
-fn who_is_ahead_of_the_others_mints_nothing() {
+fn node_with_a_clock_ahead_assigns_no_versions() {
     let mut world = World::of(24, 3);
     world.steps(8000, World::is_complete);
     let epoch = |world: &World, at| world.topology(at).unwrap().epoch();
@@ -788,14 +793,14 @@ fn who_is_ahead_of_the_others_mints_nothing() {
     let lead = |world: &World| world.machines[1].up.as_ref().unwrap().0.lead();
     assert!(minted(&world, 1) && lead(&world) == Duration::ZERO);
     world.machines[1].clock.set_wall(START + 3_000_000);
-    // Long before it asks the others again.
+    // This is long before the node samples its peers again.
     world.steps(30, |world| lead(world) >= Duration::from_secs(2000));
     let refused = world.serve(1, "key", mint());
     let beyond = coordinator::Failure::AboveLimit(Hlc::from_bits(u64::MAX));
     assert_eq!(refused, PeerReply::Failed(beyond));
     assert!(minted(&world, 0) && minted(&world, 2));
 
-    // Nor does it right after a start, when it may not have known.
+    // The same holds right after a start, when the node may not know its skew yet.
     world.restart(1);
     world.steps(2000, |world| world.serves(1));
     assert!(!minted(&world, 1));
@@ -805,7 +810,7 @@ fn who_is_ahead_of_the_others_mints_nothing() {
     world.steps(4000, |world| minted(world, 1));
 }
 
-/// Given up, it gives no word on anything: neither on what it held, nor on moves that were under way.
+/// A permanently failed node reports no status, neither of its replicas nor of moves in progress.
 #[test]
 fn no_move_waits_for_a_dead_node() {
     for (count, leaves) in [(3, None), (5, Some(4))] {
@@ -833,10 +838,10 @@ fn no_move_waits_for_a_dead_node() {
     }
 }
 
-/// The fixture is what `ringwood serve` left, alone, of a namespace `shop`, a put of `kept` and a delete of `deleted`. It is
-/// never made anew: a later format gets another.
+/// The fixture was written by a standalone `ringwood serve`: a namespace `shop`, a put of `kept`
+/// and a delete of `deleted`. Never regenerate it; add another fixture for a later format.
 #[test]
-fn the_directory_of_a_single_node_becomes_the_first_of_a_cluster() {
+fn standalone_directory_becomes_the_first_node_of_a_cluster() {
     let mut world = World::new(1);
     let disk = FaultyDisk::new(1);
     disk.write_file(

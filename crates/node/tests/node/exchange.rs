@@ -1,4 +1,4 @@
-//! Replicas that tell each other whole partitions.
+//! Streaming of partitions between replicas.
 
 use ringwood_env::faulty::{self as disk, Class, CrashMode, Fault, FaultPlan};
 use ringwood_node::{
@@ -22,7 +22,7 @@ fn value(value: &'static str) -> Payload {
 }
 
 #[test]
-fn whoever_joins_gets_everything_while_clients_write() {
+fn joining_replica_receives_everything_while_clients_write() {
     let mut cluster = Cluster::new(2);
     let first = &cluster.nodes[0];
     for n in 0..100 {
@@ -45,7 +45,7 @@ fn whoever_joins_gets_everything_while_clients_write() {
             written += 1;
         });
         assert!(keys > 30 && written > 5, "many pages");
-        // Those that were written meanwhile, and no others.
+        // Only the keys that were written in the meantime are sent.
         let missing = cluster.repair(1, partition);
         assert!(missing <= written, "{missing} of {written}");
         assert_eq!(cluster.repair(1, partition), 0);
@@ -57,9 +57,10 @@ fn whoever_joins_gets_everything_while_clients_write() {
     assert!(cluster.content(0) == cluster.content(1));
 }
 
-/// serve-2: what a run brings is on the disk at its end only, and whoever wrote it does not wait for that.
+/// serve-2: streamed versions are synced only at the end of a session, and a write must not rely on
+/// that.
 #[test]
-fn what_a_repair_has_brought_first_is_synced_before_it_is_acknowledged() {
+fn write_already_fetched_by_repair_is_synced_before_it_is_acknowledged() {
     let cluster = Cluster::replicas(2, 0);
     let partition = cluster.partitions()[0];
     let ring = cluster.topology.ring();
@@ -95,9 +96,10 @@ fn what_a_repair_has_brought_first_is_synced_before_it_is_acknowledged() {
     }
 }
 
-/// 1: it was acknowledged to a coordinator that knows of the next stint already.
+/// Invariant 1: the write was acknowledged to a coordinator that already knows the next
+/// incarnation.
 #[test]
-fn what_was_stored_for_a_later_epoch_is_not_let_go_of() {
+fn write_for_a_later_epoch_is_not_cleaned_up() {
     let mut cluster = Cluster::new(2);
     let partition = cluster.partitions()[0];
     let ring = cluster.topology.ring();
@@ -121,9 +123,9 @@ fn what_was_stored_for_a_later_epoch_is_not_let_go_of() {
     assert_eq!(cluster.content(1), cluster.content(0));
 }
 
-/// seen-2: what was written alone and is on its way to the log is in nobody's list.
+/// seen-2: a sole-replica write that is on its way to the log is not tracked as pending.
 #[test]
-fn what_was_written_alone_is_not_overtaken_by_what_others_bring() {
+fn sole_replica_write_is_not_overtaken_by_replicated_versions() {
     let mut cluster = Cluster::new(2);
     let first = &cluster.nodes[0];
     let written = first.step(ringwood_node::Request::Put {
@@ -159,9 +161,9 @@ fn what_was_written_alone_is_not_overtaken_by_what_others_bring() {
     assert!(found.record.ends_with(b"mine"));
 }
 
-/// source-1: a clock speaks of writes that the engine does not show yet.
+/// source-1: a seen-clock can cover writes that the engine does not show yet.
 #[test]
-fn what_is_on_its_way_to_the_log_is_in_the_page_whose_clock_covers_it() {
+fn chunk_contains_the_pending_writes_that_its_clock_covers() {
     let cluster = Cluster::replicas(2, 0);
     for (n, key) in ["a", "b", "c", "d"].into_iter().enumerate() {
         let minting = cluster.begin(0, key.as_bytes(), mint(value("v")));
@@ -173,9 +175,9 @@ fn what_is_on_its_way_to_the_log_is_in_the_page_whose_clock_covers_it() {
     }
 }
 
-/// run-2: whoever was down goes on behind the last page that its disk knows of.
+/// run-2: after a restart, the session resumes after the last chunk that is on disk.
 #[test]
-fn a_run_goes_on_behind_its_last_page_when_either_side_was_down() {
+fn session_resumes_after_its_last_chunk_when_either_side_restarts() {
     for crashed in [0, 1] {
         let mut cluster = Cluster::new(2);
         for n in 0..200 {
@@ -209,10 +211,10 @@ fn a_run_goes_on_behind_its_last_page_when_either_side_was_down() {
     }
 }
 
-/// destination-1: an older disk has what was deleted since and forgotten by all others, and lacks what it had minted
-/// itself.
+/// destination-1: a stale disk holds keys whose tombstones all other replicas have purged, and
+/// lacks versions that it assigned itself.
 #[test]
-fn a_replica_with_an_older_disk_is_made_whole_again() {
+fn replica_with_a_stale_disk_is_rebuilt() {
     let mut cluster = Cluster::replicas(3, 0);
     let write = |cluster: &Cluster, minter: usize, n: usize, payload: Payload| {
         let key = format!("key {n}");
@@ -250,9 +252,9 @@ fn a_replica_with_an_older_disk_is_made_whole_again() {
     assert!(cluster.content(0) == cluster.content(2));
 }
 
-/// compare-1: what comes with a page is older than writes that nobody sees yet.
+/// compare-1: a chunk can carry versions that are older than writes which are not visible yet.
 #[test]
-fn a_page_does_not_overtake_writes_that_are_on_their_way_to_the_log() {
+fn chunk_does_not_overtake_pending_writes() {
     let cluster = Cluster::replicas(2, 0);
     let keys: Vec<_> = (0..40).map(|n| format!("key {n:02}")).collect();
     for key in &keys {
@@ -278,9 +280,10 @@ fn a_page_does_not_overtake_writes_that_are_on_their_way_to_the_log() {
     assert_eq!((found.len(), newer.count()), (40, 40));
 }
 
-/// What everybody has deleted and forgotten comes late to a newcomer, who has asked for that key's page by then.
+/// A write that all replicas have deleted and purged reaches a joining replica late, after it has
+/// pulled the chunk with that key.
 #[test]
-fn a_late_message_brings_nothing_back_to_whoever_joins() {
+fn delayed_write_does_not_resurrect_a_key_on_a_joining_replica() {
     let mut cluster = Cluster::replicas(2, 1);
     let write = |cluster: &Cluster, key: &str, payload: Payload| {
         let version = cluster.mint(0, key.as_bytes(), payload.clone());
@@ -319,7 +322,7 @@ fn a_late_message_brings_nothing_back_to_whoever_joins() {
 }
 
 #[test]
-fn a_write_that_loses_as_it_arrives_is_counted_once() {
+fn write_that_loses_on_arrival_is_counted_once() {
     let cluster = Cluster::replicas(2, 0);
     let [earlier, later] = [(); 2].map(|()| cluster.mint(0, b"key", value("v")));
     for version in [later, earlier, earlier, later] {
@@ -329,7 +332,7 @@ fn a_write_that_loses_as_it_arrives_is_counted_once() {
 }
 
 #[test]
-fn a_page_says_about_how_much_is_behind_it() {
+fn chunk_estimates_the_remaining_bytes() {
     let cluster = Cluster::replicas(2, 0);
     for n in 0..4000 {
         let payload = Payload::Put {
@@ -354,9 +357,9 @@ fn a_page_says_about_how_much_is_behind_it() {
     assert_eq!(rest.left, Some(0));
 }
 
-/// Its clock would say that these keys were seen, and no repair would bring them.
+/// Otherwise the seen-clock would cover the skipped keys, and no repair would fetch them.
 #[test]
-fn a_page_waits_for_a_namespace_that_is_not_known_yet() {
+fn chunk_waits_for_an_unknown_namespace() {
     let mut cluster = Cluster::new(2);
     cluster.nodes[0].create("new", Policy::default());
     cluster.nodes[0].set("new", "key", "value");
@@ -371,7 +374,7 @@ fn a_page_waits_for_a_namespace_that_is_not_known_yet() {
 }
 
 #[test]
-fn a_write_that_is_minted_again_is_counted() {
+fn reversioned_write_is_counted() {
     let cluster = Cluster::replicas(2, 0);
     let again = || cluster.nodes[0].node().statistics().writes_minted_again;
     set(&cluster, &[], "key", "first");
@@ -382,9 +385,10 @@ fn a_write_that_is_minted_again_is_counted() {
     assert_eq!(again(), 1);
 }
 
-/// 18: it may be there after a restart, and a refusal says that it never will.
+/// Invariant 18: the write may exist after a restart, whereas a refusal promises that it never
+/// will.
 #[test]
-fn a_write_under_which_the_disk_fails_is_not_said_to_be_refused() {
+fn write_during_a_disk_failure_is_not_reported_as_refused() {
     let cluster = Cluster::replicas(2, 0);
     cluster.mint(0, b"key", value("first"));
     let broken = disk::Failure::for_good(Class::Writes, 1, Fault::Io);

@@ -1,4 +1,5 @@
-//! What a replica forgets (partitions, deletes, ids of counts), and what happens just then.
+//! Partition cleanup, tombstone GC and the expiry of increment ids, and requests that race with
+//! them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -20,7 +21,7 @@ use crate::ranges::everything;
 use crate::replicated::Cluster;
 use crate::world::put;
 
-/// Three replicas of a key, of which the first has it in a table.
+/// Creates three replicas of a key. The first has flushed it to a table.
 fn with_a_key() -> (Cluster, PartitionId) {
     let cluster = Cluster::replicas(3, 1);
     set(&cluster, &[], "key", "value");
@@ -29,13 +30,13 @@ fn with_a_key() -> (Cluster, PartitionId) {
     (cluster, partition)
 }
 
-/// The first node is no replica any more, and nobody knows yet.
+/// Moves the partition off the first node, without installing the new view on any node.
 fn move_away(cluster: &mut Cluster, partition: PartitionId) {
     cluster.begin_join(partition, &[1, 2, 3]);
     cluster.use_new(partition, cluster.word(partition));
 }
 
-/// The first node hears that it is no replica, and lets go, while `ask` has it read a table.
+/// Installs the new view on the first node and cleans up, while `ask` is reading a table there.
 fn while_it_lets_go<T>(
     mut cluster: Cluster,
     partition: PartitionId,
@@ -66,11 +67,11 @@ fn while_it_lets_go<T>(
     answer
 }
 
-/// It cannot tell whether there was nothing before.
+/// The read cannot tell whether the key was missing before the cleanup.
 #[test]
-fn a_read_that_meets_a_let_go_does_not_say_that_nothing_is_there() {
+fn read_racing_with_cleanup_does_not_report_a_missing_key() {
     let (cluster, partition) = with_a_key();
-    // So it takes a table to find nothing.
+    // The read must consult a table to find that the key is missing.
     delete(&cluster, &[], "key");
     assert_eq!(cluster.purge(0, partition), 1);
     cluster.nodes[0].node().engine().flush().unwrap();
@@ -83,7 +84,7 @@ fn a_read_that_meets_a_let_go_does_not_say_that_nothing_is_there() {
 }
 
 #[test]
-fn range_1_a_range_that_meets_a_let_go_is_not_answered() {
+fn range_1_range_read_racing_with_cleanup_is_refused() {
     let (cluster, partition) = with_a_key();
     let range = PeerRequest::Range(everything(&cluster.nodes[0]));
     let reply = while_it_lets_go(cluster, partition, |cluster| cluster.answer(0, range));
@@ -93,9 +94,9 @@ fn range_1_a_range_that_meets_a_let_go_is_not_answered() {
     );
 }
 
-/// What its clock covers and it lacks would be taken for deleted.
+/// A version that the source's clock covers and its chunk lacks would be treated as deleted.
 #[test]
-fn source_1_a_page_that_meets_a_let_go_is_void() {
+fn source_1_chunk_racing_with_cleanup_is_void() {
     let (cluster, partition) = with_a_key();
     let way = (cluster.source(partition, 0), Path::Full);
     let (_, pulled) =
@@ -104,7 +105,7 @@ fn source_1_a_page_that_meets_a_let_go_is_void() {
 }
 
 #[test]
-fn a_partition_whose_first_block_is_damaged_is_let_go_of() {
+fn partition_with_a_corrupt_first_block_is_cleaned_up() {
     let (mut cluster, partition) = with_a_key();
     let (key, _) = cluster.content(0).remove(0);
     move_away(&mut cluster, partition);
@@ -124,7 +125,7 @@ fn a_partition_whose_first_block_is_damaged_is_let_go_of() {
 }
 
 #[test]
-fn what_was_let_go_of_does_not_come_back_with_a_power_cut() {
+fn cleanup_survives_a_power_cut() {
     let (mut cluster, partition) = with_a_key();
     move_away(&mut cluster, partition);
     cluster.tell_all();
@@ -134,7 +135,7 @@ fn what_was_let_go_of_does_not_come_back_with_a_power_cut() {
 }
 
 #[test]
-fn purge_1_nothing_is_forgotten_on_words_of_before_somebody_joined() {
+fn purge_1_statuses_from_before_a_join_allow_no_purge() {
     let (mut cluster, partition) = with_a_key();
     delete(&cluster, &[], "key");
     let stable = cluster.stable(partition);
@@ -168,9 +169,10 @@ fn delete_in(cluster: &Cluster, name: &str) {
     run(cluster, &[], request).unwrap();
 }
 
-/// 1: the purge still finds the tombstone, and would be behind the write in the log.
+/// Invariant 1: the purge still finds the tombstone, and its deletion would follow the write in the
+/// log.
 #[test]
-fn a_purge_does_not_take_a_write_that_is_on_its_way_to_the_log() {
+fn purge_does_not_remove_a_pending_write() {
     for name in [DEFAULT_NAMESPACE, "all"] {
         let cluster = with_namespace("all", ConflictPolicy::Siblings);
         delete_in(&cluster, name);
@@ -200,7 +202,7 @@ fn a_purge_does_not_take_a_write_that_is_on_its_way_to_the_log() {
     }
 }
 
-/// Counts one, always under the same id. Gives what the counter says then.
+/// Increments by one, always with the same id. Returns the new value of the counter.
 #[track_caller]
 fn count(cluster: &Cluster) -> Option<String> {
     let request = Request::Count {
@@ -219,7 +221,7 @@ fn count(cluster: &Cluster) -> Option<String> {
 }
 
 #[test]
-fn the_id_of_a_count_is_remembered_for_an_hour() {
+fn increment_id_is_kept_for_an_hour() {
     let cluster = with_namespace("counts", ConflictPolicy::PnCounter);
     for (seconds, sum) in [(0, "1"), (3599, "1"), (2, "2")] {
         cluster.nodes.iter().for_each(|node| node.pass(seconds));
@@ -228,7 +230,7 @@ fn the_id_of_a_count_is_remembered_for_an_hour() {
 }
 
 #[test]
-fn a_count_that_is_repeated_behind_the_purge_of_its_counter_is_answered() {
+fn increment_retried_after_the_purge_of_its_counter_is_answered() {
     let cluster = with_namespace("counts", ConflictPolicy::PnCounter);
     count(&cluster);
     delete_in(&cluster, "counts");
@@ -242,10 +244,10 @@ fn a_count_that_is_repeated_behind_the_purge_of_its_counter_is_answered() {
 }
 
 #[test]
-fn a_count_that_went_with_its_partition_is_not_said_to_be_done() {
+fn increment_removed_with_its_partition_is_not_reported_as_applied() {
     let mut cluster = with_namespace("counts", ConflictPolicy::PnCounter);
     count(&cluster);
-    // Nothing is streamed: as if its actor, whoever that is, had been the only one to have it.
+    // Nothing is streamed, as if the increment's origin had been the only replica to hold it.
     let partition = cluster.partition_of(b"key");
     for wanted in [[1, 2, 3], [0, 2, 3], [0, 1, 3], [0, 1, 2]] {
         cluster.begin_join(partition, &wanted);

@@ -1,4 +1,4 @@
-//! Incarnations that are gone, and what whoever leaves or comes back makes of them.
+//! Incarnation GC, and its interaction with replicas that leave or return.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -31,7 +31,7 @@ fn words(cluster: &Cluster, partition: PartitionId) -> Vec<Word> {
     members.map(|one| word(one.node)).collect()
 }
 
-/// The incarnation that is gone from a partition is closed, and everybody knows.
+/// Closes the retired incarnation of a partition, and installs the view on all nodes.
 fn close(cluster: &mut Cluster, partition: PartitionId) -> Incarnation {
     let gone = &cluster.topology.partition(partition).unwrap().gone;
     assert_eq!(gone.len(), 1);
@@ -45,7 +45,8 @@ fn close(cluster: &mut Cluster, partition: PartitionId) -> Incarnation {
     incarnation
 }
 
-/// It is settled, and everybody knows. They have to agree, and each has to know what it holds.
+/// Settles the retired incarnation on all nodes. The replicas must agree, and have reconciled
+/// clocks.
 fn settle(cluster: &mut Cluster, partition: PartitionId) -> Incarnation {
     let incarnation = close(cluster, partition);
     let words = words(cluster, partition);
@@ -63,9 +64,10 @@ fn settle(cluster: &mut Cluster, partition: PartitionId) -> Incarnation {
     incarnation
 }
 
-/// A write that is under way while its minter leaves is acknowledged, and nobody has it.
+/// Otherwise a write that is in flight while its origin leaves would be acknowledged and stored
+/// nowhere.
 #[test]
-fn a_settled_write_is_not_acknowledged() {
+fn write_of_a_settled_incarnation_is_not_acknowledged() {
     let mut cluster = Cluster::replicas(3, 2);
     for world in &cluster.nodes {
         let policy = Policy {
@@ -74,7 +76,7 @@ fn a_settled_write_is_not_acknowledged() {
         };
         world.create("all", policy);
     }
-    // Node 3 takes the place of node 0, and has all of it.
+    // Node 3 replaces node 0 and has all of its data.
     let mut done = Vec::new();
     for partition in cluster.partitions() {
         cluster.begin_join(partition, &[1, 2, 3]);
@@ -82,7 +84,8 @@ fn a_settled_write_is_not_acknowledged() {
         let task = Task::of(&cluster.topology, partition, cluster.id(3)).unwrap();
         done.push(cluster.transfer(3, partition, task, |_, _| {}).0);
     }
-    // Node 4 coordinates a put. Node 0 mints it; what goes to the others is long under way.
+    // Node 4 coordinates a put. Node 0 assigns the version, and the messages to the others are
+    // delayed.
     let world = &cluster.nodes[4];
     let request = Request::Put {
         namespace: world.namespace("all"),
@@ -110,13 +113,13 @@ fn a_settled_write_is_not_acknowledged() {
         }
     }
     assert_eq!(late.len(), 3);
-    // The move ends, and the incarnation that is gone is settled: three looks of whoever leads.
+    // The move ends, and the leader settles the retired incarnation in three passes.
     for (partition, done) in cluster.partitions().into_iter().zip(done) {
         cluster.end_join(partition, done);
         cluster.tell_all();
         settle(&mut cluster, partition);
     }
-    // What was late comes.
+    // The delayed messages arrive.
     let now = Time::ZERO.after(Duration::from_secs(6));
     for (tag, to, request) in late {
         let reply = cluster.answer(to, request);
@@ -167,9 +170,9 @@ fn moves(cluster: &mut Cluster, partition: PartitionId, to: &[usize], joins: usi
     cluster.tell_all();
 }
 
-/// Seed 6121: what a read has found is replaced before its repair comes. That is as good as stored.
+/// Seed 6121: a version is overwritten before its read repair arrives, which counts as stored.
 #[test]
-fn a_replaced_tombstone_of_a_settled_minter_is_not_refused() {
+fn overwritten_tombstone_of_a_settled_incarnation_is_not_refused() {
     let mut cluster = with_namespace("all", ConflictPolicy::Siblings);
     let namespace = cluster.nodes[0].namespace("all");
     let delete = Request::Delete {
@@ -208,19 +211,19 @@ fn a_replaced_tombstone_of_a_settled_minter_is_not_refused() {
     assert!(matches!(repaired, PeerReply::Stored(_)), "{repaired:?}");
 }
 
-/// A node leaves a partition while an incarnation is settled there and not forgotten yet; later it comes back.
+/// Replicas move away and back while a settled incarnation is still listed in the clocks.
 #[test]
-fn who_comes_back_to_a_partition_gets_all_of_it() {
+fn returning_replica_receives_all_keys_during_incarnation_gc() {
     let mut cluster = Cluster::replicas(3, 1);
     let image = cluster.nodes[0].disk.image(1);
     write(&cluster, 0, &[1, 2], 20);
     let held =
         |cluster: &Cluster| -> Vec<usize> { (0..4).map(|at| cluster.content(at).len()).collect() };
     for partition in cluster.partitions() {
-        // Node 3 takes the place of node 0, whose incarnation is gone, closed and settled.
+        // Node 3 replaces node 0, whose incarnation is retired, closed and settled.
         moves(&mut cluster, partition, &[1, 2, 3], 3);
         let incarnation = settle(&mut cluster, partition);
-        // Node 0 takes the place of node 1 before that is forgotten.
+        // Node 0 replaces node 1 before that incarnation is pruned.
         moves(&mut cluster, partition, &[0, 2, 3], 0);
         let covered = words_of(&cluster, partition);
         cluster.must(Command::Forget {
@@ -241,7 +244,8 @@ fn who_comes_back_to_a_partition_gets_all_of_it() {
         }
     }
     let after = held(&cluster);
-    // Node 0 loses its disk, the only one that is ever lost, and is rebuilt from both others.
+    // Node 0 loses its disk, the only loss in this test, and is rebuilt from the other two
+    // replicas.
     cluster.restore(0, image);
     for partition in cluster.partitions() {
         rebuild(&mut cluster, partition, 0);
@@ -270,7 +274,8 @@ fn words_of(cluster: &Cluster, partition: PartitionId) -> Vec<Witness> {
         .collect()
 }
 
-/// Closes what is gone, and has the replicas tell and repair each other, as they do all the time. Then they agree.
+/// Closes the retired incarnation, exchanges statuses and repairs, and checks that the replicas
+/// agree.
 fn can_be_settled(cluster: &mut Cluster, partition: PartitionId) {
     let incarnation = close(cluster, partition);
     for _ in 0..2 {
@@ -289,7 +294,7 @@ fn can_be_settled(cluster: &mut Cluster, partition: PartitionId) {
     }
 }
 
-/// Node 0 dies, and node 3 joins with what the others have.
+/// Node 0 dies, and node 3 joins by streaming from the others.
 fn die_while_another_joins(cluster: &mut Cluster, partition: PartitionId) {
     cluster.must(Command::MarkPermanentlyFailed {
         node: cluster.id(0),
@@ -302,8 +307,8 @@ fn die_while_another_joins(cluster: &mut Cluster, partition: PartitionId) {
     cluster.tell_all();
 }
 
-/// A source that came up again, and names more dots than it has minted, dies while node 3 takes its first pages. Gives
-/// the partition, and the cluster in which node 3 has joined all the same.
+/// A restarted source, whose clock covers more dots than it has assigned, dies while node 3 pulls
+/// its first chunks. Node 3 joins anyway. Returns the cluster and the partition.
 fn joined_while_its_source_died() -> (Cluster, PartitionId) {
     let mut cluster = Cluster::replicas(3, 1);
     write(&cluster, 0, &[1, 2], 20);
@@ -321,14 +326,14 @@ fn joined_while_its_source_died() -> (Cluster, PartitionId) {
 }
 
 #[test]
-fn what_a_source_has_named_that_died_can_be_settled() {
+fn incarnation_of_a_source_that_died_can_be_settled() {
     let (mut cluster, partition) = joined_while_its_source_died();
     can_be_settled(&mut cluster, partition);
 }
 
-/// A disk is put back from an image that was made while the node ran.
+/// A disk is restored from an image that was taken while the node was running.
 #[test]
-fn what_an_older_disk_knows_can_be_settled() {
+fn incarnation_of_a_stale_disk_can_be_settled() {
     let mut cluster = Cluster::replicas(3, 0);
     write(&cluster, 1, &[0, 2], 20);
     let image = cluster.nodes[1].disk.image(1);
@@ -339,9 +344,9 @@ fn what_an_older_disk_knows_can_be_settled() {
     can_be_settled(&mut cluster, partition);
 }
 
-/// Two clients write a long value to one key at the same time, at two replicas.
+/// Two clients write a large value to one key concurrently, through two replicas.
 #[test]
-fn two_long_siblings_do_not_end_all_repairs() {
+fn two_large_siblings_do_not_block_repairs() {
     let cluster = Cluster::replicas(3, 0);
     for world in &cluster.nodes {
         let policy = Policy {
@@ -380,7 +385,7 @@ fn two_long_siblings_do_not_end_all_repairs() {
                 }
             }
         }
-        // Only the third replica hears of it in time.
+        // Only the third replica receives the write in time.
         for (to, request) in stores {
             if to == 2 {
                 cluster.answer(to, request);
@@ -399,9 +404,9 @@ fn two_long_siblings_do_not_end_all_repairs() {
     }
 }
 
-/// 14: a node answers for a page, dies, and what it minted is settled before the page comes.
+/// Rule 14: a node sends a chunk and dies, and its incarnation is settled before the chunk arrives.
 #[test]
-fn compare_2_a_late_page_brings_nothing_that_others_refuse() {
+fn compare_2_delayed_chunk_adds_no_version_that_other_replicas_refuse() {
     let mut cluster = Cluster::replicas(3, 1);
     write(&cluster, 0, &[], 1);
     let view = cluster.nodes[1].node().view().unwrap();
@@ -429,9 +434,9 @@ fn compare_2_a_late_page_brings_nothing_that_others_refuse() {
     assert!(held.iter().all(|one| *one == held[0]), "{held:?}");
 }
 
-/// Whoever takes stock looks at all keys. Meanwhile it goes on minting.
+/// Reconciling the seen-clock scans all keys, while the replica keeps assigning versions.
 #[test]
-fn a_partition_that_is_written_to_all_the_time_can_be_settled() {
+fn incarnation_can_be_settled_under_continuous_writes() {
     let (mut cluster, partition) = joined_while_its_source_died();
     let view = cluster.nodes[3].node().view().unwrap();
     let keys = (0..10_000).map(|key| format!("stock/{key}"));

@@ -1,4 +1,4 @@
-//! Writes of one partition that belong together, as replicas are asked for them.
+//! Write groups: the writes of a batch that go to one partition, as replicas receive them.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::replicas::{
 };
 use crate::world::{START, World};
 
-/// Keys of one partition.
+/// Returns `count` keys that belong to one partition.
 fn keys(world: &World, count: usize) -> (PartitionId, Vec<Bytes>) {
     let ring = world.node().view().unwrap().ring();
     let partition = PartitionId::new(3);
@@ -57,7 +57,7 @@ fn store(last: Version) -> WriteGroup {
     WriteGroup::Store { last }
 }
 
-/// What stands for a key: its version, and its value, if it has one.
+/// Returns the stored version of a key, and its value unless it is a tombstone.
 fn found(world: &World, key: &Bytes) -> Option<(Version, Option<Bytes>)> {
     match settle(world, serve(world, key.clone(), ReplicaRequest::Read)) {
         PeerReply::Found(found) => found.map(|found| {
@@ -69,7 +69,7 @@ fn found(world: &World, key: &Bytes) -> Option<(Version, Option<Bytes>)> {
     }
 }
 
-/// As another node minted it.
+/// Builds a version that another node has assigned.
 fn theirs(millis: u64, counter: u64) -> Version {
     Version {
         time: Hlc::at(millis),
@@ -80,7 +80,7 @@ fn theirs(millis: u64, counter: u64) -> Version {
     }
 }
 
-/// The version of a write by how many of its group were minted behind it.
+/// Returns the version of the write that is followed by `behind` more writes in its group.
 fn before(last: Version, behind: u64) -> Version {
     Version {
         time: Hlc::from_bits(last.time.to_bits() - behind),
@@ -92,7 +92,7 @@ fn before(last: Version, behind: u64) -> Version {
 }
 
 #[test]
-fn replicas_hold_the_same_of_a_group_the_last_write_of_each_key() {
+fn replicas_store_the_last_write_of_each_key_in_a_group() {
     let (minter, other) = (replica(), replica());
     let (partition, keys) = keys(&minter, 3);
     let writes = [
@@ -124,7 +124,7 @@ fn replicas_hold_the_same_of_a_group_the_last_write_of_each_key() {
 }
 
 #[test]
-fn a_group_is_older_than_what_is_later_than_one_of_it() {
+fn group_loses_to_a_version_later_than_one_of_its_writes() {
     let world = replica();
     let (partition, keys) = keys(&world, 2);
     let later = theirs(START + 5, 9);
@@ -141,9 +141,9 @@ fn a_group_is_older_than_what_is_later_than_one_of_it() {
     assert_eq!(found(&world, &keys[1]).unwrap().0, later);
 }
 
-/// batch-1 (24), with many replicas.
+/// batch-1 (invariant 24), with several replicas.
 #[test]
-fn a_power_cut_takes_all_of_a_group_or_nothing() {
+fn group_is_atomic_across_a_power_cut() {
     let world = buffered_replica();
     let (partition, keys) = keys(&world, 9);
     let writes: Vec<_> = keys.iter().map(|key| (key.clone(), put("value"))).collect();
@@ -174,7 +174,7 @@ fn forged_groups_are_refused() {
     );
     assert_eq!(mint(&world, partition, &[]), refused);
     let writes = [write(&keys[0]), write(&keys[1])];
-    // There is one dot up to that, for two writes; and none at all.
+    // Two writes cannot share a single dot, or have none.
     for (writes, counter) in [(&writes[..], 1), (&writes[..], 0), (&[], 1)] {
         let stored = ask(&world, partition, writes, store(theirs(START, counter)));
         assert_eq!(settle(&world, stored), refused);

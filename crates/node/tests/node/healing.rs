@@ -1,4 +1,4 @@
-//! When members repair, and what their moves and purges wait for.
+//! Anti-entropy scheduling: when repairs run, and the conditions for which moves and purges wait.
 
 use std::cell::RefCell;
 use std::ops::Bound::Unbounded;
@@ -20,14 +20,14 @@ use crate::clusters::put;
 use crate::members::{Packet, World};
 use crate::replicated::FIRST;
 
-/// In steps.
+/// Measured in simulation steps.
 const SECOND: usize = 200;
 
 fn pass(world: &mut World, steps: usize) {
     (0..steps).for_each(|_| world.step());
 }
 
-/// A cluster whose next repairs are minutes away, and the partition of "key".
+/// Returns a cluster whose next repairs are minutes away, and the partition of "key".
 fn quiet(count: usize) -> (World, PartitionId) {
     let mut world = World::of(40, count);
     world.steps(40 * SECOND, World::at_rest);
@@ -44,7 +44,7 @@ fn decided(world: &World, partition: PartitionId) -> &Partition {
     world.topology(0).unwrap().partition(partition).unwrap()
 }
 
-/// Of four machines: the three replicas in their order, and the other.
+/// Returns the three replicas of the partition in order, followed by the fourth machine.
 fn machines(world: &World, partition: PartitionId) -> [usize; 4] {
     let nodes = decided(world, partition).intended();
     let place = |&at: &usize| nodes.iter().position(|&one| one == world.id(at));
@@ -83,7 +83,7 @@ fn repair_now(world: &mut World, at: usize, partition: PartitionId) {
     world.handle(at, Input::TakenOver { partition, is_gap });
 }
 
-/// Writes "key" at one machine. Gives what has others store it.
+/// Writes "key" on one machine. Returns the request that replicates the write.
 fn write(world: &World, at: usize) -> ReplicaRequest {
     world.write(at, "key", put());
     ReplicaRequest::Store {
@@ -92,7 +92,7 @@ fn write(world: &World, at: usize) -> ReplicaRequest {
     }
 }
 
-/// A write that nobody has seen.
+/// Returns a clock with a dot that no replica has seen.
 fn unseen(incarnation: Incarnation) -> Clock {
     let counter = 1 << 40;
     Clock::from_iter([Dot {
@@ -101,7 +101,7 @@ fn unseen(incarnation: Incarnation) -> Clock {
     }])
 }
 
-/// What a machine is allowed to forget next.
+/// Runs until the next purge of the partition on a machine, and returns its stable state.
 fn next_purge(world: &mut World, at: usize, partition: PartitionId) -> Stable {
     let next = |world: &World| {
         let mut purges = world.purges.iter();
@@ -113,7 +113,7 @@ fn next_purge(world: &mut World, at: usize, partition: PartitionId) -> Stable {
 }
 
 #[test]
-fn who_has_stood_still_looks_for_what_it_missed() {
+fn paused_node_repairs_the_writes_that_it_missed() {
     let (mut world, _) = quiet(3);
     write(&world, 0);
     world.now = world.now.after(Duration::from_secs(2));
@@ -121,7 +121,7 @@ fn who_has_stood_still_looks_for_what_it_missed() {
 }
 
 #[test]
-fn who_comes_back_is_asked_for_what_only_it_has() {
+fn peers_repair_from_a_node_that_returns() {
     let (mut world, _) = quiet(3);
     write(&world, 2);
     world.machines[2].up = None;
@@ -131,7 +131,7 @@ fn who_comes_back_is_asked_for_what_only_it_has() {
 }
 
 #[test]
-fn a_write_that_arrives_during_a_check_takes_no_page_and_one_that_does_not_is_brought() {
+fn precheck_skips_a_write_that_arrives_and_fetches_one_that_does_not() {
     for arrives in [true, false] {
         let (mut world, partition) = quiet(3);
         let store = write(&world, 0);
@@ -148,7 +148,7 @@ fn a_write_that_arrives_during_a_check_takes_no_page_and_one_that_does_not_is_br
 }
 
 #[test]
-fn a_check_spares_nobody_who_may_hold_more_than_it_has_seen() {
+fn precheck_does_not_skip_a_replica_that_may_store_more_than_it_has_seen() {
     let (mut world, partition) = quiet(3);
     world.on_word = Box::new(|word| word.taken = unseen(Incarnation::new(99)));
     world.pages = 0;
@@ -157,7 +157,7 @@ fn a_check_spares_nobody_who_may_hold_more_than_it_has_seen() {
 }
 
 #[test]
-fn a_check_spares_nobody_for_what_it_said_to_the_one_before() {
+fn precheck_ignores_responses_to_an_earlier_precheck() {
     let (mut world, partition) = quiet(3);
     let is_word = |(_, _, packet): &(usize, usize, Packet)| match packet {
         Packet::Came(Input::Words { words, .. }) => words.iter().any(|said| !said.words.is_empty()),
@@ -176,7 +176,7 @@ fn a_check_spares_nobody_for_what_it_said_to_the_one_before() {
 }
 
 #[test]
-fn repairs_and_fills_that_never_end_take_turns() {
+fn endless_repairs_and_inbound_streams_take_turns() {
     let (mut world, _) = quiet(3);
     let paths = Rc::new(RefCell::new(Vec::new()));
     let asked = Rc::clone(&paths);
@@ -208,9 +208,9 @@ fn repairs_and_fills_that_never_end_take_turns() {
     }
 }
 
-/// Two are rebuilt from the one that is left. Once either is whole, the other needs that too.
+/// Two replicas are rebuilt from the third. Once either is in sync, it is a source for the other.
 #[test]
-fn a_fill_that_was_over_goes_on_when_there_is_one_source_more() {
+fn finished_stream_resumes_when_it_gains_a_source() {
     let (mut world, partition) = quiet(3);
     let left = world.id(0);
     world.on_page =
@@ -243,7 +243,7 @@ fn a_fill_that_was_over_goes_on_when_there_is_one_source_more() {
 }
 
 #[test]
-fn who_leaves_without_a_successor_waits_until_the_others_have_its_writes() {
+fn replica_leaving_without_a_successor_waits_until_others_have_its_writes() {
     let (mut world, _) = quiet(3);
     write(&world, 2);
     world.on_page = Box::new(|_, _, _| Some(Err(Failure::Unreachable)));
@@ -255,9 +255,9 @@ fn who_leaves_without_a_successor_waits_until_the_others_have_its_writes() {
     assert!((0..2).all(|at| world.found(at, "key").is_some()));
 }
 
-/// Rule 11b: it may hold what that delete has replaced.
+/// Rule 11b: the new replica may hold a version that the purged tombstone had replaced.
 #[test]
-fn a_newcomer_is_not_read_from_before_it_has_seen_what_others_have_purged() {
+fn new_replica_serves_no_reads_before_it_has_seen_all_purged_dots() {
     let (mut world, partition) = quiet(4);
     let [_, b, c, d] = machines(&world, partition);
     world.on_word = Box::new(|word| word.purged = unseen(Incarnation::new(99)));
@@ -269,9 +269,9 @@ fn a_newcomer_is_not_read_from_before_it_has_seen_what_others_have_purged() {
     world.steps(5 * SECOND, World::is_complete);
 }
 
-/// Rules 14 and 16: what is settled counts as seen, and no repair brings it any more.
+/// Rules 14 and 16: the dots of a settled incarnation count as seen, so no repair fetches them.
 #[test]
-fn a_minter_is_not_settled_and_holds_up_purges_while_one_replica_may_have_more_of_it() {
+fn incarnation_is_not_settled_and_blocks_purges_while_a_replica_may_have_more_dots() {
     let clocks: [fn(&mut Word) -> &mut Clock; 2] = [|word| &mut word.seen, |word| &mut word.taken];
     for clock in clocks {
         let (mut world, partition) = quiet(4);
@@ -295,7 +295,7 @@ fn a_minter_is_not_settled_and_holds_up_purges_while_one_replica_may_have_more_o
     }
 }
 
-/// Rule 20: counts may be under way whose minters had not seen the delete.
+/// Rule 20: increments may be in flight whose origins had not seen the delete.
 #[test]
 fn deletes_of_counters_wait_one_repair_longer_than_others() {
     let (mut world, partition) = quiet(3);
@@ -311,9 +311,9 @@ fn deletes_of_counters_wait_one_repair_longer_than_others() {
     }
 }
 
-/// It may be the last copy.
+/// The leftover data may be the last copy.
 #[test]
-fn what_is_left_of_a_move_stays_while_a_replica_is_down_or_rebuilt() {
+fn leftover_data_is_kept_while_a_replica_is_down_or_rebuilding() {
     for is_down in [true, false] {
         let (mut world, partition) = quiet(4);
         let [a, b, c, d] = machines(&world, partition);

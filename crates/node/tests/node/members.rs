@@ -1,4 +1,4 @@
-//! Nodes as members of one cluster, over disks and a network in memory.
+//! A test harness that runs the control planes of a cluster over in-memory disks and network.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::world::START;
 
 const STEP_MICROS: u64 = 5_000;
 
-/// A process with its disk. Its place among the machines is its address.
+/// A process and its disk. Its index among the machines is its address.
 pub(crate) struct Machine {
     pub(crate) disk: FaultyDisk,
     pub(crate) clock: Arc<ManualClock>,
@@ -32,7 +32,7 @@ pub(crate) struct Machine {
 }
 
 pub(crate) enum Packet {
-    /// What was done at once here comes a step later.
+    /// Results of local work, which are delivered one step later.
     Came(Input),
     Tell(NodeId, ClusterMessage),
     Propose(NodeId, u64, Propose),
@@ -42,7 +42,7 @@ pub(crate) enum Packet {
     Failed(u64, bool),
 }
 
-/// What a machine gets instead of the page that it asks of a source; `None`: the page.
+/// Replaces the result of a chunk request. `None` keeps the real chunk.
 type Instead = dyn Fn(usize, Source, Path) -> Option<Result<Page, Failure>>;
 
 pub(crate) struct World {
@@ -50,22 +50,22 @@ pub(crate) struct World {
     pub(crate) now: Time,
     pub(crate) machines: Vec<Machine>,
     pub(crate) packets: Vec<(usize, usize, Packet)>,
-    /// Who asked what a member was asked, by the member's number for it.
+    /// The sender of each request to a member, by the member's number for the request.
     asks: BTreeMap<u64, (usize, u64)>,
     last_ask: u64,
     decided: BTreeMap<u64, Option<Outcome>>,
-    /// What newcomers were answered, by their machine.
+    /// The join responses, by the machine of the joining node.
     pub(crate) joined: BTreeMap<usize, Joined>,
-    /// So many answers with the words of replicas get lost from now on.
+    /// The number of upcoming status responses to drop.
     pub(crate) words_lost: u32,
-    /// Changes the words of replicas on their way.
+    /// Modifies replica statuses in flight.
     pub(crate) on_word: Box<dyn Fn(&mut Word)>,
     pub(crate) on_page: Box<Instead>,
-    /// What machines were allowed to forget, in order.
+    /// The purges that the machines have started, in order.
     pub(crate) purges: Vec<(usize, PartitionId, Stable)>,
-    /// How many pages of partitions were asked for.
+    /// The number of chunks that were requested.
     pub(crate) pages: u32,
-    /// Of nodes that start from now on.
+    /// Applies to nodes that start from here on.
     pub(crate) partitions: u32,
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn site(at: usize) -> Site {
     }
 }
 
-/// The machine at an address.
+/// Returns the index of the machine at an address.
 fn machine_at(address: &str) -> usize {
     address.strip_prefix('m').unwrap().parse().unwrap()
 }
@@ -149,7 +149,7 @@ impl World {
         self.start(at, None);
     }
 
-    /// A node with an empty disk asks a member until it is welcome, or refused.
+    /// Sends join requests from a node with an empty disk until it is accepted or refused.
     pub(crate) fn join(&mut self, at: usize, through: usize) -> Result<(), Joined> {
         self.join_as(at, site(at), through)
     }
@@ -376,7 +376,7 @@ impl World {
                 let answer = Some(answer);
                 self.handle(to, Input::Proposed { number, answer });
             }
-            // Number 0 is a newcomer's.
+            // Request number 0 belongs to a joining node.
             Packet::Joined(0, answer) => {
                 self.joined.insert(to, answer);
             }
@@ -426,7 +426,7 @@ impl World {
         self.decided[&tag]
     }
 
-    /// A cluster in which so many know of each other and vote.
+    /// Creates a cluster of `count` nodes that know each other and have chosen their voters.
     pub(crate) fn of(seed: u64, count: usize) -> Self {
         let mut world = Self::new(seed);
         world.steps(1000, |world| world.node_count(0) == 1);
@@ -434,13 +434,13 @@ impl World {
         world
     }
 
-    /// Adds nodes, until there are so many.
+    /// Adds nodes until there are `count`.
     pub(crate) fn grow(&mut self, count: usize) {
         for _ in self.machines.len()..count {
             let at = self.add_machine();
             self.join(at, at - 1).unwrap();
         }
-        // As many as the cluster chooses: of two, one.
+        // Wait for the number of voters that the cluster chooses: one, in a cluster of two.
         let wanted = if count < 3 { 1 } else { 3 };
         self.steps(4000, |world| {
             (0..count).all(|at| {
@@ -451,7 +451,7 @@ impl World {
         });
     }
 
-    /// Every partition has three replicas, and nothing moves.
+    /// Returns whether every partition has three replicas and none is moving.
     pub(crate) fn is_complete(&self) -> bool {
         let partitions = self.topology(0).unwrap().partitions().iter();
         partitions.fold(true, |all, one| {
@@ -459,12 +459,12 @@ impl World {
         })
     }
 
-    /// What a replica answers, once that is durable.
+    /// Serves a replica request, and returns the reply once it is durable.
     pub(crate) fn serve(&self, at: usize, key: &'static str, request: ReplicaRequest) -> PeerReply {
         self.asked_by(at, at, key, request)
     }
 
-    /// The same, to a coordinator on another machine.
+    /// Serves a replica request for a coordinator on another machine.
     pub(crate) fn asked_by(
         &self,
         by: usize,
@@ -493,7 +493,7 @@ impl World {
                 }
                 reply.once(ticket.wait().map(drop))
             }
-            // Nobody here waits until it has heard more.
+            // The harness does not wait for the node to receive a later topology.
             Serving::Early(_) => PeerReply::Failed(coordinator::Failure::Refused),
             other => panic!("{other:?}"),
         };
@@ -518,7 +518,7 @@ impl World {
         }
     }
 
-    /// Whether a machine answers for data.
+    /// Returns whether a machine serves data.
     pub(crate) fn serves(&self, at: usize) -> bool {
         self.machines[at].up.as_ref().unwrap().0.view().is_some()
     }

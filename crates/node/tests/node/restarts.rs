@@ -1,4 +1,4 @@
-//! What a node is when it comes up again: after an ordinary stop, a power cut, or in a wrong place.
+//! Restarts of a node: after a clean stop, after a power cut, and with the wrong directory.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ use ringwood_types::{PartitionCount, PartitionId, Routing, Version};
 use crate::world::{World, put};
 
 #[test]
-fn a_node_stays_who_it_is() {
+fn identity_survives_a_restart() {
     let mut world = World::new();
     let identity = *world.node().identity();
     world.set(NS, "key", "value");
@@ -31,7 +31,7 @@ fn a_node_stays_who_it_is() {
 }
 
 #[test]
-fn another_number_of_partitions_is_refused_and_none_means_as_it_is() {
+fn different_partition_count_is_refused_and_unset_keeps_the_stored_one() {
     let mut world = World::new();
     world.stop();
     world.config.partitions = PartitionCount::new(32);
@@ -46,7 +46,7 @@ fn another_number_of_partitions_is_refused_and_none_means_as_it_is() {
 }
 
 #[test]
-fn a_store_of_something_else_is_refused_and_left_as_it_is() {
+fn foreign_store_is_refused_and_left_unchanged() {
     let mut world = World::new();
     world.config.engine.path = "other".into();
     let db = Db::open(world.config.engine.clone()).unwrap();
@@ -59,7 +59,7 @@ fn a_store_of_something_else_is_refused_and_left_as_it_is() {
 }
 
 #[test]
-fn a_store_of_a_newer_version_is_refused_by_its_number() {
+fn store_with_a_newer_format_is_refused_with_its_version() {
     let mut world = World::new();
     let system = world.node().engine().keyspace("system").unwrap();
     let newer = br#"{"format":2,"whatever":"that has"}"#;
@@ -76,7 +76,7 @@ fn a_store_of_a_newer_version_is_refused_by_its_number() {
 }
 
 #[test]
-fn a_node_that_stopped_while_it_was_made_is_made_again() {
+fn interrupted_store_creation_is_repeated() {
     let world = World::new();
     let operations = {
         let fresh = World::with(|config| config.engine.threads = 0);
@@ -98,10 +98,10 @@ fn a_node_that_stopped_while_it_was_made_is_made_again() {
     }
 }
 
-/// INVARIANTS mint-1 and mint-2: whatever a power cut leaves, no dot that anybody saw is minted
-/// again, and later writes have later versions.
+/// INVARIANTS mint-1 and mint-2: after any power cut, no visible dot is assigned again, and later
+/// writes get later versions.
 #[test]
-fn no_version_is_given_twice_whatever_a_power_cut_leaves() {
+fn no_version_is_assigned_twice_after_a_power_cut() {
     let keys: Vec<String> = (0..20).map(|n| format!("{n}")).collect();
     let write = |world: &World, key: &str, durability| -> Version {
         let request = Request::Put {
@@ -149,7 +149,7 @@ fn no_version_is_given_twice_whatever_a_power_cut_leaves() {
 }
 
 #[test]
-fn acknowledged_writes_survive_a_power_cut_wherever_the_store_was_made() {
+fn acknowledged_writes_survive_a_power_cut_wherever_the_store_was_created() {
     for path in ["store", "/store", "new/directories/store"] {
         check_power_cuts(&World::with(|config| config.engine.path = path.into()));
     }
@@ -177,9 +177,9 @@ fn check_power_cuts(world: &World) {
     }
 }
 
-/// INVARIANT mint-3: a write that fails for want of room takes the marks it carried with it.
+/// INVARIANT mint-3: a write that fails on a full disk also discards the marks that it carried.
 #[test]
-fn no_version_is_given_twice_after_a_write_that_found_no_room() {
+fn no_version_is_assigned_twice_after_a_write_on_a_full_disk() {
     let world = World::with_short_logs();
     let filler = world.fill_log();
     world.pass(60);
@@ -200,10 +200,11 @@ fn no_version_is_given_twice_after_a_write_that_found_no_room() {
 }
 
 #[test]
-fn a_node_at_rest_writes_its_memtables_out() {
+fn idle_node_flushes_its_memtables() {
     let world = World::with(|config| {
         config.engine.memory_budget = 128 << 20;
-        // The engine's own would write memtables out too, to trim a log at rest, whenever they happen to look.
+        // The engine's background threads would also flush memtables, at arbitrary times, to trim
+        // an idle log.
         config.engine.threads = 0;
     });
     let held = |world: &World| -> usize {
@@ -245,9 +246,10 @@ fn a_node_at_rest_writes_its_memtables_out() {
     assert_eq!(world.get(NS, "5999"), Some(vec![7; 1000]));
 }
 
-/// INVARIANT mint-1: a write that moves a mark is synced, whatever it asked for, and few have to.
+/// INVARIANT mint-1: a write that advances a mark is synced regardless of its durability, and few
+/// writes do.
 #[test]
-fn mint_1_marks_are_moved_once_in_many_writes() {
+fn mint_1_marks_advance_once_in_many_writes() {
     let world = World::with(|config| config.engine.threads = 0);
     let syncs_of = |key: &str, writes: usize| {
         let syncs = || world.node().engine().statistics().log_syncs;
@@ -267,15 +269,15 @@ fn mint_1_marks_are_moved_once_in_many_writes() {
     let other = world.key_of_another_partition("key");
     assert_eq!(syncs_of(&other, 1), 1, "it moves that of its counters");
     assert_eq!(syncs_of("key", 10), 0);
-    // The mark of times itself may be given out after a restart.
+    // The timestamp mark itself may be assigned after a restart.
     let reserved = world.config.clock_skew_max / 2;
     world.clock.advance(reserved);
     assert_eq!(syncs_of("key", 1), 1, "it moves that of times");
 }
 
-/// Other nodes refuse a time that is further ahead than clocks may differ.
+/// Peers reject a timestamp that is ahead by more than the tolerated clock skew.
 #[test]
-fn times_after_a_power_cut_are_taken_by_others() {
+fn peers_accept_timestamps_assigned_after_a_power_cut() {
     let world = World::new();
     world.set(NS, "key", "before");
     let version = world.after_power_cut(0).set(NS, "key", "after");

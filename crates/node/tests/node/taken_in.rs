@@ -1,4 +1,4 @@
-//! Members that have to be taken in anew, though little shows it, and those that must not.
+//! Readmission: stale disks that are hard to detect, and members that must not be readmitted.
 
 use ringwood_env::faulty::FaultyDisk;
 use ringwood_node::{Found, Join, Payload, PeerReply, ReplicaRequest};
@@ -9,7 +9,7 @@ use crate::clusters::put;
 use crate::members::{Packet, World, site};
 use crate::world::START;
 
-/// A machine stops, and comes up with a copy of its disk.
+/// Stops a machine and restarts it with a copy of its disk.
 fn put_back(world: &mut World, at: usize, copy: FaultyDisk) {
     world.machines[at].up = None;
     world.machines[at].disk = copy;
@@ -27,9 +27,9 @@ fn store_at(world: &World, key: &'static str, written: &Found, others: &[usize])
     }
 }
 
-/// 1, 7: what it has acknowledged is gone, and it would give the same dots again.
+/// Invariants 1 and 7: the disk has lost acknowledged writes, and would assign the same dots again.
 #[test]
-fn cluster_2_a_disk_that_lacks_whole_partitions_is_an_older_one() {
+fn cluster_2_disk_that_lacks_entire_partitions_is_stale() {
     let mut world = World::of(24, 4);
     world.steps(8000, World::at_rest);
     let view = world.machines[0].up.as_ref().unwrap().0.view().unwrap();
@@ -67,9 +67,9 @@ fn cluster_2_a_disk_that_lacks_whole_partitions_is_an_older_one() {
     });
 }
 
-/// 10: all have seen the delete and forgotten it, this node too.
+/// Invariant 10: all replicas, including this one, have seen the delete and purged its tombstone.
 #[test]
-fn cluster_2_a_disk_that_lacks_forgotten_deletes_is_an_older_one() {
+fn cluster_2_disk_that_lacks_purged_deletes_is_stale() {
     let mut world = World::of(25, 3);
     world.steps(8000, World::at_rest);
     world.write(0, "key", put());
@@ -93,9 +93,9 @@ fn cluster_2_a_disk_that_lacks_forgotten_deletes_is_an_older_one() {
     });
 }
 
-/// A question to be let in arrives late, while its node is down for a moment.
+/// A delayed join request arrives while its node is briefly down.
 #[test]
-fn cluster_3_a_late_question_takes_nothing_from_who_is_away() {
+fn cluster_3_delayed_join_request_does_not_readmit_a_node_that_is_down() {
     for is_of_last_start in [true, false] {
         let mut world = World::of(26, 3);
         let me = world.id(2);
@@ -116,9 +116,9 @@ fn cluster_3_a_late_question_takes_nothing_from_who_is_away() {
     }
 }
 
-/// Whoever leads believes that it has all that was decided by now.
+/// The leader assumes that the node still has all committed entries.
 #[test]
-fn a_disk_that_lacks_decisions_hears_them_again() {
+fn disk_that_lacks_committed_entries_receives_them_again() {
     let mut world = World::of(27, 3);
     world.steps(8000, World::at_rest);
     let leader = |world: &World| world.machines[0].up.as_ref().unwrap().1.status().leader;
@@ -138,9 +138,9 @@ fn a_disk_that_lacks_decisions_hears_them_again() {
     assert_eq!(leader(&world), Some(leads));
 }
 
-/// starts-2: its clock was an hour ahead, is right again, and then it loses its disk.
+/// starts-2: the clock was an hour ahead and is corrected, and then the node loses its disk.
 #[test]
-fn a_start_with_an_empty_disk_is_later_than_all_before() {
+fn boot_with_an_empty_disk_has_a_higher_generation_than_all_earlier_ones() {
     let mut world = World::of(29, 3);
     world.steps(8000, World::at_rest);
     world.machines[2].clock.set_wall(START + 3_000_000);
