@@ -1,28 +1,28 @@
 //! Integration tests of a node, which use its public API and an in-memory disk.
 #![allow(clippy::unwrap_used)] // Test helpers also panic on unexpected results.
 
-mod audits;
+mod anti_entropy;
 mod batches;
-mod clocks;
-mod clusters;
+mod cleanup;
+mod clock_skew;
+mod cluster_world;
+mod control_plane;
 mod convergence;
-mod exchange;
-mod forgetting;
 mod future_versions;
-mod gone;
-mod groups;
-mod healing;
 mod hints;
-mod members;
+mod incarnation_gc;
 mod namespaces;
 mod quotas;
 mod ranges;
+mod readmission;
 mod replicas;
 mod replicated;
 mod replicated_batches;
 mod requests;
 mod restarts;
 mod scans;
+mod scrub;
 mod siblings;
-mod taken_in;
+mod streaming;
 mod world;
+mod write_groups;

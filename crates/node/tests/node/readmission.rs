@@ -5,8 +5,8 @@ use ringwood_node::{Found, Join, Payload, PeerReply, ReplicaRequest};
 use ringwood_protocol::topology::{Command, Wanted};
 use ringwood_types::Routing;
 
-use crate::clusters::put;
-use crate::members::{Packet, World, site};
+use crate::cluster_world::{Packet, World, site};
+use crate::control_plane::put;
 use crate::world::START;
 
 /// Stops a machine and restarts it with a copy of its disk.

@@ -16,8 +16,8 @@ use ringwood_protocol::transfer::{Failure, Page};
 use ringwood_types::{Clock, Dot, Hlc, Incarnation, PartitionId, Routing};
 use ringwood_wire::Encoded;
 
-use crate::clusters::put;
-use crate::members::{Packet, World};
+use crate::cluster_world::{Packet, World};
+use crate::control_plane::put;
 use crate::replicated::FIRST;
 
 /// Measured in simulation steps.

@@ -13,7 +13,7 @@ use ringwood_protocol::topology::{Command, Witness};
 use ringwood_protocol::transfer::Task;
 use ringwood_types::{Incarnation, PartitionId, Routing};
 
-use crate::forgetting::with_namespace;
+use crate::cleanup::with_namespace;
 use crate::hints::run;
 use crate::replicated::Cluster;
 use crate::world::put;

@@ -9,7 +9,7 @@ use ringwood_node::{
 };
 use ringwood_types::Routing;
 
-use crate::members::World;
+use crate::cluster_world::World;
 use crate::world::{START, put};
 
 const HOUR_MS: u64 = 3_600_000;

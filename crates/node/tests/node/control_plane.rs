@@ -14,7 +14,7 @@ use ringwood_protocol::coordinator;
 use ringwood_protocol::topology::{Command, NodeState, Refused, Wanted};
 use ringwood_types::{Hlc, NodeId, RecordHead, Routing};
 
-use crate::members::{Packet, World, site};
+use crate::cluster_world::{Packet, World, site};
 use crate::world::START;
 
 #[test]
