@@ -1,4 +1,7 @@
-//! Time, as an argument: read once per request or batch, never in the middle of logic.
+//! The [`Clock`] interface for wall-clock and monotonic time.
+//!
+//! Read the clock once per request or batch and pass the time on as an argument. That keeps the
+//! logic deterministic.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -6,17 +9,17 @@ use std::time::Duration;
 /// Milliseconds since the Unix epoch.
 pub type UnixMillis = u64;
 
-/// Where time comes from.
+/// A source of time.
 pub trait Clock: Debug + Send + Sync + 'static {
-    /// Wall-clock time. May jump in both directions.
+    /// Returns the wall-clock time, which can jump in either direction.
     fn wall(&self) -> UnixMillis;
 
-    /// Time since some fixed point of this process. Never goes back, and goes on while the machine
-    /// sleeps, where the system has a clock that does.
+    /// Returns the time since a fixed, arbitrary point. It never goes back, and it includes time
+    /// spent in suspend if the system has such a clock.
     fn monotonic(&self) -> Duration;
 }
 
-/// The machine's clock.
+/// The operating system's clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
@@ -45,7 +48,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// A clock that moves only when told to, for tests and simulation.
+/// A clock that advances only on request, for tests and simulation.
 #[cfg(feature = "faulty")]
 #[derive(Debug, Default)]
 pub struct ManualClock {
@@ -55,7 +58,7 @@ pub struct ManualClock {
 
 #[cfg(feature = "faulty")]
 impl ManualClock {
-    /// A clock that shows `wall`, and zero as its monotonic time.
+    /// Creates a clock with the wall time `wall` and a monotonic time of zero.
     #[must_use]
     pub fn new(wall: UnixMillis) -> Self {
         let clock = Self::default();
@@ -63,13 +66,16 @@ impl ManualClock {
         clock
     }
 
-    /// Sets the wall clock, forwards or back, as an administrator or a time server may. Monotonic
-    /// time does not notice.
+    /// Sets the wall clock to any time, as an administrator or a time server might. Monotonic time
+    /// is unaffected.
     pub fn set_wall(&self, wall: UnixMillis) {
         self.wall.store(wall, std::sync::atomic::Ordering::SeqCst);
     }
 
-    /// Lets time pass: both clocks go forward. Less than a millisecond moves monotonic time only.
+    /// Advances both clocks. The wall clock advances by whole milliseconds only.
+    ///
+    /// # Panics
+    /// If `by` exceeds about 584 years.
     pub fn advance(&self, by: Duration) {
         self.advance_monotonic(by);
         let millis = u64::try_from(by.as_millis()).expect("tests stay below 500 million years");
@@ -77,7 +83,10 @@ impl ManualClock {
             .fetch_add(millis, std::sync::atomic::Ordering::SeqCst);
     }
 
-    /// Moves monotonic time only: the wall clock was stopped or set back meanwhile.
+    /// Advances only the monotonic clock, as if the wall clock were stopped.
+    ///
+    /// # Panics
+    /// If `by` exceeds about 584 years.
     pub fn advance_monotonic(&self, by: Duration) {
         let nanos = u64::try_from(by.as_nanos()).expect("tests stay below 500 years");
         self.monotonic_nanos

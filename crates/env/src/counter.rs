@@ -1,21 +1,23 @@
-//! Counting from many threads. Each counts in one of a few stripes: a number that all of them wrote to would
-//! travel from core to core with every request.
+//! Striped counters for statistics that many threads update.
+//!
+//! A single atomic would move its cache line between cores on every request. Each thread therefore
+//! updates one of a few stripes, and a read sums them.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 const STRIPES: usize = 8;
 
-/// Several of a thing, so that threads seldom share one.
+/// Several instances of `T` on separate cache lines, so that threads rarely share one.
 #[derive(Debug, Default)]
 pub struct Striped<T>(Box<[Stripe<T>; STRIPES]>);
 
-/// Processors fetch cache lines in pairs.
+/// Aligned to two cache lines, because processors fetch lines in pairs.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Stripe<T>(T);
 
 impl<T> Striped<T> {
-    /// The one that this thread always uses.
+    /// Returns the calling thread's stripe. A thread always gets the same one.
     #[inline]
     #[must_use]
     pub fn own(&self) -> &T {
@@ -26,25 +28,25 @@ impl<T> Striped<T> {
         &self.0[THREAD.with(|thread| thread % STRIPES)].0
     }
 
-    /// Those of all threads.
+    /// Returns all stripes.
     #[must_use]
     pub fn all(&self) -> [&T; STRIPES] {
         self.0.each_ref().map(|stripe| &stripe.0)
     }
 }
 
-/// A count that many threads add to, and that is seldom read. It takes 1 KiB.
+/// A counter that many threads increment and that is rarely read. It occupies 1 KiB.
 #[derive(Debug, Default)]
 pub struct Counter(Striped<AtomicU64>);
 
 impl Counter {
-    /// Counts `n` more.
+    /// Adds `n` to the counter.
     #[inline]
     pub fn add(&self, n: u64) {
         self.0.own().fetch_add(n, Relaxed);
     }
 
-    /// What was counted so far.
+    /// Returns the current total.
     #[must_use]
     pub fn get(&self) -> u64 {
         self.0.all().iter().map(|count| count.load(Relaxed)).sum()

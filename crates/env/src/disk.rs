@@ -1,223 +1,244 @@
-//! What a store may ask of a disk, and what it may believe afterwards.
+//! The file system interface, [`Disk`] and [`DiskFile`], and its durability contract.
 //!
-//! Calls are dispatched once per file operation, where their cost cannot be measured. There is no
-//! memory map: faults could not be injected through one.
+//! The traits use dynamic dispatch, whose cost is negligible next to a file operation. They offer
+//! no memory mapping, because faults could not be injected into it.
 //!
-//! *Durability*: bytes are durable after [`DiskFile::sync`] returned `Ok`, or after a write through
-//! a file opened with [`OpenMode::DirectSync`]. A name (created, renamed, linked or removed) is
-//! durable after [`Disk::sync_dir`] of its directory. **After a failed sync nothing may be believed
-//! about bytes written since the last good one**, and the sync must not be tried again: the kernel
-//! may have dropped the pages and called them clean.
+//! # Durability
+//! - File contents are durable after [`DiskFile::sync`] returns `Ok`, or after a write to a file
+//!   opened with [`OpenMode::DirectSync`].
+//! - Creating, renaming, linking or removing a name is durable after [`Disk::sync_dir`] on its
+//!   directory.
+//! - **After a failed sync, the state of all bytes written since the last successful sync is
+//!   unknown.** Do not retry the sync: the kernel may have dropped the pages and marked them clean.
 
 use std::fmt::Debug;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Offsets, lengths and memory of direct I/O are multiples of this many bytes.
+/// The alignment, in bytes, of the offsets, lengths and buffers of direct I/O.
 pub const DIRECT_ALIGNMENT: usize = 4096;
 
-/// How a file is opened.
+/// The mode in which [`Disk::open`] opens a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
-    /// An existing file, to be read.
+    /// Open an existing file for reading.
     Read,
-    /// An existing file, to be read and written.
+    /// Open an existing file for reading and writing.
     Write,
-    /// A new file, to be read and written; fails with `AlreadyExists` where there is one.
+    /// Create a file for reading and writing. Fails with `AlreadyExists` if it exists.
     CreateNew,
-    /// An existing file whose writes are durable when they return (`O_DIRECT|O_DSYNC`). Offset,
-    /// length and memory of every access must be multiples of [`DIRECT_ALIGNMENT`]. Fails with
-    /// `Unsupported` where the file system does not take it: use `Write` and `sync`.
+    /// Open an existing file so that each write is durable on return (`O_DIRECT|O_DSYNC`).
+    ///
+    /// The offset, length and buffer of every access must be aligned to [`DIRECT_ALIGNMENT`]. Fails
+    /// with `Unsupported` if the file system has no direct I/O; use `Write` and `sync` in that
+    /// case.
     DirectSync,
 }
 
-/// A directory of files: the only way this project touches storage.
+/// A file system. See the [module documentation](self) for the durability contract.
 pub trait Disk: Debug + Send + Sync + 'static {
-    /// Opens a file.
+    /// Opens or creates a file, depending on `mode`.
     ///
     /// # Errors
-    /// As the operating system's `open`; see [`OpenMode`].
+    /// The errors of `open(2)`; see also [`OpenMode`].
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Creates a directory and all its parents; nothing happens where it exists. Each new name is
-    /// durable after [`sync_dir`](Self::sync_dir) of the directory above it: that is the caller's.
+    /// Creates a directory and its missing parents. Succeeds if the directory exists.
+    ///
+    /// To make a new directory durable, the caller must call [`sync_dir`](Self::sync_dir) on its
+    /// parent.
     ///
     /// # Errors
-    /// As `mkdir`.
+    /// The errors of `mkdir(2)`.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
     /// Lists a directory, in no particular order.
     ///
     /// # Errors
-    /// As `opendir`; `NotFound` where there is none.
+    /// The errors of `opendir(3)`, including `NotFound`.
     fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
 
-    /// Length of a file in bytes.
+    /// Returns the size of a file in bytes.
     ///
     /// # Errors
-    /// `NotFound` where there is none.
+    /// The errors of `stat(2)`, including `NotFound`.
     fn file_len(&self, path: &Path) -> io::Result<u64>;
 
-    /// Gives `from` the name `to` atomically, replacing what bore it. After a crash before the
-    /// directory is synced it has the old name or the new one.
+    /// Atomically renames `from` to `to`, replacing any file of that name. After a crash before the
+    /// directory is synced, the file has either its old or its new name.
     ///
     /// # Errors
-    /// As `rename`.
+    /// The errors of `rename(2)`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Gives a file a second name.
+    /// Creates the hard link `to` for the file `from`.
     ///
     /// # Errors
-    /// As `link`; across file systems it is refused.
+    /// The errors of `link(2)`. Links across file systems fail.
     fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file's name.
     ///
     /// # Errors
-    /// As `unlink`.
+    /// The errors of `unlink(2)`.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
     /// Removes an empty directory.
     ///
     /// # Errors
-    /// As `rmdir`.
+    /// The errors of `rmdir(2)`.
     fn remove_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Makes the names in a directory durable.
+    /// Makes the entries of a directory durable.
     ///
     /// # Errors
-    /// As `fsync` on the directory; see the module on what a failure means.
+    /// The errors of `fsync(2)`. Do not retry after a failure; see the [module
+    /// documentation](self).
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Locks a file (created where missing) against every other process and opener, until the
-    /// value is dropped or the process ends.
+    /// Takes an exclusive lock on a file, creating the file if necessary. Does not block.
+    ///
+    /// The lock excludes other processes and other callers in this process. It is released when the
+    /// returned value is dropped or the process ends.
     ///
     /// # Errors
-    /// `WouldBlock` where another holds it.
+    /// `WouldBlock` if the file is already locked.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>>;
 
-    /// As [`lock`](Self::lock), but others may lock it in this way too, where the disk knows the difference.
+    /// Takes a shared lock, which excludes only exclusive locks. The default implementation takes
+    /// an exclusive [`lock`](Self::lock).
     ///
     /// # Errors
-    /// As [`lock`](Self::lock).
+    /// `WouldBlock` if a conflicting lock is held.
     fn lock_shared(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
         self.lock(path)
     }
 
-    /// Bytes an ordinary user may still write below `path`.
+    /// Returns the free space, in bytes, that an unprivileged user can use under `path`.
     ///
     /// # Errors
-    /// As `statvfs`.
+    /// The errors of `statvfs(3)`.
     fn available_space(&self, path: &Path) -> io::Result<u64>;
 
-    /// The one path, without links, by which what is there at `path` is known.
+    /// Returns the canonical form of an existing path, with symbolic links resolved.
+    ///
+    /// The default implementation suits a disk without symbolic links. It checks that the path
+    /// exists and removes `.` and `..` components, and it leaves a relative path relative. A
+    /// wrapper around another disk should forward this call.
     ///
     /// # Errors
-    /// As `realpath`; `NotFound` where nothing is there.
+    /// The errors of `realpath(3)`, including `NotFound`.
     fn resolve(&self, path: &Path) -> io::Result<PathBuf>;
 
-    /// Files that the process may have open at once, where there is a limit.
+    /// Returns the process's limit on open files, if there is one. The default is `None`.
     fn open_files_max(&self) -> Option<u64> {
         None
     }
 }
 
-/// One open file. All access is by position, from any thread.
+/// An open file. All I/O is positional, and any thread may call any method.
 pub trait DiskFile: Debug + Send + Sync {
-    /// Reads into `buf` from `offset` until it is full or the file ends; returns the bytes read.
+    /// Reads from `offset` until `buf` is full or the file ends. Returns the number of bytes read.
     ///
     /// # Errors
-    /// As `pread`.
+    /// The errors of `pread(2)`.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Fills `buf` from `offset`, if the system has all of it in memory; whether it did. Never waits for the disk,
-    /// and leaves what is wrong for [`read_at`](Self::read_at) to tell.
+    /// Fills `buf` from `offset` if all the bytes are in the page cache, and returns whether it
+    /// did.
+    ///
+    /// Never blocks on the disk. On any error it returns `false`, and [`read_at`](Self::read_at)
+    /// reports the cause. The default implementation always returns `false`.
     fn read_cached_at(&self, _buf: &mut [u8], _offset: u64) -> bool {
         false
     }
 
-    /// Writes all of `buf` at `offset`, extending the file where needed.
+    /// Writes all of `buf` at `offset`, extending the file if necessary.
     ///
     /// # Errors
-    /// As `pwrite`. Any part may have been written, also where the disk is full.
+    /// The errors of `pwrite(2)`. Any part of `buf` may have been written, also if the disk is
+    /// full.
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Makes everything written so far durable, with the length needed to read it back.
+    /// Makes all written bytes durable, along with the file size needed to read them.
     ///
     /// # Errors
-    /// As `fdatasync`; see the module on what a failure means.
+    /// The errors of `fdatasync(2)`. Do not retry after a failure; see the [module
+    /// documentation](self).
     fn sync(&self) -> io::Result<()>;
 
-    /// Length in bytes.
+    /// Returns the file's size in bytes.
     ///
     /// # Errors
-    /// As `fstat`.
+    /// The errors of `fstat(2)`.
     fn len(&self) -> io::Result<u64>;
 
-    /// Whether the file has no bytes.
+    /// Returns whether the file is empty.
     ///
     /// # Errors
-    /// As `fstat`.
+    /// The errors of `fstat(2)`.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
 
-    /// Cuts or extends (with zeros) to `len` bytes.
+    /// Truncates the file to `len` bytes, or extends it with zeros.
     ///
     /// # Errors
-    /// As `ftruncate`.
+    /// The errors of `ftruncate(2)`.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
-    /// Takes room on the disk for the first `len` bytes; those that were not written read as zeros.
+    /// Preallocates disk space for the first `len` bytes. Unwritten bytes read as zeros.
     ///
     /// # Errors
-    /// As `fallocate`: where there is not enough, some of it may have been taken. `Unsupported` where the file
-    /// system cannot do this.
+    /// The errors of `fallocate(2)`; a failed call may have allocated part of the space.
+    /// `Unsupported` if the file system cannot preallocate, and from the default implementation.
     fn allocate(&self, _len: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Says that `len` bytes from `offset` will be read soon. A hint: it does nothing where the
-    /// system has no use for it.
+    /// Hints that `len` bytes at `offset` will be read soon. The hint may be ignored.
     fn will_need(&self, _offset: u64, _len: u64) {}
 
-    /// Says that the system need not read ahead by itself. A hint.
+    /// Hints that access is random, so that the operating system need not read ahead.
     fn will_read_at_random(&self) {}
 
-    /// Says that cached pages of this range will not be used again soon. A hint.
+    /// Hints that the cached pages of this range will not be used again soon.
     fn will_not_need(&self, _offset: u64, _len: u64) {}
 }
 
-/// Held while a file is locked; dropping it unlocks.
+/// A file lock. Dropping it unlocks the file.
 pub trait DiskLock: Debug + Send + Sync {
-    /// Whether the locked file can still be found by its name. Where it or its directory was removed or replaced, what
-    /// is written to open files is lost with the process, and others may lock the name. Where nobody can tell, it is.
+    /// Returns whether the locked file still exists under its path, or `true` if that is unknown.
+    ///
+    /// If the file or its directory was removed or replaced, writes to open files are lost when the
+    /// process ends, and another process can lock the same path.
     fn is_in_place(&self) -> bool {
         true
     }
 
-    /// A number of the locked file that no copy of it has, though it be made with all its names and times. `None` where
-    /// nobody can tell.
+    /// Returns an id of the locked file that differs in every copy, even one that preserves names
+    /// and timestamps. Returns `None` if the file system cannot provide one.
     fn identity(&self) -> Option<u64> {
         None
     }
 
-    /// Keeps a number in the locked file, if it can. It outlives the process, but not always the machine.
+    /// Stores a number in the locked file, on a best-effort basis. The number survives a crash of
+    /// the process, but not necessarily a power failure.
     fn note(&self, _number: u64) {}
 
-    /// The number that was noted last.
+    /// Returns the number last stored with [`note`](Self::note), if any.
     fn noted(&self) -> Option<u64> {
         None
     }
 }
 
-/// One name in a directory.
+/// An entry of a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirEntry {
-    /// The name, without its directory. Names that are not UTF-8 are shown lossily: they are not ours.
+    /// The file name, without its directory. A name that is not UTF-8 is converted lossily.
     pub name: String,
-    /// Length in bytes; 0 for a directory.
+    /// The size in bytes, or 0 for a directory.
     pub len: u64,
     /// Whether it is a directory.
     pub is_dir: bool,

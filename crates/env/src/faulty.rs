@@ -1,15 +1,15 @@
-//! A disk in memory that fails as disks and power supplies do, from a seed.
+//! [`FaultyDisk`]: an in-memory disk with deterministic fault injection, for crash testing.
 //!
-//! It keeps apart what programs see and what the disk is sure to hold: per file the durable bytes
-//! and the changes since the last good sync, and the same for names until their directory is
-//! synced. A [crash](FaultyDisk::crash) draws what is left of the changes; a [`FaultPlan`] says
-//! what goes wrong before. Everything is drawn from one seed: the same calls in the same order
-//! meet the same faults.
+//! The disk tracks the visible and the durable state separately. Each file has durable bytes and a
+//! list of changes since its last successful sync. Directory entries are tracked in the same way
+//! until their directory is synced. A [crash](FaultyDisk::crash) randomly chooses which pending
+//! changes survive, and a [`FaultPlan`] injects errors before that. All choices come from one seed,
+//! so the same calls in the same order encounter the same faults.
 //!
-//! # How to enumerate crashes
+//! # Testing every crash point
 //!
-//! Run the workload once to learn how many operations it takes; then once for each of them with the
-//! power failing there; and reopen several times from copies of what was left:
+//! Run the workload once to count its operations. Then run it once per operation with a power
+//! failure at that point, and check several possible outcomes of each crash:
 //!
 //! ```
 //! use std::path::Path;
@@ -39,11 +39,12 @@
 //! # std::io::Result::Ok(())
 //! ```
 //!
-//! # How to end a process
+//! # Simulating a killed process
 //!
-//! A program that is killed leaves the machine running, and with it the cache, which shows what no
-//! disk has (`faulty-4`). Its successor opens an [image](FaultyDisk::image) of the disk without a
-//! [crash](FaultyDisk::crash): whatever the old one still does reaches nobody. The power fails later.
+//! When a process is killed, the page cache survives and can show data that is not on disk
+//! (`faulty-4`). To simulate this, let the next process open an [image](FaultyDisk::image) of the
+//! disk without a [crash](FaultyDisk::crash). Later calls of the old process do not affect the
+//! image. The power can then fail at a later point.
 //!
 //! ```
 //! use std::path::Path;
@@ -70,22 +71,25 @@
 //! # std::io::Result::Ok(())
 //! ```
 //!
-//! *What counts as an operation*: every call of [`Disk`](crate::Disk) and
-//! [`DiskFile`](crate::DiskFile) but `len`, hints, closing and unlocking.
+//! # Model
 //!
-//! *The call in which the power fails* has reached the cache, but is durable no more than anything
-//! else pending: a direct write may be torn; a sync has done nothing.
+//! Every call of [`Disk`](crate::Disk) and [`DiskFile`](crate::DiskFile) counts as an operation,
+//! except `len`, hints, closing and unlocking.
 //!
-//! *Invariants*
-//! - `faulty-1`: bytes whose sync returned `Ok`, or written through
-//!   [`DirectSync`](crate::OpenMode::DirectSync), survive every crash unless overwritten or cut.
-//! - `faulty-2`: names whose directory's sync returned `Ok` survive every crash unless changed,
-//!   provided that the directory's own name does.
-//! - `faulty-3`: a sector (512 bytes) is old or new, never a mixture.
-//! - `faulty-4`: a failed sync leaves nothing pending: what it did not save is lost at the next
-//!   crash, though programs go on reading it and later syncs return `Ok`.
+//! The call during which the power fails reaches the page cache and is pending like any other
+//! change. A direct write may be torn, and a sync has no effect.
 //!
-//! *Not here*: the paths of a disk start at a root that always exists; `/a`, `a` and `./a` are one.
+//! All paths start at a root that always exists, so `/a`, `a` and `./a` are the same file.
+//!
+//! # Invariants
+//! - `faulty-1`: bytes that were synced successfully, or written through
+//!   [`DirectSync`](crate::OpenMode::DirectSync), survive every crash unless they are overwritten
+//!   or truncated.
+//! - `faulty-2`: names whose directory was synced successfully survive every crash unless they are
+//!   changed, provided that the directory's own name survives.
+//! - `faulty-3`: a sector (512 bytes) is either old or new, never a mixture.
+//! - `faulty-4`: a failed sync leaves nothing pending. The bytes that it did not save are lost in
+//!   the next crash, although reads still return them and later syncs return `Ok`.
 
 mod calls;
 mod inode;
@@ -108,7 +112,8 @@ pub use plan::{
     BadSector, Class, CrashMode, Delay, Failure, Fault, FaultPlan, Operation, TraceEntry,
 };
 
-/// A disk in memory that loses, tears and flips; see the module. Clones are the same disk.
+/// An in-memory disk that injects faults; see the [module documentation](self). Clones share the
+/// same disk.
 #[derive(Clone)]
 pub struct FaultyDisk {
     shared: Arc<Shared>,
@@ -129,7 +134,7 @@ impl Shared {
         })
     }
 
-    /// A test that panicked while holding it has failed already; what follows shall not hide why.
+    /// Ignores poisoning, so that a second panic does not hide the cause of a failed test.
     fn machine(&self) -> MutexGuard<'_, Machine> {
         self.machine.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -153,9 +158,9 @@ impl fmt::Debug for FaultyDisk {
     }
 }
 
-/// What goes wrong, and what went on.
+/// Fault injection and tracing.
 impl FaultyDisk {
-    /// An empty disk on which nothing goes wrong yet.
+    /// Creates an empty disk with no planned faults.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -163,9 +168,10 @@ impl FaultyDisk {
         }
     }
 
-    /// Another disk with the same contents, durable and pending, crashed if this one is, that
-    /// draws from another seed. Nobody has a file of it open, no fault is planned, no operation
-    /// counted. Costs little: bytes are shared until one side changes them.
+    /// Returns an independent disk with the same durable and pending contents and a new seed.
+    ///
+    /// The image is crashed if this disk is. It has no open files, no fault plan and an operation
+    /// count of zero. It is cheap, because the contents are copied on write.
     #[must_use]
     pub fn image(&self, seed: u64) -> Self {
         Self {
@@ -173,7 +179,8 @@ impl FaultyDisk {
         }
     }
 
-    /// As [`image`](Self::image), but that the files were copied one by one: each is another file than it was.
+    /// Like [`image`](Self::image), but simulates a file-by-file copy: each file gets a new
+    /// [identity](crate::DiskLock::identity).
     #[must_use]
     pub fn copied(&self, seed: u64) -> Self {
         let copy = self.image(seed);
@@ -181,72 +188,76 @@ impl FaultyDisk {
         copy
     }
 
-    /// From now on this goes wrong, instead of what was planned before. Counting starts anew.
+    /// Replaces the fault plan and restarts the plan's call counts.
     pub fn set_plan(&self, plan: FaultPlan) {
         self.shared.machine().set_plan(plan);
     }
 
-    /// Calls `hook` with the time a slow operation takes, after it and holding no lock: advance a
-    /// clock, or sleep.
+    /// Sets the hook that receives the duration of each delayed operation. It runs after the
+    /// operation with no lock held, and can advance a clock or sleep.
     pub fn on_delay(&self, hook: impl Fn(Duration) + Send + Sync + 'static) {
         let slot = self.shared.on_delay.write();
         *slot.unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(hook));
     }
 
-    /// How many bytes all files together may have; `None` for no limit. What is there already stays.
+    /// Limits the total size of all files, in bytes. `None` removes the limit. Existing data is
+    /// kept.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.shared.machine().capacity = bytes;
     }
 
-    /// The same, but that the disk does not know of the limit: it [says](crate::Disk::available_space) that there
-    /// is room, as for a user with a quota, and refuses to give it.
+    /// Like [`set_capacity`](Self::set_capacity), but simulates a user quota:
+    /// [`available_space`](crate::Disk::available_space) does not reflect the limit.
     pub fn set_quota(&self, bytes: Option<u64>) {
         self.shared.machine().quota = bytes;
     }
 
-    /// Whether [`DirectSync`](crate::OpenMode::DirectSync) is `Unsupported` from now on, as on some file
-    /// systems. Files that are open stay as they are.
+    /// Sets whether opening with [`DirectSync`](crate::OpenMode::DirectSync) fails with
+    /// `Unsupported`, as on some file systems. Open files are unaffected.
     pub fn refuse_direct(&self, refuses: bool) {
         self.shared.machine().refuses_direct = refuses;
     }
 
-    /// Stops the machine and starts it again: draws what is left of everything not synced, forgets
-    /// locks, and restores the power where a plan cut it. Files opened before fail every call, and
-    /// those calls count nowhere. The rest of the plan stays in force.
+    /// Simulates a power failure and a reboot.
+    ///
+    /// Chooses which unsynced changes survive, releases all locks, and ends a planned power
+    /// failure. Calls on files opened earlier fail and are not counted. The rest of the plan
+    /// remains in effect.
     pub fn crash(&self, mode: CrashMode) {
         self.shared.machine().crash(mode);
     }
 
-    /// Whether a planned crash has struck, so that every call fails until [`crash`](Self::crash).
+    /// Returns whether a planned power failure has occurred. Every call then fails until
+    /// [`crash`](Self::crash).
     #[must_use]
     pub fn is_crashed(&self) -> bool {
         self.shared.machine().is_crashed()
     }
 
-    /// Operations since the disk was made.
+    /// Returns the number of operations since the disk was created.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.shared.machine().operations
     }
 
-    /// The last operations (256 at most), oldest first.
+    /// Returns the most recent operations, at most 256, oldest first.
     #[must_use]
     pub fn trace(&self) -> Vec<TraceEntry> {
         self.shared.machine().trace.iter().cloned().collect()
     }
 }
 
-/// The tester's own hands: these calls pass by all faults, count nowhere, and work while the power
-/// is off.
+/// Direct access for tests. These calls bypass all faults, are not counted, and work while the
+/// power is off.
 impl FaultyDisk {
-    /// Paths of all files, in order.
+    /// Returns the sorted paths of all files.
     #[must_use]
     pub fn paths(&self) -> Vec<String> {
         let paths = self.shared.machine().names.paths();
         paths.into_iter().map(|(path, _)| path).collect()
     }
 
-    /// What programs read in a file.
+    /// Returns a file's visible contents, or `None` if it does not exist.
     #[must_use]
     pub fn read_file(&self, path: impl AsRef<Path>) -> Option<Vec<u8>> {
         let machine = self.shared.machine();
@@ -254,10 +265,10 @@ impl FaultyDisk {
         Some(machine.inodes[&inode].bytes().to_vec())
     }
 
-    /// Puts a file there with these bytes, durably, with its directories; replaces an older one.
+    /// Durably creates or replaces a file, along with any missing directories.
     ///
     /// # Panics
-    /// Where the path, or what would be its directory, is taken by something else.
+    /// If `path` is a directory, or one of its parents is a file.
     pub fn write_file(&self, path: impl AsRef<Path>, bytes: impl Into<Vec<u8>>) {
         let path = &plain(path.as_ref());
         let mut machine = self.shared.machine();
@@ -275,7 +286,7 @@ impl FaultyDisk {
         machine.free_dead_files();
     }
 
-    /// Takes a file away, durably. Whether there was one.
+    /// Durably removes a file. Returns whether it existed.
     pub fn remove(&self, path: impl AsRef<Path>) -> bool {
         let path = &plain(path.as_ref());
         let mut machine = self.shared.machine();
@@ -289,8 +300,8 @@ impl FaultyDisk {
         true
     }
 
-    /// Inverts bit `bit` (0–7) of the byte at `offset`, in the cache and on the disk, as a medium
-    /// that rots under a file read for the first time. Whether there was such a byte.
+    /// Flips bit `bit` (0–7) of the byte at `offset`, both in the cache and on disk, to simulate
+    /// bit rot. Returns whether the byte exists.
     pub fn flip(&self, path: impl AsRef<Path>, offset: usize, bit: u8) -> bool {
         let mut machine = self.shared.machine();
         let Ok(inode) = machine.names.file(&plain(path.as_ref())) else {
@@ -301,7 +312,8 @@ impl FaultyDisk {
         offset < inode.len()
     }
 
-    /// What every crash leaves: all files with a durable name, with their durable bytes.
+    /// Returns the state that is certain to survive a crash: all durable names with their durable
+    /// contents.
     #[must_use]
     pub fn durable_snapshot(&self) -> BTreeMap<String, Vec<u8>> {
         let machine = self.shared.machine();

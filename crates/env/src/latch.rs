@@ -1,27 +1,28 @@
-//! A disk that stops accepting changes after its first failure.
+//! [`LatchedDisk`]: a disk wrapper that rejects all changes after the first failure.
 //!
-//! After a failed sync the kernel may have dropped the unwritten pages and called them clean: the
-//! next sync succeeds and means nothing. The only safe answer is to change nothing more and to
-//! reopen from what the disk really holds. Every part of a store would have to remember that;
-//! here it is remembered once, below all of them.
+//! After a failed sync, the kernel may have dropped the unwritten pages and marked them clean, so a
+//! later sync can succeed without writing them. The only safe response is to stop writing and
+//! recover from the data on disk. This wrapper enforces that once, below all parts of a store.
 //!
-//! *Invariants*
-//! - `latch-1`: after the first failed sync (of a file or a directory, whatever the error), and
-//!   after the first failed change whose effect is unknown, every later change fails at once,
-//!   naming that first failure. Reads go on.
-//! - `latch-2`: a refusal does not latch. Of a change of bytes: no space, `Unsupported`; some bytes may
-//!   stand in the file, so the caller writes that range again or cuts it off. Of a change of names also
-//!   what the system says before it changes any: too many open files, no memory, no permission, a
-//!   read-only or another file system, a name that is taken, missing or not allowed. Of a sync nothing,
-//!   but that the directory could not even be opened.
-//! - `latch-4`: where files are too many, whoever registered is asked to close some, and the call is
-//!   made again; an error only comes of it when there is nothing left to close.
-//! - `latch-5`: what a quota keeps from us is not called free. The disk may not know of quotas, so what it says
-//!   at the moment of a refusal is what it does not give; and so it stays until somebody
-//!   [has had more](LatchedDisk::forget_withheld).
-//! - `latch-3`: a sync that returns `Ok` did not run beside one of the same file (or, for
-//!   directories, of the same disk) that failed: they run one after the other, for the kernel may
-//!   report an error to the first of two callers only.
+//! # Invariants
+//! - `latch-1`: after the first failed sync of a file or directory, and after the first failed
+//!   change with an unknown effect, every later change fails immediately with an error that names
+//!   the first failure. Reads continue.
+//! - `latch-2`: a clean rejection does not trip the latch.
+//!   - For writes, these are a full disk and `Unsupported`. Some bytes may have been written, so
+//!     the caller must rewrite or truncate the range.
+//!   - For changes of names, they also include errors that occur before anything changes: too many
+//!     open files, no memory, no permission, a read-only or different file system, and a name that
+//!     is taken, missing or invalid.
+//!   - For syncs, the only one is a failure to open the directory for lack of file descriptors.
+//! - `latch-3`: syncs of the same file, and directory syncs of the same disk, run one at a time.
+//!   The kernel may report an error to only one of two concurrent callers, so an `Ok` could
+//!   otherwise hide a failure.
+//! - `latch-4`: if the process runs out of file descriptors, the registered hook closes some files
+//!   and the call is retried. The error is returned only when there is nothing left to close.
+//! - `latch-5`: space that a quota withholds is not reported as free. The file system may not
+//!   report quotas, so the free space that it reports when a quota rejects a write counts as
+//!   withheld until the caller [resets it](LatchedDisk::forget_withheld).
 
 use std::error::Error;
 use std::fmt;
@@ -34,7 +35,7 @@ use rustix::io::Errno;
 
 use crate::disk::{DirEntry, Disk, DiskFile, DiskLock, OpenMode};
 
-/// Wraps a disk and latches its first failure; see the module.
+/// A disk that rejects all changes after its first failure; see the [module documentation](self).
 #[derive(Debug)]
 pub struct LatchedDisk {
     disk: Arc<dyn Disk>,
@@ -44,7 +45,7 @@ pub struct LatchedDisk {
     spare_files: OnceLock<SpareFiles>,
 }
 
-/// Closes files that can be opened again when they are wanted; whether it has closed any.
+/// Closes files that can be reopened on demand, and returns whether it closed any.
 struct SpareFiles(Box<dyn Fn() -> bool + Send + Sync>);
 
 impl fmt::Debug for SpareFiles {
@@ -54,7 +55,7 @@ impl fmt::Debug for SpareFiles {
 }
 
 impl LatchedDisk {
-    /// Wraps `disk`, which has not failed yet.
+    /// Wraps `disk`.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>) -> Self {
         let latch = Latch {
@@ -70,13 +71,15 @@ impl LatchedDisk {
         }
     }
 
-    /// Has `close_some` asked when the process has too many open files: it closes some that can be opened
-    /// again, and says whether there were any. The first to register stays.
+    /// Registers a hook that is called when the process runs out of file descriptors.
+    ///
+    /// `close_some` should close files that can be reopened later, and return whether it closed
+    /// any. Only the first registration takes effect.
     pub fn on_too_many_files(&self, close_some: impl Fn() -> bool + Send + Sync + 'static) {
         let _ = self.spare_files.set(SpareFiles(Box::new(close_some)));
     }
 
-    /// INVARIANT latch-4: makes a call that needs a file of its own.
+    /// INVARIANT latch-4: runs a call that needs a file descriptor.
     fn with_a_file<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
         loop {
             match call() {
@@ -91,24 +94,25 @@ impl LatchedDisk {
         }
     }
 
-    /// The failure that stopped all changes, if there was one. Costs one atomic load.
+    /// Returns the failure that tripped the latch, if any. Costs one atomic load.
     #[must_use]
     pub fn failure(&self) -> Option<Arc<io::Error>> {
         self.latch.first.get().cloned()
     }
 
-    /// Stops all changes as a failed one does, for a reason that no call has met.
+    /// Trips the latch as if `operation` on `path` had failed with `why`. Use this for a failure
+    /// that was detected by other means than a disk call.
     pub fn give_up(&self, operation: &'static str, path: &Path, why: &io::Error) {
         self.latch.trip(operation, path, why);
     }
 
-    /// Bytes that the disk calls free and a quota does not give.
+    /// Returns the bytes that the file system reports as free but a quota withholds.
     #[must_use]
     pub fn withheld(&self) -> u64 {
         self.latch.withheld.load(Ordering::Relaxed)
     }
 
-    /// Believes the disk again, until a quota refuses the next change.
+    /// Trusts the reported free space again, until a quota rejects another change.
     pub fn forget_withheld(&self) {
         self.latch.withheld.store(0, Ordering::Relaxed);
     }
@@ -172,7 +176,7 @@ impl Disk for LatchedDisk {
         })
     }
 
-    /// Not latched: a lock holds no data, and one refused says nothing about the disk.
+    /// Not latched: a lock holds no data, and a lock conflict is not a disk failure.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
         self.with_a_file(|| self.disk.lock(path))
     }
@@ -250,12 +254,12 @@ impl DiskFile for LatchedFile {
     }
 }
 
-/// The first failure of a disk, shared by it and its files.
+/// The latch state, shared by a disk and its files.
 #[derive(Debug)]
 struct Latch {
     disk: Arc<dyn Disk>,
     first: OnceLock<Arc<io::Error>>,
-    /// What the disk said was free when a quota last refused a change.
+    /// The free space that the disk reported when a quota last rejected a change.
     withheld: AtomicU64,
 }
 
@@ -284,11 +288,11 @@ impl Latch {
         path: &Path,
         call: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
-        // No sync says that files are too many: nothing was begun.
+        // A sync that ran out of file descriptors never started.
         self.attempt(operation, path, is_too_many_files, call)
     }
 
-    /// Makes a call unless one has failed before; a failure that is no refusal is the first.
+    /// Runs `call` unless the latch has tripped. An error other than a clean rejection trips it.
     fn attempt<T>(
         &self,
         operation: &'static str,
@@ -306,9 +310,9 @@ impl Latch {
         })
     }
 
-    /// INVARIANT latch-5. Asked here and now: whoever was refused gives back what he has written.
+    /// INVARIANT latch-5. Measure immediately, before the caller removes its partial write.
     fn note_withheld(&self, path: &Path) {
-        // The file may have another name by now.
+        // Query the directory, because the file may have been renamed.
         let directory = path.parent().unwrap_or(path);
         if let Ok(free) = self.disk.available_space(directory) {
             self.withheld.store(free, Ordering::Relaxed);
@@ -318,15 +322,15 @@ impl Latch {
     fn check(&self) -> io::Result<()> {
         match self.first.get() {
             None => Ok(()),
-            // Of no particular kind: a caller must not take this for, say, a full disk that will
-            // have space again.
+            // Use no specific error kind: the caller must not mistake this for a temporary
+            // condition such as a full disk.
             Some(first) => Err(io::Error::other(ChangesStopped {
                 first: first.clone(),
             })),
         }
     }
 
-    /// Only the first failure stays; what followed is likely its consequence.
+    /// Keeps only the first failure. Later ones are probably its consequences.
     fn trip(&self, operation: &'static str, path: &Path, error: &io::Error) {
         self.first.get_or_init(|| {
             let cause = match error.raw_os_error() {
@@ -345,7 +349,7 @@ impl Latch {
     }
 }
 
-/// Whether the process, or the system, has no more files to give.
+/// Returns whether the error means that the process or the system is out of file descriptors.
 #[must_use]
 pub fn is_too_many_files(error: &io::Error) -> bool {
     matches!(
@@ -354,7 +358,7 @@ pub fn is_too_many_files(error: &io::Error) -> bool {
     )
 }
 
-/// Whether a change of bytes was refused before it was told to the device.
+/// Whether a write was rejected before it reached the device.
 fn is_refused_write(error: &io::Error) -> bool {
     use io::ErrorKind as Kind;
     matches!(
@@ -368,7 +372,7 @@ fn is_refused_write(error: &io::Error) -> bool {
     )
 }
 
-/// Whether a change of names was refused, and all names are as before.
+/// Whether a change of names was rejected without any effect.
 fn is_refused_name(error: &io::Error) -> bool {
     use io::ErrorKind as Kind;
     let refused = matches!(
@@ -386,7 +390,7 @@ fn is_refused_name(error: &io::Error) -> bool {
     refused || is_refused_write(error) || is_too_many_files(error)
 }
 
-/// What the latch remembers.
+/// The failure that tripped the latch.
 #[derive(Debug)]
 struct FirstFailure {
     operation: &'static str,
@@ -407,7 +411,7 @@ impl Error for FirstFailure {
     }
 }
 
-/// What every change gets after the first failure.
+/// The error of every change after the first failure.
 #[derive(Debug)]
 struct ChangesStopped {
     first: Arc<io::Error>,
@@ -417,7 +421,7 @@ impl fmt::Display for ChangesStopped {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "nothing is written since the disk's first failure: {}",
+            "writes are disabled after an earlier disk failure: {}",
             self.first
         )
     }

@@ -1,11 +1,20 @@
-//! The seams between Ringwood and the world: disk, clock and randomness.
+//! Interfaces to the disk, the clock and randomness, with real and simulated implementations.
 //!
-//! Nothing above this crate names `std::fs`, reads a clock or draws a random number by itself
-//! (clippy's `disallowed_methods` checks it). The real implementations are thin; the faulty disk
-//! (`feature = "faulty"`) loses, tears, reorders and flips what a real machine may, from a seed.
+//! Ringwood's storage engine and node logic reach the outside world only through these traits.
+//! Tests and the deterministic simulator can therefore inject faults and replay a run from a seed.
 //!
-//! Read in this order: [`disk`] (the contract), [`clock`], [`random`], then [`real`], [`latch`]
-//! and `faulty`. [`Counter`] is how all crates count what they do.
+//! | Trait | Real | Simulated (feature `faulty`) |
+//! |---|---|---|
+//! | [`Disk`] | [`RealDisk`] | `FaultyDisk`: crashes, torn writes, I/O errors, bit flips |
+//! | [`Clock`] | [`SystemClock`] | `ManualClock` |
+//! | [`Random`] | [`SystemRandom`] | `SeededRandom` |
+//!
+//! [`disk`] states the durability contract. [`LatchedDisk`] wraps any disk and rejects all changes
+//! after the first failure. [`Counter`] is a statistics counter for many threads.
+//!
+//! Within the Ringwood workspace, Clippy's `disallowed_methods` flags the main file and clock
+//! functions of `std`. The command-line program opts out of that lint for its own files, such as
+//! configuration, imports and exports.
 
 pub mod clock;
 mod counter;

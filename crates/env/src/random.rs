@@ -1,14 +1,17 @@
-//! Randomness, as an argument: a seed replays a run.
+//! The [`Random`] interface. With a seeded source, a run can be replayed exactly.
 
 use std::fmt::Debug;
 
-/// Where random bits come from.
+/// A source of random bits.
 pub trait Random: Debug + Send + Sync + 'static {
-    /// The next 64 random bits.
+    /// Returns the next 64 random bits.
     fn next_u64(&self) -> u64;
 }
 
-/// The operating system's source, fit for identifiers and secrets.
+/// The operating system's random source, suitable for identifiers and secrets.
+///
+/// # Panics
+/// [`Random::next_u64`] panics if the operating system cannot provide random bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemRandom;
 
@@ -23,16 +26,18 @@ impl Random for SystemRandom {
             ) {
                 Ok(n) => filled += n,
                 Err(rustix::io::Errno::INTR) => {}
-                // A machine without a random source cannot mint ids that never repeat.
-                Err(error) => panic!("the operating system gives no random bytes: {error}"),
+                // Without a random source, unique ids cannot be generated.
+                Err(error) => panic!("cannot get random bytes from the operating system: {error}"),
             }
         }
         u64::from_ne_bytes(bytes)
     }
 }
 
-/// A generator that replays from its seed, for tests and simulation: splitmix64 (Steele, Lea and
-/// Flood, *Fast splittable pseudorandom number generators*, 2014). Not for secrets.
+/// A deterministic generator for tests and simulation. Do not use it for secrets.
+///
+/// The algorithm is SplitMix64 (Steele, Lea and Flood, *Fast splittable pseudorandom number
+/// generators*, 2014).
 #[cfg(feature = "faulty")]
 #[derive(Debug)]
 pub struct SeededRandom {
@@ -41,7 +46,7 @@ pub struct SeededRandom {
 
 #[cfg(feature = "faulty")]
 impl SeededRandom {
-    /// The generator of `seed`. Any seed will do, neighbours included.
+    /// Creates a generator. Any seed is suitable, including consecutive ones.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -49,54 +54,54 @@ impl SeededRandom {
         }
     }
 
-    /// An independent generator, drawn from this one.
+    /// Returns an independent generator, seeded from this one.
     #[must_use]
     pub fn fork(&self) -> Self {
         Self::new(self.next_u64())
     }
 
-    /// A number below `n`.
+    /// Returns a number in `0..n`.
     ///
     /// # Panics
-    /// Where `n` is 0: there is none.
+    /// If `n` is 0.
     pub fn below(&self, n: u64) -> u64 {
         assert!(n > 0, "no number is below 0");
-        // The high half of a product (Lemire); its bias of n / 2^64 shows in no test.
+        // Lemire's multiply-and-shift method. Its bias of n / 2^64 is negligible for tests.
         let product = u128::from(self.next_u64()) * u128::from(n);
         u64::try_from(product >> 64).expect("the high half of 128 bits")
     }
 
-    /// An index into a slice of `len` items.
+    /// Returns an index into a slice of `len` items.
     ///
     /// # Panics
-    /// Where `len` is 0.
+    /// If `len` is 0.
     pub fn index(&self, len: usize) -> usize {
         usize::try_from(self.below(len as u64)).expect("below a usize")
     }
 
-    /// True with probability `p`; 0 and 1 are exact.
+    /// Returns `true` with probability `p`. The probabilities 0 and 1 are exact.
     pub fn chance(&self, p: f64) -> bool {
         // 53 bits fill the mantissa: the fraction is in [0, 1).
         let fraction = (self.next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
         fraction < p
     }
 
-    /// One of `items`.
+    /// Returns a random element of `items`.
     ///
     /// # Panics
-    /// Where there are none.
+    /// If `items` is empty.
     pub fn pick<'a, T>(&self, items: &'a [T]) -> &'a T {
         &items[self.index(items.len())]
     }
 
-    /// Brings `items` into a random order (Fisher–Yates).
+    /// Shuffles `items` (Fisher–Yates).
     pub fn shuffle<T>(&self, items: &mut [T]) {
         for last in (1..items.len()).rev() {
             items.swap(last, self.index(last + 1));
         }
     }
 
-    /// Fills `bytes`.
+    /// Fills `bytes` with random bytes.
     pub fn fill(&self, bytes: &mut [u8]) {
         for chunk in bytes.chunks_mut(8) {
             chunk.copy_from_slice(&self.next_u64().to_le_bytes()[..chunk.len()]);

@@ -1,7 +1,8 @@
-//! The machine's own disk.
+//! [`RealDisk`]: the [`Disk`] implementation for the operating system's file system.
 //!
-//! *Direct I/O*: a file system may take `O_DIRECT` in `open` and refuse it in the first access, so
-//! opening tries one read. A direct access that the kernel cuts short goes on at whole blocks only.
+//! A file system may accept `O_DIRECT` in `open` and reject the first access, so opening for direct
+//! I/O performs a test read. After a short direct read or write, I/O resumes only at a block
+//! boundary.
 
 #![allow(clippy::disallowed_methods)] // the one place that touches the file system
 
@@ -20,7 +21,7 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::disk::{DIRECT_ALIGNMENT, DirEntry, Disk, DiskFile, DiskLock, OpenMode};
 
-/// The machine's own disk.
+/// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 
@@ -50,7 +51,7 @@ impl Disk for RealDisk {
         });
         match opened {
             Ok(file) => Ok(Arc::new(file)),
-            // What a file system without direct I/O says, or one with larger blocks than ours.
+            // The file system has no direct I/O, or requires a larger alignment.
             Err(error) if direct && error.kind() == io::ErrorKind::InvalidInput => {
                 Err(io::Error::new(io::ErrorKind::Unsupported, error))
             }
@@ -68,7 +69,7 @@ impl Disk for RealDisk {
             let entry = entry?;
             let metadata = match entry.metadata() {
                 Ok(metadata) => metadata,
-                // Removed since it was listed: another thread deletes an obsolete file.
+                // Another thread removed the file after it was listed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
             };
@@ -139,7 +140,8 @@ fn lock(path: &Path, how: FlockOperation) -> io::Result<Box<dyn DiskLock>> {
         .truncate(false)
         .open(path);
     let file = match made {
-        // Who may not write may look on all the same, and is kept from it while somebody writes.
+        // A user without write access may still read the store, and must still be locked out by a
+        // writer.
         Err(error)
             if matches!(
                 error.kind(),
@@ -155,7 +157,7 @@ fn lock(path: &Path, how: FlockOperation) -> io::Result<Box<dyn DiskLock>> {
     Ok(Box::new(RealLock { file, path }))
 }
 
-/// Memory that direct I/O takes.
+/// A buffer aligned for direct I/O.
 #[repr(align(4096))]
 struct Block([u8; DIRECT_ALIGNMENT]);
 
@@ -180,8 +182,8 @@ impl DiskFile for RealFile {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
-            // A direct read stops inside a block only where the file ends; some file systems
-            // refuse to go on from there, for it is not aligned.
+            // A direct read stops within a block only at the end of the file. Some file systems
+            // reject a further read from that unaligned offset.
             if self.direct && !filled.is_multiple_of(DIRECT_ALIGNMENT) {
                 break;
             }
@@ -206,7 +208,8 @@ impl DiskFile for RealFile {
         let mut written = 0;
         while written < buf.len() {
             match self.file.write_at(&buf[written..], offset + written as u64) {
-                // Cut short, as by a full disk: the next call, from a whole block, says why.
+                // After a short write, for example on a full disk, retry from a block boundary to
+                // get the error.
                 Ok(n) if n >= DIRECT_ALIGNMENT => written += n - n % DIRECT_ALIGNMENT,
                 Ok(_) => return Err(io::ErrorKind::WriteZero.into()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -258,7 +261,7 @@ impl DiskFile for RealFile {
     }
 }
 
-/// The kernel drops a `flock` with its file, also when the process is killed.
+/// An `flock`. The kernel releases it when the file is closed, also if the process is killed.
 #[derive(Debug)]
 struct RealLock {
     file: File,
@@ -280,7 +283,8 @@ impl DiskLock for RealLock {
         }
     }
 
-    /// When it was made, in nanoseconds: nobody can set that, and inode numbers are given again soon.
+    /// The file's creation time in nanoseconds. It cannot be set, whereas inode numbers are soon
+    /// reused.
     fn identity(&self) -> Option<u64> {
         let made = self.file.metadata().ok()?.created().ok()?;
         u64::try_from(made.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok()

@@ -1,12 +1,12 @@
-//! Several changes that become visible, durable and recovered together.
+//! Write batches: changes that are logged, published and recovered atomically.
 //!
 //! # Format
-//! A batch is kept as the bytes its log record holds: entries one after another, each
+//! A batch is stored in the encoding of its log record, as a sequence of entries:
 //! ```text
 //! kind u8 | keyspace u32 | key length u32 | value length u32 | key | value      (little-endian)
 //! ```
-//! `value` is empty for a delete, the range's excluded end for a range delete, and begins with its
-//! deadline for an expiring put. Entry `i` takes the batch's first sequence number plus `i`.
+//! `value` is empty for a delete, holds the exclusive end of a range delete, and starts with the
+//! expiry time for an expiring put. Entry `i` gets the batch's first sequence number plus `i`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -14,27 +14,29 @@ use crate::error::{Error, Result};
 use crate::key::{Kind, MAX_KEY_LEN, MAX_VALUE_LEN};
 
 const HEADER_LEN: usize = 13;
-/// What a batch that removes may set and still be taken on a full disk.
+/// Bytes that a batch with deletes may also put and still be accepted on a full disk.
 const MARK_LEN_MAX: usize = 256;
 
-/// Names a keyspace in files. Never used again after a drop.
+/// Identifies a keyspace in files. A number is never reused after its keyspace is dropped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct KeyspaceNumber(pub(crate) u32);
 
-/// Names a store from when it is opened until it is closed, among all that this process ever opens.
+/// Identifies one opening of a store among all openings in this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct StoreTag(u64);
 
 impl StoreTag {
-    /// One that no other store of the process has or had.
+    /// Returns a tag that has never been issued in this process.
     pub(crate) fn unused() -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         Self(NEXT.fetch_add(1, Ordering::Relaxed))
     }
 }
 
-/// Names a keyspace of an open store. Another store, and the same store opened again, do not take it
-/// for one of theirs.
+/// Identifies a keyspace of an open store; see [`Keyspace::id`](crate::Keyspace::id).
+///
+/// An id is valid only until its store is closed. Other stores, and the same store after reopening,
+/// reject it. The default id is a placeholder that every store rejects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyspaceId {
     store: StoreTag,
@@ -59,19 +61,23 @@ impl KeyspaceId {
         self.number
     }
 
-    /// How files name it: the same for as long as the keyspace lives, and in copies of the store.
+    /// Returns the keyspace's number in the store's files. It is stable for the lifetime of the
+    /// keyspace, also across restarts and in copies of the store.
     #[must_use]
     pub fn number(self) -> u32 {
         self.number.0
     }
 }
 
-/// Changes to any keyspaces of one store that happen together or not at all.
+/// A sequence of changes that [`Db::write`](crate::Db::write) applies atomically.
+///
+/// A batch may span any keyspaces of one store. Changes take effect in the order in which they were
+/// added.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     bytes: Vec<u8>,
     count: u32,
-    /// Bytes of keys and values that are set.
+    /// Total size of the keys and values of all puts, in bytes.
     put_len: usize,
     has_deletes: bool,
     is_essential: bool,
@@ -79,7 +85,7 @@ pub struct Batch {
     touched: Touched,
 }
 
-/// Each keyspace that a batch changes, once. Nearly always there is one.
+/// The distinct keyspaces that a batch changes. The usual case of one needs no allocation.
 #[derive(Clone, Debug, Default)]
 struct Touched {
     first: Option<KeyspaceId>,
@@ -110,14 +116,16 @@ impl Touched {
 }
 
 impl Batch {
-    /// A batch without changes.
+    /// Creates an empty batch.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The same, taken on a full disk too, as deletes are, out of the room that is kept for them. For small records without
-    /// which nothing could be removed: a tombstone of the caller's own, or what it must note first.
+    /// Lets the store accept this batch on a full disk, using the space reserved for deletes.
+    ///
+    /// Use this only for small records that are needed in order to free space, such as an
+    /// application's own tombstones. [`Batch::clear`] resets the flag.
     #[must_use]
     pub fn essential(mut self) -> Self {
         self.is_essential = true;
@@ -127,8 +135,8 @@ impl Batch {
     /// Sets `key` to `value`.
     ///
     /// # Errors
-    /// [`Error::KeyTooLarge`], [`Error::ValueTooLarge`]; [`Error::OfAnotherStore`] where an earlier change
-    /// is of another store's; the batch is unchanged.
+    /// [`Error::KeyTooLarge`], [`Error::ValueTooLarge`], or [`Error::OfAnotherStore`] if the batch
+    /// already has a change for another store. The batch is unchanged.
     pub fn put(&mut self, keyspace: KeyspaceId, key: &[u8], value: &[u8]) -> Result<()> {
         self.put_parts(keyspace, key, &[value], None)
     }
@@ -136,7 +144,7 @@ impl Batch {
     /// Sets `key` to `value` until `deadline_ms` (milliseconds since the Unix epoch).
     ///
     /// # Errors
-    /// As [`Batch::put`].
+    /// See [`Batch::put`].
     pub fn put_expiring(
         &mut self,
         keyspace: KeyspaceId,
@@ -147,11 +155,11 @@ impl Batch {
         self.put_parts(keyspace, key, &[value], Some(deadline_ms))
     }
 
-    /// Sets `key` to `parts`, one behind the other, until `deadline_ms` where there is one: they need
-    /// not be joined, and so copied, before.
+    /// Sets `key` to the concatenation of `parts`, which saves the caller a copy. The value expires
+    /// at `deadline_ms` (milliseconds since the Unix epoch), if given.
     ///
     /// # Errors
-    /// As [`Batch::put`].
+    /// See [`Batch::put`].
     pub fn put_parts(
         &mut self,
         keyspace: KeyspaceId,
@@ -171,19 +179,20 @@ impl Batch {
         }
     }
 
-    /// Removes `key`.
+    /// Deletes `key`.
     ///
     /// # Errors
-    /// [`Error::KeyTooLarge`]; the batch is unchanged.
+    /// [`Error::KeyTooLarge`] or [`Error::OfAnotherStore`]. The batch is unchanged.
     pub fn delete(&mut self, keyspace: KeyspaceId, key: &[u8]) -> Result<()> {
         self.push(Kind::Delete, keyspace, key, &[], &[])
     }
 
-    /// Removes every key from `start` up to `end` (excluded), also those put earlier in this batch.
-    /// An empty range changes nothing.
+    /// Deletes all keys in `start..end`, including keys put earlier in this batch. An empty range
+    /// adds no change.
     ///
     /// # Errors
-    /// [`Error::InvertedRange`], [`Error::KeyTooLarge`]; the batch is unchanged.
+    /// [`Error::InvertedRange`], [`Error::KeyTooLarge`] or [`Error::OfAnotherStore`]. The batch is
+    /// unchanged.
     pub fn delete_range(&mut self, keyspace: KeyspaceId, start: &[u8], end: &[u8]) -> Result<()> {
         if start > end {
             return Err(Error::InvertedRange);
@@ -200,25 +209,25 @@ impl Batch {
         self.push(Kind::RangeDelete, keyspace, start, &[], &[end])
     }
 
-    /// Number of changes.
+    /// Returns the number of changes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.count as usize
     }
 
-    /// Whether there are no changes.
+    /// Returns whether the batch has no changes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Bytes the batch takes in the log.
+    /// Returns the size of the batch in the log, in bytes.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Forgets all changes and keeps the memory.
+    /// Removes all changes and keeps the allocated memory.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.count = 0;
@@ -229,7 +238,7 @@ impl Batch {
         self.touched.clear();
     }
 
-    /// Each keyspace that is changed, once.
+    /// The distinct keyspaces that the batch changes.
     pub(crate) fn keyspaces(&self) -> impl Iterator<Item = KeyspaceId> {
         let Touched { first, others } = &self.touched;
         first.iter().chain(others).copied()
@@ -239,8 +248,8 @@ impl Batch {
         &self.bytes
     }
 
-    /// Whether the batch makes room rather than takes it: it removes, and sets no more than a mark
-    /// that its owner keeps beside; or its owner says so.
+    /// Whether the batch is accepted on a full disk: it only deletes, it deletes and puts a small
+    /// marker, or the caller has flagged it.
     pub(crate) fn makes_room(&self) -> bool {
         self.is_essential || self.put_len == 0 || self.has_deletes && self.put_len <= MARK_LEN_MAX
     }
@@ -249,7 +258,7 @@ impl Batch {
         self.count
     }
 
-    /// When the first of its values expires, if any does.
+    /// The earliest expiry time of the batch's values, if any.
     pub(crate) fn soonest_deadline(&self) -> Option<u64> {
         self.soonest_deadline
     }
@@ -305,17 +314,18 @@ pub(crate) struct BatchEntry<'a> {
     pub(crate) kind: Kind,
     pub(crate) keyspace: KeyspaceNumber,
     pub(crate) key: &'a [u8],
-    /// As stored: an expiring one begins with its deadline.
+    /// The stored form of the value. An expiring value starts with its expiry time.
     pub(crate) value: &'a [u8],
 }
 
-/// Reads the entries of encoded batches that stand one after another; an `Err` ends it.
+/// Decodes the entries of concatenated batches. Iteration ends after the first error.
 #[derive(Clone, Debug)]
 pub(crate) struct BatchReader<'a> {
     rest: &'a [u8],
 }
 
-/// Bytes that are no batch. Whoever knows the file turns it into a [`Corruption`](crate::Corruption).
+/// The bytes are not a valid batch. The caller, which knows the file, converts this to a
+/// [`Corruption`](crate::Corruption).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MalformedBatch;
 
@@ -360,10 +370,10 @@ impl<'a> Iterator for BatchReader<'a> {
     }
 }
 
-/// Reads arbitrary bytes as a batch, for the fuzzer.
+/// Fuzz entry point: decodes arbitrary bytes as a batch.
 ///
 /// # Panics
-/// Where what was read makes another batch.
+/// If re-encoding the decoded entries yields different bytes.
 #[cfg(fuzzing)]
 pub(crate) fn fuzz_read(bytes: &[u8]) {
     let Ok(entries) = BatchReader::new(bytes).collect::<Result<Vec<_>, _>>() else {

@@ -28,8 +28,8 @@ use self::shard::{CHARGE_MAX, DEPTH_MAX, Entry, Shard, Sweep};
 pub(crate) use self::statistics::Statistics;
 use self::statistics::{Counters, Event};
 use crate::files::FileNumber;
-use crate::memory::budget::{Elastic, allocated_len};
-use crate::memory::heap::GiveBack;
+use crate::memory::budget::{Resizable, allocated_len};
+use crate::memory::heap::ReleaseOnDrop;
 use crate::util::sync::Mutex;
 use crate::util::sync::atomic::{AtomicUsize, Ordering};
 
@@ -109,7 +109,7 @@ pub(crate) struct BlockCache<V> {
     hand: Mutex<Hand>,
     counters: Counters,
     /// Last, behind the blocks. Only slices outlive a store's cache: tables hold it, and memtables by way of the budget.
-    _give_back: Option<GiveBack>,
+    _give_back: Option<ReleaseOnDrop>,
 }
 
 /// Where the next eviction goes on.
@@ -140,7 +140,7 @@ impl<V: Send + Sync> BlockCache<V> {
             hand: Mutex::default(),
             offered: Default::default(),
             counters: Counters::default(),
-            _give_back: (capacity > 0).then(|| GiveBack),
+            _give_back: (capacity > 0).then(|| ReleaseOnDrop),
         })
     }
 
@@ -347,7 +347,7 @@ impl Hand {
     }
 }
 
-impl<V: Send + Sync> Elastic for BlockCache<V> {
+impl<V: Send + Sync> Resizable for BlockCache<V> {
     fn set_capacity(&self, bytes: usize) {
         self.capacity
             .store(bytes.min(self.capacity_max), Ordering::SeqCst);

@@ -1,53 +1,54 @@
-//! What every sorted source of entries can do: memtable, block, table, level, merge.
+//! The [`Cursor`] trait, the common interface of memtables, blocks, tables, levels and merges, and
+//! the options for reading their blocks.
 
 use crate::error::Result;
 use crate::key::{InternalKey, SeqNo};
 use crate::memory::slice::Slice;
 
-/// Whether a read may wait for the disk.
+/// Whether a read may block on disk I/O.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadTier {
-    /// Answer from memory (a get: also from the system's cache of files), or fail with
-    /// [`Error::WouldBlock`](crate::Error::WouldBlock).
+    /// Read only from memory, or fail with [`Error::WouldBlock`](crate::Error::WouldBlock). A point
+    /// lookup also uses the operating system's page cache.
     Memory,
-    /// Read from disk where needed.
+    /// Read from disk if necessary.
     #[default]
     Disk,
 }
 
 /// A position in a sorted sequence of entries.
 ///
-/// After a failed move the cursor is not valid; seeking again is allowed. Moving a cursor that is
-/// not valid, or asking it for its entry, is a mistake of the caller and panics or does nothing.
+/// A failed move leaves the cursor invalid, and the caller may seek again. Stepping or reading an
+/// invalid cursor is a bug in the caller; it panics or does nothing.
 pub(crate) trait Cursor: Send {
-    /// Whether the cursor stands on an entry.
+    /// Whether the cursor is positioned at an entry.
     fn valid(&self) -> bool;
 
-    /// Goes to the first entry.
+    /// Moves to the first entry.
     fn seek_to_first(&mut self) -> Result<()>;
 
-    /// Goes to the last entry.
+    /// Moves to the last entry.
     fn seek_to_last(&mut self) -> Result<()>;
 
-    /// Goes to the first entry at or behind `target`.
+    /// Moves to the first entry at or after `target`.
     fn seek(&mut self, target: InternalKey<'_>) -> Result<()>;
 
-    /// Goes to the last entry at or before `target`.
+    /// Moves to the last entry at or before `target`.
     fn seek_back(&mut self, target: InternalKey<'_>) -> Result<()>;
 
-    /// Goes one entry on.
+    /// Moves to the next entry.
     fn next(&mut self) -> Result<()>;
 
-    /// Goes one entry back.
+    /// Moves to the previous entry.
     fn prev(&mut self) -> Result<()>;
 
-    /// Goes on, possibly passing over entries before `target` that are older than `seq`; never over
-    /// others, nor beyond `target`. A source that cannot tell stays where it is.
+    /// Optionally skips entries that sort before `target` and are older than `seq`. Never skips
+    /// other entries and never passes `target`. The default does not move.
     fn skip_older(&mut self, _seq: SeqNo, _target: InternalKey<'_>) -> Result<()> {
         Ok(())
     }
 
-    /// As [`Cursor::skip_older`], going back over entries behind `target`.
+    /// Like [`Cursor::skip_older`], but moves backwards over entries that sort after `target`.
     fn skip_older_back(&mut self, _seq: SeqNo, _target: InternalKey<'_>) -> Result<()> {
         Ok(())
     }
@@ -55,10 +56,10 @@ pub(crate) trait Cursor: Send {
     /// The entry's key.
     fn key(&self) -> InternalKey<'_>;
 
-    /// The entry's value as stored (an expiring one begins with its deadline).
+    /// The entry's stored value. An expiring value starts with its expiry time.
     fn value(&self) -> &[u8];
 
-    /// The same bytes, kept alive beyond the cursor.
+    /// The stored value as a [`Slice`] that can outlive the cursor.
     fn pin_value(&self) -> Slice;
 }
 
@@ -101,19 +102,21 @@ impl<C: Cursor + ?Sized> Cursor for Box<C> {
     }
 }
 
-/// Finds the values that the entries of a cursor point to.
+/// Resolves the value log pointers that a cursor yields.
 pub(crate) trait Values: Send {
-    /// The value behind an encoded pointer.
+    /// Reads the value that an encoded pointer refers to.
     fn value(&mut self, pointer: &[u8]) -> Result<Slice>;
 }
 
-/// How blocks are read on behalf of a get or a cursor.
+/// Options for reading blocks during a lookup or a scan.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BlockRead {
     pub(crate) tier: ReadTier,
-    /// Keep data blocks in the cache. Off for compactions and for exports: they pass once.
+    /// Whether to insert data blocks into the cache. Off for compactions and exports, which read
+    /// each block once.
     pub(crate) fill_cache: bool,
-    /// Read this many bytes ahead when moving through blocks in order, past the cache; 0: decide by the access pattern.
+    /// Bytes to read ahead during a sequential scan, bypassing the cache. 0 adapts to the access
+    /// pattern.
     pub(crate) read_ahead: usize,
 }
 

@@ -1,4 +1,7 @@
-//! The store: what a user of the engine holds.
+//! The public handles of a store: [`Db`] and [`Keyspace`].
+//!
+//! Both are thin, reference-counted wrappers around [`Store`]. This module owns the lifetime of the
+//! background threads and of the directory lock.
 
 use std::fmt;
 use std::io;
@@ -21,7 +24,7 @@ use crate::iter::Iter;
 use crate::key::SeqNo;
 use crate::memory::slice::Slice;
 use crate::options::{Durability, KeyspaceOptions, Options};
-use crate::read::{Found, ReadOptions};
+use crate::read::{ReadOptions, ValueEntry};
 use crate::recovery::{self, OpenReport, TimeSource};
 use crate::snapshot::Snapshot;
 use crate::statistics::{CheckpointProgress, Statistics};
@@ -32,7 +35,10 @@ use crate::util::locks::lock;
 use crate::write::key_locks::KeyLocks;
 use crate::write::ticket::Ticket;
 
-/// An open store. Cheap to clone; it closes when the last clone and the last [`Keyspace`] are gone.
+/// An open store.
+///
+/// Clones are cheap and share the store, also across threads. The store closes when [`Db::close`]
+/// is called, or when the last `Db` and the last [`Keyspace`] are dropped.
 ///
 /// ```
 /// use ringwood_lsm::{Batch, Db, Durability, KeyspaceOptions, Options};
@@ -58,7 +64,10 @@ pub struct Db {
     inner: Arc<Inner>,
 }
 
-/// One keyspace of an open store. Cheap to clone.
+/// A named, ordered map within an open store, like a column family in other engines.
+///
+/// Each keyspace has its own memtables, tables and [options](KeyspaceOptions). All keyspaces of a
+/// store share one write-ahead log, so a [`Batch`] is atomic across them. Clones are cheap.
 #[derive(Clone)]
 pub struct Keyspace {
     inner: Arc<Inner>,
@@ -69,35 +78,40 @@ struct Inner {
     store: Arc<Store>,
     report: OpenReport,
     key_locks: KeyLocks,
-    /// `None` once closed.
+    /// `None` after the store has been closed.
     running: Mutex<Option<Running>>,
 }
 
-/// What ends when a store is closed, in this order.
+/// The resources that closing a store releases, in field order.
 struct Running {
     pool: Pool,
     lock: Box<dyn DiskLock>,
 }
 
-/// What a read-modify-write makes of a value.
+/// The action that the closure of [`Keyspace::update`] requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Update {
-    /// Leave it.
+    /// Leave the key unchanged.
     Keep,
     /// Set this value.
     Put(Vec<u8>),
-    /// Set this value until the deadline.
+    /// Set this value, expiring at the given time in milliseconds since the Unix epoch.
     PutExpiring(Vec<u8>, UnixMillis),
-    /// Remove the key.
+    /// Delete the key.
     Delete,
 }
 
 impl Db {
-    /// Opens the store, recovering what a crash left, and starts its threads.
+    /// Opens or creates a store, replays its write-ahead log and starts its threads.
     ///
     /// # Errors
-    /// [`Error::Locked`], [`Error::NotFound`], [`Error::UnsupportedFormat`], [`Error::Corruption`],
-    /// [`Error::InvalidOption`], [`Error::Io`]. Nothing was changed.
+    /// - [`Error::InvalidOption`] if [`Options::validate`] fails.
+    /// - [`Error::Locked`] if the store is already open.
+    /// - [`Error::NotFound`] if there is no store and the options do not allow creating one.
+    /// - [`Error::UnsupportedFormat`] if this build cannot read the store's format.
+    /// - [`Error::Corruption`] or [`Error::Io`] if the manifest or the log cannot be read.
+    ///
+    /// A failed open does not change the stored data.
     pub fn open(mut options: Options) -> Result<Self> {
         if options.read_only {
             options.threads = 0;
@@ -117,26 +131,27 @@ impl Db {
         })
     }
 
-    /// What opening it found.
+    /// Returns the results of the recovery that ran when this store was opened.
     #[must_use]
     pub fn open_report(&self) -> &OpenReport {
         &self.inner.report
     }
 
-    /// Makes a keyspace, durable on return.
+    /// Creates a keyspace. The keyspace is durable when this returns.
     ///
     /// # Errors
-    /// [`Error::KeyspaceExists`], [`Error::InvalidOption`], or as a write.
+    /// [`Error::KeyspaceExists`], [`Error::InvalidOption`], [`Error::Io`], or an error of
+    /// [`Db::write`] if the store does not accept writes.
     pub fn create_keyspace(&self, name: &str, options: KeyspaceOptions) -> Result<Keyspace> {
         options.validate()?;
         let keyspace = self.inner.store.create_keyspace(name, options)?;
         Ok(self.handle(keyspace))
     }
 
-    /// The keyspace of this name.
+    /// Returns the keyspace called `name`.
     ///
     /// # Errors
-    /// [`Error::NoSuchKeyspace`].
+    /// [`Error::NoSuchKeyspace`] if it does not exist.
     pub fn keyspace(&self, name: &str) -> Result<Keyspace> {
         let keyspace = self.inner.store.contents.keyspaces.by_name(name);
         let missing = || Error::NoSuchKeyspace {
@@ -147,7 +162,7 @@ impl Db {
             .ok_or_else(missing)
     }
 
-    /// Names of all keyspaces, sorted.
+    /// Returns the names of all keyspaces in sorted order.
     #[must_use]
     pub fn keyspaces(&self) -> Vec<String> {
         let all = self.inner.store.contents.keyspaces.all();
@@ -156,76 +171,97 @@ impl Db {
         names
     }
 
-    /// Drops a keyspace and everything in it, durable on return.
+    /// Drops a keyspace and all of its data. The drop is durable when this returns.
     ///
     /// # Errors
-    /// [`Error::NoSuchKeyspace`], or as a write.
+    /// [`Error::NoSuchKeyspace`], [`Error::Io`], or an error of [`Db::write`] if the store does not
+    /// accept writes.
     pub fn drop_keyspace(&self, name: &str) -> Result<()> {
         self.inner.store.drop_keyspace(name)
     }
 
-    /// Applies a batch, all of it or nothing, and waits until it is as durable as asked. While
-    /// background work is behind, the caller is kept waiting.
+    /// Applies a batch atomically and returns the sequence number of its last change.
+    ///
+    /// Blocks until the batch is visible and has the requested [`Durability`]. Concurrent writes
+    /// share one log sync (group commit). If flushes or compactions fall behind, the call is
+    /// delayed (backpressure). An empty batch writes nothing and returns the latest sequence
+    /// number.
     ///
     /// # Errors
-    /// [`Error::DiskFull`], [`Error::Failed`], [`Error::BatchTooLarge`], [`Error::Closed`],
-    /// [`Error::NoSuchKeyspace`], [`Error::OfAnotherStore`], and with 0 threads [`Error::Stalled`]: not
-    /// applied. [`Error::OutcomeUnknown`]: may be there after the next
-    /// open, or not.
+    /// After [`Error::OutcomeUnknown`], the batch may or may not be present when the store is
+    /// reopened. After any other error it was not applied:
+    ///
+    /// - [`Error::BatchTooLarge`], [`Error::NoSuchKeyspace`], [`Error::OfAnotherStore`]: the batch
+    ///   is invalid.
+    /// - [`Error::ReadOnly`], [`Error::Closed`], [`Error::Failed`]: the store accepts no writes.
+    /// - [`Error::DiskFull`], [`Error::Blocked`], [`Error::Io`]: the disk or background work
+    ///   failed.
+    /// - [`Error::Stalled`]: the store has no threads, and the caller must run jobs first.
     pub fn write(&self, batch: &Batch, durability: Durability) -> Result<SeqNo> {
         self.inner.store.write(batch, durability)
     }
 
-    /// Queues a batch and returns at once; the ticket completes when it is as durable as asked.
+    /// Queues a batch without blocking. The ticket completes when the batch is visible and has the
+    /// requested [`Durability`].
+    ///
+    /// This method does not sleep for backpressure; see [`Db::write_delay`].
     ///
     /// # Errors
-    /// As [`Db::write`], for what is known before the log is written; [`Error::Stalled`] while
-    /// background work is too far behind.
+    /// [`Error::Stalled`] while background work is too far behind or the queue is full, and those
+    /// errors of [`Db::write`] that are known before the log is written. The batch was not queued.
     pub fn submit(&self, batch: &Batch, durability: Durability) -> Result<Ticket> {
         self.inner.store.submit(batch, durability)
     }
 
-    /// Waits for a batch that was submitted, as [`Ticket::wait`] does; where nobody else writes the log, this
-    /// thread does it.
+    /// Waits for a submitted batch, and writes the log on this thread if no other thread can.
+    ///
+    /// Unlike [`Ticket::wait`], this works in a store without threads and inside a [completion
+    /// callback](Ticket::on_complete).
     ///
     /// # Errors
-    /// As [`Db::write`].
+    /// See [`Db::write`].
     pub fn finish(&self, ticket: Ticket) -> Result<SeqNo> {
         self.inner.store.finish(ticket)
     }
 
-    /// How long a writer who uses [`Db::submit`] waits before its next write, while background work
-    /// is behind. [`Db::write`] waits by itself.
+    /// Returns how long a caller of [`Db::submit`] should pause before its next write, or `None` if
+    /// there is no backpressure. [`Db::write`] applies this delay itself.
     #[must_use]
     pub fn write_delay(&self) -> Option<Duration> {
         self.inner
             .store
             .limits
-            .pressure
+            .throttle
             .delay(&*self.inner.store.clock)
     }
 
-    /// Most bytes a second that flushes and compactions write together, from now on: also for those that wait. 0 counts as 1.
+    /// Limits the combined write rate of flushes and compactions, in bytes per second.
+    ///
+    /// `None` removes the limit, and 0 is treated as 1. The new limit also applies to jobs that are
+    /// already waiting.
     pub fn set_background_rate(&self, bytes_per_second: Option<u64>) {
         self.inner.store.limits.rate.set_rate(bytes_per_second);
     }
 
-    /// Makes every buffered write durable.
+    /// Makes all earlier [`Durability::Buffered`] writes durable.
     ///
     /// # Errors
-    /// As a synced write.
+    /// [`Error::Io`] if the sync fails; [`Error::ReadOnly`], [`Error::Closed`] or [`Error::Failed`]
+    /// if the store accepts no writes.
     pub fn sync(&self) -> Result<()> {
         self.inner.store.sync()
     }
 
-    /// The last change that is known to be durable, with all before it: at least that of every synced write that
-    /// succeeded. It grows from open to open, by more than was written.
+    /// Returns the sequence number up to which all changes are known to be durable.
+    ///
+    /// It is at least the number of every successful synced write. Across restarts it can grow by
+    /// more than the number of changes, because recovery skips numbers after a crash.
     #[must_use]
     pub fn synced(&self) -> SeqNo {
         self.inner.store.commit.synced()
     }
 
-    /// The state of now, kept readable until it is dropped.
+    /// Takes a consistent snapshot of all keyspaces. Pass it to reads in [`ReadOptions::snapshot`].
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         self.inner
@@ -234,7 +270,9 @@ impl Db {
             .take(|| self.inner.store.commit.published())
     }
 
-    /// Every change behind `after`, in order, as the log has them. `after` is the moment of a snapshot or of a write.
+    /// Returns a feed of all changes after the sequence number `after`, in commit order.
+    ///
+    /// Use the sequence number of a [`Snapshot`] or of a completed write.
     #[must_use]
     pub fn changes(&self, after: SeqNo) -> ChangeFeed {
         ChangeFeed::new(
@@ -244,11 +282,15 @@ impl Db {
         )
     }
 
-    /// Goes on where an earlier feed stood, also before a restart. Where the store's files were replaced by an older copy, that
-    /// is told only if it has not come as far again: resume before writing, or heed [`OpenReport::is_set_back`].
+    /// Resumes a change feed from a saved position, which may be from before a restart.
+    ///
+    /// If the store's files were replaced by an older copy, the feed detects that only until new
+    /// writes reach the saved position. Resume before writing, or check
+    /// [`OpenReport::is_set_back`].
     ///
     /// # Errors
-    /// [`Error::ChangesGone`]: that feed was of another store, or this one was repaired or restored from a checkpoint.
+    /// [`Error::ChangesGone`] if the position belongs to another store, or if this store has since
+    /// been repaired or restored from a checkpoint.
     pub fn resume_changes(&self, position: FeedPosition) -> Result<ChangeFeed> {
         let feed = self.changes(position.after);
         (feed.position() == position)
@@ -258,48 +300,59 @@ impl Db {
             })
     }
 
-    /// Writes out every memtable and waits for it. Unless writes go on or iterators hold them, their memory is free on return,
-    /// and the log then gives its room back.
+    /// Flushes all memtables to tables and waits for the flushes to finish.
+    ///
+    /// On return their memory is free, unless iterators still hold them or writes continue. The
+    /// write-ahead log then releases its disk space.
     ///
     /// # Errors
-    /// As background work: [`Error::Io`], [`Error::DiskFull`], [`Error::Failed`].
+    /// [`Error::Io`] or [`Error::DiskFull`] if a flush fails; [`Error::ReadOnly`],
+    /// [`Error::Closed`] or [`Error::Failed`] if the store accepts no writes.
     pub fn flush(&self) -> Result<()> {
         self.inner.store.flush_all()
     }
 
-    /// The next piece of background work, if there is any. For stores opened with 0 threads.
+    /// Returns the next background job, if any. Use this when [`Options::threads`] is 0.
     #[must_use]
     pub fn next_job(&self) -> Option<Job> {
         self.inner.store.next_job()
     }
 
-    /// Does a piece of background work.
+    /// Runs a job from [`Db::next_job`] on the calling thread.
     ///
     /// # Errors
-    /// [`Error::Io`], [`Error::DiskFull`], [`Error::Failed`], [`Error::Corruption`]. Nothing was lost,
-    /// and the work is offered again.
+    /// [`Error::Io`], [`Error::DiskFull`], [`Error::Failed`] or [`Error::Corruption`] if the job
+    /// fails. No data is lost, and the job is offered again. [`Error::OfAnotherStore`] or
+    /// [`Error::Closed`] if the job cannot start.
     pub fn run(&self, job: Job) -> Result<()> {
         self.inner.store.run_job(job)
     }
 
-    /// Makes a copy that can be opened as a store of its own, in a directory that is empty or not there
-    /// yet. On the same file system tables are linked, which costs little time and space; elsewhere they
-    /// are copied, at the rate of background work. Holds every write acknowledged before, and is one
-    /// moment; writes go on meanwhile. Durable on return. It fails for a file that is missing, or known to be
-    /// cut short. Other damage is copied, and [`Db::verify`] finds it; so is a value log that lost less than its garbage while the
-    /// store was closed.
+    /// Creates a consistent copy of the store that can be opened on its own, for example as a
+    /// backup.
+    ///
+    /// `directory` must be empty, or missing with an existing parent. The checkpoint contains every
+    /// write acknowledged before the call and is durable on return. Writes continue meanwhile.
+    ///
+    /// On the same file system the tables are hard-linked, which takes little time and space.
+    /// Otherwise they are copied at the [background rate](Options::background_rate).
+    ///
+    /// The call fails if a file is missing or known to be truncated. It does not detect other
+    /// corruption, nor a value log that lost fewer bytes than it had garbage while the store was
+    /// closed. Use [`Db::verify`] for that.
     ///
     /// # Errors
-    /// [`Error::CheckpointTarget`]: nothing was made. [`Error::CheckpointNotMade`]: what there was of it
-    /// was removed. In both the store goes on as before.
+    /// [`Error::CheckpointTarget`] if `directory` is unsuitable; nothing was created.
+    /// [`Error::CheckpointNotMade`] if a later step failed; the partial copy was removed. The store
+    /// remains usable in both cases.
     pub fn checkpoint(&self, directory: &Path) -> Result<()> {
         self.checkpoint_with(directory, |_| ())
     }
 
-    /// As [`Db::checkpoint`], and tells `progress` how far it is, on this thread.
+    /// Like [`Db::checkpoint`], but calls `progress` on the calling thread as the copy advances.
     ///
     /// # Errors
-    /// As [`Db::checkpoint`].
+    /// See [`Db::checkpoint`].
     pub fn checkpoint_with(
         &self,
         directory: &Path,
@@ -308,37 +361,42 @@ impl Db {
         checkpoint::make(&self.inner.store, directory, progress)
     }
 
-    /// How far the checkpoint is that is being made, if one is.
+    /// Returns the progress of the running checkpoint, or `None` if there is none.
     #[must_use]
     pub fn checkpoint_progress(&self) -> Option<CheckpointProgress> {
         *lock(&self.inner.store.counters.checkpoint_progress)
     }
 
-    /// Reads and checks everything the store has on the disk, while it is in use.
+    /// Reads all stored data and checks its integrity while the store remains in use.
     ///
     /// # Errors
-    /// [`Error::Io`] where not even the directory can be read, or a permission or a file descriptor is lacking. Damage is
-    /// no error: it is in the report.
+    /// [`Error::Io`] if the directory cannot be listed, a permission is missing, or no file
+    /// descriptor is available. Corruption is listed in the report and is not an error.
     pub fn verify(&self) -> Result<VerifyReport> {
         self.inner.store.verify()
     }
 
-    /// What the store holds and does.
+    /// Returns the store's current sizes and counters.
     #[must_use]
     pub fn statistics(&self) -> Statistics {
         self.inner.store.statistics()
     }
 
-    /// Why the store takes no more writes, if it does not.
+    /// Returns the reason why the store accepts no writes: it has failed, is closed or is
+    /// read-only. A full disk is reported by [`Db::is_disk_full`] instead.
     #[must_use]
     pub fn failure(&self) -> Option<Error> {
         self.inner.store.check_writable().err()
     }
 
-    /// Looks whether the store's directory is still there. If it was removed, or something else has its name, no more
-    /// writes are taken, and [`Db::failure`] says so: they would be lost, however often they are synced. Notes there how far
-    /// the store has come, too: where it is replaced by an older one, the next open [says so](OpenReport::is_set_back).
-    /// Waits for the disk, though not for long; a server calls it every second.
+    /// Checks that the store's directory has not been removed or replaced.
+    ///
+    /// Writes to a removed directory would be lost even if they were synced. In that case the store
+    /// stops accepting writes, and [`Db::failure`] returns the reason. Otherwise this records the
+    /// last synced sequence number in the lock file, so that the next open can [detect a
+    /// rollback](OpenReport::is_set_back).
+    ///
+    /// The call performs a little blocking I/O. A server should make it about once per second.
     pub fn check_directory(&self) {
         let running = lock(&self.inner.running);
         let Some(Running { lock, .. }) = running.as_ref() else {
@@ -346,54 +404,67 @@ impl Db {
         };
         if lock.is_in_place() {
             let synced = self.synced().get();
-            // A store at rest leaves its disk alone.
+            // Skip the write if nothing changed, so that an idle store does not touch the disk.
             if lock.noted() != Some(synced) && !self.inner.store.options.read_only {
                 lock.note(synced);
             }
             return;
         }
         let store = &self.inner.store;
-        let why = "it was removed or replaced while the store was open: what can still be read is gone once the store \
-                   is closed";
+        let why = "the directory was removed or replaced while the store was open; the data that is \
+                   still readable will be lost when the store is closed";
         store
             .disk
             .give_up("find", &store.options.path, &io::Error::other(why));
     }
 
-    /// Whether only reads and deletes go on for want of room on the disk.
+    /// Returns whether the store accepts only reads and deletes because disk space is low.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
-        self.inner.store.limits.space.is_short()
+        self.inner.store.limits.space.is_full()
     }
 
-    /// The store's idea of now, in milliseconds since the Unix epoch: the wall clock, but that it never
-    /// goes back; over a restart, not behind anything durable or called expired before. Deadlines are
-    /// compared with it.
+    /// Returns the store's time, in milliseconds since the Unix epoch. Expiry times are compared
+    /// with it.
+    ///
+    /// It follows the wall clock but never goes back, and it ignores large forward jumps (see
+    /// [`Options::clock_leap_max`]). After a restart it is not earlier than any durable write, nor
+    /// than any expiry that was reported to a reader.
     #[must_use]
     pub fn now(&self) -> UnixMillis {
         self.inner.store.clock.wall()
     }
 
-    /// Says that `wall`, which the machine's clock has shown just now, is right: it is followed from there on, however far
-    /// it has leapt. What expires by that is gone for good, so it takes another witness than that clock.
+    /// Confirms that `wall`, a current reading of the system clock, is correct.
+    ///
+    /// The store follows the clock from this reading on, however far it has jumped. Keys that
+    /// expire as a result are gone permanently, so confirm a reading only if an independent source
+    /// agrees with it.
     pub fn confirm_clock(&self, wall: UnixMillis) {
         self.inner.store.clock.confirm(wall);
     }
 
-    /// Whether a value with this deadline has expired at `now`, which is [`Db::now`] or before. Once this
-    /// was said, it is so for good: gone over a restart, too.
+    /// Returns whether a value that expires at `deadline` has expired at `now`, which must not be
+    /// later than [`Db::now`].
+    ///
+    /// A result of `true` is permanent, also across restarts. To guarantee that, the store first
+    /// records the time on disk, so the result can remain `false` for a moment after the deadline.
     ///
     /// # Errors
-    /// [`Error::Io`], [`Error::Failed`], where it has expired and that cannot be noted.
+    /// [`Error::Io`] or [`Error::Failed`] if the deadline has passed and the time cannot be
+    /// recorded.
     pub fn has_expired(&self, deadline: UnixMillis, now: UnixMillis) -> Result<bool> {
         self.inner.store.has_expired(deadline, now, ReadTier::Disk)
     }
 
-    /// Waits for running work, syncs, and marks the log as closed in order. Other handles to the store
-    /// stay readable; their writes fail with [`Error::Closed`].
+    /// Stops background work, syncs the log and marks it as cleanly closed.
+    ///
+    /// Other handles to the store remain readable. Their writes fail with [`Error::Closed`].
+    /// Dropping the last handle also closes the store, but can only log an error.
     ///
     /// # Errors
-    /// As a synced write.
+    /// [`Error::Io`] or [`Error::Failed`] if the log cannot be synced. The next open recovers the
+    /// store as after a crash.
     pub fn close(self) -> Result<()> {
         self.inner.close()
     }
@@ -407,61 +478,67 @@ impl Db {
 }
 
 impl Keyspace {
-    /// What batches call it.
+    /// Returns the id by which a [`Batch`] refers to this keyspace.
     #[must_use]
     pub fn id(&self) -> KeyspaceId {
         KeyspaceId::new(self.inner.store.tag, self.keyspace.id)
     }
 
-    /// Its name.
+    /// Returns the keyspace's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.keyspace.name
     }
 
-    /// The newest value of `key`.
+    /// Returns the latest value of `key`, or `None` if the key is absent or has expired.
     ///
     /// # Errors
-    /// [`Error::Corruption`], [`Error::Io`]; [`Error::NoSuchKeyspace`] once it was dropped;
-    /// [`Error::Failed`] where it has expired, and the store cannot note that any more.
+    /// - [`Error::Corruption`] or [`Error::Io`] if the data cannot be read.
+    /// - [`Error::NoSuchKeyspace`] if the keyspace was dropped.
+    /// - [`Error::Failed`] if the value has expired and the store cannot record that on disk.
     pub fn get(&self, key: &[u8]) -> Result<Option<Slice>> {
         Ok(self
             .get_with(key, &ReadOptions::default())?
             .map(|found| found.value))
     }
 
-    /// The value of `key`, read as `options` say.
+    /// Like [`Keyspace::get`], but takes read options and also returns the value's expiry time and
+    /// sequence number.
     ///
     /// # Errors
-    /// As [`Keyspace::get`], and [`Error::WouldBlock`] in [`ReadTier::Memory`].
-    pub fn get_with(&self, key: &[u8], options: &ReadOptions<'_>) -> Result<Option<Found>> {
+    /// See [`Keyspace::get`]. Also [`Error::WouldBlock`] with [`ReadTier::Memory`], and
+    /// [`Error::OfAnotherStore`] for a snapshot of another store.
+    pub fn get_with(&self, key: &[u8], options: &ReadOptions<'_>) -> Result<Option<ValueEntry>> {
         self.inner.store.get(&self.keyspace, key, options)
     }
 
-    /// The values of many keys at one moment, in their order; their disk reads overlap.
+    /// Reads several keys from one consistent state, and returns the results in the order of
+    /// `keys`. The disk reads overlap.
     ///
     /// # Errors
-    /// As [`Keyspace::get_with`], for each key by itself.
+    /// Each key succeeds or fails on its own; see [`Keyspace::get_with`].
     pub fn multi_get(
         &self,
         keys: &[&[u8]],
         options: &ReadOptions<'_>,
-    ) -> Vec<Result<Option<Found>>> {
+    ) -> Vec<Result<Option<ValueEntry>>> {
         self.inner.store.multi_get(&self.keyspace, keys, options)
     }
 
-    /// Sets `key` to `value`.
+    /// Sets `key` to `value` and returns the sequence number of the change.
     ///
     /// # Errors
-    /// As [`Db::write`]; [`Error::KeyTooLarge`], [`Error::ValueTooLarge`].
+    /// [`Error::KeyTooLarge`], [`Error::ValueTooLarge`], or an error of [`Db::write`].
     pub fn put(&self, key: &[u8], value: &[u8], durability: Durability) -> Result<SeqNo> {
         self.write_one(durability, |batch, id| batch.put(id, key, value))
     }
 
-    /// Sets `key` to `value` until `deadline`.
+    /// Sets `key` to `value` until `deadline`, in milliseconds since the Unix epoch.
+    ///
+    /// For a time to live (TTL), add it to [`Db::now`].
     ///
     /// # Errors
-    /// As [`Keyspace::put`].
+    /// See [`Keyspace::put`].
     pub fn put_expiring(
         &self,
         key: &[u8],
@@ -474,41 +551,65 @@ impl Keyspace {
         })
     }
 
-    /// Removes `key`.
+    /// Deletes `key`. Deleting an absent key is not an error.
     ///
     /// # Errors
-    /// As [`Keyspace::put`].
+    /// See [`Keyspace::put`].
     pub fn delete(&self, key: &[u8], durability: Durability) -> Result<SeqNo> {
         self.write_one(durability, |batch, id| batch.delete(id, key))
     }
 
-    /// Removes every key from `start` up to `end` (excluded).
+    /// Deletes all keys in `start..end` by writing a single range tombstone.
     ///
     /// # Errors
-    /// As [`Keyspace::put`]; [`Error::InvertedRange`].
+    /// [`Error::InvertedRange`] if `start > end`, or an error of [`Keyspace::put`].
     pub fn delete_range(&self, start: &[u8], end: &[u8], durability: Durability) -> Result<SeqNo> {
         self.write_one(durability, |batch, id| batch.delete_range(id, start, end))
     }
 
-    /// Reads `key`, lets `change` decide, and writes the result, with no other update of the same
-    /// key in between (plain writes do not take part). `None`: nothing was changed.
+    /// Performs a read-modify-write of `key`.
+    ///
+    /// Passes the current value to `change` and applies the returned [`Update`]. Updates of the
+    /// same key run one at a time, but plain writes such as [`Keyspace::put`] do not take the lock.
+    /// Returns the sequence number of the write, or `None` for [`Update::Keep`].
+    ///
+    /// ```
+    /// use ringwood_lsm::{Db, Durability, KeyspaceOptions, Options, Update};
+    ///
+    /// # fn main() -> ringwood_lsm::Result<()> {
+    /// # let directory = tempfile::tempdir().unwrap();
+    /// # let db = Db::open(Options::new(directory.path()))?;
+    /// let locks = db.create_keyspace("locks", KeyspaceOptions::default())?;
+    /// let acquire = |owner: &str| {
+    ///     locks.update(b"printer", Durability::Synced, |current| match current {
+    ///         None => Update::PutExpiring(owner.into(), db.now() + 60_000),
+    ///         Some(_) => Update::Keep,
+    ///     })
+    /// };
+    /// assert!(acquire("ada")?.is_some());
+    /// assert!(acquire("grace")?.is_none());
+    /// # db.close()
+    /// # }
+    /// ```
     ///
     /// # Errors
-    /// As [`Keyspace::get`] and [`Keyspace::put`]; [`Error::NestedUpdate`] inside of `change`.
+    /// An error of [`Keyspace::get`] or [`Keyspace::put`], or [`Error::NestedUpdate`] if called
+    /// from the `change` closure of another update.
     pub fn update(
         &self,
         key: &[u8],
         durability: Durability,
-        change: impl FnOnce(Option<&Found>) -> Update,
+        change: impl FnOnce(Option<&ValueEntry>) -> Update,
     ) -> Result<Option<SeqNo>> {
         let commit = &self.inner.store.commit;
-        // INVARIANT commit-5: what other writers want called may be an update of this very key.
+        // INVARIANT commit-5: another writer's callback may update this same key, so callbacks must
+        // not run while the key is locked.
         let updated = {
-            let _calls = commit.hold_calls();
+            let _deferred = commit.defer_notifications();
             let _locked = self.inner.key_locks.lock(self.keyspace.id, key)?;
             self.update_locked(key, durability, change)
         };
-        commit.make_calls();
+        commit.deliver_notifications();
         updated
     }
 
@@ -516,7 +617,7 @@ impl Keyspace {
         &self,
         key: &[u8],
         durability: Durability,
-        change: impl FnOnce(Option<&Found>) -> Update,
+        change: impl FnOnce(Option<&ValueEntry>) -> Update,
     ) -> Result<Option<SeqNo>> {
         let found = self.get_with(key, &ReadOptions::default())?;
         let written = match change(found.as_ref()) {
@@ -530,10 +631,11 @@ impl Keyspace {
         written.map(Some)
     }
 
-    /// The keys of a range, in order, in both directions.
+    /// Returns an iterator over the keys in `range`. See [`Iter`] for an example.
     ///
     /// # Errors
-    /// [`Error::InvertedRange`], [`Error::Corruption`], [`Error::Io`].
+    /// [`Error::InvertedRange`] if the lower bound is greater than the upper bound, or an error of
+    /// [`Keyspace::get_with`].
     pub fn range(
         &self,
         range: (Bound<&[u8]>, Bound<&[u8]>),
@@ -542,12 +644,14 @@ impl Keyspace {
         self.inner.store.iter(&self.keyspace, range, options)
     }
 
-    /// Bytes that the keys from `start` up to `end` (excluded) take on the disk, roughly: what is
-    /// deleted or hidden counts until it is compacted away, what is in memory does not. Reads a few
-    /// index blocks, and the keys of those tables at its ends that point into value logs.
+    /// Estimates the disk space, in bytes, that the keys in `start..end` occupy.
+    ///
+    /// Deleted and overwritten entries count until compaction removes them. Memtables do not count.
+    /// The call reads a few index blocks, and also the keys of those tables at either end of the
+    /// range that point into value logs.
     ///
     /// # Errors
-    /// As [`Keyspace::get`]; [`Error::InvertedRange`].
+    /// [`Error::InvertedRange`] if `start > end`, or an error of [`Keyspace::get`].
     pub fn approximate_len(&self, start: &[u8], end: &[u8]) -> Result<u64> {
         if start > end {
             return Err(Error::InvertedRange);
@@ -555,26 +659,29 @@ impl Keyspace {
         self.inner.store.approximate_len(&self.keyspace, start, end)
     }
 
-    /// Whether a range was deleted since the last flush: its room is not given back before the next.
+    /// Returns whether the active memtable contains a range delete. The space of the deleted keys
+    /// cannot be reclaimed before that memtable is flushed.
     #[must_use]
     pub fn has_unflushed_range_deletes(&self) -> bool {
         self.keyspace.view().active.table.ranges().is_some()
     }
 
-    /// Writes out what is in memory and merges all tables of the keyspace into its lowest level, which
-    /// gives back all space that can be. Takes as long as rewriting everything does.
+    /// Flushes the memtables and compacts the whole keyspace into its bottom level.
+    ///
+    /// This reclaims all space that can be reclaimed. It blocks for as long as rewriting the
+    /// keyspace takes.
     ///
     /// # Errors
-    /// As background work.
+    /// [`Error::Corruption`] if an input is corrupt, or an error of [`Db::flush`].
     pub fn compact(&self) -> Result<()> {
         let store = &self.inner.store;
         store.compact_range(&self.keyspace, Vec::new(), Bound::Unbounded)
     }
 
-    /// The same for the tables that hold anything from `start` up to `end`.
+    /// Like [`Keyspace::compact`], but only for the tables that overlap `start..end`.
     ///
     /// # Errors
-    /// As background work; [`Error::InvertedRange`].
+    /// [`Error::InvertedRange`] if `start > end`, or an error of [`Keyspace::compact`].
     pub fn compact_range(&self, start: &[u8], end: &[u8]) -> Result<()> {
         if start > end {
             return Err(Error::InvertedRange);
@@ -601,7 +708,7 @@ impl Inner {
         let Some(running) = lock(&self.running).take() else {
             return Ok(());
         };
-        // ORDER: no job and no write runs while the log is ended; the directory is unlocked last.
+        // ORDER: stop all jobs and writes before closing the log, and unlock the directory last.
         running.pool.stop();
         if self.store.options.read_only {
             return Ok(());
@@ -615,7 +722,7 @@ impl Inner {
 impl Drop for Inner {
     fn drop(&mut self) {
         if let Err(error) = self.close() {
-            tracing::warn!(%error, "the store was not closed in order; the next open recovers it");
+            tracing::warn!(%error, "the store did not close cleanly; the next open will recover it");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The one error of the engine, and what a caller may do about each of its variants.
+//! The engine's error type. Each variant documents whether state changed and how to proceed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,167 +8,171 @@ use ringwood_env::is_too_many_files;
 
 use crate::key::SeqNo;
 
-/// Result of an engine operation.
+/// The result of an engine operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// What is wrong with the place of a checkpoint.
+/// The reason why a directory cannot receive a checkpoint.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TargetProblem {
-    /// There is something in it.
-    #[error("it is not empty")]
+    /// The directory is not empty.
+    #[error("the directory is not empty")]
     NotEmpty,
-    /// It is a file, or lies below one.
-    #[error("it is not a directory")]
+    /// The path, or one of its parents, is a file.
+    #[error("the path is not a directory")]
     NotADirectory,
-    /// It lies in the store's own directory, perhaps through a link.
-    #[error("it lies inside of the store itself")]
+    /// The path is inside the store's own directory, possibly through a symbolic link.
+    #[error("the path is inside the store's own directory")]
     InsideTheStore,
-    /// The directory above it is missing: a mistyped path is not made.
-    #[error("the directory above it does not exist; make it first")]
+    /// The parent directory does not exist. It is not created, because the path may be mistyped.
+    #[error("the parent directory does not exist; create it first")]
     NoParent,
-    /// The system says no.
+    /// The operating system returned an error.
     #[error(transparent)]
     Refused(Arc<io::Error>),
 }
 
-/// Why an operation did not do what was asked.
+/// The error of an engine operation.
 ///
-/// Cheap to clone, as one failed log write is told to every writer of its group.
+/// Clones are cheap, because one failed log write is reported to every writer in its commit group.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The operating system refused. State is unchanged; whether trying again helps depends on the cause.
+    /// An operating system call failed. The data is unchanged. Whether a retry helps depends on the
+    /// cause.
     #[error("cannot {operation} {}: {source}", path.display())]
     Io {
-        /// What was tried, as a verb.
+        /// The attempted operation, as a verb.
         operation: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// The system's answer.
+        /// The operating system's error.
         source: Arc<io::Error>,
     },
 
-    /// Bytes on disk are not what was written. Nothing was changed; other keys stay readable.
-    /// `repair` salvages what is intact.
+    /// Stored bytes differ from the bytes that were written. Nothing was changed, and other keys
+    /// remain readable. [`repair`](crate::repair()) salvages the intact data.
     #[error(transparent)]
     Corruption(#[from] Corruption),
 
-    /// A write or sync failed earlier, so nothing may be believed about unsynced bytes: the engine
-    /// takes no more writes until it is opened again. Reads go on.
+    /// An earlier write or sync failed, so the state of unsynced bytes is unknown. The store
+    /// rejects writes until it is reopened. Reads continue.
     #[error(
-        "the store takes no writes since an earlier failure ({cause}); open it again once the disk is well"
+        "the store rejects writes because of an earlier failure ({cause}); fix the cause and reopen the store"
     )]
     Failed {
-        /// The failure that closed the store for writing.
+        /// The original failure.
         cause: Arc<Error>,
     },
 
-    /// A write whose log record may or may not have reached the disk when the disk failed: it may be
-    /// there after the next open, or not.
+    /// The disk failed while this write was being logged. The write may or may not be present after
+    /// the store is reopened.
     #[error("the outcome of the write is unknown: {cause}")]
     OutcomeUnknown {
-        /// What failed.
+        /// The failure.
         cause: Arc<Error>,
     },
 
-    /// No space for new data. The write was not applied; reads and deletes go on, and writes resume by
-    /// themselves when space returns.
-    #[error("the disk of {} is full; deletes make room, and are taken as long as there is any to write them down", path.display())]
+    /// There is no disk space for new data. The write was not applied. Reads and deletes continue,
+    /// and writes resume automatically when space is available.
+    #[error("the disk of {} is full; free some space or delete keys, which works while there is space to log the deletes", path.display())]
     DiskFull {
         /// The store's directory.
         path: PathBuf,
     },
 
-    /// Background work is so far behind that writes must wait. Not applied; try again later.
-    #[error("writes are held back until background work catches up")]
+    /// Writes are stalled because background work is too far behind. The write was not applied;
+    /// retry later.
+    #[error("writes are stalled until flushes and compactions catch up; retry later")]
     Stalled,
 
-    /// Writes wait for background work that fails again and again, say because a table cannot be read. Not
-    /// applied; reads go on. Writes go on once the cause is mended: for a damaged table, by
-    /// [`repair`](crate::repair()).
-    #[error("writes are stopped, as background work they wait for fails: {cause}")]
+    /// Writes are stalled on background work that keeps failing, for example because a table cannot
+    /// be read. The write was not applied, and reads continue.
+    ///
+    /// Writes resume when the cause is fixed. A corrupt table requires [`repair`](crate::repair()).
+    #[error("writes are stalled because background work keeps failing: {cause}")]
     Blocked {
-        /// How it failed the last time.
+        /// The most recent failure.
         cause: Arc<Error>,
     },
 
-    /// A read limited to memory would have to wait for the disk. Ask again with [`ReadTier::Disk`](crate::ReadTier::Disk).
-    #[error("the answer is not in memory")]
+    /// A memory-only read needs the disk. Retry with [`ReadTier::Disk`](crate::ReadTier::Disk).
+    #[error("the data is not in memory, and the read may not use the disk")]
     WouldBlock,
 
-    /// Another process has the directory open.
+    /// The store is already open, in this process or in another one.
     #[error("{} is in use by another process", path.display())]
     Locked {
         /// The lock file.
         path: PathBuf,
     },
 
-    /// There is no store in the directory, and none was to be made.
+    /// The directory contains no store, and the options do not allow creating one.
     #[error("there is no store in {}", path.display())]
     NotFound {
         /// The directory.
         path: PathBuf,
     },
 
-    /// The directory belongs to a version of the format that this build does not read.
+    /// The store uses a format version that this build cannot read.
     #[error("{} has format {found}, this build reads {supported}", path.display())]
     UnsupportedFormat {
-        /// The file that says so.
+        /// The file that records the version.
         path: PathBuf,
-        /// The format found.
+        /// The version in the file.
         found: u32,
-        /// The newest format read.
+        /// The newest version that this build reads.
         supported: u32,
     },
 
-    /// A keyspace of that name exists.
-    #[error("keyspace {name:?} exists already")]
+    /// A keyspace with this name already exists.
+    #[error("keyspace {name:?} already exists")]
     KeyspaceExists {
-        /// Its name.
+        /// The keyspace's name.
         name: String,
     },
 
     /// The keyspace was never created, or was dropped.
-    #[error("there is no keyspace {name:?}")]
+    #[error("keyspace {name:?} does not exist")]
     NoSuchKeyspace {
-        /// Its name.
+        /// The keyspace's name.
         name: String,
     },
 
-    /// A handle came from another store, or from before this one was opened: a batch's keyspace, a
-    /// snapshot, a job. Nothing was done with it.
-    #[error("the {what} belongs to another store, or to an earlier opening of this one")]
+    /// A keyspace id, snapshot or job belongs to another store, or dates from before this store was
+    /// reopened. The operation had no effect.
+    #[error("the {what} belongs to another store, or dates from before this store was reopened")]
     OfAnotherStore {
-        /// What it is.
+        /// The kind of handle: `"keyspace"`, `"snapshot"` or `"job"`.
         what: &'static str,
     },
 
-    /// An update was begun inside of another one of the same store, on the same thread. Two threads that
-    /// did so could wait for each other for ever. Nothing was changed by the inner one.
-    #[error("an update inside of another update")]
+    /// An update was started inside another update of the same store, on the same thread. Two
+    /// threads that did this could deadlock. The inner update changed nothing.
+    #[error("an update cannot be started inside another update")]
     NestedUpdate,
 
-    /// No checkpoint can be made in this place. Nothing was made, and the store goes on.
-    #[error("no checkpoint can be made in {}: {problem}", path.display())]
+    /// The target directory cannot receive a checkpoint. Nothing was created, and the store remains
+    /// usable.
+    #[error("cannot create a checkpoint in {}: {problem}", path.display())]
     CheckpointTarget {
-        /// The place.
+        /// The target directory.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason why it is unsuitable.
         problem: TargetProblem,
     },
 
-    /// A checkpoint could not be finished. What was there of it was removed, and the store goes on.
-    #[error("the checkpoint in {} was not made: {cause}", path.display())]
+    /// A checkpoint failed. The partial copy was removed, and the store remains usable.
+    #[error("the checkpoint in {} failed: {cause}", path.display())]
     CheckpointNotMade {
-        /// Where it was to be.
+        /// The target directory.
         path: PathBuf,
-        /// What failed.
+        /// The failure.
         cause: Arc<Error>,
     },
 
     /// The key is longer than [`MAX_KEY_LEN`](crate::MAX_KEY_LEN).
-    #[error("key of {len} bytes; the limit is {limit}")]
+    #[error("the key has {len} bytes; the limit is {limit}")]
     KeyTooLarge {
         /// Its length in bytes.
         len: usize,
@@ -177,7 +181,7 @@ pub enum Error {
     },
 
     /// The value is longer than [`MAX_VALUE_LEN`](crate::MAX_VALUE_LEN).
-    #[error("value of {len} bytes; the limit is {limit}")]
+    #[error("the value has {len} bytes; the limit is {limit}")]
     ValueTooLarge {
         /// Its length in bytes.
         len: usize,
@@ -185,8 +189,9 @@ pub enum Error {
         limit: usize,
     },
 
-    /// The batch is longer than one log record may be.
-    #[error("batch of {len} bytes; the limit is {limit}")]
+    /// The batch does not fit in a log segment; see
+    /// [`Options::log_segment_len`](crate::Options::log_segment_len).
+    #[error("the batch has {len} bytes; the limit is {limit}")]
     BatchTooLarge {
         /// Its length in bytes.
         len: usize,
@@ -194,21 +199,21 @@ pub enum Error {
         limit: usize,
     },
 
-    /// A range whose start lies behind its end.
-    #[error("the range's start lies behind its end")]
+    /// The start of a range is greater than its end.
+    #[error("the start of the range is greater than its end")]
     InvertedRange,
 
-    /// An option's value cannot work.
+    /// An option has an invalid value.
     #[error("option {option}: {why}")]
     InvalidOption {
-        /// Its name.
+        /// The option's name.
         option: &'static str,
-        /// What is wrong and what would do.
+        /// The requirement that the value violates.
         why: &'static str,
     },
 
-    /// A thread of the store panicked, which is a defect of ours. What was acknowledged is safe.
-    #[error("thread {thread} panicked; please report what it printed")]
+    /// A thread of the store panicked, which is a bug in the engine. Acknowledged writes are safe.
+    #[error("thread {thread} panicked; this is a bug, please report it with the panic message")]
     Panicked {
         /// The thread's name.
         thread: String,
@@ -218,11 +223,12 @@ pub enum Error {
     #[error("the store is open for reading only")]
     ReadOnly,
 
-    /// The log does not go on from where a feed stands: that part of it was given up or is damaged, or the position is
-    /// not of this store's history. Begin anew with a snapshot, and a feed from its moment.
-    #[error("the log does not have the changes behind number {}; read a snapshot and follow from there, and consider a larger log_len_kept", after.get())]
+    /// A change feed cannot continue: the log after its position was released or is corrupt, or the
+    /// position is not part of this store's history. Read a snapshot and start a new feed at the
+    /// snapshot's sequence number.
+    #[error("the changes after sequence number {} are not in the log; restart the feed from a snapshot, and consider a larger log_len_kept", after.get())]
     ChangesGone {
-        /// The last change that the feed has given.
+        /// The last change that the feed returned.
         after: SeqNo,
     },
 
@@ -232,7 +238,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Wraps the system's answer with what was tried on which file.
+    /// Wraps an I/O error with the operation and the path.
     pub(crate) fn io(operation: &'static str, path: &Path, source: io::Error) -> Self {
         Self::Io {
             operation,
@@ -241,13 +247,14 @@ impl Error {
         }
     }
 
-    /// Whether a permission or a file descriptor was lacking, which says nothing of the file's bytes.
+    /// Whether the cause is a missing permission or file descriptor. Such an error is not evidence
+    /// of corruption.
     pub(crate) fn is_refusal(&self) -> bool {
         matches!(self, Self::Io { source, .. }
             if source.kind() == io::ErrorKind::PermissionDenied || is_too_many_files(source))
     }
 
-    /// Whether this is the system saying that no space is left.
+    /// Returns whether the error was caused by a full disk or an exceeded quota.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         match self {
@@ -264,56 +271,56 @@ impl Error {
     }
 }
 
-/// Bytes that are not what was written: which file, where, and in what way.
+/// The location and kind of corrupt data.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} is corrupt at byte {offset}: {kind}", file.display())]
 pub struct Corruption {
     /// The file.
     pub file: PathBuf,
-    /// Byte offset of the damaged part's beginning.
+    /// Byte offset at which the corrupt part starts.
     pub offset: u64,
-    /// What is wrong with it.
+    /// The kind of corruption.
     pub kind: CorruptionKind,
 }
 
-/// In what way bytes are not what was written.
+/// The kind of a [`Corruption`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CorruptionKind {
     /// The bytes do not match their checksum.
     #[error("the checksum does not match")]
     Checksum,
-    /// One byte of a record is not what was written, and it is known what was.
-    #[error("one byte is not what was written")]
+    /// One byte of a record is wrong, and its original value was recovered from the checksum.
+    #[error("one byte differs from the value that was written")]
     ChangedByte,
     /// The file ends inside a record.
     #[error("the file ends too early")]
     Truncated,
     /// The file does not begin or end with its magic number.
-    #[error("it is not a file of this kind")]
+    #[error("the magic number is wrong for this file type")]
     Magic,
-    /// The bytes match their checksum and cannot be understood all the same.
+    /// The bytes match their checksum but cannot be decoded.
     #[error("the content cannot be decoded")]
     Encoding,
     /// Entries are not in order.
     #[error("the entries are out of order")]
     Order,
-    /// A file that must be there is not.
+    /// A required file is missing.
     #[error("the file is missing")]
     MissingFile,
-    /// The bytes are sound, and not those that were written there.
-    #[error("it is not the file that this store wrote under that name")]
+    /// The file is intact, but it is not the file that the store wrote under this name.
+    #[error("the file was replaced by a different file")]
     Foreign,
-    /// The disk does not give the bytes back.
-    #[error("the disk cannot read it")]
+    /// The disk returns an error for these bytes.
+    #[error("the disk returned a read error")]
     Unreadable,
-    /// A record that was synced, and that later records rely on, is not there.
+    /// A synced record on which later records depend is missing.
     #[error("a synced record is missing")]
     MissingRecord,
 }
 
 impl Corruption {
-    /// Names damage found in `file` at byte `offset`.
+    /// Describes corruption in `file` at byte `offset`.
     pub(crate) fn new(file: &Path, offset: u64, kind: CorruptionKind) -> Self {
         Self {
             file: file.to_owned(),

@@ -1,9 +1,10 @@
-//! The change feed: the log, read from a sequence number on while it is written.
+//! The change feed (change data capture), which tails the write-ahead log from a sequence number.
 //!
 //! # Invariants
-//! - feed-1: a feed gives every change behind its position once and in order, or [`Error::ChangesGone`]. It never
-//!   passes over one.
-//! - feed-2: what it gives is durable: no crash takes back what a follower has seen.
+//! - feed-1: a feed returns every change after its position exactly once and in order, or fails
+//!   with [`Error::ChangesGone`]. It never skips a change.
+//! - feed-2: a feed returns only durable changes, so a crash cannot undo a change that a consumer
+//!   has seen.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,47 +19,51 @@ use crate::store::Store;
 use crate::wal::format::LogPosition;
 use crate::wal::{LiveSegment, Tail};
 
-/// A poll ends with the group that makes it so many bytes.
+/// A poll stops after the commit group that reaches this many bytes.
 const POLL_LEN: usize = 1 << 20;
 
-/// One change, as it was written.
+/// One change returned by a [`ChangeFeed`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Its place in the order of all changes. Numbers go up by one, and leap after a crash.
+    /// The change's sequence number. Numbers are consecutive, except for a gap after a crash.
     pub seq: SeqNo,
-    /// Where it was made. That keyspace may have been dropped since.
+    /// The keyspace, which may have been dropped since.
     pub keyspace: KeyspaceId,
-    /// The key, or the first of a range.
+    /// The key, or the start of a deleted range.
     pub key: Vec<u8>,
-    /// What was done to it.
+    /// The operation on the key.
     pub operation: Operation,
 }
 
-/// What a [`Change`] does.
+/// The operation of a [`Change`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Sets this value.
     Put(Vec<u8>),
-    /// Sets this value until the deadline. That it expires is no change of its own.
+    /// Sets this value until the given time. The expiry itself does not appear in the feed.
     PutExpiring(Vec<u8>, UnixMillis),
-    /// Removes the key.
+    /// Deletes the key.
     Delete,
-    /// Removes every key up to this one (excluded).
+    /// Deletes all keys from the change's key up to this key, exclusive.
     DeleteRange(Vec<u8>),
 }
 
-/// Where a feed stands: to be kept by a follower, for [`Db::resume_changes`](crate::Db::resume_changes).
+/// The position of a feed. Save it to continue with
+/// [`Db::resume_changes`](crate::Db::resume_changes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FeedPosition {
-    /// Names the store. A checkpoint has another name, and so has a store that was repaired; a copy of its files has not.
+    /// The store's identity. A checkpoint or a repair assigns a new identity; a file-by-file copy
+    /// keeps it.
     pub store: u128,
-    /// The last change that was given.
+    /// The last change that the feed returned.
     pub after: SeqNo,
 }
 
-/// Follows the changes of all keyspaces of a store; that keyspaces are made and dropped is none of them.
+/// An ordered stream of the durable changes in all keyspaces of a store. Creating or dropping a
+/// keyspace does not appear in it.
 ///
-/// A feed holds nothing back. How far it may fall behind is [`Options::log_len_kept`](crate::Options::log_len_kept).
+/// A feed does not pin the log. [`Options::log_len_kept`](crate::Options::log_len_kept) determines
+/// how far it may fall behind.
 ///
 /// ```
 /// use ringwood_lsm::{Db, Durability, KeyspaceOptions, Operation, Options};
@@ -81,23 +86,24 @@ pub struct ChangeFeed {
     place: Place,
     /// The last change before the store was opened.
     recovered: SeqNo,
-    /// Whether it began ahead of the store: what comes to have that number is not what the follower has seen.
+    /// Whether the feed started beyond the store's last change. A future change with that number
+    /// would not be the one that the consumer saw.
     began_ahead: bool,
 }
 
-/// How far a feed has come.
+/// A feed's progress through the log.
 #[derive(Clone, Copy)]
 struct Place {
-    /// The last change that was given.
+    /// The last change that the feed returned.
     after: SeqNo,
-    /// Behind the last frame that was read, and the number that would follow it.
+    /// The end of the last frame read, and the sequence number that follows that frame.
     log: Option<(LogPosition, SeqNo)>,
 }
 
-/// One poll.
+/// The state of one poll.
 struct Reading {
     place: Place,
-    /// The last change that may be given.
+    /// The last change that this poll may return.
     upto: SeqNo,
     changes: Vec<Change>,
     len: usize,
@@ -115,7 +121,7 @@ impl ChangeFeed {
         }
     }
 
-    /// Where another feed would go on.
+    /// Returns the position from which another feed can resume.
     #[must_use]
     pub fn position(&self) -> FeedPosition {
         FeedPosition {
@@ -124,12 +130,15 @@ impl ChangeFeed {
         }
     }
 
-    /// The next changes, about 1 MiB at most, and no batch in part. None where there are no more yet: asking that costs
-    /// next to nothing. Buffered writes are synced before they are given.
+    /// Returns the next changes: about 1 MiB at most, and never part of a batch.
+    ///
+    /// The result is empty if there are no new changes, and such a poll is very cheap. Buffered
+    /// writes are synced before they are returned.
     ///
     /// # Errors
-    /// [`Error::ChangesGone`]; [`Error::Closed`]; [`Error::Io`], [`Error::Corruption`], or as [`Db::sync`](crate::Db::sync). The
-    /// feed stands where it stood.
+    /// [`Error::ChangesGone`] if the log does not reach back to the feed's position;
+    /// [`Error::Closed`], [`Error::Io`], [`Error::Corruption`], or an error of
+    /// [`Db::sync`](crate::Db::sync). The position is unchanged.
     pub fn poll(&mut self) -> Result<Vec<Change>> {
         loop {
             let upto = self.last_durable()?;
@@ -152,7 +161,7 @@ impl ChangeFeed {
                         return Ok(reading.changes);
                     }
                 }
-                // While it was read: what is left may do.
+                // A segment was released during the read. The remaining segments may suffice.
                 Err(_) if segments.iter().any(is_given_up) => {}
                 Err(error) => return Err(error),
             }
@@ -175,7 +184,7 @@ impl ChangeFeed {
         Ok(commit.synced().min(published))
     }
 
-    /// The log, as far as it is written.
+    /// The retained and live segments, up to the current write position.
     fn segments(&self) -> Vec<LiveSegment> {
         let written = self.store.log().position();
         let (options, manifest) = (&self.store.options, self.store.manifest());
@@ -218,9 +227,9 @@ impl ChangeFeed {
         Ok(reading)
     }
 
-    /// Reads on in a segment; whether the next one is to be read too.
+    /// Continues reading in `segment`. Returns whether to go on to the next segment.
     fn read_segment(&self, segment: &LiveSegment, reading: &mut Reading) -> Result<bool> {
-        // INVARIANT feed-2: no recovery has seen to it.
+        // INVARIANT feed-2: a read-only open has not made the log durable.
         if self.store.options.read_only {
             Tail::sync(&*self.store.options.disk, segment)?;
         }
@@ -249,15 +258,17 @@ impl ChangeFeed {
         Ok(true)
     }
 
-    /// INVARIANT feed-1: whether no change lies between a place and `next`.
+    /// INVARIANT feed-1: whether there is no change between `place` and `next`.
     ///
-    /// Each recovery from a crash leaves out [`SEQ_GAP`] numbers, more than a log holds. So within the log, a leap by just
-    /// so many has passed over nothing. Before its beginning only the leap of this opening is known.
+    /// Each crash recovery skips [`SEQ_GAP`] numbers, which is more than a log can hold. Within the
+    /// log, a jump by a multiple of that gap therefore omits no change. Before the start of the
+    /// log, only the jump made by the current open is known.
     fn leads_to(&self, place: Place, next: SeqNo) -> bool {
         let wanted = place.after.plus(1);
         let is_of_this_opening =
             place.after == self.recovered && next == self.store.log.first_seq();
-        // Of the place too: it may be that of a snapshot with writes which the crash has taken back.
+        // Check the feed's position too: it may come from a snapshot that included writes lost in
+        // the crash.
         let is_leap_from = |last: SeqNo| {
             [wanted, next]
                 .iter()

@@ -1,25 +1,25 @@
-//! Names of a store's files, and what they say.
+//! The names and numbers of a store's files.
 //!
 //! ```text
-//! LOCK              held while a process has the store open
-//! CURRENT           format version and the name of the manifest in force
-//! MANIFEST-000001   which tables and logs exist
+//! LOCK              locked while a process has the store open
+//! CURRENT           the format version and the name of the current manifest
+//! MANIFEST-000001   the list of tables and log segments
 //! 000002.log        a segment of the write-ahead log
-//! 000003.sst        a table
-//! 000004.vlog       a value log: long values, which tables point to
-//! RESERVE           holds room, and nothing else
+//! 000003.sst        a table (SSTable)
+//! 000004.vlog       a value log: large values that tables point to
+//! RESERVE           an empty file that reserves disk space
 //! ```
-//! Numbers are issued by one counter and never used again, so a name says which file is newer.
+//! One counter issues all numbers and never reuses them, so a higher number means a newer file.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Bytes after which a long file is synced while it is written. Whatever else needs the disk, the log above all, waits
-/// behind no more.
+/// A large file is synced each time this many bytes have been written. This bounds how long other
+/// I/O, especially the log, can wait behind it.
 pub(crate) const SYNCED_EVERY: u64 = 4 << 20;
 
-/// Names a file of a store; issued once.
+/// The unique number of a file within a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct FileNumber(u64);
 
@@ -28,7 +28,6 @@ impl FileNumber {
         Self(n)
     }
 
-    /// As a number.
     #[must_use]
     pub(crate) const fn get(self) -> u64 {
         self.0
@@ -43,8 +42,8 @@ impl fmt::Display for FileNumber {
 
 /// Issues the numbers of a store's files.
 ///
-/// The manifest notes with each of its records how far it has come, so that a number the manifest
-/// speaks of is never issued again; opening a store also passes by every name in the directory.
+/// Every manifest record stores the counter, so a number that the manifest mentions is never
+/// reissued. Opening a store also skips all numbers that are present in the directory.
 #[derive(Debug)]
 pub(crate) struct FileNumbers(AtomicU64);
 
@@ -53,18 +52,18 @@ impl FileNumbers {
         Self(AtomicU64::new(next.0))
     }
 
-    /// A number that was never issued before.
+    /// Issues a new number.
     pub(crate) fn issue(&self) -> FileNumber {
         FileNumber(self.0.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// The number that is issued next; all below it were.
+    /// The number that will be issued next.
     pub(crate) fn next(&self) -> FileNumber {
         FileNumber(self.0.load(Ordering::Relaxed))
     }
 }
 
-/// What a file of a store's directory is.
+/// The kind of a file in a store's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FileKind {
     Lock,
@@ -74,17 +73,17 @@ pub(crate) enum FileKind {
     Table(FileNumber),
     ValueLog(FileNumber),
     Reserve,
-    /// Being written under this name; renamed when whole. Left over after a crash.
+    /// A file that is renamed once it is complete. A crash can leave it behind.
     Temporary,
 }
 
 impl FileKind {
-    /// What the file at a path is.
+    /// The kind of the file at `path`.
     pub(crate) fn of(path: &Path) -> Option<Self> {
         Self::parse(path.file_name()?.to_str()?)
     }
 
-    /// What a name stands for; `None`: not ours, to be left alone.
+    /// Parses a file name. `None` means that the file is not the engine's and must be left alone.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let number = |digits: &str| {
             let all_digits = digits.len() >= 6 && digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -112,7 +111,8 @@ impl FileKind {
     }
 }
 
-/// Whether a file of this name shows that its directory holds a store, or one that was begun.
+/// Returns whether a file with this name indicates that its directory contains a store, complete or
+/// not.
 #[must_use]
 pub fn is_store_file(name: &str) -> bool {
     use FileKind::{Current, Log, Manifest, Table, ValueLog};
@@ -142,7 +142,7 @@ pub(crate) fn value_log_path(directory: &Path, number: FileNumber) -> PathBuf {
     directory.join(format!("{number}.vlog"))
 }
 
-/// A file that flushes and compactions make, and that never changes.
+/// An immutable file written by a flush or a compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DataFile {
     Table(FileNumber),

@@ -1,72 +1,73 @@
-//! Defects planted on purpose, which show that the tests of the store find what they are there for.
+//! Injected bugs, which check that the store's tests detect the defects they are meant to detect.
 //!
-//! Without the feature `plant` the question is a constant, and nothing of it is in the program.
+//! The public path of this module's items is `ringwood_lsm::plant`. Without the feature `plant`,
+//! every check is a constant `false` and is compiled away.
 
-/// A defect.
+/// A bug that can be injected.
 #[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // the tests' way in is closed then
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Plant {
-    /// Readers are shown a group before its changes are in memtables.
+    /// A group is published before its changes are in the memtables.
     PublishBeforeApply = 1,
-    /// The last eight bytes of a filter's last line are lost.
+    /// The last eight bytes of a filter's last cache line are lost.
     FilterWithoutLastWord,
-    /// A compaction that reaches the bottom forgets tombstones that an open snapshot needs.
+    /// A compaction into the bottom level drops tombstones that an open snapshot needs.
     TombstoneForgotten,
-    /// Recovery syncs what it replayed, but does not write it again.
+    /// Recovery syncs the replayed frames but does not rewrite them.
     ReplayedNotRewritten,
-    /// Readers are told that a key has expired before the disk knows how late it is.
+    /// A key is reported as expired before the time has been persisted.
     ExpiryNotNoted,
-    /// A flush is named although older writes, of other keyspaces, may not be in the log yet.
+    /// A flush is installed although older writes to other keyspaces may not be synced.
     FlushBeforeLogSync,
-    /// A table leaves L0 without the older tables that lie below those which it overlaps.
+    /// A table leaves L0 without the older tables that it transitively overlaps.
     OlderLeftInL0,
-    /// A read asks for the moment before it loads the view.
+    /// A read picks its read point before it loads the view.
     MomentBeforeView,
-    /// A flush asks for the moments that readers see before it has decided what it writes out.
+    /// A flush collects the read points before it chooses its inputs.
     MomentsBeforeInputs,
-    /// The moments that readers see: snapshots first, and then what is published. Harmless where they
-    /// are asked for after the inputs, as all inputs are older than either.
+    /// The snapshots are listed before the published sequence number is read. This is harmless if
+    /// it happens after choosing the inputs, which are older than both.
     PublishedAfterSnapshots,
-    /// Memtables are asked which logs they need, and then which log is current.
+    /// The memtables' oldest log segment is read before the current segment.
     CurrentLogAfterMemtables,
-    /// The collector leaves out a value that is still pointed to, with its key.
+    /// Value log GC drops a live value together with its key.
     CollectorDropsValue,
-    /// A value log goes with the first table that pointed into it, not with the last.
+    /// A value log is deleted with the first table that points into it instead of the last.
     PointerSurvivesLog,
-    /// A value that is moved loses its deadline.
+    /// A moved value loses its expiry time.
     MoveForgetsDeadline,
-    /// The collector keeps what the latest moment shows, whatever snapshots are open.
+    /// Value log GC keeps only the latest versions and ignores open snapshots.
     CollectorIgnoresSnapshots,
-    /// A partition of a filter is taken for its neighbour.
+    /// A lookup uses the wrong partition of a filter.
     NeighbouringFilter,
 }
 
-/// A place between two steps whose order matters, where a test does what another thread might.
+/// A point between two order-dependent steps, at which a test can act as a concurrent thread would.
 #[cfg_attr(not(feature = "plant"), allow(unreachable_pub))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pause {
-    /// A read, between the view and the moment.
+    /// In a read, between loading the view and picking the read point.
     Read,
-    /// A flush, between its inputs and the moments that readers see.
+    /// In a flush, between choosing the inputs and collecting the read points.
     Flush,
-    /// Between the published moment and the list of snapshots.
+    /// Between reading the published sequence number and listing the snapshots.
     Moments,
-    /// Between the current log and what memtables need.
+    /// Between reading the current log segment and the segments that the memtables need.
     NeededLog,
 }
 
 #[cfg(feature = "plant")]
 static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
 
-/// Plants a defect in every store of the process, or takes it out.
+/// Injects a bug into every store in the process. `None` removes it.
 #[cfg(feature = "plant")]
 pub fn plant(defect: Option<Plant>) {
     let code = defect.map_or(0, |defect| defect as u8);
     PLANTED.store(code, std::sync::atomic::Ordering::SeqCst);
 }
 
-/// Whether a defect is to show.
+/// Whether `defect` is injected.
 #[cfg(feature = "plant")]
 pub(crate) fn is_planted(defect: Plant) -> bool {
     PLANTED.load(std::sync::atomic::Ordering::SeqCst) == defect as u8
@@ -86,13 +87,13 @@ std::thread_local! {
     static NEXT: std::cell::RefCell<Option<(Pause, Act)>> = const { std::cell::RefCell::new(None) };
 }
 
-/// Does `act` when this thread comes to `pause` the next time, once.
+/// Runs `act` once, the next time that this thread reaches `pause`.
 #[cfg(feature = "plant")]
 pub fn at_next(pause: Pause, act: impl FnOnce() + 'static) {
     NEXT.set(Some((pause, Box::new(act))));
 }
 
-/// Does what a test has for this place.
+/// Runs the action that a test has registered for this point, if any.
 #[cfg(feature = "plant")]
 pub(crate) fn pause(at: Pause) {
     let act = NEXT.with_borrow_mut(|next| next.take_if(|(pause, _)| *pause == at));

@@ -16,68 +16,73 @@ use std::cmp::Ordering;
 
 use crate::util::bytes::compare;
 
-/// Longest key in bytes: 64 KiB, and room for what a user of the engine puts before its own keys.
+/// Maximum key size in bytes: 64 KiB, plus 64 bytes for a prefix that the application adds.
 pub const MAX_KEY_LEN: usize = (64 << 10) + 64;
-/// Longest value in bytes.
+/// Maximum value size in bytes: 16 MiB.
 pub const MAX_VALUE_LEN: usize = 16 << 20;
 /// Bytes an internal key adds to its user key.
 pub(crate) const TRAILER_LEN: usize = 8;
 
-/// Position of a change in the one order of all changes. Never repeats; 56 bits.
+/// A sequence number: the position of a change in the total order of a store's changes.
+///
+/// Sequence numbers have 56 bits and are never reused. They can have gaps after a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SeqNo(u64);
 
 impl SeqNo {
-    /// Before every change.
+    /// Precedes every change.
     pub const ZERO: Self = Self(0);
-    /// Behind every change.
+    /// The largest sequence number.
     pub const MAX: Self = Self((1 << 56) - 1);
 
-    /// The `n`th change.
+    /// Creates the sequence number `n`.
     ///
     /// # Panics
-    /// When `n` is 2^56 or more.
+    /// If `n` is 2^56 or more.
     #[must_use]
     pub const fn new(n: u64) -> Self {
         assert!(n <= Self::MAX.0, "sequence numbers have 56 bits");
         Self(n)
     }
 
-    /// As a number.
+    /// Returns the number as an integer.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The change `n` places further on.
+    /// Returns the sequence number `n` positions later.
+    ///
+    /// # Panics
+    /// If the result is 2^56 or more.
     #[must_use]
     pub const fn plus(self, n: u64) -> Self {
         Self::new(self.0 + n)
     }
 }
 
-/// What a change does to its key. The numbers are part of the file format.
+/// The kind of a stored entry. The discriminants are part of the file format.
 ///
-/// 6 (a merge operand) is reserved.
+/// 6 is reserved for merge operands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub(crate) enum Kind {
-    /// The key is gone.
+    /// A tombstone for the key.
     Delete = 1,
-    /// The key has this value.
+    /// A value.
     Put = 2,
-    /// The key has this value until the deadline in its first eight bytes.
+    /// A value whose first eight bytes are its expiry time.
     PutExpiring = 3,
-    /// Every key from this one up to the value (excluded) is gone.
+    /// A tombstone for all keys from this key up to the value, exclusive.
     RangeDelete = 4,
-    /// As `Put`, but the value is in a value log. In tables only.
+    /// Like `Put`, but the value is in a value log. Occurs only in tables.
     Pointer = 5,
-    /// As `PutExpiring`, but the value is in a value log. In tables only.
+    /// Like `PutExpiring`, but the value is in a value log. Occurs only in tables.
     PointerExpiring = 7,
 }
 
 impl Kind {
-    /// The kind a byte stands for, if it stands for one.
+    /// Decodes a kind. Returns `None` for an unknown byte.
     pub(crate) const fn from_u8(byte: u8) -> Option<Self> {
         match byte {
             1 => Some(Self::Delete),
@@ -90,12 +95,12 @@ impl Kind {
         }
     }
 
-    /// Whether a pointer stands in the place of the value.
+    /// Whether the entry holds a value log pointer instead of the value.
     pub(crate) const fn is_separated(self) -> bool {
         matches!(self, Self::Pointer | Self::PointerExpiring)
     }
 
-    /// The same change with its value in a value log; `None` where it sets none.
+    /// The corresponding kind with the value in a value log, or `None` for tombstones.
     pub(crate) const fn separated(self) -> Option<Self> {
         match self {
             Self::Put | Self::Pointer => Some(Self::Pointer),
@@ -104,7 +109,7 @@ impl Kind {
         }
     }
 
-    /// The same change with its value beside its key.
+    /// The corresponding kind with the value stored inline.
     pub(crate) const fn inline(self) -> Self {
         match self {
             Self::Pointer => Self::Put,
@@ -113,7 +118,7 @@ impl Kind {
         }
     }
 
-    /// Splits what is stored into the bytes of the deadline, if there is one, and the value or pointer.
+    /// Splits a stored value into its expiry prefix, which may be empty, and the value or pointer.
     pub(crate) fn split(self, stored: &[u8]) -> (&[u8], &[u8]) {
         let len = match self.inline() {
             Self::PutExpiring => size_of::<u64>(),
@@ -123,12 +128,12 @@ impl Kind {
     }
 }
 
-/// The part of a trailer that says the kind.
+/// Extracts the kind byte from a trailer.
 const fn kind_byte(trailer: u64) -> u8 {
     trailer.to_le_bytes()[0]
 }
 
-/// A user key with the change that was made to it.
+/// A user key with the sequence number and kind of one change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct InternalKey<'a> {
     pub(crate) user: &'a [u8],
@@ -143,8 +148,8 @@ impl<'a> InternalKey<'a> {
         }
     }
 
-    /// Where a search for the newest change to `user` at or before `seq` begins: it sorts before
-    /// every change of the same key and sequence number.
+    /// The seek key for the newest change to `user` at or before `seq`. It sorts before every entry
+    /// with the same key and sequence number.
     pub(crate) const fn seek_to(user: &'a [u8], seq: SeqNo) -> Self {
         Self {
             user,
@@ -152,12 +157,12 @@ impl<'a> InternalKey<'a> {
         }
     }
 
-    /// Where a backward search that wants every change to `user` begins: behind all of them.
+    /// The seek key that sorts after every change to `user`, for backward searches.
     pub(crate) const fn after_all(user: &'a [u8]) -> Self {
         Self { user, trailer: 0 }
     }
 
-    /// Reads an encoded internal key; `None` where it is too short or of unknown kind.
+    /// Decodes an internal key. Returns `None` if it is too short or has an unknown kind.
     pub(crate) fn decode(encoded: &'a [u8]) -> Option<Self> {
         let (user, trailer) = encoded.split_last_chunk::<TRAILER_LEN>()?;
         let key = Self {
@@ -167,7 +172,7 @@ impl<'a> InternalKey<'a> {
         Kind::from_u8(kind_byte(key.trailer)).map(|_| key)
     }
 
-    /// As [`InternalKey::decode`], for a user key and trailer that stand apart.
+    /// Like [`InternalKey::decode`], for a user key and a trailer that are stored separately.
     pub(crate) fn from_parts(user: &'a [u8], trailer: u64) -> Option<Self> {
         Kind::from_u8(kind_byte(trailer)).map(|_| Self { user, trailer })
     }
@@ -191,7 +196,8 @@ impl<'a> InternalKey<'a> {
     /// The kind of change.
     ///
     /// # Panics
-    /// On a key made by [`InternalKey::seek_to`] or [`InternalKey::after_all`], which stands for none.
+    /// For a seek key from [`InternalKey::seek_to`] or [`InternalKey::after_all`], which has no
+    /// kind.
     pub(crate) fn kind(self) -> Kind {
         Kind::from_u8(kind_byte(self.trailer)).expect("a search key has no kind")
     }
@@ -213,7 +219,8 @@ impl PartialOrd for InternalKey<'_> {
     }
 }
 
-/// Splits what is stored for a [`Kind::PutExpiring`] into deadline and value; `None` where it is too short.
+/// Splits the stored value of a [`Kind::PutExpiring`] into expiry time and value. Returns `None` if
+/// it is too short.
 pub(crate) fn split_deadline(stored: &[u8]) -> Option<(u64, &[u8])> {
     let (deadline, value) = stored.split_first_chunk::<8>()?;
     Some((u64::from_le_bytes(*deadline), value))

@@ -1,14 +1,63 @@
-//! Ringwood's storage engine: a log-structured merge tree over plain bytes, usable alone as an
-//! embedded library.
+//! An embedded, ordered key-value store built on a log-structured merge tree (LSM tree).
 //!
-//! How to read it: [`key`] and [`batch`] say what is stored; [`commit`] is the one place that orders
-//! writes (append, sync, apply, publish) and [`read`] the one that looks a key up. Below them stand
-//! the log ([`wal`]), the [`memtable`], the tables ([`sstable`]) with their [`cache`], and the
-//! [`manifest`] that says which tables exist. [`compaction`] keeps levels in shape, [`iter`] merges
-//! sources into one order. [`db`] holds it all together and is where to start as a user.
+//! This crate is the storage engine of Ringwood, and it can be used on its own. Keys and values are
+//! byte strings. A store is one directory that holds any number of *keyspaces*, which other engines
+//! call column families. Start with [`Db`].
 //!
-//! The engine has no threads of its own underneath: background work is a [`Job`] that
-//! somebody takes and runs, be it the small pool of `Db::open` or a simulator.
+//! ```
+//! use ringwood_lsm::{Db, Durability, KeyspaceOptions, Options};
+//!
+//! # fn main() -> ringwood_lsm::Result<()> {
+//! # let directory = tempfile::tempdir().unwrap();
+//! let db = Db::open(Options::new(directory.path()))?;
+//! let users = db.create_keyspace("users", KeyspaceOptions::default())?;
+//!
+//! users.put(b"ada", b"mathematician", Durability::Synced)?;
+//! assert_eq!(users.get(b"ada")?.unwrap(), b"mathematician");
+//! db.close()
+//! # }
+//! ```
+//!
+//! | Task | API |
+//! |---|---|
+//! | Get, put, delete, delete a range | [`Keyspace`] |
+//! | Write several keys atomically | [`Batch`], [`Db::write`] |
+//! | Write without blocking | [`Db::submit`], [`Ticket`] |
+//! | Scan a range, read a consistent state | [`Iter`], [`Snapshot`] |
+//! | Expire keys (TTL) | [`Keyspace::put_expiring`] |
+//! | Follow changes | [`ChangeFeed`] |
+//! | Back up, check, salvage | [`Db::checkpoint`], [`verify()`], [`repair()`] |
+//!
+//! # Guarantees
+//!
+//! - A write acknowledged with [`Durability::Synced`] survives a crash or a power failure.
+//! - Recovery yields a prefix of the writes, across all keyspaces. Batches are atomic.
+//! - Stored data is checksummed. A read of corrupt data returns an error, not a wrong value.
+//! - After a failed sync the store rejects writes until it is reopened. Reads continue.
+//! - On a full disk the store rejects puts but accepts deletes, and it resumes when space is free.
+//!
+//! # Threads
+//!
+//! By default a store runs one thread for the write-ahead log (WAL) and two workers for flushes and
+//! compactions. With [`Options::threads`] set to 0 it starts none, and the caller runs each
+//! [`Job`]. The deterministic simulator uses this mode.
+//!
+//! # Source layout
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `db`, `options`, `error`, `statistics` | The public interface |
+//! | `key`, `batch`, `files` | Internal keys, the batch encoding, file names |
+//! | `store` | The shared state of an open store |
+//! | `write` | Group commit, tickets, backpressure |
+//! | `read`, `iter`, `cursor`, `snapshot`, `feed` | Lookups, scans, snapshots, the change feed |
+//! | `wal`, `memtable`, `sstable`, `manifest` | The WAL, write buffers, tables and their catalog |
+//! | `range_tombstone` | Range deletes |
+//! | `cache`, `tables` | The block cache and the cache of open files |
+//! | `background`, `compaction` | Job scheduling, flushes, compactions, value log GC |
+//! | `recovery` | Opening a store and replaying the WAL |
+//! | `admin` | Checkpoint, verify, repair, clock reset |
+//! | `memory`, `space`, `time` | The memory budget, full-disk handling, expiry |
 #![allow(rustdoc::private_intra_doc_links)]
 
 mod admin;
@@ -45,8 +94,8 @@ mod util;
 mod wal;
 mod write;
 
-pub use admin::repair::{KeyRange, Loss, RepairReport, repair};
-pub use admin::reset_clock::{ClockReset, USUALLY_AHEAD, reset_clock};
+pub use admin::repair::{DataLoss, KeyRange, RepairReport, repair};
+pub use admin::reset_clock::{CLOCK_LEAD_TOLERANCE, ClockReset, reset_clock};
 pub use admin::verify::{VerifyReport, verify};
 pub use batch::{Batch, KeyspaceId};
 pub use cursor::ReadTier;
@@ -56,12 +105,12 @@ pub use feed::{Change, ChangeFeed, FeedPosition, Operation};
 pub use files::is_store_file;
 pub use iter::{Entries, Iter};
 pub use key::{MAX_KEY_LEN, MAX_VALUE_LEN, SeqNo};
-pub use memory::heap::give_back_memory;
+pub use memory::heap::release_memory;
 pub use memory::slice::Slice;
 pub use options::{
     Compression, Durability, ExpiryFilter, KeyspaceOptions, Options, ValueLogOptions,
 };
-pub use read::{Found, ReadOptions};
+pub use read::{ReadOptions, ValueEntry};
 pub use recovery::{OpenReport, TornLog};
 pub use snapshot::Snapshot;
 pub use statistics::{

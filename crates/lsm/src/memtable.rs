@@ -137,7 +137,7 @@ impl Memtable {
     fn insert_range(&self, key: InternalKey<'_>, end: &[u8], readers: Readers<'_>) {
         let floor = match readers {
             Readers::Everywhere => SeqNo::ZERO,
-            Readers::At(moments) => moments.last().copied().unwrap_or(SeqNo::ZERO),
+            Readers::At(read_points) => read_points.last().copied().unwrap_or(SeqNo::ZERO),
         };
         self.ranges.rcu(|ranges| Ranges {
             set: Arc::new(ranges.set.with(key.user, end, key.seq(), readers)),

@@ -1,4 +1,4 @@
-//! What can be chosen when a store or a keyspace is opened, and what each choice trades.
+//! Options for stores and keyspaces, with their defaults and validation.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -13,89 +13,140 @@ use crate::error::{Error, Result};
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 
-/// When a write is acknowledged.
+/// The point at which a write is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// When it is on disk: it survives a power cut.
+    /// After the write has been synced to disk. It survives a power failure.
     #[default]
     Synced,
-    /// When the operating system has it: it survives the end of the process, not a power cut. A
-    /// later synced write makes every earlier one durable too.
+    /// After the write has been passed to the operating system. It survives a crash of the process,
+    /// but not a power failure. A later synced write also makes all earlier writes durable.
     Buffered,
 }
 
-/// How blocks are compressed.
+/// The compression algorithm for the blocks of tables and value logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     None,
-    /// LZ4: fast in both directions.
+    /// LZ4, which compresses and decompresses quickly.
     #[default]
     Lz4,
-    /// Zstandard at this level (1 to 19): smaller, several times slower to write.
+    /// Zstandard at the given level, 1 to 19. Smaller than LZ4, but several times slower to write.
     Zstd(i8),
 }
 
-/// How a store is opened. Sizes are in bytes.
+/// Options for opening a store. All sizes, including the fields named `*_len`, are in bytes.
+///
+/// Start from [`Options::new`] and override fields as needed:
+/// `Options { threads: 4, ..Options::new(path) }`.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The directory; one store each.
+    /// The store's directory. Each store needs its own.
     pub path: PathBuf,
-    /// Make a store where there is none (on). Otherwise that is [`Error::NotFound`].
+    /// Whether to create the store if it does not exist. If `false`, opening a missing store fails
+    /// with [`Error::NotFound`].
+    ///
+    /// Default: `true`.
     pub create: bool,
-    /// Only read (off): no byte of the store is changed, no thread is started, and whatever would write is
-    /// [`Error::ReadOnly`]. Any number may have a store open so, while nobody has it open to write.
+    /// Whether to open the store for reading only.
+    ///
+    /// A read-only store changes no data and starts no threads, and writes fail with
+    /// [`Error::ReadOnly`]. Any number of readers can open a store at once, as long as no writer
+    /// has it open.
+    ///
+    /// Default: `false`.
     pub read_only: bool,
-    /// ALL memory the engine may hold: memtables, block cache, open tables, write buffers, and what
-    /// compactions need. More means fewer disk reads; the process's own few MiB come on top.
-    /// Two things go beyond it: values of many MiB, of which several copies are on their way to the disk; and the log of a
-    /// store that crashed with a larger budget, which is replayed into memory whole.
+    /// Total memory for the engine, in bytes: memtables, block cache, open tables, log buffers and
+    /// compaction buffers. The block cache gets whatever the others leave.
+    ///
+    /// The process needs a few MiB in addition. Two cases exceed the budget: values of many MiB,
+    /// which are copied several times on their way to disk, and recovery of a store that crashed
+    /// with a larger budget, whose whole log is replayed into memory.
+    ///
+    /// Default: 512 MiB. Minimum: 1 MiB.
     pub memory_budget: usize,
-    /// Most of the budget that the block cache takes, where the rest is better left to the system's cache of
-    /// files. `None`: all that nothing else needs.
+    /// Maximum size of the block cache, in bytes. Set it to leave the rest of the memory to the
+    /// operating system's page cache.
+    ///
+    /// Default: `None`, which lets the cache use all of the budget that is otherwise unused.
     pub cache_len_max: Option<usize>,
-    /// A memtable is written out at this size. Larger ones mean less compaction and a longer replay. On a
-    /// disk of less than about 16 GiB memtables, segments and tables are shorter, to leave room for
-    /// compactions.
-    /// `None`: an eighth of the budget, between 256 KiB and 64 MiB.
+    /// Size, in bytes, at which a memtable is flushed. Larger memtables cause less compaction but a
+    /// longer recovery.
+    ///
+    /// On a disk smaller than about 16 GiB, the engine reduces the sizes of memtables, log segments
+    /// and tables to leave space for compactions.
+    ///
+    /// Default: `None`, which means an eighth of the memory budget, clamped to between 256 KiB and
+    /// 64 MiB. Maximum: half of the budget.
     pub memtable_len: Option<usize>,
-    /// Greatest length of a log segment, a multiple of 4 KiB; less 13 KiB, also the longest batch. Segments
-    /// begin with 256 KiB and grow with the rate of writes; they are written with zeros once and
+    /// Maximum size of a write-ahead log segment, in bytes. The largest batch is 13 KiB smaller.
+    ///
+    /// Segments start at 256 KiB and grow with the write rate. They are zero-filled once and then
     /// recycled.
+    ///
+    /// Default: 64 MiB. Must be a multiple of 4 KiB from 16 KiB to 1 GiB.
     pub log_segment_len: u64,
-    /// When the log is longer than this, the memtable that holds its oldest part is written out.
-    /// `None`: four memtables.
+    /// Size of the write-ahead log, in bytes, above which the memtables that hold its oldest
+    /// changes are flushed. The engine raises it to at least two segments.
+    ///
+    /// Default: `None`, which means four times the memtable size.
     pub log_len_max: Option<u64>,
-    /// At least so many bytes of what was logged stay, in whole segments, although tables have them: for a
-    /// [`ChangeFeed`](crate::ChangeFeed) that is behind. Also over restarts, but not on a full disk.
+    /// Minimum amount of already flushed log to retain, in bytes, so that a lagging
+    /// [`ChangeFeed`](crate::ChangeFeed) can catch up.
+    ///
+    /// Whole segments are retained, also across restarts. They are released if the disk is full.
+    ///
+    /// Default: 0.
     pub log_len_kept: u64,
-    /// Threads for flushes and compactions, beside the one that writes the log. 0: no threads at
-    /// all; the caller takes jobs with `next_job` and runs them.
+    /// Number of worker threads for flushes and compactions. One more thread writes the log.
+    ///
+    /// With 0 the store starts no threads at all, and the caller must run background work with
+    /// [`Db::next_job`](crate::Db::next_job) and [`Db::run`](crate::Db::run).
+    ///
+    /// Default: 2.
     pub threads: usize,
-    /// Ranges of keys into which a compaction of L0 is split at most, each on a thread of its own (one after another
-    /// with 0 threads): only one can run at a time, and writers wait for it. `None`: one for each of `threads` but the first.
+    /// Maximum number of key ranges into which an L0 compaction is split.
+    ///
+    /// Each range runs on its own thread, or sequentially if `threads` is 0. Splitting helps
+    /// because only one L0 compaction can run at a time and writers wait for it.
+    ///
+    /// Default: `None`, which means `threads - 1`, and at least 1.
     pub subcompactions: Option<usize>,
-    /// Most bytes a second that flushes and compactions write together. `None`: no limit.
+    /// Combined write rate limit of flushes and compactions, in bytes per second. Must not be 0.
+    ///
+    /// Default: `None`, which means no limit.
     pub background_rate: Option<u64>,
-    /// Most tables and value logs open at once; each takes a file descriptor and a few KiB of the budget.
+    /// Maximum number of open tables and value logs. Each takes a file descriptor and a few KiB of
+    /// the memory budget. The engine uses at most half of the process's file descriptor limit.
+    ///
+    /// Default: 4096. Minimum: 16.
     pub open_tables_max: usize,
-    /// By keyspace: who decides what may be forgotten once it has expired. Code, so it is given at
-    /// each open.
+    /// The [`ExpiryFilter`] of each existing keyspace that needs one, by keyspace name. Filters are
+    /// not stored, so they must be passed at every open.
+    ///
+    /// Default: empty.
     pub expiry_filters: BTreeMap<String, Arc<dyn ExpiryFilter>>,
-    /// The disk.
+    /// The file system. Default: [`RealDisk`].
     pub disk: Arc<dyn Disk>,
-    /// The clock that deadlines are compared with.
+    /// The source of time, including the time at which keys expire. Default: [`SystemClock`].
     pub clock: Arc<dyn Clock>,
-    /// How far the wall clock is followed beyond what monotonic time says has passed, at least 1 s. One
-    /// that leaps ahead by more would expire everything for good: the store's time goes on at the pace
-    /// of monotonic time then, until the clock is set right or the store is opened again.
+    /// The largest forward jump of the wall clock that the store follows, measured against
+    /// monotonic time.
+    ///
+    /// A wrong jump would expire data permanently. After a larger jump, the store's time advances
+    /// at the rate of the monotonic clock until the wall clock is corrected or
+    /// [confirmed](crate::Db::confirm_clock), or the store is reopened.
+    ///
+    /// Default: 1 hour. Minimum: 1 second.
     pub clock_leap_max: Duration,
-    /// Draws the store's identity and the log's salts.
+    /// The source of the store's identity and of the log's checksum salts. Default:
+    /// [`SystemRandom`].
     pub random: Arc<dyn Random>,
 }
 
 impl Options {
-    /// Defaults for a store in `path` on the real disk, with a budget of 512 MiB.
+    /// Returns the default options for a store in the directory `path`.
     #[must_use]
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self {
@@ -120,35 +171,36 @@ impl Options {
         }
     }
 
-    /// Bytes at which a memtable is full.
+    /// The effective memtable size, in bytes.
     pub(crate) fn memtable_len(&self) -> usize {
         self.memtable_len
             .unwrap_or_else(|| (self.memory_budget / 8).clamp(256 * KIB, 64 * MIB))
     }
 
-    /// Bytes of log that ask for a flush.
+    /// The effective log size that triggers a flush, in bytes.
     pub(crate) fn log_len_max(&self) -> u64 {
         self.log_len_max
             .unwrap_or((self.memtable_len() as u64).saturating_mul(4))
             .max(2 * self.log_segment_len)
     }
 
-    /// Into how many parts a compaction of L0 is split at most.
+    /// The effective maximum number of subcompactions.
     pub(crate) fn subcompactions(&self) -> usize {
         self.subcompactions
             .unwrap_or(self.threads.saturating_sub(1))
             .max(1)
     }
 
-    /// The path of a file of this store.
+    /// The path of the file `name` in the store's directory.
     pub(crate) fn file(&self, name: impl AsRef<Path>) -> PathBuf {
         self.path.join(name)
     }
 
-    /// Checks what an opening refuses before it touches the disk.
+    /// Checks the options without accessing the disk. [`Db::open`](crate::Db::open) runs the same
+    /// check.
     ///
     /// # Errors
-    /// [`Error::InvalidOption`].
+    /// [`Error::InvalidOption`] for the first value that is out of range.
     pub fn validate(&self) -> Result<()> {
         let fail = |option, why| Err(Error::InvalidOption { option, why });
         if !self.log_segment_len.is_multiple_of(4096) || self.log_segment_len < 16 << 10 {
@@ -173,38 +225,49 @@ impl Options {
             return fail("clock_leap_max", "must be at least 1 s");
         }
         if self.background_rate == Some(0) {
-            return fail("background_rate", "must be more than 0");
+            return fail("background_rate", "must be greater than 0");
         }
         Ok(())
     }
 }
 
-/// Says which expired entries may leave the store for good.
+/// Decides when compaction may remove the last trace of an expired key.
 ///
-/// An expired entry is hidden from reads at once, and a compaction drops its value. The key's
-/// tombstone stays until this filter lets it go; a plain keyspace has none, which means always.
+/// Reads hide an expired entry immediately, and compaction replaces it with a tombstone. That
+/// tombstone stays until the filter allows its removal. Without a filter, removal is always
+/// allowed.
 pub trait ExpiryFilter: Debug + Send + Sync {
-    /// Whether nothing needs to remember that `key` expired at `deadline`.
+    /// Returns whether the record that `key` expired at `deadline` may be removed.
     fn may_forget(&self, key: &[u8], deadline: UnixMillis) -> bool;
 
-    /// Whether an entry that may not be forgotten stays as it is, for owners who read what was there
-    /// ([`ReadOptions::show_expired`](crate::ReadOptions::show_expired)).
+    /// Returns whether an expired entry keeps its value for as long as it may not be removed. Such
+    /// values can be read with [`ReadOptions::show_expired`](crate::ReadOptions::show_expired).
+    ///
+    /// Default: `false`.
     fn keeps_values(&self) -> bool {
         false
     }
 }
 
-/// Which values are kept apart from their keys, in *value logs*, so that compactions pass them by.
+/// Options for key-value separation: large values are stored in *value logs*, and tables hold only
+/// pointers to them.
 ///
-/// They are written about once for each level instead of five to ten times. For that a get reads a second
-/// block, a scan reads from several files, and what is overwritten takes room until it is collected.
+/// Compactions copy the pointers instead of the values, so a value is written about once per level
+/// instead of five to ten times. In exchange, a get reads a second block, a scan reads from several
+/// files, and overwritten values occupy space until garbage collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ValueLogOptions {
-    /// Values of at least so many bytes, at least 1. From the default on a value fills a block of its own anyway; less
-    /// suits those who write much and hardly scan.
+    /// Minimum size, in bytes, of a value that is stored in a value log.
+    ///
+    /// A value of the default size fills a block by itself anyway. A lower threshold suits
+    /// write-heavy workloads with few scans.
+    ///
+    /// Default: 4 KiB. Minimum: 1.
     pub value_len_min: usize,
-    /// How much of a hundred bytes of the keyspace's files may be garbage, 1 to 60. With half as much, about twice as
-    /// much is written to collect it.
+    /// Percentage of the keyspace's files that may be garbage before value log GC runs. Halving it
+    /// roughly doubles the bytes that GC writes.
+    ///
+    /// Default: 20. Range: 1 to 60.
     pub garbage_percent: u8,
 }
 
@@ -217,29 +280,53 @@ impl Default for ValueLogOptions {
     }
 }
 
-/// How a keyspace is stored. Kept in the manifest when the keyspace is created, but for the filter.
+/// Options for a keyspace. They are stored in the manifest when the keyspace is created, except for
+/// `expiry_filter`. All sizes are in bytes.
 #[derive(Clone, Debug)]
 pub struct KeyspaceOptions {
-    /// Bytes of a data block before compression, 1 KiB to 64 KiB. Smaller ones read less for a
-    /// point, larger ones compress better and need less index.
+    /// Uncompressed size of a data block, in bytes. Smaller blocks make point lookups read less.
+    /// Larger blocks compress better and need a smaller index.
+    ///
+    /// Default: 4 KiB. Range: 1 KiB to 64 KiB.
     pub block_len: usize,
-    /// For every level but the lowest.
+    /// Compression for all levels except the bottom level. Default: [`Compression::Lz4`].
     pub compression: Compression,
-    /// For the lowest level, where most data lies.
+    /// Compression for the bottom level, which holds most of the data. Default:
+    /// [`Compression::Lz4`].
     pub bottom_compression: Compression,
-    /// Filter bits for each key: 10 lets about one in a hundred missing keys through. 0: no filter.
+    /// Bloom filter bits per key. With 10 bits the false positive rate is about 1%. 0 disables the
+    /// filter.
+    ///
+    /// Default: 10. Maximum: 32.
     pub filter_bits_per_key: u8,
-    /// Bytes at which a table is full, the values that it points to included; and a value log.
+    /// Target size, in bytes, of the tables that compactions write, and of value log files.
+    ///
+    /// A value stored in a value log counts towards the size of the table that points to it. A
+    /// flush writes a single table and ignores this limit. On a small disk the engine lowers it.
+    ///
+    /// Default: 64 MiB. Minimum: 4 KiB.
     pub table_len: u64,
-    /// How many times larger each level is than the one above.
+    /// Size ratio between a level and the level above it.
+    ///
+    /// Default: 10. Range: 2 to 100.
     pub level_ratio: u32,
-    /// Sublevels of L0 that ask for a compaction; twice as many while memtables fill within seconds.
+    /// Number of L0 sublevels that triggers a compaction. The threshold doubles while memtables
+    /// fill within seconds.
+    ///
+    /// Default: 4. Minimum: 1.
     pub l0_trigger: usize,
-    /// Sublevels of L0 at which writes stop until compaction catches up.
+    /// Number of L0 sublevels at which writes stall until compaction catches up.
+    ///
+    /// Default: 24. Must be greater than `l0_trigger`.
     pub l0_stop: usize,
-    /// `None`: all values stay beside their keys.
+    /// Key-value separation. With `None`, all values are stored in the tables.
+    ///
+    /// Default: enabled, with the default [`ValueLogOptions`].
     pub value_log: Option<ValueLogOptions>,
-    /// See [`ExpiryFilter`].
+    /// The keyspace's [`ExpiryFilter`] until the store is closed. For later opens, pass it in
+    /// [`Options::expiry_filters`].
+    ///
+    /// Default: `None`.
     pub expiry_filter: Option<Arc<dyn ExpiryFilter>>,
 }
 
@@ -261,10 +348,11 @@ impl Default for KeyspaceOptions {
 }
 
 impl KeyspaceOptions {
-    /// Checks what making a keyspace refuses before it touches the disk.
+    /// Checks the options without accessing the disk.
+    /// [`Db::create_keyspace`](crate::Db::create_keyspace) runs the same check.
     ///
     /// # Errors
-    /// [`Error::InvalidOption`].
+    /// [`Error::InvalidOption`] for the first value that is out of range.
     pub fn validate(&self) -> Result<()> {
         let fail = |option, why| Err(Error::InvalidOption { option, why });
         if !(KIB..=64 * KIB).contains(&self.block_len) {
@@ -279,7 +367,7 @@ impl KeyspaceOptions {
         if self.l0_trigger == 0 || self.l0_stop <= self.l0_trigger {
             return fail(
                 "l0_stop",
-                "must be more than l0_trigger, which must be at least 1",
+                "must be greater than l0_trigger, which must be at least 1",
             );
         }
         if self.filter_bits_per_key > 32 {
@@ -295,7 +383,7 @@ impl KeyspaceOptions {
         }
         for compression in [self.compression, self.bottom_compression] {
             if matches!(compression, Compression::Zstd(level) if !(1..=19).contains(&level)) {
-                return fail("compression", "zstd levels go from 1 to 19");
+                return fail("compression", "the zstd level must be from 1 to 19");
             }
         }
         Ok(())

@@ -36,9 +36,9 @@ impl Readers<'_> {
     fn before(self, seq: SeqNo) -> Option<SeqNo> {
         match self {
             Self::Everywhere => seq.get().checked_sub(1).map(SeqNo::new),
-            Self::At(moments) => {
-                let older = moments.partition_point(|&moment| moment < seq);
-                Some(moments[older.checked_sub(1)?])
+            Self::At(read_points) => {
+                let older = read_points.partition_point(|&moment| moment < seq);
+                Some(read_points[older.checked_sub(1)?])
             }
         }
     }
@@ -119,7 +119,7 @@ impl RangeTombstones {
         readers: Readers<'_>,
     ) -> Self {
         let tombstones: Vec<_> = tombstones.into_iter().collect();
-        let pieces = tombstones.iter().map(|tombstone| sweep::Piece {
+        let pieces = tombstones.iter().map(|tombstone| sweep::Allocation {
             start: &tombstone.start,
             end: &tombstone.end,
             seq: tombstone.seq,
@@ -148,7 +148,7 @@ impl RangeTombstones {
             _ => {
                 let fragments = sets.iter().flat_map(|set| set.iter());
                 let pieces = fragments.flat_map(|fragment| {
-                    fragment.seqs.iter().map(move |&seq| sweep::Piece {
+                    fragment.seqs.iter().map(move |&seq| sweep::Allocation {
                         start: fragment.start,
                         end: fragment.end,
                         seq,

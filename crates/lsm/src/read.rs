@@ -1,14 +1,18 @@
-//! How a key is looked up: newest source first, until one decides.
+//! The read path: point lookups, multi-gets and the construction of iterators.
+//!
+//! A read loads the keyspace's view (its memtables and tables) and picks a *read point*, the newest
+//! sequence number that it may see. A lookup searches the sources from newest to oldest and stops
+//! at the first one that has an entry or a range tombstone for the key.
 //!
 //! # Invariants
-//! - read-1: the view is loaded BEFORE the moment is. A view loaded later could have lost, to a
-//!   compaction, the version that the moment shows; a view loaded earlier holds everything published
-//!   by then, and a newer moment shows nothing more in it than a prefix of the order of writes.
-//! - read-2: of one key, a newer source holds only newer changes; so the first change found decides,
-//!   and a range delete found on the way hides everything in the sources that follow.
-//! - read-3: range deletes of a memtable that still takes changes are loaded AFTER the moment is, as they
-//!   must hold all up to it; and where others came in between and what the moment shows may have been
-//!   let go of (`memtable-3`), both are loaded anew.
+//! - read-1: the view is loaded before the read point. In a view loaded later, a compaction could
+//!   have dropped the version that the read point needs. A view loaded earlier contains everything
+//!   published by then, and a newer read point still sees a prefix of the writes in it.
+//! - read-2: for any key, a newer source holds only newer changes. The first change found therefore
+//!   decides, and a range tombstone hides the key in all older sources.
+//! - read-3: the range tombstones of the active memtable are loaded after the read point, because
+//!   they must include all range deletes up to it. If later range deletes may have replaced those
+//!   that the read point needs (`memtable-3`), both are loaded again.
 
 use std::iter::{once, repeat};
 use std::ops::Bound;
@@ -32,19 +36,20 @@ use crate::store::keyspaces::OpenKeyspace;
 use crate::store::view::View;
 use crate::tables::TableRun;
 use crate::tables::values::{ValueReader, ValueScan};
-use crate::time::clock::{Deadlines, NothingPasses};
+use crate::time::clock::{Deadlines, NeverExpires};
 
-/// How a read is done.
+/// Options for a single read. The default reads the latest state and may use the disk.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadOptions<'a> {
-    /// The state to read; `None`: the latest.
+    /// The snapshot to read from. Default: `None`, the latest state.
     pub snapshot: Option<&'a Snapshot>,
-    /// Whether the read may wait for the disk.
+    /// Whether the read may block on disk I/O. Default: [`ReadTier::Disk`].
     pub tier: ReadTier,
-    /// Keep what is read in the cache. Off for exports and the like, which pass once.
+    /// Whether to insert the blocks read into the block cache. Turn this off for one-time scans
+    /// such as exports. Default: `true`.
     pub fill_cache: bool,
-    /// Shows what has expired too, as long as no compaction has dropped it: for owners who remember what
-    /// was there, see [`ExpiryFilter`](crate::ExpiryFilter).
+    /// Whether to also return expired values that compaction has not removed yet; see
+    /// [`ExpiryFilter`](crate::ExpiryFilter). Default: `false`.
     pub show_expired: bool,
 }
 
@@ -69,72 +74,73 @@ impl ReadOptions<'_> {
     }
 }
 
-/// A value as it was found.
+/// A value with its metadata, as returned by [`Keyspace::get_with`](crate::Keyspace::get_with).
 #[derive(Clone, Debug)]
-pub struct Found {
-    /// The value's bytes, not copied.
+pub struct ValueEntry {
+    /// The value.
     pub value: Slice,
-    /// When it expires, if ever.
+    /// The expiry time in milliseconds since the Unix epoch, if the value has one.
     pub deadline: Option<UnixMillis>,
-    /// The change that set it.
+    /// The sequence number of the change that wrote the value.
     pub seq: SeqNo,
 }
 
-/// What a read shows.
-struct Moment {
-    /// The newest change that counts.
+/// The point in the order of changes at which a read happens.
+struct ReadPoint {
+    /// The newest visible sequence number.
     at: SeqNo,
-    /// The range deletes of the active memtable, true at that moment.
+    /// The active memtable's range tombstones, valid for `at`.
     ranges: Option<Guard<Arc<Ranges>>>,
 }
 
-/// A view, held for a moment or for longer.
-trait Look {
-    fn look(&self) -> &View;
+/// Abstracts over a briefly borrowed view and an owned view.
+trait AsView {
+    fn as_view(&self) -> &View;
 }
 
-impl Look for Guard<Arc<View>> {
-    fn look(&self) -> &View {
+impl AsView for Guard<Arc<View>> {
+    fn as_view(&self) -> &View {
         self
     }
 }
 
-impl Look for Arc<View> {
-    fn look(&self) -> &View {
+impl AsView for Arc<View> {
+    fn as_view(&self) -> &View {
         self
     }
 }
 
-/// The newest change of a key, as stored.
+/// The newest change to a key, in its stored form.
 type Change = (SeqNo, Kind, Slice);
 
 impl Store {
-    /// Looks `key` up.
+    /// Looks up `key`.
     pub(crate) fn get(
         &self,
         keyspace: &OpenKeyspace,
         key: &[u8],
         options: &ReadOptions<'_>,
-    ) -> Result<Option<Found>> {
+    ) -> Result<Option<ValueEntry>> {
         keyspace.check_alive()?;
-        let (view, moment) = self.view_at(|| keyspace.view(), options)?;
-        match self.newest_change(view.look(), key, &moment, options)? {
-            Some(change) => self.shown(view.look(), change, options),
+        let (view, read_point) = self.view_at(|| keyspace.view(), options)?;
+        match self.newest_change(view.as_view(), key, &read_point, options)? {
+            Some(change) => self.resolve(view.as_view(), change, options),
             None => Ok(None),
         }
     }
 
-    /// Looks many keys up at one moment. The disk is told of all of them before the first is waited for.
+    /// Looks up several keys at one read point. Prefetches all missing blocks before waiting for
+    /// the first.
     pub(crate) fn multi_get(
         &self,
         keyspace: &OpenKeyspace,
         keys: &[&[u8]],
         options: &ReadOptions<'_>,
-    ) -> Vec<Result<Option<Found>>> {
+    ) -> Vec<Result<Option<ValueEntry>>> {
         if let Err(error) = keyspace.check_alive() {
             return keys.iter().map(|_| Err(error.clone())).collect();
         }
-        let (view, moment) = match self.view_at(|| keyspace.view_owned(), options) {
+        let (view, read_point) = match self.view_at(|| keyspace.view_owned(), options) {
             Ok(found) => found,
             Err(error) => return keys.iter().map(|_| Err(error.clone())).collect(),
         };
@@ -145,7 +151,7 @@ impl Store {
         let mut found: Vec<_> = keys
             .iter()
             .map(|key| {
-                let change = self.newest_change(&view, key, &moment, &memory);
+                let change = self.newest_change(&view, key, &read_point, &memory);
                 if matches!(change, Err(Error::WouldBlock)) && options.tier == ReadTier::Disk {
                     self.prefetch(&view, key);
                 }
@@ -155,7 +161,7 @@ impl Store {
         if options.tier == ReadTier::Disk {
             for (change, key) in found.iter_mut().zip(keys) {
                 if matches!(change, Err(Error::WouldBlock)) {
-                    *change = self.newest_change(&view, key, &moment, options);
+                    *change = self.newest_change(&view, key, &read_point, options);
                 }
             }
         }
@@ -166,14 +172,14 @@ impl Store {
                 }
             }
         }
-        let shown = |change: Result<Option<Change>>| match change? {
-            Some(change) => self.shown(view.look(), change, options),
+        let resolve = |change: Result<Option<Change>>| match change? {
+            Some(change) => self.resolve(view.as_view(), change, options),
             None => Ok(None),
         };
-        found.into_iter().map(shown).collect()
+        found.into_iter().map(resolve).collect()
     }
 
-    /// An iterator over a range.
+    /// Creates an iterator over a range.
     pub(crate) fn iter(
         self: &Arc<Self>,
         keyspace: &OpenKeyspace,
@@ -182,14 +188,19 @@ impl Store {
     ) -> Result<Iter> {
         keyspace.check_alive()?;
         check_order(lower, upper)?;
-        let (view, moment) = self.view_at(|| keyspace.view_owned(), options)?;
+        let (view, read_point) = self.view_at(|| keyspace.view_owned(), options)?;
         let block_read = options.block_read();
         let mut sources: Vec<Box<dyn Cursor>> = Vec::new();
         let mut tombstones: Vec<Arc<RangeTombstones>> = Vec::new();
         for memtable in view.memtables() {
             sources.push(Box::new(memtable.table.cursor()));
         }
-        tombstones.extend(moment.ranges.iter().map(|ranges| Arc::clone(&ranges.set)));
+        tombstones.extend(
+            read_point
+                .ranges
+                .iter()
+                .map(|ranges| Arc::clone(&ranges.set)),
+        );
         let sealed = view
             .sealed
             .iter()
@@ -215,17 +226,17 @@ impl Store {
             ));
         }
         let seen = iter::View {
-            at: moment.at,
+            at: read_point.at,
             lower: lower.map(<[u8]>::to_vec),
             upper: upper.map(<[u8]>::to_vec),
             tombstones,
             deadlines: match options.show_expired {
-                true => Arc::new(NothingPasses) as Arc<dyn Deadlines>,
+                true => Arc::new(NeverExpires) as Arc<dyn Deadlines>,
                 false => Arc::clone(self) as Arc<dyn Deadlines>,
             },
             tier: options.tier,
         };
-        // Cursors keep their memtables, and this the files.
+        // The cursors keep their memtables alive, and the value scan keeps the files alive.
         let values = ValueScan::new(
             Arc::clone(&self.tables),
             Arc::clone(&view.version),
@@ -234,37 +245,37 @@ impl Store {
         Ok(Iter::new(MergeCursor::new(sources), seen, Box::new(values)))
     }
 
-    /// What a read looks into, and as of when. INVARIANT read-1: in this order.
+    /// Loads the view and then the read point. INVARIANT read-1: the order matters.
     #[inline]
-    fn view_at<V: Look>(
+    fn view_at<V: AsView>(
         &self,
         load: impl Fn() -> V,
         options: &ReadOptions<'_>,
-    ) -> Result<(V, Moment)> {
+    ) -> Result<(V, ReadPoint)> {
         if is_planted(Plant::MomentBeforeView) {
-            let moment = self.moment(load().look(), options)?;
+            let read_point = self.read_point(load().as_view(), options)?;
             pause(Pause::Read);
-            return Ok((load(), moment));
+            return Ok((load(), read_point));
         }
         let view = load();
         pause(Pause::Read);
-        let moment = self.moment(view.look(), options)?;
-        Ok((view, moment))
+        let read_point = self.read_point(view.as_view(), options)?;
+        Ok((view, read_point))
     }
 
     #[inline]
-    fn moment(&self, view: &View, options: &ReadOptions<'_>) -> Result<Moment> {
+    fn read_point(&self, view: &View, options: &ReadOptions<'_>) -> Result<ReadPoint> {
         let active = &view.active.table;
         match options.snapshot {
             None => loop {
                 let at = self.commit.published();
-                // INVARIANT read-3. Another turn is taken only when another range delete came.
+                // INVARIANT read-3. The loop repeats only after a concurrent range delete.
                 let ranges = active.ranges();
                 if ranges.as_ref().is_none_or(|ranges| ranges.answers(at)) {
-                    return Ok(Moment { at, ranges });
+                    return Ok(ReadPoint { at, ranges });
                 }
             },
-            Some(snapshot) if self.snapshots.holds(snapshot) => Ok(Moment {
+            Some(snapshot) if self.snapshots.holds(snapshot) => Ok(ReadPoint {
                 at: snapshot.seq(),
                 ranges: active.ranges(),
             }),
@@ -272,19 +283,22 @@ impl Store {
         }
     }
 
-    /// The newest change to `key` at or before `at`, unless a newer range delete hides it.
+    /// The newest change to `key` at the read point, unless a newer range tombstone hides it.
     fn newest_change(
         &self,
         view: &View,
         key: &[u8],
-        moment: &Moment,
+        read_point: &ReadPoint,
         options: &ReadOptions<'_>,
     ) -> Result<Option<Change>> {
-        let at = moment.at;
+        let at = read_point.at;
         let newest_in = |ranges: &Ranges| ranges.set.newest_covering(key, at);
         for (memtable, is_active) in view.memtables().zip(once(true).chain(repeat(false))) {
             let hidden = match is_active {
-                true => moment.ranges.as_ref().and_then(|ranges| newest_in(ranges)),
+                true => read_point
+                    .ranges
+                    .as_ref()
+                    .and_then(|ranges| newest_in(ranges)),
                 false => memtable
                     .table
                     .ranges()
@@ -323,7 +337,7 @@ impl Store {
         Ok(None)
     }
 
-    /// Asks the disk for the blocks that a read of `key` will want. A hint: failures show when it is read.
+    /// Prefetches the blocks that a lookup of `key` needs. Errors surface in the lookup itself.
     fn prefetch(&self, view: &View, key: &[u8]) {
         let hash = filter_hash(key);
         for table in view.version.tables_for(key) {
@@ -333,13 +347,14 @@ impl Store {
         }
     }
 
-    /// What a user sees of a change.
-    fn shown(
+    /// Converts a stored change to the caller's result: applies tombstones and expiry, and resolves
+    /// pointers.
+    fn resolve(
         &self,
         view: &View,
         (seq, kind, stored): Change,
         options: &ReadOptions<'_>,
-    ) -> Result<Option<Found>> {
+    ) -> Result<Option<ValueEntry>> {
         let (deadline, value) = match kind {
             Kind::Put | Kind::Pointer => (None, stored),
             Kind::PutExpiring | Kind::PointerExpiring => {
@@ -360,7 +375,7 @@ impl Store {
             true => self.values(view, options).get(&value)?,
             false => value,
         };
-        Ok(Some(Found {
+        Ok(Some(ValueEntry {
             value,
             deadline,
             seq,
@@ -375,7 +390,7 @@ impl Store {
         }
     }
 
-    /// Whether a value with this deadline is gone at `now`: then for good.
+    /// Whether `deadline` has passed at `now`. A result of `true` is permanent.
     pub(crate) fn has_expired(
         &self,
         deadline: UnixMillis,
@@ -392,13 +407,13 @@ impl Deadlines for Store {
     }
 
     fn has_passed(&self, deadline: UnixMillis, tier: ReadTier) -> Result<bool> {
-        // INVARIANT expiry-1; but who only reads can promise nothing of the next open.
-        if self.expiry.is_noted(deadline) || self.options.read_only {
+        // INVARIANT expiry-1. A read-only store cannot make any promise about the next open.
+        if self.expiry.is_persisted(deadline) || self.options.read_only {
             return Ok(true);
         }
-        // INVARIANT expiry-2. Nor does anybody come to note it once the store has failed.
+        // INVARIANT expiry-2. After a failure, no worker will persist the bound either.
         let is_worked_on = self.jobs.has_threads && self.check_writable().is_ok();
-        if is_worked_on && !self.expiry.is_doubted() {
+        if is_worked_on && !self.expiry.is_suspect() {
             if self.expiry.want(deadline) {
                 self.jobs.wake();
             }
@@ -406,12 +421,12 @@ impl Deadlines for Store {
         }
         match tier {
             ReadTier::Memory => Err(Error::WouldBlock),
-            ReadTier::Disk => self.expiry.note(deadline).map(|()| true),
+            ReadTier::Disk => self.expiry.persist(deadline).map(|()| true),
         }
     }
 }
 
-/// INVARIANT read-2: both are of one source, the newest that knows of the key.
+/// INVARIANT read-2: both arguments come from the newest source that covers the key.
 fn unless_hidden(change: Option<Change>, hidden: Option<SeqNo>) -> Option<Change> {
     change.filter(|(seq, ..)| hidden.is_none_or(|hidden| hidden < *seq))
 }

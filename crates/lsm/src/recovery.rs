@@ -1,14 +1,15 @@
-//! How a store is opened: what the manifest lists, then what the log adds.
+//! Opening a store: loads the manifest and replays the write-ahead log (crash recovery).
 //!
-//! The log is replayed into memtables, not into tables: a store is ready as soon as it is read. One
-//! edit then closes the book on the old log ([`Edit::SealLogs`]) and opens the next segment, so that
-//! what a crash tore off can never be read as if it belonged to what is written from now on. Where the
-//! disk has no room for either, the store is opened without a log: see [`Opening::begin_log`].
+//! The log is replayed into memtables, without a flush, so the store is ready as soon as the log
+//! has been read. One manifest edit then seals the old log ([`Edit::SealLogs`]) and adds the next
+//! segment. Sealing ensures that a torn tail can never be mistaken for later writes. If the disk
+//! has no space for this, the store opens without a log; see [`Opening::begin_log`].
 //!
 //! # Invariants
-//! - recovery-1: until that edit is durable the store says what it said, so a crash while opening changes
-//!   nothing either. Frames may be written anew (`wal-6`) or mended (`wal-7`), also where it is then refused.
-//! - recovery-2: sequence numbers of writes that were torn off are not issued again.
+//! - recovery-1: the store's logical contents do not change until that edit is durable, so a crash
+//!   during recovery has no effect. Frames may be rewritten (`wal-6`) or corrected (`wal-7`), even
+//!   if the open then fails.
+//! - recovery-2: the sequence numbers of writes lost in a torn tail are never reissued.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -29,7 +30,7 @@ use crate::manifest::{
 use crate::memory::budget::MemoryBudget;
 use crate::options::Options;
 use crate::range_tombstone::Readers;
-use crate::space::Share;
+use crate::space::DiskAllowance;
 use crate::space::reserve::Reserve;
 use crate::sstable::ValueLogMeta;
 use crate::statistics::Counters;
@@ -43,55 +44,59 @@ use crate::time::expiry::Expiry;
 use crate::wal::format::LogPosition;
 use crate::wal::{
     LiveSegment, LogWriter, Recovered, Segment, SegmentPool, TornTail, holds_frames,
-    payload_len_max, read_log, recover, recover_side_by_side,
+    payload_len_max, read_log, recover, recover_in_parallel,
 };
 use crate::write::commit::CommitQueue;
 
-/// What opening a store found.
+/// The results of opening a store; see [`Db::open_report`](crate::Db::open_report).
 #[derive(Clone, Debug, Default)]
 pub struct OpenReport {
-    /// Whether the store was made.
+    /// Whether this open created the store.
     pub created: bool,
-    /// Whether it was closed in order the last time.
+    /// Whether the store was closed cleanly the last time.
     pub clean: bool,
-    /// Changes replayed from the log.
+    /// Number of changes replayed from the log.
     pub replayed: u64,
-    /// The end of the log that a crash tore off, if one did: writes nobody was told of.
+    /// The incomplete end of the log that was discarded after a crash, if any. It held no write
+    /// that was acknowledged as durable.
     pub torn_tail: Option<TornLog>,
-    /// Damage passed by without loss: of what stands twice, or of one byte of the log that can be told.
+    /// Corruption that was corrected without data loss, either from a redundant copy or, for a
+    /// single byte of the log, from its checksum.
     pub healed: Vec<Corruption>,
-    /// The latest time that the store knew of, in milliseconds since the Unix epoch; 0: none. Its clock does
-    /// not start before.
+    /// The latest time recorded in the store, in milliseconds since the Unix epoch, or 0 if there
+    /// is none. The store's clock does not start earlier.
     pub known_time: UnixMillis,
-    /// How long nothing was written, by the machine's clock, where that is longer than is likely; else 0. The clock may be
-    /// wrong, and is believed.
+    /// The idle gap between the last recorded time and the system clock, if it exceeds 30 days;
+    /// otherwise zero. Such a gap suggests a wrong clock, but the store trusts the clock.
     pub silence: Duration,
-    /// The last change that is on the disk: no synced write that succeeded was later, unless it was on another disk of
-    /// which this is an older copy.
+    /// The last change found on disk. No successful synced write has a higher number, unless this
+    /// directory is an older copy.
     pub last_change: SeqNo,
-    /// A number that no copy of the store's directory has, if it was copied file by file; `None` where nobody can tell.
+    /// An id of the store's directory that differs in every file-by-file copy, or `None` if the
+    /// file system cannot provide one.
     pub place: Option<u64>,
-    /// Whether the store that ran here last had come further: its files were replaced by older ones.
+    /// Whether the store was rolled back: its files were replaced by older ones, and the lock file
+    /// records a later change than they contain.
     pub is_set_back: bool,
 }
 
-/// Where the time of a store starts.
+/// The source of the store's initial time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TimeSource {
-    /// With the latest time it knows of, or the machine's clock where that is later.
+    /// The later of the latest recorded time and the system clock.
     Store,
-    /// With the machine's clock, as what the store knows may be wrong.
+    /// Only the system clock, because the recorded time may be wrong.
     Machine,
 }
 
-/// Where a crash tore the log off.
+/// The location of a torn tail: an incomplete end of the log, left by a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornLog {
-    /// The segment.
+    /// The log segment.
     pub file: std::path::PathBuf,
-    /// Where the last whole record ends.
+    /// Byte offset of the end of the last intact record.
     pub offset: u64,
-    /// Bytes behind it that were left out.
+    /// Number of bytes discarded after that offset.
     pub skipped_bytes: u64,
 }
 
@@ -105,10 +110,11 @@ impl From<TornTail> for TornLog {
     }
 }
 
-/// Numbers left out when the log was torn off: more than one log can hold.
+/// Sequence numbers skipped after a crash. This exceeds the number of changes that a log can hold.
 pub(crate) const SEQ_GAP: u64 = 1 << 32;
 
-/// Opens the store that `options` describe. The lock is held until it is dropped.
+/// Opens the store that `options` describe. The directory stays locked until the returned lock is
+/// dropped.
 pub(crate) fn open(
     options: Options,
     has_log_thread: bool,
@@ -117,7 +123,7 @@ pub(crate) fn open(
     options.validate()?;
     let disk = Arc::new(LatchedDisk::new(Arc::clone(&options.disk)));
     let lock = enter_directory(&*disk, &options)?;
-    let share = Share::of(&disk, &options.path);
+    let allowance = DiskAllowance::of(&disk, &options.path);
     let (mut manifest, created) = open_manifest(&disk, &options)?;
     let state = manifest.state().clone();
     refuse_older_manifest(&*disk, &options, &state)?;
@@ -132,7 +138,7 @@ pub(crate) fn open(
     );
     let budget = MemoryBudget::new(options.memory_budget, Arc::clone(&cache) as _);
     let obsolete = Arc::new(ObsoleteFiles::default());
-    let keyspaces = open_keyspaces(&options, &share, &state, &budget, &obsolete)?;
+    let keyspaces = open_keyspaces(&options, &allowance, &state, &budget, &obsolete)?;
 
     let mut report = OpenReport {
         created,
@@ -146,13 +152,13 @@ pub(crate) fn open(
         Arc::clone(&disk) as Arc<dyn Disk>,
         Arc::clone(&options.random),
         &options.path,
-        share.segment_len_max(&options),
+        allowance.segment_len_max(&options),
         SEGMENTS_KEPT,
     );
     let recovered = replay_log(
         &*disk,
         &options,
-        &share,
+        &allowance,
         &state,
         &keyspaces,
         &budget,
@@ -169,14 +175,14 @@ pub(crate) fn open(
         clock.raise(report.known_time);
         warn_of_time(&options, report.known_time);
     }
-    // Where the machine's clock is likely to be wrong, what it says is not noted before something rests on it:
-    // there is time to set it right.
+    // If the system clock is probably wrong, do not persist its time until a read depends on it.
+    // That gives the operator a chance to correct the clock.
     let wall = options.clock.wall();
     if is_long_silence(wall, report.known_time) {
         report.silence = Duration::from_millis(wall - report.known_time);
     }
-    let time_is_doubtful = !report.silence.is_zero();
-    let expired_until = if time_is_doubtful {
+    let time_is_suspect = !report.silence.is_zero();
+    let expired_until = if time_is_suspect {
         report.known_time
     } else {
         expired_until(&keyspaces, report.known_time, clock.wall())
@@ -198,7 +204,7 @@ pub(crate) fn open(
         Edit::LastSeq(SeqNo::new(next_seq.get() - 1)),
         Edit::ClockHigh(expired_until),
     ]);
-    // Most logs are in tables: a store that is opened often must not grow by it.
+    // Release flushed segments now, so that a store that is opened often does not accumulate them.
     let needed = first_needed_log(&keyspaces).unwrap_or(number);
     let releasing = state.releasing_logs(needed, options.log_len_kept, |log| segments.end_of(log));
     let opening = Opening {
@@ -241,9 +247,9 @@ pub(crate) fn open(
         )
         .recovered(report.last_change),
         log: Log::new(writer, segments),
-        expiry: Expiry::new(Arc::clone(&clock), Arc::clone(&manifest), time_is_doubtful),
+        expiry: Expiry::new(Arc::clone(&clock), Arc::clone(&manifest), time_is_suspect),
         contents: Contents::new(manifest, keyspaces, obsolete),
-        limits: Limits::new(&options, budget, share, reserve),
+        limits: Limits::new(&options, budget, allowance, reserve),
         snapshots: Arc::default(),
         jobs: Jobs::new(options.threads > 0),
         counters: Counters::default(),
@@ -257,26 +263,27 @@ pub(crate) fn open(
     }
     store.free_logs(store.manifest(), state.all_logs());
     store.measure_reserve();
-    store.look_for_space();
+    store.check_space();
     store.flush_replayed();
     store.update_pressure();
     Ok((store, lock, report))
 }
 
-/// How the log goes on once it has been read.
+/// The manifest edits that start a new log after replay.
 struct Opening {
-    /// Of its next segment.
+    /// The number of the new segment.
     number: FileNumber,
-    /// What recovery found.
+    /// Edits that record the results of recovery.
     edits: Vec<Edit>,
-    /// Gives up the logs that nothing needs, once there is a new one.
+    /// Edits that release obsolete segments, applied only once the new segment exists.
     releasing: Vec<Edit>,
 }
 
 impl Opening {
-    /// Makes and lists the log's next segment, at the cost of the reserve if need be. `None`: the disk has no
-    /// room for that. What is to be noted is noted then with whatever comes next, and the log begins with the
-    /// first write that finds room.
+    /// Creates the next segment and lists it in the manifest, using the disk reserve if necessary.
+    ///
+    /// Returns `None` if there is still no space. The edits are then written with the next manifest
+    /// record, and the log starts with the first write that finds space.
     fn begin_log(
         self,
         disk: &LatchedDisk,
@@ -294,10 +301,10 @@ impl Opening {
                 return Err(error);
             }
             discard_unlisted(disk, &files::log_path(&options.path, self.number));
-            if !reserve.give_up_half() {
+            if !reserve.release_half() {
                 tracing::warn!(
                     %error,
-                    "the disk has no room to begin a log: there are only reads until it has"
+                    "no disk space for a log segment; the store rejects writes until space is free"
                 );
                 manifest.owe(self.edits);
                 return Ok(None);
@@ -312,7 +319,7 @@ impl Opening {
     ) -> Result<Segment> {
         let number = self.number;
         let made = segments.begin(number, 0).run();
-        segments.gave_up(); // that one is used at once: the spare is still to be made
+        segments.gave_up(); // this segment is used immediately, so there is no spare yet
         let segment = made?;
         let edits = [&self.edits[..], &[Edit::AddLog { number }], &self.releasing].concat();
         manifest.append(&edits)?;
@@ -321,27 +328,27 @@ impl Opening {
     }
 }
 
-/// Removes what there is of a segment that was not listed: it takes room that others need.
+/// Removes the remains of an unlisted segment to free its space.
 fn discard_unlisted(disk: &LatchedDisk, log: &Path) {
     for path in [log, &log.with_extension("log.tmp")] {
         if let Err(error) = disk.remove_file(path)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(path = %path.display(), %error, "a file could not be removed");
+            tracing::warn!(path = %path.display(), %error, "cannot remove an unused log segment");
         }
     }
 }
 
-/// So long a time without a write is more likely a wrong clock than a machine that was off.
+/// A longer gap since the last write is more likely a wrong clock than a machine that was off.
 const SILENCE_MAX: Duration = Duration::from_hours(30 * 24);
 
-/// Whether the machine's clock says that nothing was written for longer than is likely.
+/// Whether the gap between the system clock and the last recorded time is implausibly long.
 fn is_long_silence(wall: UnixMillis, known: UnixMillis) -> bool {
     known > 0 && u128::from(wall.saturating_sub(known)) > SILENCE_MAX.as_millis()
 }
 
-/// The time to note when the store is opened: where something has expired since it was closed, readers find that
-/// noted.
+/// The time to persist at open. If values expired while the store was closed, persisting the
+/// current time now saves readers from waiting for it.
 fn expired_until(keyspaces: &Keyspaces, known: UnixMillis, now: UnixMillis) -> UnixMillis {
     if now > known && keyspaces.expire_within(known, now) {
         now
@@ -350,29 +357,28 @@ fn expired_until(keyspaces: &Keyspaces, known: UnixMillis, now: UnixMillis) -> U
     }
 }
 
-/// Says where the machine's clock is far from what the store knows of time. It is believed all the same:
-/// nothing here can tell which of them is wrong.
+/// Warns if the system clock is far from the store's recorded time. The engine cannot tell which of
+/// the two is wrong, so it takes no other action.
 fn warn_of_time(options: &Options, known: UnixMillis) {
     let wall = options.clock.wall();
     let days = |ms: u64| ms / 86_400_000;
     if is_long_silence(wall, known) {
         tracing::warn!(
             days = days(wall - known),
-            "the machine's clock says that the store was not written to for a long time. It is believed, \
-             and what it says is past expires; if it is wrong, stop now and set it right"
+            "the system clock is far ahead of the store's last write, and keys will expire \
+             according to it; if the clock is wrong, stop now and correct it"
         );
     }
     if u128::from(known.saturating_sub(wall)) > options.clock_leap_max.as_millis() {
         tracing::warn!(
             behind_ms = known - wall,
-            "the machine's clock is behind the store's time, which stands still until then. If the \
-             machine's clock is right, it was ahead before: stop, and take the store's time back with \
-             `ringwood reset-clock`"
+            "the system clock is behind the store's time, which stands still until the clock \
+             catches up; if the system clock is correct, stop and run `ringwood reset-clock`"
         );
     }
 }
 
-/// Tables that may be open at once: what is asked for, but half of the files that the process may have.
+/// The configured limit on open tables, capped at half of the process's file descriptor limit.
 fn open_tables_max(options: &Options) -> usize {
     let wanted = options.open_tables_max;
     let allowed = options.disk.open_files_max().map_or(wanted, |files| {
@@ -382,7 +388,7 @@ fn open_tables_max(options: &Options) -> usize {
         tracing::info!(
             wanted,
             allowed,
-            "fewer tables are kept open than asked for: the system allows few open files"
+            "the file descriptor limit is low; keeping fewer tables open than configured"
         );
     }
     wanted.min(allowed)
@@ -401,7 +407,7 @@ fn first_needed_log(keyspaces: &Keyspaces) -> Option<FileNumber> {
         .min()
 }
 
-/// Obsolete log segments kept for another use.
+/// Number of obsolete log segments kept for recycling.
 const SEGMENTS_KEPT: usize = 4;
 
 fn enter_directory(disk: &dyn Disk, options: &Options) -> Result<Box<dyn DiskLock>> {
@@ -420,8 +426,8 @@ fn enter_directory(disk: &dyn Disk, options: &Options) -> Result<Box<dyn DiskLoc
     lock_directory(disk, options, Disk::lock)
 }
 
-/// Locks the directory, where there is a store or what is left of one. Anywhere else it would leave
-/// a lock file among what is somebody else's.
+/// Locks the directory exclusively if it contains a store or the remains of one. Checking first
+/// avoids leaving a lock file in an unrelated directory.
 pub(crate) fn lock_store(disk: &dyn Disk, options: &Options) -> Result<Box<dyn DiskLock>> {
     if options.read_only {
         return Err(Error::ReadOnly);
@@ -430,7 +436,8 @@ pub(crate) fn lock_store(disk: &dyn Disk, options: &Options) -> Result<Box<dyn D
     lock_directory(disk, options, Disk::lock)
 }
 
-/// The same against writers only. A copy without a lock file, where none can be made, is read without.
+/// Like [`lock_store`], but takes a shared lock. A copy in which no lock file can be created is
+/// read without a lock.
 pub(crate) fn lock_to_read(disk: &dyn Disk, options: &Options) -> Result<Box<dyn DiskLock>> {
     #[derive(Debug)]
     struct Unlocked;
@@ -477,14 +484,14 @@ fn lock_directory(
     })
 }
 
-/// Makes a directory and those above it, with names that outlive a crash.
+/// Creates a directory and its missing parents, durably.
 pub(crate) fn create_directory(disk: &dyn Disk, path: &Path) -> Result<()> {
-    // ORDER: a name is durable before anything is put below it; so what a run that was stopped here
-    // left unsure is empty.
+    // ORDER: each directory entry is synced before anything is created below it. A directory that
+    // an interrupted run left unsynced is therefore empty.
     let is_unsure = |path: &Path| match disk.read_dir(path) {
         Ok(entries) => Ok(entries.is_empty()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
-        // Somebody else's, with something in it.
+        // A directory that we cannot list was not created by us. Treat it as non-empty.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(false),
         Err(error) => Err(Error::io("list", path, error)),
     };
@@ -502,7 +509,7 @@ pub(crate) fn create_directory(disk: &dyn Disk, path: &Path) -> Result<()> {
     })
 }
 
-/// Makes the name of a file or directory durable.
+/// Makes the directory entry of `path` durable by syncing its parent.
 pub(crate) fn sync_name(disk: &dyn Disk, path: &Path) -> Result<()> {
     let parent = match path.parent() {
         None => return Ok(()), // the root
@@ -513,8 +520,8 @@ pub(crate) fn sync_name(disk: &dyn Disk, path: &Path) -> Result<()> {
         .map_err(|error| Error::io("sync", parent, error))
 }
 
-/// Fails where a log was written that the manifest does not know of, though every log is listed
-/// before it is written: then the manifest is an older copy, or lost its end.
+/// Fails if a written log segment is missing from the manifest. Every segment is listed before it
+/// is written, so the manifest must be an older copy or truncated.
 pub(crate) fn refuse_older_manifest(
     disk: &dyn Disk,
     options: &Options,
@@ -522,14 +529,14 @@ pub(crate) fn refuse_older_manifest(
 ) -> Result<()> {
     if let Some(number) = unlisted_logs(disk, options, state)?.first() {
         let path = files::log_path(&options.path, *number);
-        tracing::error!(log = %path.display(), "the manifest does not know of a log that was written");
+        tracing::error!(log = %path.display(), "a written log segment is missing from the manifest");
         let current = options.file(files::CURRENT);
         return Err(Corruption::new(&current, 0, CorruptionKind::MissingRecord).into());
     }
     Ok(())
 }
 
-/// Logs that were written, that are not obsolete, and that `state` does not list.
+/// The segments that contain frames, are not obsolete, and are missing from `state`.
 pub(crate) fn unlisted_logs(
     disk: &dyn Disk,
     options: &Options,
@@ -564,7 +571,7 @@ fn open_manifest(disk: &Arc<LatchedDisk>, options: &Options) -> Result<(Manifest
         Err(Error::NotFound { .. }) if options.create => {
             let random = &options.random;
             let identity = u128::from(random.next_u64()) << 64 | u128::from(random.next_u64());
-            // A run that was stopped here may have made the directory and not got further.
+            // An interrupted run may have created the directory without syncing it.
             sync_name(&*disk, &options.path)?;
             Ok((Manifest::create(disk, &options.path, identity)?, true))
         }
@@ -574,7 +581,7 @@ fn open_manifest(disk: &Arc<LatchedDisk>, options: &Options) -> Result<(Manifest
 
 fn open_keyspaces(
     options: &Options,
-    share: &Share,
+    allowance: &DiskAllowance,
     state: &State,
     budget: &Arc<MemoryBudget>,
     obsolete: &Arc<ObsoleteFiles>,
@@ -589,12 +596,12 @@ fn open_keyspaces(
         });
         let tables: Vec<_> = tables.collect();
         let value_logs = open_value_logs(options, &tables, obsolete)?;
-        // Levels that overlap cannot be told from damage.
+        // Overlapping tables within a level are treated as corruption.
         let version = Version::load(tables).map_err(|_| {
             Corruption::new(&options.file(files::CURRENT), 0, CorruptionKind::Order)
         })?;
         let mut keyspace_options = keyspace.options.clone();
-        keyspace_options.table_len = share.table_len(keyspace_options.table_len);
+        keyspace_options.table_len = allowance.table_len(keyspace_options.table_len);
         keyspace_options.expiry_filter = options.expiry_filters.get(&keyspace.name).cloned();
         keyspaces.add(&OpenKeyspace::new(
             *id,
@@ -608,7 +615,8 @@ fn open_keyspaces(
     Ok(keyspaces)
 }
 
-/// The value logs that `tables` point into. One that is missing is damage of its keys, not of the store.
+/// Opens the value logs that `tables` point into. A missing log affects only its own keys and does
+/// not prevent the store from opening.
 fn open_value_logs(
     options: &Options,
     tables: &[(usize, Arc<Table>)],
@@ -623,7 +631,7 @@ fn open_value_logs(
         let path = files::value_log_path(&options.path, number);
         let len = match options.disk.file_len(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
-            len => len.map_err(|error| Error::io("look at", &path, error))?,
+            len => len.map_err(|error| Error::io("get the size of", &path, error))?,
         };
         logs.push(ValueLog::new(
             Arc::new(ValueLogMeta { number, len }),
@@ -633,11 +641,11 @@ fn open_value_logs(
     Ok(ValueLogs::default().with(logs, tables, &[]).0)
 }
 
-#[allow(clippy::too_many_arguments)] // parts of a store that is none yet
+#[allow(clippy::too_many_arguments)] // the `Store` that would hold them does not exist yet
 fn replay_log(
     disk: &dyn Disk,
     options: &Options,
-    share: &Share,
+    allowance: &DiskAllowance,
     state: &State,
     keyspaces: &Keyspaces,
     budget: &Arc<MemoryBudget>,
@@ -648,7 +656,7 @@ fn replay_log(
     let read = match (options.read_only, options.threads) {
         (true, _) => read_log,
         (false, 0) => recover,
-        (false, _) => recover_side_by_side,
+        (false, _) => recover_in_parallel,
     };
     let recovered = read(disk, &live, &mut |frame| {
         let batches = BatchReader::new(frame.payload);
@@ -661,22 +669,26 @@ fn replay_log(
         segments.note_end(frame.end());
         report.replayed += u64::from(frame.count);
         report.known_time = report.known_time.max(frame.time_ms);
-        seal_full_memtables(keyspaces, share.memtable_len(options), budget);
+        seal_full_memtables(keyspaces, allowance.memtable_len(options), budget);
         Ok(())
     })?;
-    // Marks have a time too, and no changes to replay.
+    // Marker frames have a timestamp too, but no changes to replay.
     report.known_time = report.known_time.max(recovered.last_time_ms);
-    // Every open lists a log, and only a close in order gives up the last one.
+    // Every open lists a segment, and only a clean close releases the last one.
     report.clean = recovered.clean_close || state.logs.is_empty();
     report.healed.extend(recovered.mended.iter().cloned());
     report.torn_tail = recovered.torn.clone().map(TornLog::from);
     if let Some(torn) = &report.torn_tail {
-        tracing::warn!(?torn, "a crash tore off the end of the log");
+        tracing::warn!(
+            ?torn,
+            "a crash tore off the end of the log; the incomplete records were discarded"
+        );
     }
     Ok(recovered)
 }
 
-/// Fails where the log speaks of a keyspace that the manifest never had: it lost its end.
+/// Fails if the log refers to a keyspace that the manifest never had, which means that the manifest
+/// is truncated.
 pub(crate) fn refuse_unknown_keyspace(
     options: &Options,
     state: &State,
@@ -698,7 +710,7 @@ pub(crate) fn segment(options: &Options, number: FileNumber, end: Option<u64>) -
     }
 }
 
-/// The log segments that count, in order.
+/// The live log segments, in order.
 pub(crate) fn live_segments(options: &Options, state: &State) -> Vec<LiveSegment> {
     let part = |number: &FileNumber| match state.log_part(*number) {
         LogPart::Whole => Some(segment(options, *number, None)),
@@ -708,7 +720,7 @@ pub(crate) fn live_segments(options: &Options, state: &State) -> Vec<LiveSegment
     state.logs.iter().filter_map(part).collect()
 }
 
-/// The same of an open store, whose log has come to `written`.
+/// The live segments of an open store, up to the write position `written`.
 pub(crate) fn written_segments(
     options: &Options,
     state: &State,
@@ -722,15 +734,16 @@ pub(crate) fn written_segments(
     live
 }
 
-/// A log longer than a memtable becomes several, to be written out as soon as the store is open.
+/// Seals full memtables during replay. They are flushed once the store is open.
 fn seal_full_memtables(keyspaces: &Keyspaces, memtable_len: usize, budget: &Arc<MemoryBudget>) {
     for keyspace in keyspaces.filled_to(memtable_len) {
         keyspace.seal(&LoggedMemtable::new(budget));
     }
 }
 
-/// INVARIANT recovery-2. Who only reads does not leap: nothing would note it, and a power cut may still shorten the log.
-/// Then a writer would issue the number of its snapshots for another change.
+/// INVARIANT recovery-2. A read-only open does not skip numbers, because it cannot persist the gap
+/// and a power failure may still shorten the log. A later writer could then reuse the number of one
+/// of its snapshots for a different change.
 fn next_seq(options: &Options, last: SeqNo, recovered: &Recovered) -> SeqNo {
     let next = last.plus(1);
     let anything_lost = recovered.end.is_some() && !recovered.clean_close;
@@ -741,7 +754,7 @@ fn next_seq(options: &Options, last: SeqNo, recovered: &Recovered) -> SeqNo {
     }
 }
 
-/// Removes what a crash left unfinished, and offers old log segments for another use.
+/// Removes the incomplete files that a crash left, and offers old log segments for recycling.
 fn remove_leftovers(
     disk: &dyn Disk,
     options: &Options,
@@ -762,7 +775,7 @@ fn remove_leftovers(
             }
             Some(FileKind::Log(number)) if state.kept_logs.contains_key(&number) => false,
             Some(FileKind::Log(number)) => !segments.retire(number, entry.len),
-            // The manifest removes those before it.
+            // The manifest removes its own predecessors.
             Some(FileKind::Manifest(_) | FileKind::Lock | FileKind::Current) => false,
             Some(FileKind::Reserve) | None => false,
         };

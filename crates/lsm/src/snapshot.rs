@@ -1,4 +1,4 @@
-//! Snapshots: moments that stay readable, and the list of them that compactions respect.
+//! Snapshots, and the list of open snapshots whose versions compactions must preserve.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,16 +6,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::key::SeqNo;
 
-/// Moments that somebody still reads, with how many do.
+/// The sequence numbers of the open snapshots, with a reference count for each.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotList {
     held: Mutex<BTreeMap<SeqNo, usize>>,
 }
 
 impl SnapshotList {
-    /// Holds the moment `now` gives. It is asked under the lock: a compaction that lists snapshots
-    /// afterwards sees this one, and one that listed them before only drops what is older than
-    /// anything published by then.
+    /// Registers a snapshot at the sequence number that `now` returns.
+    ///
+    /// `now` is called under the lock. A compaction that lists the snapshots later sees this one. A
+    /// compaction that listed them earlier drops only versions that were already superseded then.
     pub(crate) fn take(self: &Arc<Self>, now: impl FnOnce() -> SeqNo) -> Snapshot {
         let mut held = self.lock();
         let seq = now();
@@ -28,12 +29,12 @@ impl SnapshotList {
         }
     }
 
-    /// Whether the snapshot is one of this list's.
+    /// Whether `snapshot` belongs to this list.
     pub(crate) fn holds(self: &Arc<Self>, snapshot: &Snapshot) -> bool {
         Arc::ptr_eq(self, &snapshot.held.list)
     }
 
-    /// The moments held, oldest first.
+    /// The sequence numbers of the open snapshots, oldest first.
     pub(crate) fn seqs(&self) -> Vec<SeqNo> {
         self.lock().keys().copied().collect()
     }
@@ -43,10 +44,12 @@ impl SnapshotList {
     }
 }
 
-/// The state of a store at one moment, for as long as a clone of this value lives.
+/// A consistent, read-only view of all keyspaces at one sequence number.
 ///
-/// Held for long it keeps old versions of changed keys on the disk. Expiry is not part of the
-/// moment: what expires meanwhile is hidden here too.
+/// Create one with [`Db::snapshot`](crate::Db::snapshot). It is released when its last clone is
+/// dropped. Until then, compactions keep the old versions that it can see, which takes disk space.
+///
+/// A snapshot does not stop time: a value that expires later is hidden from the snapshot too.
 #[derive(Clone)]
 pub struct Snapshot {
     held: Arc<Held>,
@@ -58,7 +61,7 @@ struct Held {
 }
 
 impl Snapshot {
-    /// The last change the snapshot shows.
+    /// Returns the sequence number of the last change that the snapshot sees.
     #[must_use]
     pub fn seq(&self) -> SeqNo {
         self.held.seq

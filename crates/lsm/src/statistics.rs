@@ -1,4 +1,4 @@
-//! What the store counts, and the picture of it that operators see.
+//! The store's internal counters, and the public [`Statistics`] types that report them.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -7,13 +7,14 @@ use ringwood_env::Counter;
 
 use crate::error::Corruption;
 
-/// Upper bounds of a [`Latency`]'s buckets, in microseconds; the last bucket has none.
+/// Inclusive upper bounds of the buckets of a [`Latency`], in microseconds. The last bucket is
+/// unbounded.
 pub const LATENCY_BOUNDS_US: [u64; 14] = [
     50, 100, 200, 400, 800, 1_600, 3_200, 6_400, 12_800, 25_600, 51_200, 102_400, 409_600,
     1_638_400,
 ];
 
-/// How long something took, by bucket.
+/// A latency histogram that many threads update.
 #[derive(Debug, Default)]
 pub(crate) struct LatencyCounter {
     buckets: [Counter; LATENCY_BOUNDS_US.len() + 1],
@@ -37,24 +38,24 @@ impl LatencyCounter {
     }
 }
 
-/// How long something took: counts by bucket, see [`LATENCY_BOUNDS_US`].
+/// A latency histogram with the buckets of [`LATENCY_BOUNDS_US`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Latency {
-    /// Events in each bucket.
+    /// Number of events in each bucket (not cumulative).
     pub counts: [u64; LATENCY_BOUNDS_US.len() + 1],
-    /// Sum of all, in microseconds.
+    /// Sum of all latencies, in microseconds.
     pub sum_us: u64,
 }
 
-/// Counted as it happens.
+/// The live counters of an open store.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) log_sync: LatencyCounter,
-    /// Writes that waited for a log segment to be made.
+    /// Writes that waited for a log segment to be prepared.
     pub(crate) log_waits: Counter,
-    /// Submissions refused for want of speed.
+    /// Submissions rejected by a write stall.
     pub(crate) stalls: Counter,
-    /// Each get counts in one of these.
+    /// Each lookup increments either this counter or the next one.
     pub(crate) gets_from_memtable: Counter,
     pub(crate) gets_from_tables: Counter,
     pub(crate) flushes: Counter,
@@ -63,126 +64,130 @@ pub(crate) struct Counters {
     pub(crate) compaction_read_bytes: Counter,
     pub(crate) compaction_written_bytes: Counter,
     pub(crate) job_failures: Counter,
-    /// What the last `verify` has found.
+    /// The corruption found by the last `verify`.
     pub(crate) damage_verified: Mutex<Vec<Corruption>>,
-    /// Of the one that is being made.
+    /// The progress of the running checkpoint.
     pub(crate) checkpoint_progress: Mutex<Option<CheckpointProgress>>,
 }
 
-/// How far a checkpoint has come.
+/// The progress of a checkpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CheckpointProgress {
-    /// Tables and value logs that the copy consists of.
+    /// Total number of tables and value logs in the checkpoint.
     pub tables: u64,
-    /// Those that are there.
+    /// Number of files linked or copied so far.
     pub tables_done: u64,
-    /// Bytes of all tables.
+    /// Total size of the tables and value logs, in bytes.
     pub bytes: u64,
-    /// Bytes of what is there.
+    /// Bytes linked or copied so far.
     pub bytes_done: u64,
-    /// Bytes that had to be copied, as the directory lies on another file system.
+    /// Bytes that were copied because they could not be hard-linked, for example across file
+    /// systems.
     pub bytes_copied: u64,
 }
 
-/// What a store holds and does, at one moment. Counts are since it was opened; sizes are in bytes.
+/// A store's sizes and counters. Counters start at 0 when the store is opened. Sizes are in bytes.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Statistics {
-    /// Keyspace by keyspace.
+    /// The statistics of each keyspace.
     pub keyspaces: Vec<KeyspaceStatistics>,
-    /// Who holds how much of the memory budget, the cache among them.
+    /// Memory use by component, including the block cache.
     pub memory: Vec<(&'static str, usize)>,
-    /// The whole budget.
+    /// The total memory budget.
     pub memory_budget: usize,
-    /// Block cache: blocks that were in it when they were wanted.
+    /// Block cache hits.
     pub cache_hits: u64,
-    /// Block cache: blocks that were not.
+    /// Block cache misses.
     pub cache_misses: u64,
-    /// Tables open now.
+    /// Number of open tables and value logs.
     pub open_tables: usize,
-    /// How many may be: what was asked for, or fewer where the system allows few open files.
+    /// The effective limit on open tables. A low file descriptor limit reduces the configured
+    /// value.
     pub open_tables_max: usize,
-    /// Log segments that are still needed.
+    /// Number of log segments that are still needed.
     pub log_segments: usize,
-    /// What all log segments take on the disk, those that are kept for another use too.
+    /// Disk space of all log segments, including those retained for feeds or recycling.
     pub log_disk_bytes: u64,
-    /// What was written to the log, padding included.
+    /// Bytes written to the log, including padding.
     pub log_bytes: u64,
-    /// Padding among it.
+    /// Bytes of padding written to the log.
     pub log_padding_bytes: u64,
-    /// Times the log was synced.
+    /// Number of log syncs.
     pub log_syncs: u64,
-    /// How long writing and syncing a group took.
+    /// Time taken to write and sync a commit group.
     pub log_sync_latency: Latency,
-    /// Writes that waited for a log segment to be made.
+    /// Writes that waited for a log segment to be prepared.
     pub log_waits: u64,
-    /// Writes that were kept waiting, or refused, while background work was behind.
+    /// Writes that were delayed or rejected because background work was behind.
     pub stalls: u64,
-    /// Keys looked up; once more where a read that may not wait is done again.
+    /// Number of key lookups. A memory-only lookup that is retried on disk counts twice.
     pub gets: u64,
-    /// Of these, found in a memtable.
+    /// Lookups that a memtable answered.
     pub gets_from_memtable: u64,
-    /// Memtables written out.
+    /// Number of flushes.
     pub flushes: u64,
-    /// Bytes written by that.
+    /// Bytes written by flushes.
     pub flush_bytes: u64,
-    /// Compactions, moves among them.
+    /// Number of compactions, including trivial moves.
     pub compactions: u64,
     /// Bytes of tables that compactions read.
     pub compaction_read_bytes: u64,
     /// Bytes of tables that compactions wrote.
     pub compaction_written_bytes: u64,
-    /// Background work that failed; it was or will be tried again.
+    /// Number of failed background jobs. Failed jobs are retried.
     pub job_failures: u64,
-    /// Files in use in which compactions, or the last [`Db::verify`](crate::Db::verify), have met damage.
+    /// Live files in which a compaction or the last [`Db::verify`](crate::Db::verify) found
+    /// corruption.
     pub damaged_tables: Vec<Corruption>,
-    /// Whether only reads and deletes go on for want of room on the disk.
+    /// Whether the store accepts only reads and deletes because disk space is low.
     pub disk_full: bool,
-    /// Bytes still free on the disk, where it says.
+    /// Free disk space, or `None` if the file system does not report it.
     pub disk_available: Option<u64>,
-    /// Snapshots held.
+    /// Number of distinct sequence numbers that open snapshots hold.
     pub snapshots: usize,
-    /// Milliseconds that the machine's clock leapt ahead of what has passed, while it is not followed;
-    /// else 0. See [`Options::clock_leap_max`](crate::Options::clock_leap_max).
+    /// Size, in milliseconds, of a forward jump of the system clock that the store is ignoring,
+    /// or 0. See [`Options::clock_leap_max`](crate::Options::clock_leap_max).
     pub clock_held_back_ms: u64,
-    /// Milliseconds that the machine's clock is behind the store's time, which waits for it.
+    /// Milliseconds by which the system clock is behind the store's time. The store's time stands
+    /// still until the clock catches up.
     pub clock_behind_ms: u64,
 }
 
-/// One keyspace's part.
+/// The statistics of one keyspace.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct KeyspaceStatistics {
-    /// Its name.
+    /// The keyspace's name.
     pub name: String,
-    /// Bytes in the memtable that takes writes.
+    /// Memory used by the active memtable, in bytes.
     pub memtable_bytes: usize,
-    /// Entries of all memtables, deletes and hidden ones included.
+    /// Entries in all memtables, including tombstones and overwritten versions.
     pub memtable_entries: u64,
-    /// Memtables waiting to be written out.
+    /// Number of memtables waiting to be flushed.
     pub sealed_memtables: usize,
-    /// Level by level, L0 first.
+    /// The statistics of each level, starting with L0.
     pub levels: Vec<LevelStatistics>,
-    /// Sublevels of L0: what a read may have to look into there.
+    /// Number of L0 sublevels, which is the most L0 tables that one lookup may search.
     pub l0_sublevels: usize,
-    /// Bytes that must be rewritten before all levels are in shape.
+    /// Bytes that compactions must rewrite to bring all levels within their target sizes.
     pub compaction_debt: u64,
-    /// Entries in tables, deletes and hidden ones included.
+    /// Entries in tables, including tombstones and overwritten versions.
     pub table_entries: u64,
-    /// Files of values that are kept apart from their keys.
+    /// Number of value log files.
     pub value_logs: usize,
-    /// Their bytes.
+    /// Total size of the value logs, in bytes.
     pub value_log_bytes: u64,
-    /// Of these, what nothing points to any more: it counts for no level.
+    /// Bytes of value logs that no table points to. They are not included in any level's size.
     pub value_log_garbage_bytes: u64,
 }
 
-/// One level's part.
+/// The statistics of one level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LevelStatistics {
     /// Number of tables.
     pub tables: usize,
-    /// Their bytes, with those of the values that they point to.
+    /// Total size of the tables and of the values that they point to, in bytes.
     pub bytes: u64,
 }

@@ -1,7 +1,8 @@
-//! The inside of an open store: what its threads, its readers and its jobs share.
+//! [`Store`]: the state that the writers, readers and background jobs of an open store share.
 //!
-//! It has three rooms: the [`log`] with its segments, the [`contents`] that the manifest describes, and the
-//! [`limits`] within which it works. Here is the way of a write through them.
+//! Its main parts are the write-ahead [`log`], the [`contents`] that the manifest describes, and
+//! the resource [`limits`]. This file implements the store's side of a write: admission checks,
+//! backpressure, inserting into memtables and sealing full memtables.
 
 mod contents;
 pub(crate) mod install;
@@ -40,15 +41,15 @@ use crate::tables::TableCache;
 use crate::time::clock::ForwardClock;
 use crate::time::expiry::Expiry;
 use crate::wal::{Frame, LogWriter, payload_len_max};
-use crate::write::commit::{CommitQueue, CommitTarget, Token};
+use crate::write::commit::{CommitQueue, CommitTarget, LeaderGuard};
 use crate::write::ticket::Ticket;
 
-/// Everything an open store consists of.
+/// The shared state of an open store.
 pub(crate) struct Store {
-    /// Handles bear it, so that those of other stores are known.
+    /// Carried by handles, so that handles of other stores can be rejected.
     pub(crate) tag: StoreTag,
     pub(crate) options: Options,
-    /// All I/O goes through it: the first failed sync or write ends all others.
+    /// All I/O goes through this disk. After the first failed write or sync it rejects all changes.
     pub(crate) disk: Arc<LatchedDisk>,
     pub(crate) clock: Arc<ForwardClock>,
     pub(crate) commit: CommitQueue,
@@ -60,31 +61,32 @@ pub(crate) struct Store {
     pub(crate) expiry: Expiry,
     pub(crate) jobs: Jobs,
     pub(crate) counters: Counters,
-    /// Held while a checkpoint notes what it consists of.
+    /// Held while a checkpoint captures its list of files.
     pub(crate) checkpointing: Mutex<()>,
 }
 
-/// After so long without a write, one that waits for background work which fails hears why.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
+/// After a write stall of this length, writers get an error if the background work is failing.
+const STALL_PATIENCE: Duration = Duration::from_secs(10);
 
 impl Store {
-    /// Ends the log in order, once no job runs any more. The commit queue is closed.
+    /// Waits for running jobs and closes the log cleanly. The commit queue must already be closed.
     pub(crate) fn close(&self) -> Result<()> {
         self.jobs.close();
         let ended = self.end_log();
-        // Whoever still has a handle changes nothing: another may open the directory next.
+        // Remaining handles must not change any file, because another process may open the store
+        // next.
         self.manifest().close();
         ended
     }
 
-    /// Applies a batch and waits for it, holding the caller back while background work is behind.
+    /// Applies a batch and waits for it, with backpressure if background work is behind.
     pub(crate) fn write(&self, batch: &Batch, durability: Durability) -> Result<SeqNo> {
         self.admit(batch)?;
         if batch.is_empty() {
             return Ok(self.commit.published());
         }
         self.limits
-            .pressure
+            .throttle
             .hold_back(batch.encoded_len(), &*self.clock, || self.refusal(batch))?;
         self.commit.write(batch, durability, self)
     }
@@ -95,13 +97,13 @@ impl Store {
         if batch.is_empty() {
             return Ok(Ticket::done(self.commit.published()));
         }
-        if self.limits.pressure.must_stop() {
+        if self.limits.throttle.must_stop() {
             self.counters.stalls.add(1);
             return Err(self.blocked().unwrap_or(Error::Stalled));
         }
-        self.limits.pressure.note(batch.encoded_len(), &*self.clock);
+        self.limits.throttle.note(batch.encoded_len(), &*self.clock);
         let ticket = self.commit.submit(batch, durability)?;
-        if self.commit.is_log_thread_away() {
+        if self.commit.is_log_thread_busy() {
             self.jobs.wake();
         }
         Ok(ticket)
@@ -112,21 +114,21 @@ impl Store {
         self.commit.finish(ticket, self)
     }
 
-    /// Why a batch that waits would not be written, if so.
+    /// The error with which a delayed batch should fail instead of waiting further, if any.
     fn refusal(&self, batch: &Batch) -> Option<Error> {
         let refused = self.check_writable().and_then(|()| self.admit(batch));
         refused.err().or_else(|| self.blocked())
     }
 
-    /// Why writers who are stopped would wait for ever, if so.
+    /// The reason why a write stall will not end by itself, if any.
     fn blocked(&self) -> Option<Error> {
-        let stopped_for = self.limits.pressure.stopped_for(&*self.clock)?;
-        if stopped_for < STOP_PATIENCE {
+        let stopped_for = self.limits.throttle.stopped_for(&*self.clock)?;
+        if stopped_for < STALL_PATIENCE {
             return None;
         }
-        // INVARIANT space-3: work that would not fit is not begun, and so does not fail.
+        // INVARIANT space-3: a job that would not fit is never started, so it records no failure.
         let Some(cause) = self.jobs.failing(&self.contents.keyspaces) else {
-            return self.limits.space.is_short().then(|| self.disk_full());
+            return self.limits.space.is_full().then(|| self.disk_full());
         };
         Some(Error::Blocked {
             cause: Arc::new(cause),
@@ -135,14 +137,14 @@ impl Store {
 
     /// Makes every buffered write durable.
     pub(crate) fn sync(&self) -> Result<()> {
-        let token = self.commit.take_token().ok_or(Error::Closed)?;
+        let leader = self.commit.become_leader().ok_or(Error::Closed)?;
         self.check_writable()?;
         self.sync_log()?;
-        self.commit.all_is_synced(&token);
+        self.commit.mark_all_synced(&leader);
         Ok(())
     }
 
-    /// Refuses what could not be written in any case.
+    /// Rejects a batch that cannot be written, before it is queued.
     fn admit(&self, batch: &Batch) -> Result<()> {
         if self.options.read_only {
             return Err(Error::ReadOnly);
@@ -162,8 +164,8 @@ impl Store {
         {
             self.jobs.wake();
         }
-        // Deletes go on: they are what makes space.
-        if self.limits.space.is_short() && !batch.makes_room() && !self.look_for_space() {
+        // Accept deletes on a full disk, because they free space.
+        if self.limits.space.is_full() && !batch.makes_room() && !self.check_space() {
             return Err(self.disk_full());
         }
         Ok(())
@@ -174,8 +176,8 @@ impl Store {
         Error::DiskFull { path }
     }
 
-    /// Whether the keyspace is one of this store's, and was not dropped. One that is dropped after this
-    /// was asked takes the write with it: then the write came first.
+    /// Checks that the keyspace belongs to this store and exists. If it is dropped after this
+    /// check, the write is ordered before the drop and is discarded with the keyspace.
     fn check_keyspace(&self, keyspace: KeyspaceId) -> Result<()> {
         if !keyspace.is_of(self.tag) {
             return Err(Error::OfAnotherStore { what: "keyspace" });
@@ -188,7 +190,7 @@ impl Store {
         })
     }
 
-    /// Fails once any write or sync of the disk has failed.
+    /// Fails if the store is read-only or closed, or if a write or sync has failed.
     pub(crate) fn check_writable(&self) -> Result<()> {
         if self.options.read_only {
             return Err(Error::ReadOnly);
@@ -201,7 +203,7 @@ impl Store {
 
     fn check_not_failed(&self) -> Result<()> {
         let latched = self.disk.failure().map(|source| Error::Io {
-            operation: "write below",
+            operation: "write to",
             path: self.options.path.clone(),
             source,
         });
@@ -213,10 +215,10 @@ impl Store {
         }
     }
 
-    /// Whether the disk has room again, or still; remembers the answer.
-    pub(crate) fn look_for_space(&self) -> bool {
+    /// Checks whether the disk has space for puts, and caches the result.
+    pub(crate) fn check_space(&self) -> bool {
         self.limits
-            .look_for_space(&self.disk, &self.options, self.in_memory_len())
+            .check_space(&self.disk, &self.options, self.in_memory_len())
     }
 
     /// Bytes that are free on the disk.
@@ -225,12 +227,12 @@ impl Store {
         free.unwrap_or(u64::MAX)
     }
 
-    /// Seals every memtable that is not empty, so that flushes write all of it out.
-    pub(crate) fn seal_all(&self, token: &Token<'_>) -> Vec<Sealed> {
+    /// Seals every non-empty memtable, so that flushes pick it up.
+    pub(crate) fn seal_all(&self, leader: &LeaderGuard<'_>) -> Vec<Sealed> {
         let keyspaces = self.contents.keyspaces.all();
         let sealed = keyspaces.values().map(|keyspace| {
             if !keyspace.view().active.table.is_empty() {
-                self.seal_memtable(keyspace, token);
+                self.seal_memtable(keyspace, leader);
             }
             let memtables = keyspace.view().sealed.iter().map(Arc::downgrade).collect();
             (Arc::clone(keyspace), memtables)
@@ -238,27 +240,29 @@ impl Store {
         sealed.collect()
     }
 
-    /// Gives the keyspace a new active memtable. INVARIANT commit-3: with the token only.
-    fn seal_memtable(&self, keyspace: &OpenKeyspace, _token: &Token<'_>) {
+    /// Gives the keyspace a new active memtable. INVARIANT commit-3: only the leader may do this.
+    fn seal_memtable(&self, keyspace: &OpenKeyspace, _leader: &LeaderGuard<'_>) {
         keyspace.seal(&self.new_memtable());
         self.update_pressure();
         self.jobs.wake();
     }
 
-    /// Many keyspaces share one budget: none need be full for all of it to be taken.
-    fn seal_for_budget(&self, memtable_len: usize, token: &Token<'_>) {
+    /// Seals memtables when the memory budget is exhausted. Many keyspaces can exhaust it although
+    /// no single memtable is full.
+    fn seal_for_budget(&self, memtable_len: usize, leader: &LeaderGuard<'_>) {
         let large = self.contents.keyspaces.filled_to(memtable_len / 8);
         if let Some(largest) = large.iter().max_by_key(|one| one.filled())
             && largest.view().sealed.is_empty()
         {
-            self.seal_memtable(largest, token);
+            self.seal_memtable(largest, leader);
         } else if self.limits.memtables_have_grown() {
-            self.seal_largest_of_many(token);
+            self.seal_largest_of_many(leader);
         }
     }
 
-    /// Where small memtables together are a quarter of the budget, seals the largest until a sixteenth is on its way out.
-    fn seal_largest_of_many(&self, _token: &Token<'_>) {
+    /// If small memtables together use a quarter of the budget, seals the largest ones until a
+    /// sixteenth of the budget is being flushed.
+    fn seal_largest_of_many(&self, _leader: &LeaderGuard<'_>) {
         let (all, total) = (self.contents.keyspaces.all(), self.limits.budget.total());
         let mut filled: Vec<_> = all
             .values()
@@ -266,7 +270,8 @@ impl Store {
             .map(|one| (one.filled(), one))
             .collect();
         if filled.iter().map(|(len, _)| len).sum::<usize>() < total / 4 {
-            // What has grown may stand behind flushes, for which writers must wait then.
+            // The growth may be in memtables that are waiting for a flush, and then writers must
+            // wait.
             return self.update_pressure();
         }
         filled.sort_by_key(|(len, _)| *len);
@@ -277,7 +282,7 @@ impl Store {
             largest.seal(&self.new_memtable());
             sealed_len += len;
         }
-        // Once for all of them: it walks all keyspaces.
+        // Update the throttle only once, because that visits all keyspaces.
         self.update_pressure();
         self.jobs.wake();
     }
@@ -286,7 +291,7 @@ impl Store {
         LoggedMemtable::new(&self.limits.budget)
     }
 
-    /// Recomputes how far background work is behind. Called when a view has changed.
+    /// Recomputes the backpressure. Call this after a view has changed.
     pub(crate) fn update_pressure(&self) {
         self.limits
             .update_pressure(&self.contents.keyspaces, &*self.clock);
@@ -296,15 +301,15 @@ impl Store {
         self.contents.manifest()
     }
 
-    /// Removes a file that nobody names any more. One that stays costs room until the next open, and
-    /// is no reason to stop writing.
+    /// Deletes an unreferenced file. A failure only wastes space until the next open, so it does
+    /// not stop writes.
     pub(crate) fn discard_file(&self, path: &Path) {
         if self.disk.failure().is_some() {
             return;
         }
         match self.options.disk.remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(path = %path.display(), %error, "an obsolete file could not be removed");
+                tracing::warn!(path = %path.display(), %error, "cannot remove an obsolete file; the next open will retry");
             }
             _ => {}
         }
@@ -322,9 +327,9 @@ impl fmt::Debug for Store {
 impl CommitTarget for Store {
     type Log<'a> = MutexGuard<'a, LogWriter>;
 
-    fn make_room(&self, frame: &Frame) -> Result<MutexGuard<'_, LogWriter>> {
+    fn reserve_log(&self, frame: &Frame) -> Result<MutexGuard<'_, LogWriter>> {
         self.check_writable()?;
-        self.log_with_room_for(frame)
+        self.log_with_space_for(frame)
     }
 
     fn append(
@@ -347,35 +352,36 @@ impl CommitTarget for Store {
     }
 
     fn apply(&self, frame: &Frame, first_seq: SeqNo) {
-        let moments = OnceCell::new();
+        let read_points = OnceCell::new();
         apply(
             &self.contents.keyspaces,
             frame.batches(),
             first_seq,
             self.current_log(),
-            &|| Readers::At(moments.get_or_init(|| self.moments())),
+            &|| Readers::At(read_points.get_or_init(|| self.read_points())),
         )
         .expect("the frame was encoded by this process");
     }
 
-    fn after_publish(&self, token: &Token<'_>) {
-        let memtable_len = self.limits.share.memtable_len(&self.options);
+    fn after_publish(&self, leader: &LeaderGuard<'_>) {
+        let memtable_len = self.limits.allowance.memtable_len(&self.options);
         for keyspace in self.contents.keyspaces.filled_to(memtable_len) {
-            self.seal_memtable(&keyspace, token);
+            self.seal_memtable(&keyspace, leader);
         }
         if self.limits.budget.available() == 0 {
-            self.seal_for_budget(memtable_len, token);
+            self.seal_for_budget(memtable_len, leader);
         }
         if self.log.has_grown() {
-            self.bound_log(token);
-            self.look_for_space();
+            self.bound_log(leader);
+            self.check_space();
         }
     }
 }
 
-/// Puts the changes of encoded batches, which stand in `log`, into the active memtables. Passes over
-/// changes to keyspaces that were dropped meanwhile, and over those that are in tables already.
-/// `readers` as for [`Memtable::insert_for`](crate::memtable::Memtable::insert_for).
+/// Inserts encoded batches, which are stored in segment `log`, into the active memtables.
+///
+/// Skips changes to dropped keyspaces and changes that are already in tables. For `readers`, see
+/// [`Memtable::insert_for`](crate::memtable::Memtable::insert_for).
 pub(crate) fn apply<'r>(
     keyspaces: &Keyspaces,
     batches: BatchReader<'_>,
@@ -387,7 +393,7 @@ pub(crate) fn apply<'r>(
     let mut target: Option<Target> = None;
     for (entry, offset) in batches.zip(0..) {
         let entry = entry?;
-        // Runs of one keyspace are the rule: look it up once for each.
+        // Consecutive entries usually share a keyspace, so reuse the previous lookup.
         let target = match &target {
             Some(target) if target.keyspace == entry.keyspace => target,
             _ => target.insert(Target::new(&all, entry.keyspace)),
@@ -405,10 +411,10 @@ pub(crate) fn apply<'r>(
     Ok(())
 }
 
-/// Where the changes of a keyspace go.
+/// The memtable that receives a keyspace's changes.
 struct Target {
     keyspace: KeyspaceNumber,
-    /// `None`: it was dropped.
+    /// `None` if the keyspace was dropped.
     memtable: Option<Arc<LoggedMemtable>>,
     flushed: SeqNo,
 }

@@ -1,8 +1,8 @@
-//! Tables and value logs that are open: no more than fit into the limits of memory and file descriptors. Their
-//! filters take most of that memory.
+//! The table cache: keeps tables and value logs open, within limits on file descriptors and memory.
+//! Filters take most of that memory.
 //!
-//! A table keeps its reader itself, so that finding it costs one load and no lock. This cache only
-//! knows which tables have one, and closes those that were not used for a while (a clock sweep).
+//! Each file holds its own reader, so finding it takes one atomic load and no lock. The cache only
+//! tracks which files are open, and closes unused ones with the CLOCK algorithm.
 
 pub(crate) mod values;
 
@@ -25,7 +25,7 @@ use crate::memory::budget::{Consumer, MemoryBudget, Reservation};
 use crate::sstable::{Block, TableCursor, TableMeta, TableReader, ValueLogReader};
 use crate::util::locks::lock;
 
-/// Opens tables when they are first read, and closes the least used when too many are open.
+/// Opens tables on first use, and closes the least recently used when too many are open.
 pub(crate) struct TableCache {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
@@ -34,8 +34,8 @@ pub(crate) struct TableCache {
     opened: Mutex<Opened>,
 }
 
-/// A reader that stays open for as long as this is held. For the length of a read: a thread that
-/// keeps many of them pays for more.
+/// Keeps a reader open. Hold it only for one read: these guards become slower if a thread holds
+/// many.
 pub(crate) struct OpenFile<R>(Guard<Option<Arc<R>>>);
 
 impl<R> Deref for OpenFile<R> {
@@ -47,7 +47,7 @@ impl<R> Deref for OpenFile<R> {
     }
 }
 
-/// A file of either kind.
+/// A table or a value log.
 trait Close: Send + Sync {
     fn close_if_unused(&self) -> bool;
 }
@@ -65,7 +65,8 @@ struct Limits {
 }
 
 struct Opened {
-    /// In the order the clock hand visits them. A table that is gone counts until its turn.
+    /// The open files in CLOCK order, with their memory use. A deleted file counts until the hand
+    /// reaches it.
     ring: VecDeque<(Weak<dyn Close>, usize)>,
     memory: Reservation,
 }
@@ -94,11 +95,11 @@ impl TableCache {
         })
     }
 
-    /// The reader of `table`, opened where it is not.
+    /// Returns the reader of `table`, opening the table if necessary.
     ///
     /// # Errors
-    /// [`Error::WouldBlock`] where it is not open and `tier` is memory; as [`TableReader::open`]: the
-    /// other tables stay readable.
+    /// [`Error::WouldBlock`] if the table is not open and `tier` is memory, or an error of
+    /// [`TableReader::open`]. Other tables remain readable.
     #[inline]
     pub(crate) fn reader(
         &self,
@@ -110,7 +111,9 @@ impl TableCache {
             let blocks = Arc::clone(&self.blocks);
             let mut reader = TableReader::open(&*self.disk, &path, table.number, blocks)?;
             reader.refuse_foreign(table.meta())?;
-            // The other half is for what no table can do without: closing one to open another costs far more.
+            // Pinned filters may use half of the limit. The rest is for the memory that every open
+            // table needs, because reopening a table costs far more than a filter in the block
+            // cache.
             if lock(&self.opened).memory.bytes() + reader.memory_used() > self.limits.bytes / 2 {
                 Arc::get_mut(&mut reader)
                     .expect("nobody else has it yet")
@@ -121,7 +124,7 @@ impl TableCache {
         })
     }
 
-    /// As [`TableCache::reader`], of a value log.
+    /// Like [`TableCache::reader`], for a value log.
     #[inline]
     pub(crate) fn value_reader(
         &self,
@@ -142,12 +145,12 @@ impl TableCache {
         &self.blocks
     }
 
-    /// Drops the cached blocks of a table whose file goes.
+    /// Evicts the cached blocks of a deleted file.
     pub(crate) fn forget(&self, number: FileNumber) {
         self.blocks.remove_file(number);
     }
 
-    /// Gives back what tables took that no version names any more.
+    /// Releases the memory charged for files that are not in any version.
     pub(crate) fn forget_dead(&self) {
         let mut opened = lock(&self.opened);
         let Opened { ring, memory } = &mut *opened;
@@ -160,12 +163,12 @@ impl TableCache {
         });
     }
 
-    /// Closes half of the open tables, those first that were not used lately; whether there were any. They
-    /// are opened again when they are read.
+    /// Closes half of the open files, least recently used first. Returns whether any was closed.
+    /// They are reopened on the next read.
     pub(crate) fn close_some(&self) -> bool {
         let mut opened = lock(&self.opened);
         let tables = opened.ring.len();
-        // Twice round at most: the first time takes the marks of use away.
+        // Two rounds suffice, because the first clears all reference bits.
         for _ in 0..2 * tables {
             if opened.ring.len() <= tables / 2 {
                 break;
@@ -175,17 +178,17 @@ impl TableCache {
         opened.ring.len() < tables
     }
 
-    /// How many tables are open at most.
+    /// The maximum number of open files.
     pub(crate) fn open_max(&self) -> usize {
         self.limits.tables
     }
 
-    /// How many tables are open, about.
+    /// The approximate number of open files.
     pub(crate) fn open_count(&self) -> usize {
         lock(&self.opened).ring.len()
     }
 
-    /// `open` gives a reader, and the bytes that it takes.
+    /// Returns the file's reader. `open` creates one and returns it with its memory use.
     #[inline]
     fn reader_of<M: FileMeta>(
         &self,
@@ -208,7 +211,7 @@ impl TableCache {
         open: impl FnOnce() -> Result<(usize, Arc<M::Reader>)>,
     ) -> Result<Arc<M::Reader>> {
         let (memory, reader) = open()?;
-        // Two threads may open one table at once; the second then uses what the first left.
+        // If two threads open the same file concurrently, the second uses the first one's reader.
         if let Some(first) = file.set_reader(&reader) {
             return Ok(first);
         }
@@ -223,9 +226,9 @@ impl TableCache {
 }
 
 impl Opened {
-    /// Closes tables, those first that were not used since the hand last came by.
+    /// Closes files, least recently used first, until the cache is within `limits`.
     fn close_beyond(&mut self, limits: Limits) {
-        // The newest stays, however large: somebody is about to read it.
+        // Always keep one file, however large: the newest is about to be read.
         while self.ring.len() > 1
             && (self.ring.len() > limits.tables || self.memory.bytes() > limits.bytes)
         {
@@ -233,7 +236,7 @@ impl Opened {
         }
     }
 
-    /// Closes the table at the hand, or passes it by once if it was used.
+    /// Closes the file at the clock hand, or gives it a second chance if it was used.
     fn close_one(&mut self) {
         let Some((table, memory)) = self.ring.pop_front() else {
             return;
@@ -255,11 +258,11 @@ impl fmt::Debug for TableCache {
     }
 }
 
-/// Tables of a level as a source of entries.
+/// The tables of a sorted run, as the input of a level cursor.
 #[derive(Debug)]
 pub(crate) struct TableRun {
     pub(crate) run: Arc<SortedRun>,
-    /// Those of its tables that are read.
+    /// The indexes of the tables to read.
     pub(crate) positions: Range<usize>,
     pub(crate) cache: Arc<TableCache>,
     pub(crate) read: BlockRead,

@@ -1,14 +1,14 @@
-//! What shall go wrong, and what a crash leaves: said by a test, obeyed by the faulty disk.
+//! Fault plans and crash modes, with which a test specifies the faults of a faulty disk.
 
 use std::fmt;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// What a disk reads and writes as a whole or not at all.
+/// The unit, in bytes, that a disk reads and writes atomically.
 pub(super) const SECTOR: usize = 512;
 
-/// What one call does, as faults select it and the trace shows it.
+/// The kind of a disk call, as used in fault rules and traces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
     /// Opening an existing file.
@@ -19,7 +19,7 @@ pub enum Operation {
     Read,
     /// Writing a file.
     Write,
-    /// Cutting or extending a file.
+    /// Truncating or extending a file.
     SetLen,
     /// Syncing a file.
     Sync,
@@ -27,7 +27,7 @@ pub enum Operation {
     SyncDir,
     /// Renaming a file or directory.
     Rename,
-    /// Giving a file a second name.
+    /// Creating a hard link.
     Link,
     /// Removing a file's name.
     Remove,
@@ -35,7 +35,7 @@ pub enum Operation {
     CreateDir,
     /// Removing a directory.
     RemoveDir,
-    /// Listing a directory, asking a file's length by name or the free space.
+    /// Listing a directory, or querying a file's size by path or the free space.
     List,
     /// Locking a file.
     Lock,
@@ -44,22 +44,22 @@ pub enum Operation {
 /// A set of operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// All of them.
+    /// All operations.
     Any,
-    /// Those that only look: `Open`, `Read`, `List`.
+    /// `Open`, `Read` and `List`.
     Reads,
-    /// Those that change bytes or lengths: `Write`, `SetLen`.
+    /// `Write` and `SetLen`.
     Writes,
     /// `Sync` and `SyncDir`.
     Syncs,
-    /// Those that change names: `Create`, `Rename`, `Link`, `Remove`, `CreateDir`, `RemoveDir`.
+    /// `Create`, `Rename`, `Link`, `Remove`, `CreateDir` and `RemoveDir`.
     Names,
-    /// One kind.
+    /// A single operation.
     Only(Operation),
 }
 
 impl Class {
-    /// Whether `operation` belongs to it.
+    /// Returns whether the set contains `operation`.
     #[must_use]
     pub fn contains(self, operation: Operation) -> bool {
         use Operation as Op;
@@ -84,17 +84,17 @@ pub enum Fault {
     Io,
     /// `ENOSPC`: the device is full.
     NoSpace,
-    /// `EDQUOT`: the user has had his share of the device.
+    /// `EDQUOT`: the user's quota is exceeded.
     Quota,
-    /// `EACCES`: the user may not.
+    /// `EACCES`: permission denied.
     Denied,
     /// `EMFILE`: the process has too many open files.
     TooManyFiles,
-    /// `EXDEV`: the other name lies on another file system.
+    /// `EXDEV`: the target is on another file system.
     OtherFileSystem,
-    /// `EROFS`: the file system takes no changes.
+    /// `EROFS`: the file system is read-only.
     ReadOnly,
-    /// The file system cannot do this.
+    /// The file system does not support the operation.
     Unsupported,
 }
 
@@ -113,23 +113,23 @@ impl From<Fault> for io::Error {
     }
 }
 
-/// One rule of a plan: which calls fail.
+/// A rule that makes matching calls fail.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// Calls that count.
+    /// The operations that match.
     pub on: Class,
-    /// Only files (or directories) whose path ends so count; empty for all.
+    /// Only paths with this suffix match. An empty suffix matches all paths.
     pub suffix: String,
-    /// The call that fails, counted from 1 over those that match since the plan was set.
+    /// The matching call that fails, counted from 1 since the plan was set.
     pub nth: u64,
     /// Whether all later matching calls fail too.
     pub for_good: bool,
-    /// What they return.
+    /// The error to return.
     pub fault: Fault,
 }
 
 impl Failure {
-    /// The `nth` call of `on` fails, no other.
+    /// Fails only the `nth` matching call.
     #[must_use]
     pub fn once(on: Class, nth: u64, fault: Fault) -> Self {
         Self {
@@ -141,7 +141,7 @@ impl Failure {
         }
     }
 
-    /// The `nth` call of `on` fails and all that follow.
+    /// Fails the `nth` matching call and all later ones.
     #[must_use]
     pub fn for_good(on: Class, nth: u64, fault: Fault) -> Self {
         Self {
@@ -150,7 +150,7 @@ impl Failure {
         }
     }
 
-    /// The same, counting only paths that end in `suffix`.
+    /// Restricts the rule to paths that end in `suffix`.
     #[must_use]
     pub fn of(mut self, suffix: &str) -> Self {
         suffix.clone_into(&mut self.suffix);
@@ -158,56 +158,59 @@ impl Failure {
     }
 }
 
-/// Calls that take long.
+/// A rule that makes matching calls slow.
 #[derive(Clone, Copy, Debug)]
 pub struct Delay {
-    /// Calls that may.
+    /// The operations that match.
     pub on: Class,
-    /// Only files (or directories) whose path ends so; empty for all.
+    /// Only paths with this suffix match. An empty suffix matches all paths.
     pub suffix: &'static str,
-    /// How likely each is to.
+    /// The probability, from 0 to 1, that a matching call is delayed.
     pub chance: f64,
-    /// For how long; handed to the hook of [`FaultyDisk::on_delay`](super::FaultyDisk::on_delay).
+    /// The delay, which is passed to the hook of
+    /// [`FaultyDisk::on_delay`](super::FaultyDisk::on_delay).
     pub by: Duration,
 }
 
-/// A sector that cannot be read any more.
+/// An unreadable sector.
 #[derive(Clone, Debug)]
 pub struct BadSector {
-    /// The file, as it is opened.
+    /// The path with which the file is opened.
     pub path: String,
-    /// A byte of the sector.
+    /// The offset of any byte in the sector.
     pub offset: u64,
 }
 
-/// What shall go wrong. The default: nothing. Chances are probabilities, 0 to 1.
+/// The faults to inject. The default plan injects none. Probabilities range from 0 to 1.
 #[derive(Clone, Debug, Default)]
 pub struct FaultPlan {
-    /// The power fails in the n-th call, counted from 1 since the plan was set: that call and all
-    /// later ones fail until [`FaultyDisk::crash`](super::FaultyDisk::crash), which forgets this.
+    /// The call during which the power fails, counted from 1 since the plan was set. That call and
+    /// all later ones fail until [`FaultyDisk::crash`](super::FaultyDisk::crash), which clears this
+    /// field.
     pub crash_at: Option<u64>,
-    /// Calls that fail. The first rule that applies wins; all of them count.
+    /// Rules for failing calls. Every rule counts its matches, and the first rule that fires wins.
     pub failures: Vec<Failure>,
-    /// Calls that take long.
+    /// Rules for slow calls.
     pub delays: Vec<Delay>,
-    /// Reads of these fail with `EIO`, every time.
+    /// Sectors whose reads always fail with `EIO`.
     pub bad_sectors: Vec<BadSector>,
-    /// A read returns one bit flipped; the disk still holds the right one.
+    /// The probability that a read returns a flipped bit. The stored data is unchanged.
     pub flipped_reads: f64,
-    /// A read returns what stands at another aligned offset, of this file or another.
+    /// The probability that a read returns data from another aligned offset, in any file.
     pub misdirected_reads: f64,
-    /// A write goes to another aligned offset, of this file or another, and not where it should.
+    /// The probability that a write goes to another aligned offset, in any file, instead of its
+    /// target.
     pub misdirected_writes: f64,
-    /// A planted defect: [`DiskFile::sync`](crate::DiskFile::sync) of files opened under a path
-    /// that ends in one of these does nothing and returns `Ok`; direct writes to them are not
-    /// durable either. The empty suffix means all files.
+    /// An injected bug: for paths with one of these suffixes,
+    /// [`DiskFile::sync`](crate::DiskFile::sync) returns `Ok` without syncing, and direct writes
+    /// are not durable. An empty suffix matches all files.
     pub ignore_sync_of: Vec<String>,
-    /// A planted defect: [`Disk::sync_dir`](crate::Disk::sync_dir) does nothing, returns `Ok`.
+    /// An injected bug: [`Disk::sync_dir`](crate::Disk::sync_dir) returns `Ok` without syncing.
     pub ignore_sync_dir: bool,
 }
 
 impl FaultPlan {
-    /// The power fails in the `n`-th call.
+    /// Returns a plan in which the power fails during the `n`-th call.
     #[must_use]
     pub fn crash_at(n: u64) -> Self {
         Self {
@@ -216,7 +219,7 @@ impl FaultPlan {
         }
     }
 
-    /// One rule, nothing else.
+    /// Returns a plan with a single failure rule.
     #[must_use]
     pub fn fail(failure: Failure) -> Self {
         Self {
@@ -226,7 +229,7 @@ impl FaultPlan {
     }
 }
 
-/// A plan and how far it has come.
+/// A plan with its call counts.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     plan: FaultPlan,
@@ -235,7 +238,7 @@ pub(super) struct Progress {
     matched: Vec<u64>,
 }
 
-/// What the plan says of one call.
+/// The plan's decision for one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Proceed,
@@ -291,40 +294,41 @@ impl Progress {
     }
 }
 
-/// How much of what was not synced a crash leaves.
+/// Determines which unsynced changes survive a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CrashMode {
-    /// Nothing.
+    /// None survive.
     LoseAll,
-    /// Of each file a prefix of its changes, the first one lost perhaps torn; of the changes to
-    /// names a prefix over all directories, as one journal would.
+    /// A prefix of each file's changes survives, and the first lost write may be torn. A prefix of
+    /// the name changes across all directories survives, as with a single journal.
     Prefix,
-    /// Anything a disk may: of each file any subset of its changes, writes torn by sector, lengths
-    /// extended without their data; of the changes to names any subset. Only what no system
-    /// does is left out: a sector with a later write but not an earlier one, a name bound by a
-    /// later change but not an earlier one (so a rename never loses both names).
+    /// Any subset of each file's changes and of the name changes survives. Writes may be torn by
+    /// sector, and a file may be extended without its data.
+    ///
+    /// Only outcomes that no real system produces are excluded: a sector or a name never reflects a
+    /// later change without the earlier ones. A rename therefore never loses both names.
     Subset,
 }
 
 impl CrashMode {
-    /// All of them, to draw from.
+    /// All crash modes.
     pub const ALL: [Self; 3] = [Self::LoseAll, Self::Prefix, Self::Subset];
 }
 
-/// One call, as [`FaultyDisk::trace`](super::FaultyDisk::trace) shows it.
+/// One call in the [`FaultyDisk::trace`](super::FaultyDisk::trace).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceEntry {
-    /// Its number, counted from 1 over the disk's life.
+    /// The call's number, counted from 1 since the disk was created.
     pub index: u64,
-    /// What it was.
+    /// The kind of call.
     pub operation: Operation,
-    /// Of what; the old name where there are two.
+    /// The path, or the source path if the call has two.
     pub path: String,
-    /// Where in the file.
+    /// The offset in the file.
     pub offset: u64,
-    /// Bytes asked for, or the new length.
+    /// The number of bytes requested, or the file's new size.
     pub len: u64,
-    /// What the caller was told.
+    /// The result that the caller received.
     pub outcome: Result<(), io::ErrorKind>,
 }
 
@@ -341,7 +345,8 @@ impl fmt::Display for TraceEntry {
     }
 }
 
-/// A path as the disk knows it, `/`-separated, without a root: `/db/x`, `db/x` and `./db/x` are one.
+/// Normalises a path to `/`-separated components without a root, so that `/db/x`, `db/x` and
+/// `./db/x` are equal.
 pub(super) fn plain(path: &Path) -> String {
     let mut parts = Vec::new();
     for component in path.components() {

@@ -1,10 +1,15 @@
-//! Copies of a store: tables and value logs are linked, or copied where they cannot be, and the manifest is written anew.
+//! Checkpoints: consistent copies of an open store.
+//!
+//! A checkpoint flushes the memtables, so that the copy needs no log. It then hard-links the tables
+//! and value logs, or copies them if linking is impossible, and writes a new manifest.
 //!
 //! # Invariants
-//! - checkpoint-1: the copy is one moment: it holds every change up to it and none behind, in all
-//!   keyspaces. Memtables of later changes are not written out before the tables are noted.
-//! - checkpoint-2: nothing that happens to the copy stops the store: its calls go past the store's latch.
-//! - checkpoint-3: a copy that was not made leaves nothing behind.
+//! - checkpoint-1: the copy contains every change up to one sequence number and none after it, in
+//!   all keyspaces. Memtables with later changes are not flushed until the list of tables has been
+//!   captured.
+//! - checkpoint-2: an I/O error in the copy never stops the store, because the copy bypasses the
+//!   store's failure latch.
+//! - checkpoint-3: a failed checkpoint leaves no files behind.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,16 +25,15 @@ use crate::recovery;
 use crate::statistics::CheckpointProgress;
 use crate::store::Store;
 use crate::util::locks::lock;
-use crate::util::rate_limiter::Urgency;
+use crate::util::rate_limiter::IoPriority;
 
-/// Copied at once.
+/// Bytes copied per read.
 const CHUNK_LEN: usize = 1 << 20;
 
-/// Makes a checkpoint of `store` in `directory`, and tells `progress` how far it is.
+/// Creates a checkpoint of `store` in `directory`, and reports to `progress`. Writes continue
+/// meanwhile.
 ///
-/// What is in memory is written out first, so that the copy needs no log; writes go on meanwhile.
-///
-/// *Durability on return*: the copy is a store of its own, on the disk.
+/// *Durability on return*: the copy is a complete store on disk.
 pub(crate) fn make(
     store: &Store,
     directory: &Path,
@@ -40,12 +44,12 @@ pub(crate) fn make(
         *lock(&store.counters.checkpoint_progress) = Some(now);
         progress(now);
     };
-    let moment = {
-        let _calls = store.commit.hold_calls();
+    let captured = {
+        let _deferred = store.commit.defer_notifications();
         capture(store)
     };
-    store.commit.make_calls();
-    let made = moment.and_then(|moment| target.fill(store, &moment, &mut note));
+    store.commit.deliver_notifications();
+    let made = captured.and_then(|captured| target.fill(store, &captured, &mut note));
     *lock(&store.counters.checkpoint_progress) = None;
     made.map_err(|cause| Error::CheckpointNotMade {
         path: directory.to_owned(),
@@ -53,47 +57,48 @@ pub(crate) fn make(
     })
 }
 
-/// What a store consists of at one moment.
-struct Moment {
+/// The files and manifest state of a store at one sequence number.
+struct Capture {
     state: State,
-    /// Keep the tables' files.
+    /// Keeps the files from being deleted.
     versions: Vec<Arc<Version>>,
 }
 
 /// INVARIANT checkpoint-1.
-fn capture(store: &Store) -> Result<Moment> {
+fn capture(store: &Store) -> Result<Capture> {
     let _one = lock(&store.checkpointing);
     let (sealed, held) = {
-        let token = store.commit.take_token().ok_or(Error::Closed)?;
+        let leader = store.commit.become_leader().ok_or(Error::Closed)?;
         store.check_writable()?;
-        // ORDER: held before the token goes: what is sealed later is of later changes.
-        let held = store.jobs.hold_flushes_behind(store.commit.published());
-        (store.seal_all(&token), held)
+        // ORDER: hold back flushes before giving up leadership, so that any memtable sealed
+        // afterwards contains only later changes.
+        let held = store.jobs.hold_flushes_after(store.commit.published());
+        (store.seal_all(&leader), held)
     };
     store.wait_for_flush(&sealed)?;
     let manifest = store.manifest();
     let keyspaces = store.contents.keyspaces.all();
     let mut state = manifest.state().without_logs();
     state.fork(&*store.options.random);
-    let moment = Moment {
+    let captured = Capture {
         state,
         versions: keyspaces.values().map(|one| one.version()).collect(),
     };
     drop(manifest);
     drop(held);
-    Ok(moment)
+    Ok(captured)
 }
 
-/// Where the copy goes.
+/// The destination of a checkpoint.
 struct Target {
-    /// INVARIANT checkpoint-2: with a latch of its own.
+    /// INVARIANT checkpoint-2: this disk has its own latch.
     disk: Arc<LatchedDisk>,
     directory: PathBuf,
     existed: bool,
 }
 
 impl Target {
-    /// Refuses a place where no copy can be. Nothing is made.
+    /// Rejects an unsuitable destination. Creates nothing.
     fn check(store: &Store, directory: &Path) -> Result<Self> {
         let disk = &store.options.disk;
         let refuse = |problem| {
@@ -122,7 +127,7 @@ impl Target {
                 _ => return refuse(TargetProblem::NoParent),
             }
         };
-        // Links are followed: what counts is where the copy would lie.
+        // Resolve symbolic links to find the real location of the copy.
         let resolved = match disk.resolve(above) {
             Ok(above) => above.join(name),
             Err(_) => return refuse(TargetProblem::NoParent),
@@ -139,11 +144,11 @@ impl Target {
         })
     }
 
-    /// Puts everything there. INVARIANT checkpoint-3.
+    /// Writes the whole checkpoint. INVARIANT checkpoint-3.
     fn fill(
         &self,
         store: &Store,
-        moment: &Moment,
+        captured: &Capture,
         progress: &mut dyn FnMut(CheckpointProgress),
     ) -> Result<()> {
         if !self.existed {
@@ -151,11 +156,12 @@ impl Target {
                 .create_dir_all(&self.directory)
                 .map_err(|error| Error::io("create", &self.directory, error))?;
         }
-        let filled = self.put_files(store, moment, progress).and_then(|()| {
-            // The files' names become durable with the manifest's, before that is put in force.
+        let filled = self.put_files(store, captured, progress).and_then(|()| {
+            // The files' directory entries are synced with the manifest's, before it becomes
+            // current.
             self.sync_names()?;
             let disk = Arc::clone(&self.disk) as Arc<dyn Disk>;
-            Manifest::create_with(disk, &self.directory, moment.state.clone()).map(drop)
+            Manifest::create_with(disk, &self.directory, captured.state.clone()).map(drop)
         });
         if filled.is_err() {
             self.remove(&*store.options.disk);
@@ -163,12 +169,12 @@ impl Target {
         filled
     }
 
-    /// Makes the directory's name durable, and those above it, which may be as new.
+    /// Syncs the directory entries of the target and of its ancestors, which may also be new.
     fn sync_names(&self) -> Result<()> {
         let names = self.directory.ancestors();
         for path in names.filter(|path| !path.as_os_str().is_empty()) {
             match recovery::sync_name(&*self.disk, path) {
-                // Somebody else's directory: not one that was made for this.
+                // A directory that we cannot open was not created for this checkpoint.
                 Err(Error::Io { source, .. })
                     if source.kind() == io::ErrorKind::PermissionDenied =>
                 {
@@ -183,12 +189,13 @@ impl Target {
     fn put_files(
         &self,
         store: &Store,
-        moment: &Moment,
+        captured: &Capture,
         progress: &mut dyn FnMut(CheckpointProgress),
     ) -> Result<()> {
-        let mut files = moment.state.data_files();
-        // The manifest knows what is pointed to in a value log, and not how much garbage lies between.
-        for usage in moment
+        let mut files = captured.state.data_files();
+        // The manifest records only the referenced bytes of a value log, not the garbage between
+        // them.
+        for usage in captured
             .versions
             .iter()
             .flat_map(|version| version.value_logs().iter())
@@ -201,7 +208,7 @@ impl Target {
         for (file, len) in &mut files {
             let path = file.path(&store.options.path);
             let found = store.options.disk.file_len(&path);
-            let found = found.map_err(|error| Error::io("look at", &path, error))?;
+            let found = found.map_err(|error| Error::io("get the size of", &path, error))?;
             if found < *len {
                 return Err(Corruption::new(&path, found, CorruptionKind::Truncated).into());
             }
@@ -231,7 +238,7 @@ impl Target {
         Ok(())
     }
 
-    /// Links a file, or copies it where that cannot be; whether it was copied.
+    /// Hard-links a file, or copies it if that fails. Returns whether it was copied.
     fn put_file(&self, store: &Store, file: DataFile, copied: &mut dyn FnMut(u64)) -> Result<bool> {
         let from = file.path(&store.options.path);
         let to = file.path(&self.directory);
@@ -267,7 +274,7 @@ impl Target {
             store
                 .limits
                 .rate
-                .take(len as u64, Urgency::Compaction, &store.jobs.stopping);
+                .take(len as u64, IoPriority::Compaction, &store.jobs.stopping);
             if store.jobs.stopping.load(Ordering::Acquire) {
                 return Err(Error::Closed);
             }
@@ -279,7 +286,7 @@ impl Target {
         file.sync().map_err(|error| Error::io("sync", to, error))
     }
 
-    /// Takes away what was put there. Best effort: what stays is no store.
+    /// Removes the partial copy, on a best-effort basis. Any remains are not a valid store.
     fn remove(&self, disk: &dyn Disk) {
         for entry in disk.read_dir(&self.directory).unwrap_or_default() {
             let _ = disk.remove_file(&self.directory.join(entry.name));
@@ -290,7 +297,7 @@ impl Target {
     }
 }
 
-/// Whether a link was refused for what links are, and not for what the place is.
+/// Whether the error is specific to hard links, so that a copy may succeed.
 fn may_be_copied(kind: io::ErrorKind) -> bool {
     use io::ErrorKind as Kind;
     matches!(

@@ -1,4 +1,4 @@
-//! Takes the picture of an open store that operators see, and measures parts of it.
+//! Collects the [`Statistics`] of an open store, and estimates the size of key ranges.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -17,7 +17,7 @@ use crate::store::keyspaces::OpenKeyspace;
 use crate::util::locks::lock;
 
 impl Store {
-    /// The picture of now.
+    /// Collects the current statistics.
     pub(crate) fn statistics(&self) -> Statistics {
         let counters = &self.counters;
         let log = self.log().statistics();
@@ -27,8 +27,8 @@ impl Store {
             .budget
             .usage()
             .map(|(consumer, bytes)| (consumer.name(), bytes));
-        // Each lock is let go before the next is taken: a guard inside of the literal below would live to its
-        // end, and others take these locks in another order.
+        // Release each lock before taking the next. A guard in the struct literal below would live
+        // until the end of the literal, and other threads take these locks in a different order.
         let log_segments = self.manifest().state().logs.len();
         let log_disk_bytes = self.log.disk_len();
         let damaged_tables = self.damaged_files();
@@ -57,7 +57,7 @@ impl Store {
             log_syncs: log.syncs,
             log_sync_latency: counters.log_sync.read(),
             log_waits: counters.log_waits.get(),
-            stalls: counters.stalls.get() + self.limits.pressure.waits(),
+            stalls: counters.stalls.get() + self.limits.throttle.waits(),
             gets: counters.gets_from_memtable.get() + counters.gets_from_tables.get(),
             gets_from_memtable: counters.gets_from_memtable.get(),
             flushes: counters.flushes.get(),
@@ -67,7 +67,7 @@ impl Store {
             compaction_written_bytes: counters.compaction_written_bytes.get(),
             job_failures: counters.job_failures.get(),
             damaged_tables,
-            disk_full: self.limits.space.is_short(),
+            disk_full: self.limits.space.is_full(),
             disk_available: self.disk.available_space(&self.options.path).ok(),
             snapshots: self.snapshots.seqs().len(),
             clock_held_back_ms: self.clock.held_back_ms(),
@@ -75,7 +75,7 @@ impl Store {
         }
     }
 
-    /// The damage that is known of files in use, once for each.
+    /// The known corruption in live files, with one entry per file.
     fn damaged_files(&self) -> Vec<Corruption> {
         let mut known = self.jobs.damaged_tables();
         known.extend_from_slice(&lock(&self.counters.damage_verified));
@@ -103,8 +103,8 @@ impl Store {
             .collect()
     }
 
-    /// Bytes of tables that hold what lies from `start` up to `end`, give or take a block at either end
-    /// of each run.
+    /// Estimates the table bytes in `start..end`, to within one block at either end of each sorted
+    /// run.
     pub(crate) fn approximate_len(
         &self,
         keyspace: &OpenKeyspace,

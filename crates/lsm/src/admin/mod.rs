@@ -1,3 +1,6 @@
+//! Administrative operations: checkpoints, verification, offline repair, clock reset and
+//! statistics.
+
 pub(crate) mod checkpoint;
 pub(crate) mod collect_stats;
 pub(crate) mod repair;

@@ -1,20 +1,22 @@
-//! Making a damaged store one that opens again, and saying what was saved and what was not.
+//! Offline repair: salvages the intact data of a corrupt store and reports the losses.
 //!
-//! What the manifest says is taken where it can be read; else it is made anew from what manifests
-//! still say in part and from what each table says of itself ([`catalog`]). A damaged table is
-//! replaced, in its place, by one with every entry that is intact ([`tables`]). The intact frames of
-//! a damaged log become tables of L0 ([`logs`]). What is intact of a damaged value log goes back
-//! into the tables ([`values`]). Damaged originals go to `lost/` ([`lost`]).
+//! 1. [`catalog`] reads the manifest. If that fails, the manifest is rebuilt from the readable
+//!    parts of all manifests and from the tables' properties.
+//! 2. [`tables`] replaces each corrupt table with one that has its intact entries.
+//! 3. [`values`] moves the intact values of a corrupt value log back into the tables.
+//! 4. [`logs`] turns the intact frames of a corrupt write-ahead log into L0 tables.
+//! 5. [`lost`] keeps the corrupt originals in `lost/`.
 //!
 //! # Invariants
-//! - repair-1: until the new manifest is in force, no file of the store is changed or removed: a repair
-//!   that ends half-way is simply done again.
-//! - repair-2: a damaged original stands in `lost/`, durably, before anything else may remove it.
-//! - repair-3: no older change comes to hide a newer one: a table keeps its place, or is merged with all
-//!   that it overlaps.
-//! - repair-4: a value log that nothing points into any more, as a table is lost, stands in `lost/` too.
+//! - repair-1: no file of the store is changed or removed until the new manifest is current, so an
+//!   interrupted repair can be run again.
+//! - repair-2: a corrupt original is durable in `lost/` before anything may remove it.
+//! - repair-3: an older change never hides a newer one. A table keeps its level, or is merged with
+//!   all tables that it overlaps.
+//! - repair-4: a value log that becomes unreferenced because a table is lost is also kept in
+//!   `lost/`.
 //!
-//! *Durability on return*: the repaired store is on the disk.
+//! *Durability on return*: the repaired store is on disk.
 
 mod catalog;
 mod logs;
@@ -34,102 +36,107 @@ use crate::key::SeqNo;
 use crate::manifest::{Edit, Manifest, State, behind_all};
 use crate::options::Options;
 use crate::recovery::{SEQ_GAP, lock_store};
-use lost::Aside;
+use lost::Quarantined;
 
-/// What a repair found, saved and lost.
+/// The results of [`repair`](fn@repair).
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct RepairReport {
-    /// The damage found. Empty: nothing was done.
+    /// The corruption found. If this is empty, the repair changed nothing.
     pub problems: Vec<Corruption>,
-    /// Damage of what stands twice, or of one byte of the log that can be told: nothing is lost, and the
-    /// next opening, or the next write to the file, heals it.
+    /// Corruption that causes no data loss, because there is a redundant copy or a single byte of
+    /// the log can be corrected. The next open, or the next write to the file, fixes it.
     pub healed: Vec<Corruption>,
-    /// Whether the manifest was made anew from the tables. Then what was deleted, or dropped, shortly
-    /// before may be back.
+    /// Whether the manifest was rebuilt from the tables. If so, recently deleted keys and recently
+    /// dropped keyspaces may have reappeared.
     pub manifest_rebuilt: bool,
-    /// Tables that were written anew.
+    /// Number of tables rewritten.
     pub tables_rewritten: u64,
-    /// Entries saved from damaged tables.
+    /// Number of entries salvaged from corrupt tables and value logs.
     pub table_entries_saved: u64,
-    /// Changes saved from a damaged log.
+    /// Number of changes salvaged from a corrupt write-ahead log.
     pub log_entries_saved: u64,
-    /// What could not be saved. Where entries are lost, older values of their keys may show.
-    pub lost: Vec<Loss>,
-    /// Where damaged originals are kept, and value logs that only lost entries pointed into.
+    /// The data that could not be salvaged. Older values of the affected keys may have reappeared.
+    pub lost: Vec<DataLoss>,
+    /// The files kept in `lost/`: corrupt originals, and value logs that only lost entries pointed
+    /// into.
     pub set_aside: Vec<PathBuf>,
 }
 
 impl RepairReport {
-    /// Whether there was nothing to repair.
+    /// Returns whether there was nothing to repair.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.problems.is_empty()
     }
 }
 
-/// What one file has lost.
+/// The data that could not be salvaged from one file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Loss {
-    /// The file, under its name in the store.
+pub struct DataLoss {
+    /// The file's original path in the store.
     pub file: PathBuf,
-    /// The bytes of which nothing could be saved; none where the file is missing or cannot be read.
+    /// The lost byte ranges. Empty if the whole file is missing or unreadable.
     pub bytes: Vec<Range<u64>>,
-    /// Of which keyspace the entries were, if of one and that is known.
+    /// The keyspace of the lost entries, if they belong to a single, known keyspace.
     pub keyspace: Option<String>,
-    /// Where the lost entries' keys lie; none where that is not known.
+    /// Ranges that contain the lost keys. Empty if they are unknown.
     pub keys: Vec<KeyRange>,
-    /// How many changes are lost, where it can be told.
+    /// Number of lost changes, if known.
     pub entries: Option<u64>,
 }
 
-/// Keys from the first to the second, both included; `None`: without limit.
+/// An inclusive range of keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyRange {
-    /// The first.
+    /// The first key, or `None` if the range has no lower bound.
     pub start: Option<Vec<u8>>,
-    /// The last.
+    /// The last key, or `None` if the range has no upper bound.
     pub end: Option<Vec<u8>>,
 }
 
-/// Makes a damaged store one that opens again, saving what can be saved. No process may have it open.
-/// Does nothing to a store that is sound. Damaged files are kept in the directory `lost` below it.
+/// Salvages the intact data of a corrupt store so that it can be opened again.
+///
+/// The store must not be open. An intact store is left unchanged. Corrupt files are kept in the
+/// subdirectory `lost`. Check [`RepairReport::lost`] for data loss. The result is durable on
+/// return.
 ///
 /// # Errors
-/// [`Error::NotFound`], [`Error::Locked`], [`Error::UnsupportedFormat`], [`Error::Io`]: the store is as it
-/// was, and the repair can be done again.
+/// [`Error::NotFound`], [`Error::Locked`], [`Error::UnsupportedFormat`] or [`Error::Io`];
+/// [`Error::InvalidOption`] or [`Error::ReadOnly`] for unsuitable options. No further data was
+/// lost, and the repair can be run again.
 pub fn repair(options: &Options) -> Result<RepairReport> {
     options.validate()?;
     let disk = Arc::new(LatchedDisk::new(Arc::clone(&options.disk))) as Arc<dyn Disk>;
     let _lock = lock_store(&*disk, options)?;
-    let mut bench = Bench::new(disk, options)?;
-    let catalog = catalog::read(&mut bench)?;
+    let mut context = RepairContext::new(disk, options)?;
+    let catalog = catalog::read(&mut context)?;
     let mut state = if catalog.is_trusted {
-        tables::mend(&mut bench, &catalog.state)?
+        tables::repair(&mut context, &catalog.state)?
     } else {
-        tables::rebuild(&mut bench, &catalog.state)?
+        tables::rebuild(&mut context, &catalog.state)?
     };
-    logs::mend(&mut bench, &catalog, &mut state)?;
-    if bench.report.problems.is_empty() {
-        return Ok(bench.report);
+    logs::repair(&mut context, &catalog, &mut state)?;
+    if context.report.problems.is_empty() {
+        return Ok(context.report);
     }
-    bench.put_in_force(state)
+    context.install(state)
 }
 
-/// What a repair works with.
-struct Bench<'a> {
+/// The state shared by the steps of a repair.
+struct RepairContext<'a> {
     disk: Arc<dyn Disk>,
     options: &'a Options,
     numbers: Arc<FileNumbers>,
     now: UnixMillis,
     report: RepairReport,
-    asides: Vec<Aside>,
-    /// Behind everything found in damaged files.
+    quarantine: Vec<Quarantined>,
+    /// The highest sequence number found in corrupt files.
     last_seq: SeqNo,
 }
 
-impl<'a> Bench<'a> {
+impl<'a> RepairContext<'a> {
     fn new(disk: Arc<dyn Disk>, options: &'a Options) -> Result<Self> {
         let names = disk
             .read_dir(&options.path)
@@ -140,39 +147,39 @@ impl<'a> Bench<'a> {
             numbers: Arc::new(FileNumbers::starting_at(behind_all(&names))),
             now: options.clock.wall(),
             report: RepairReport::default(),
-            asides: Vec::new(),
+            quarantine: Vec::new(),
             last_seq: SeqNo::ZERO,
         })
     }
 
     fn problem(&mut self, damage: Corruption) {
         if !self.report.problems.contains(&damage) {
-            tracing::warn!(%damage, "found while repairing");
+            tracing::warn!(%damage, "repair found corruption");
             self.report.problems.push(damage);
         }
     }
 
-    /// Makes `state` what the store consists of.
-    fn put_in_force(mut self, mut state: State) -> Result<RepairReport> {
+    /// Writes `state` as the store's current manifest.
+    fn install(mut self, mut state: State) -> Result<RepairReport> {
         let directory = &self.options.path;
-        values::set_orphans_aside(&mut self, &state)?;
+        values::quarantine_orphans(&mut self, &state)?;
         // INVARIANT repair-2.
-        self.report.set_aside = lost::keep(&*self.disk, directory, &self.asides)?;
+        self.report.set_aside = lost::keep(&*self.disk, directory, &self.quarantine)?;
         state.fork(&*self.options.random);
         let last_seq = state.last_seq.max(self.last_seq);
         for edit in [
-            // Numbers of changes that are lost are not issued again.
+            // Skip numbers, so that those of lost changes are not reissued.
             Edit::LastSeq(last_seq.plus(SEQ_GAP)),
             Edit::NextFile(self.numbers.next()),
         ] {
             state.apply(&edit).expect("a bound contradicts nothing");
         }
-        // ORDER: the names of new tables are durable before the manifest names them.
+        // ORDER: the directory entries of new tables are durable before the manifest lists them.
         self.disk
             .sync_dir(directory)
             .map_err(|error| Error::io("sync", directory, error))?;
         Manifest::create_with(Arc::clone(&self.disk), directory, state)?;
-        lost::remove_originals(&*self.disk, directory, &self.asides)?;
+        lost::remove_originals(&*self.disk, directory, &self.quarantine)?;
         Ok(self.report)
     }
 }

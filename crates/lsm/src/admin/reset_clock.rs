@@ -1,9 +1,9 @@
-//! Takes a store's time back to what the machine's clock says: the way back once a wrong clock was
-//! believed.
+//! Resets a store's time to the system clock, after the store has run with a clock that was far
+//! ahead.
 //!
-//! The bound below which the store's clock never starts stands in the manifest, and every frame of the
-//! log has a time besides. So the log is written out to tables first, by the machine's clock, and then
-//! a manifest is put in force that has the new bound and no log. One that ends half-way is done again.
+//! The manifest holds a lower bound for the store's time, and every log frame has a timestamp. The
+//! reset therefore flushes the log to tables, using the system clock, and then installs a manifest
+//! with the new bound and no log. An interrupted reset can be run again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,34 +16,38 @@ use crate::manifest::{Edit, Manifest};
 use crate::options::Options;
 use crate::recovery::{self, TimeSource};
 
-/// So far ahead of the machine's clock a store's time may come by itself, over restarts one upon the other:
-/// each begins with a bound that lies some seconds ahead. It is left to catch up.
-pub const USUALLY_AHEAD: Duration = Duration::from_mins(1);
+/// The lead of the store's time over the system clock that [`reset_clock`](fn@reset_clock) treats
+/// as normal.
+///
+/// A store records a time a few seconds in the future, so its time can be slightly ahead after a
+/// quick restart. The system clock catches up with such a lead by itself.
+pub const CLOCK_LEAD_TOLERANCE: Duration = Duration::from_mins(1);
 
-/// What [`reset_clock`] did. Times are milliseconds since the Unix epoch.
+/// The result of [`reset_clock`](fn@reset_clock). Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClockReset {
-    /// The store's time before.
+    /// The store's time before the call.
     pub before: UnixMillis,
-    /// What the machine's clock says; the store's time, if that was ahead.
+    /// The time of the system clock, which is the store's new time if `taken_back` is set.
     pub now: UnixMillis,
-    /// Whether the store's time was further ahead than [`USUALLY_AHEAD`], and was taken back.
+    /// Whether the store's time was more than [`CLOCK_LEAD_TOLERANCE`] ahead and was reset.
     pub taken_back: bool,
 }
 
-/// Takes the time of a store back to what `options.clock` says, where it is ahead of that by more than
-/// [`USUALLY_AHEAD`]. No process may have it open. Durable on return.
+/// Resets a store's time to `options.clock` if it is more than [`CLOCK_LEAD_TOLERANCE`] ahead.
 ///
-/// What had expired only by the false time lives again, unless a compaction has removed it: that cannot
-/// be undone. This breaks, on purpose, the promise that what a reader was told has expired is gone for
-/// good. Deadlines stay as they are: what was given an hour to live while the clock was years ahead
-/// expires in years.
+/// The store must not be open. The reset is durable on return.
+///
+/// Values that expired only because of the wrong time become visible again, unless compaction has
+/// already removed them. This deliberately breaks the guarantee that expiry is permanent. Expiry
+/// times are not adjusted: a value given a TTL of one hour while the clock was years ahead still
+/// expires years from now.
 ///
 /// # Errors
-/// [`Error::NotFound`](crate::Error::NotFound), [`Error::Locked`](crate::Error::Locked), or as
-/// [`Db::open`](crate::Db::open) and background work, say on a full disk: the store's time is as it was,
-/// nothing is lost, and it can be done again.
+/// [`Error::ReadOnly`](crate::Error::ReadOnly), or an error of [`Db::open`](crate::Db::open) or
+/// [`Db::flush`](crate::Db::flush), for example on a full disk. The store's time is unchanged, no
+/// data is lost, and the call can be repeated.
 pub fn reset_clock(options: &Options) -> Result<ClockReset> {
     if options.read_only {
         return Err(crate::error::Error::ReadOnly);
@@ -56,7 +60,7 @@ pub fn reset_clock(options: &Options) -> Result<ClockReset> {
     let (store, _lock, report) = recovery::open(options, false, TimeSource::Machine)?;
     let pool = Pool::start(&store, 0)?;
     let (before, now) = (report.known_time, store.clock.wall());
-    let is_ahead = Duration::from_millis(before.saturating_sub(now)) > USUALLY_AHEAD;
+    let is_ahead = Duration::from_millis(before.saturating_sub(now)) > CLOCK_LEAD_TOLERANCE;
     if is_ahead {
         store.flush_all()?;
     }
@@ -69,7 +73,7 @@ pub fn reset_clock(options: &Options) -> Result<ClockReset> {
         let mut state = manifest.state().clone();
         state.clock_high = now;
         let next = manifest.numbers().next();
-        // Nothing of the log is left that is not in tables.
+        // The flush has moved the whole log into tables.
         for edit in [
             Edit::LastSeq(store.commit.published()),
             Edit::NextFile(next),

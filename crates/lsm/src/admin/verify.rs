@@ -1,7 +1,8 @@
-//! Walking every byte that a store relies on, to find damage before a reader does.
+//! Integrity verification: reads every byte that a store depends on, to find corruption before a
+//! reader does.
 //!
-//! Nothing is changed, and nothing stops at the first damage: each file is looked at for itself, and
-//! of a damaged table or log every damaged part is named.
+//! Verification changes nothing and does not stop at the first problem. It checks each file
+//! independently and reports every corrupt part of a table or log segment.
 
 use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -28,43 +29,47 @@ use crate::store::Store;
 use crate::util::locks::lock;
 use crate::wal::{self, LiveSegment};
 
-/// Value logs that are kept open while the values of one table are read.
+/// Maximum number of value logs kept open while the values of one table are read.
 const OPEN_VALUE_LOGS_MAX: usize = 32;
 
-/// What verifying a store found.
+/// The results of verifying a store.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct VerifyReport {
-    /// Files read.
+    /// Number of files read.
     pub files: u64,
-    /// Bytes of them that count.
+    /// Bytes of live data in those files.
     pub bytes: u64,
-    /// Entries of tables, range deletes among them.
+    /// Number of table entries, including range tombstones.
     pub table_entries: u64,
-    /// Changes that stand in the log.
+    /// Number of changes in the write-ahead log.
     pub log_entries: u64,
-    /// Damage. Empty: everything is as it was written.
+    /// The corruption found. Empty if all data is intact.
     pub problems: Vec<Corruption>,
-    /// Damage of what stands twice, or of one byte of the log that can be told: nothing is lost. It goes
-    /// with the next opening, or the next write to the file.
+    /// Corruption that causes no data loss, because there is a redundant copy or a single byte of
+    /// the log can be corrected. The next open, or the next write to the file, fixes it.
     pub healed: Vec<Corruption>,
-    /// The end of the log that a crash tore off, if one did: writes nobody was told of.
+    /// The incomplete end of the log that a crash left, if any. It held no write that was
+    /// acknowledged as durable.
     pub torn_tail: Option<TornLog>,
 }
 
 impl VerifyReport {
-    /// Whether there are no problems.
+    /// Returns whether `problems` is empty.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.problems.is_empty()
     }
 }
 
-/// Reads and checks everything of a store that no process has open to write. Changes nothing.
+/// Checks the integrity of a store that is not open for writing. Changes no data.
+///
+/// For an open store, use [`Db::verify`](crate::Db::verify).
 ///
 /// # Errors
-/// [`Error::NotFound`], [`Error::Locked`], [`Error::UnsupportedFormat`], and [`Error::Io`] where not
-/// even the directory can be read, or a permission or a file descriptor is lacking. Damage is no error: it is in the report.
+/// [`Error::NotFound`], [`Error::Locked`] or [`Error::UnsupportedFormat`]; [`Error::Io`] if the
+/// directory cannot be listed, a permission is missing, or no file descriptor is available.
+/// Corruption is listed in the report and is not an error.
 pub fn verify(options: &Options) -> Result<VerifyReport> {
     let disk = Arc::clone(&options.disk);
     let _lock = recovery::lock_to_read(&*disk, options)?;
@@ -89,11 +94,11 @@ pub fn verify(options: &Options) -> Result<VerifyReport> {
 }
 
 impl Store {
-    /// As [`verify`], while the store is in use. What is written meanwhile may be left out.
+    /// Like [`verify`], for an open store. Concurrent writes may not be covered.
     pub(crate) fn verify(&self) -> Result<VerifyReport> {
         let mut check = Check::new(&*self.disk, &self.options);
         let (reading, _pinned) = {
-            // Views follow the manifest: while it is held, they name the same tables.
+            // While the manifest is locked, the views list the same tables as the manifest.
             let _manifest = self.manifest();
             let keyspaces = self.contents.keyspaces.all();
             let versions: Vec<_> = keyspaces.values().map(|one| one.version()).collect();
@@ -111,7 +116,8 @@ impl Store {
         Ok(check.report)
     }
 
-    /// Logs that become obsolete while they are read are written anew: their damage is none.
+    /// Verifies the live log. A segment that becomes obsolete during the read may be recycled,
+    /// which looks like corruption, so the check is repeated in that case.
     fn verify_logs(&self, check: &mut Check<'_>) -> Result<()> {
         let report = check.report.clone();
         loop {
@@ -128,10 +134,10 @@ impl Store {
     }
 }
 
-/// Checks one table: its bytes, and that they are what the manifest says.
+/// Checks a table's checksums, and that the table matches its manifest entry.
 ///
 /// # Errors
-/// The first damage found.
+/// The first corruption found.
 pub(crate) fn check_table(
     disk: &dyn Disk,
     path: &Path,
@@ -149,7 +155,8 @@ pub(crate) fn check_table(
     }
 }
 
-/// Reads every value that a sound table points to; returns the first damage of each value log that has any.
+/// Reads every value that an intact table points to. Returns the first corruption in each affected
+/// value log.
 pub(crate) fn damaged_values(
     disk: &dyn Disk,
     options: &Options,
@@ -159,7 +166,7 @@ pub(crate) fn damaged_values(
     if meta.references.len() == 0 {
         return Ok(damaged);
     }
-    let mut values = PlainValues::new(disk, options);
+    let mut values = UncachedValues::new(disk, options);
     walk_table(disk, options, meta, |key, stored| {
         if let Some(pointer) = Pointer::of(key.kind(), stored)
             && let Entry::Vacant(first) = damaged.entry(pointer.log)
@@ -172,7 +179,7 @@ pub(crate) fn damaged_values(
     Ok(damaged)
 }
 
-/// Hands over every entry of a sound table, and returns the table.
+/// Passes every entry of an intact table to `take`, and returns the table's reader.
 pub(crate) fn walk_table(
     disk: &dyn Disk,
     options: &Options,
@@ -190,14 +197,14 @@ pub(crate) fn walk_table(
     Ok(table)
 }
 
-/// Reads values straight from the files, whatever is open or cached.
-pub(crate) struct PlainValues<'a> {
+/// Reads values directly from the files, bypassing all caches.
+pub(crate) struct UncachedValues<'a> {
     disk: &'a dyn Disk,
     options: &'a Options,
     open: BTreeMap<FileNumber, (ValueLogReader, Window)>,
 }
 
-impl<'a> PlainValues<'a> {
+impl<'a> UncachedValues<'a> {
     pub(crate) fn new(disk: &'a dyn Disk, options: &'a Options) -> Self {
         Self {
             disk,
@@ -206,8 +213,9 @@ impl<'a> PlainValues<'a> {
         }
     }
 
-    /// The value, or its damage. A log that is there and cannot be opened is an error, and no damage: a repair must not
-    /// give values up for want of a permission or a file descriptor.
+    /// Returns the value or its corruption. An existing log that cannot be opened is an error and
+    /// not corruption: repair must not discard values because a permission or file descriptor is
+    /// missing.
     pub(crate) fn read(&mut self, pointer: Pointer) -> Result<Result<Slice, Corruption>> {
         if self.open.len() == OPEN_VALUE_LOGS_MAX && !self.open.contains_key(&pointer.log) {
             self.open.pop_first();
@@ -229,13 +237,13 @@ impl<'a> PlainValues<'a> {
             Ok(block) => Ok(Ok(Arc::new(block)
                 .into_value()
                 .expect("it is from a value log"))),
-            Err(error) => damage_of(error).map(Err),
+            Err(error) => corruption_of(error).map(Err),
         }
     }
 }
 
 /// Whether the levels and sublevels of a keyspace are in order.
-pub(crate) fn levels_are_sound(keyspace: &KeyspaceState) -> bool {
+pub(crate) fn levels_are_valid(keyspace: &KeyspaceState) -> bool {
     let obsolete = Arc::new(ObsoleteFiles::default());
     let tables = keyspace.tables.values().map(|(level, meta)| {
         let table = Table::new(Arc::clone(meta), Arc::clone(&obsolete));
@@ -244,8 +252,8 @@ pub(crate) fn levels_are_sound(keyspace: &KeyspaceState) -> bool {
     Version::load(tables).is_ok()
 }
 
-/// Damage for what it is; any other error is passed on.
-pub(crate) fn damage_of(error: Error) -> Result<Corruption> {
+/// Converts an error that indicates corruption to a [`Corruption`], and propagates any other error.
+pub(crate) fn corruption_of(error: Error) -> Result<Corruption> {
     match error {
         Error::Corruption(damage) => Ok(damage),
         error if error.is_refusal() => Err(error),
@@ -258,7 +266,7 @@ pub(crate) fn damage_of(error: Error) -> Result<Corruption> {
     }
 }
 
-/// Whether entries or range deletes may have stood in lost bytes.
+/// Whether the lost bytes may have held entries or range tombstones.
 pub(crate) fn held_entries(lost: &LostBytes) -> bool {
     matches!(
         lost.kind,
@@ -270,7 +278,7 @@ struct Check<'a> {
     disk: &'a dyn Disk,
     options: &'a Options,
     report: VerifyReport,
-    /// Those that were counted.
+    /// The value logs already counted in the report.
     value_logs: BTreeSet<FileNumber>,
 }
 
@@ -285,7 +293,7 @@ impl<'a> Check<'a> {
     }
 
     fn problem(&mut self, error: Error) -> Result<()> {
-        let damage = damage_of(error)?;
+        let damage = corruption_of(error)?;
         if !self.report.problems.contains(&damage) {
             self.report.problems.push(damage);
         }
@@ -299,7 +307,7 @@ impl<'a> Check<'a> {
         report.bytes += reading.len + current.unwrap_or(0);
         report.healed.extend(reading.damage.iter().cloned());
         for keyspace in reading.state.keyspaces.values() {
-            if !levels_are_sound(keyspace) {
+            if !levels_are_valid(keyspace) {
                 let damage = Corruption::new(&reading.path, 0, CorruptionKind::Order);
                 report.problems.push(damage);
             }
@@ -340,7 +348,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Counts a segment, and notes where one of its two headers is damaged.
+    /// Counts a segment, and reports if one of its two header copies is corrupt.
     fn log_header(&mut self, segment: &LiveSegment) {
         let mut page = [0; wal::format::PAGE_LEN];
         let read = self
@@ -350,7 +358,7 @@ impl<'a> Check<'a> {
                 let len = file.len()?;
                 Ok((file.read_at(&mut page, 0)?, len))
             });
-        // What cannot be read is found when the frames are.
+        // Read errors are reported later, when the frames are read.
         if let Ok((read, len)) = read {
             self.report.files += 1;
             self.report.bytes += segment.end.unwrap_or(len);
@@ -378,7 +386,7 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    /// Every table of the directory, each for itself.
+    /// Checks each table file in the directory on its own.
     fn tables_without_manifest(&mut self) -> Result<()> {
         for number in table_files(self.disk, self.options)? {
             let path = files::table_path(&self.options.path, number);
@@ -393,7 +401,7 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    /// Counts a table, and checks the values that it points to. What nothing points to does not count.
+    /// Counts a table and checks the values that it points to. Unreferenced values are ignored.
     fn sound_table(&mut self, meta: &TableMeta) -> Result<()> {
         self.report.files += 1;
         self.report.bytes += meta.weight();
@@ -409,9 +417,9 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Names every damaged part of a table.
+    /// Reports every corrupt part of a table.
     fn damaged_table(&mut self, path: &Path, number: FileNumber, first: Error) -> Result<()> {
-        let first = damage_of(first)?;
+        let first = corruption_of(first)?;
         let is_missing = first.kind == CorruptionKind::MissingFile;
         let kind = match first.kind {
             CorruptionKind::Unreadable => CorruptionKind::Unreadable,
@@ -440,7 +448,7 @@ impl<'a> Check<'a> {
     }
 }
 
-/// Numbers of all table files of the directory.
+/// The numbers of all table files in the directory.
 pub(crate) fn table_files(disk: &dyn Disk, options: &Options) -> Result<Vec<FileNumber>> {
     let names = disk
         .read_dir(&options.path)

@@ -1,4 +1,8 @@
-//! Flushes and compactions, from what the store is to what it becomes.
+//! Runs the flushes and compactions of an open store.
+//!
+//! This module connects the `compaction` machinery to the store. It opens the inputs, collects the
+//! sequence numbers that readers need, runs the merge (in parallel for subcompactions) and installs
+//! the outputs. It also drives manual compactions.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -29,23 +33,24 @@ use crate::store::jobs::{ManualJob, WorkKind};
 use crate::store::keyspaces::OpenKeyspace;
 use crate::tables::TableRun;
 use crate::tables::values::ValueScan;
-use crate::util::rate_limiter::Urgency;
-use crate::util::scoped_thread::begin_beside;
+use crate::util::rate_limiter::IoPriority;
+use crate::util::scoped_thread::spawn_scoped;
 
-/// Read this much at once of a compaction's inputs.
+/// Read-ahead for each compaction input, in bytes.
 const READ_AHEAD: usize = 256 << 10;
-/// What an output table takes until it is finished: its write buffer, index and key hashes.
+/// Memory for an unfinished output table: its write buffer, index and key hashes.
 const OUTPUT_BUFFERS: usize = 4 << 20;
 
 impl Store {
-    /// Writes out the memtables of a keyspace that are sealed now, as tables of L0.
+    /// Flushes the keyspace's sealed memtables to L0.
     pub(crate) fn flush_keyspace(&self, keyspace: &OpenKeyspace) -> Result<()> {
         let early = is_planted(Plant::MomentsBeforeInputs).then(|| {
-            let moments = self.moments();
+            let read_points = self.read_points();
             pause(Pause::Flush);
-            moments
+            read_points
         });
-        // ORDER: the inputs first: then each of them is older than any moment that `moments` may miss.
+        // ORDER: choose the inputs first. All of them are then older than any read point that
+        // `read_points` may miss.
         let view = keyspace.view_owned();
         pause(Pause::Flush);
         let memtables = &self.jobs.flushable(&view.sealed);
@@ -55,13 +60,14 @@ impl Store {
         let memtables_only: Vec<_> = memtables.iter().map(|one| Arc::clone(&one.table)).collect();
         let flush = Flush {
             memtables: &memtables_only,
-            snapshots: early.unwrap_or_else(|| self.moments()),
+            snapshots: early.unwrap_or_else(|| self.read_points()),
             expiry_filter: keyspace.options.expiry_filter.clone(),
             now: self.clock.wall(),
 
             tables: self.new_files(keyspace, &view.version, false, References::default()),
             rate: &self.limits.rate,
-            // Not cut short by closing: it is not long, and the next open would do it again.
+            // Closing does not cancel a flush: it is short, and the next open would have to repeat
+            // it.
             cancelled: &NEVER,
         };
         let made = flush.run()?.expect("it is never cancelled");
@@ -70,7 +76,7 @@ impl Store {
         self.install_flush(keyspace, memtables, made)
     }
 
-    /// Decides what of a keyspace is compacted next.
+    /// Creates the picker that chooses the keyspace's next compaction.
     pub(crate) fn picker<'a>(
         &self,
         keyspace: &'a OpenKeyspace,
@@ -88,7 +94,7 @@ impl Store {
         )
     }
 
-    /// Does what a plan says.
+    /// Runs a planned compaction and installs its result.
     pub(crate) fn compact(&self, keyspace: &OpenKeyspace, plan: &CompactionPlan) -> Result<()> {
         let inputs: Vec<_> = plan
             .inputs
@@ -100,15 +106,16 @@ impl Store {
             return self.install_move(keyspace, &inputs, plan.output_level);
         }
         let version = keyspace.version();
-        // ORDER: asked after the version was taken, which then has the value logs of the inputs.
+        // ORDER: check after loading the version, which is then certain to have the inputs' value
+        // logs.
         if keyspace.is_dropped() {
             return Ok(());
         }
         let parts = plan.parts(self.options.subcompactions());
-        // Each input reads ahead, and an output is written through buffers of its own.
+        // Each input has a read-ahead buffer, and each output has its own write buffers.
         let buffers = parts.len() * (READ_AHEAD * inputs.len() + OUTPUT_BUFFERS);
         let _buffers = self.limits.budget.reserve(Consumer::Compactions, buffers);
-        let mut outcomes = self.side_by_side(&parts, |part| {
+        let mut outcomes = self.in_parallel(&parts, |part| {
             self.compact_part(keyspace, plan, &version, part)
         });
         let mut made = Compacted::default();
@@ -132,13 +139,14 @@ impl Store {
         self.install_compaction(keyspace, &inputs, plan.output_level, made)
     }
 
-    /// Works on the first part here, and on each other on a thread of its own, where there is one to be had.
-    fn side_by_side<T: Send>(&self, parts: &[Part], work: impl Fn(&Part) -> T + Sync) -> Vec<T> {
+    /// Runs the first part on this thread, and each other part on its own thread if one can be
+    /// started.
+    fn in_parallel<T: Send>(&self, parts: &[Part], work: impl Fn(&Part) -> T + Sync) -> Vec<T> {
         let work = &work;
         std::thread::scope(|scope| {
             let begin = |(at, part)| {
                 (at > 0 && self.jobs.has_threads)
-                    .then(|| begin_beside(scope, "ringwood-part", move || work(part)))?
+                    .then(|| spawn_scoped(scope, "ringwood-part", move || work(part)))?
             };
             let threads: Vec<_> = parts.iter().enumerate().map(begin).collect();
             threads
@@ -149,7 +157,7 @@ impl Store {
         })
     }
 
-    /// Makes the files for some of a plan's keys; `None` when it was cancelled.
+    /// Compacts one key range of a plan. Returns `None` if cancelled.
     fn compact_part(
         &self,
         keyspace: &OpenKeyspace,
@@ -158,7 +166,7 @@ impl Store {
         part: &Part,
     ) -> Result<Option<Compacted>> {
         let older_below = |first: &[u8], last: &[u8]| {
-            // L0 may hold older tables that this compaction leaves alone.
+            // L0 may hold older tables that are not inputs of this compaction.
             let within_l0 = plan.output_level == 0;
             let last = Bound::Included(last);
             let mut below = plan.output_level + 1..LEVELS;
@@ -181,13 +189,13 @@ impl Store {
             .within(part.clone()),
             tables: self.new_files(keyspace, version, plan.is_bottom, plan.drained.clone()),
             rate: &self.limits.rate,
-            urgency: Urgency::Compaction,
+            io_priority: IoPriority::Compaction,
             cancelled: &self.jobs.stopping,
         };
         compaction.run()
     }
 
-    /// Merges everything written so far from `start` up to `end` into the lowest level.
+    /// Compacts all data written so far between `start` and `end` into the bottom level.
     pub(crate) fn compact_range(
         &self,
         keyspace: &Arc<OpenKeyspace>,
@@ -195,27 +203,27 @@ impl Store {
         end: Bound<Vec<u8>>,
     ) -> Result<()> {
         self.flush_all()?;
-        let mut wish = ManualCompaction {
+        let mut request = ManualCompaction {
             start,
             end,
             upto: self.commit.published(),
             since: self.contents.numbers.next(),
             with_history: BTreeSet::new(),
         };
-        self.fulfil(keyspace, &wish)?;
-        // ORDER: afterwards, so that only those tables are read that were left as they are.
-        wish.with_history = self.tables_with_history(keyspace, &wish)?;
-        self.fulfil(keyspace, &wish)
+        self.run_manual(keyspace, &request)?;
+        // ORDER: search afterwards, so that only the tables that were not rewritten are read.
+        request.with_history = self.tables_with_history(keyspace, &request)?;
+        self.run_manual(keyspace, &request)
     }
 
-    fn fulfil(&self, keyspace: &Arc<OpenKeyspace>, wish: &ManualCompaction) -> Result<()> {
+    fn run_manual(&self, keyspace: &Arc<OpenKeyspace>, request: &ManualCompaction) -> Result<()> {
         loop {
             keyspace.check_alive()?;
             self.check_writable()?;
             if self.jobs.stopping.load(Ordering::Acquire) {
                 return Err(Error::Closed);
             }
-            match self.next_manual_job(keyspace, wish) {
+            match self.next_manual_job(keyspace, request) {
                 ManualJob::Done => return Ok(()),
                 ManualJob::Damaged(damage) => return Err(damage.into()),
                 ManualJob::Run(job) => self.run_job(job)?,
@@ -227,18 +235,19 @@ impl Store {
         }
     }
 
-    /// The old tables of the lowest level that have kept changes for a snapshot, which may be gone by now.
+    /// The older bottom-level tables that hold several versions of a key. The snapshots that needed
+    /// those versions may have been released.
     fn tables_with_history(
         &self,
         keyspace: &OpenKeyspace,
-        wish: &ManualCompaction,
+        request: &ManualCompaction,
     ) -> Result<BTreeSet<FileNumber>> {
         let version = keyspace.version();
-        let end = wish.end.as_ref().map(Vec::as_slice);
+        let end = request.end.as_ref().map(Vec::as_slice);
         let mut found = BTreeSet::new();
-        for table in version.overlapping(BOTTOM, &wish.start, end) {
+        for table in version.overlapping(BOTTOM, &request.start, end) {
             self.check_writable()?;
-            if table.number < wish.since && self.has_history(table)? {
+            if table.number < request.since && self.has_history(table)? {
                 found.insert(table.number);
             }
         }
@@ -276,7 +285,7 @@ impl Store {
         let mut sources: Vec<Box<dyn Cursor>> = Vec::new();
         for (level, tables) in &plan.inputs {
             if *level == 0 {
-                // Tables of L0 may overlap: each is a source of its own.
+                // L0 tables may overlap, so each is a separate source.
                 for table in tables {
                     sources.push(Box::new(
                         self.tables.reader(table, ReadTier::Disk)?.cursor(read),
@@ -295,11 +304,11 @@ impl Store {
         Ok(MergeCursor::new(sources))
     }
 
-    /// The range deletes of all inputs, as far as `moments` tell them apart.
+    /// Merges the range tombstones of all inputs, keeping those that `read_points` can distinguish.
     fn compaction_tombstones(
         &self,
         plan: &CompactionPlan,
-        moments: &[SeqNo],
+        read_points: &[SeqNo],
     ) -> Result<Arc<RangeTombstones>> {
         let mut sets = Vec::new();
         for table in plan.tables().filter(|table| table.range_deletes > 0) {
@@ -309,7 +318,7 @@ impl Store {
                     .range_tombstones(),
             ));
         }
-        Ok(RangeTombstones::merged(&sets, Readers::At(moments)))
+        Ok(RangeTombstones::merged(&sets, Readers::At(read_points)))
     }
 
     fn retention<'a>(
@@ -318,31 +327,34 @@ impl Store {
         older_below: &'a (dyn Fn(&[u8], &[u8]) -> bool + Sync),
     ) -> Retention<'a> {
         Retention {
-            snapshots: self.moments(),
+            snapshots: self.read_points(),
             older_below,
             expiry_filter: keyspace.options.expiry_filter.clone(),
             now: self.clock.wall(),
         }
     }
 
-    /// The moments that readers see, or may come to see: every snapshot, and what is published now.
-    /// Asked once the inputs are decided on: a snapshot taken later sees the newest change of each key
-    /// in them, which is kept.
-    pub(crate) fn moments(&self) -> Vec<SeqNo> {
-        let (published, mut moments) = if is_planted(Plant::PublishedAfterSnapshots) {
+    /// The sequence numbers at which reads may happen: every snapshot and the last published
+    /// change.
+    ///
+    /// Call this after choosing the inputs. A later snapshot sees the newest change to each key in
+    /// the inputs, which is always kept.
+    pub(crate) fn read_points(&self) -> Vec<SeqNo> {
+        let (published, mut read_points) = if is_planted(Plant::PublishedAfterSnapshots) {
             let listed = self.snapshots.seqs();
             pause(Pause::Moments);
             (self.commit.published(), listed)
         } else {
-            // Published first: a snapshot taken in between is then newer, or in the list.
+            // Read the published number first. A snapshot taken in between is then newer or in the
+            // list.
             let published = self.commit.published();
             pause(Pause::Moments);
             (published, self.snapshots.seqs())
         };
-        if let Err(at) = moments.binary_search(&published) {
-            moments.insert(at, published);
+        if let Err(at) = read_points.binary_search(&published) {
+            read_points.insert(at, published);
         }
-        moments
+        read_points
     }
 
     fn new_files(

@@ -1,10 +1,10 @@
-//! Writes memtables out as one table of L0.
+//! The flush: writes sealed memtables to one L0 table.
 //!
-//! A flush is a compaction whose inputs lie in memory: it keeps what a compaction keeps while older
-//! data lies below, so every delete stays.
+//! A flush is a compaction whose inputs are in memory. Older data may exist in any level, so it
+//! keeps all tombstones.
 //!
-//! *Durability on return*: as for a [`Compaction`]. The log may be given up only after the manifest
-//! edit that names the tables is durable.
+//! *Durability on return*: as for a [`Compaction`]. The log may be released only after the manifest
+//! edit that lists the tables is durable.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -20,13 +20,13 @@ use crate::key::SeqNo;
 use crate::memtable::Memtable;
 use crate::options::ExpiryFilter;
 use crate::range_tombstone::{RangeTombstones, Readers};
-use crate::util::rate_limiter::{RateLimiter, Urgency};
+use crate::util::rate_limiter::{IoPriority, RateLimiter};
 
-/// A flush, ready to run.
+/// The inputs and settings of one flush.
 pub(crate) struct Flush<'a, T> {
-    /// Of one keyspace, sealed: nothing is inserted any more.
+    /// Sealed memtables of one keyspace.
     pub(crate) memtables: &'a [Arc<Memtable>],
-    /// As [`Retention::snapshots`].
+    /// See [`Retention::snapshots`].
     pub(crate) snapshots: Vec<SeqNo>,
     pub(crate) expiry_filter: Option<Arc<dyn ExpiryFilter>>,
     pub(crate) now: UnixMillis,
@@ -36,10 +36,10 @@ pub(crate) struct Flush<'a, T> {
 }
 
 impl<T: NewTables> Flush<'_, T> {
-    /// Does it; `None` when it was cancelled. Empty memtables make no table.
+    /// Runs the flush. Returns `None` if cancelled. Empty memtables produce no table.
     ///
     /// # Errors
-    /// Those of writing tables. No table is left behind then, and the memtables stay as they are.
+    /// If a table cannot be written. No file is left behind, and the memtables are unchanged.
     pub(crate) fn run(self) -> Result<Option<Compacted>> {
         let ranges: Vec<_> = self
             .memtables
@@ -58,7 +58,7 @@ impl<T: NewTables> Flush<'_, T> {
             cuts: Cuts::beside(u64::MAX, []),
             tables: self.tables,
             rate: self.rate,
-            urgency: Urgency::Flush,
+            io_priority: IoPriority::Flush,
             cancelled: self.cancelled,
         };
         compaction.run()

@@ -1,3 +1,8 @@
+//! Background work: scheduling and running flushes, compactions and log maintenance.
+//!
+//! [`schedule`] picks the next job, [`execute`] runs flushes and compactions against the store, and
+//! [`pool`] owns the threads.
+
 pub(crate) mod execute;
 pub(crate) mod flush;
 pub(crate) mod pool;

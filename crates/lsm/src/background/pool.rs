@@ -1,4 +1,4 @@
-//! The threads of an open store: one writes the log, the others run jobs.
+//! The threads of an open store: one log thread for group commit, and workers that run jobs.
 
 use std::io;
 use std::sync::Arc;
@@ -9,20 +9,21 @@ use crate::store::Store;
 use crate::store::jobs::Role;
 use crate::write::commit::LogWork;
 
-/// Groups the log thread writes before it looks whether the store is closing.
+/// Number of groups that the log thread commits before it checks whether the store is closing.
 const LOG_ROUNDS: u32 = 64;
 
-/// A store's threads. They hold the store's inside, not the handle: dropping the last handle ends them.
+/// A store's threads. They hold the [`Store`] but no public handle, so dropping the last handle
+/// stops them.
 pub(crate) struct Pool {
     store: Arc<Store>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Pool {
-    /// Starts a log thread and `workers` workers; none at all for 0.
+    /// Starts the log thread and `workers` workers. With 0 workers it starts no thread.
     ///
     /// # Errors
-    /// [`Error::Io`]: the system gives no more threads. Those that were started have ended.
+    /// [`Error::Io`] if a thread cannot be started. The threads already started are stopped.
     pub(crate) fn start(store: &Arc<Store>, workers: usize) -> Result<Self> {
         let mut pool = Self {
             store: Arc::clone(store),
@@ -41,7 +42,7 @@ impl Pool {
             threads.push(spawn("ringwood-log", store, write_log)?);
         }
         for worker in 0..workers {
-            // With two or more, one is always free for flushes: writers wait for those.
+            // With two or more workers, reserve one for flushes, because writers wait for those.
             let role = if worker == 0 && workers > 1 {
                 Role::Urgent
             } else {
@@ -54,17 +55,18 @@ impl Pool {
         Ok(())
     }
 
-    /// Ends the threads; running jobs are cancelled or finished first.
+    /// Stops the threads, after their current jobs have finished or been cancelled.
     pub(crate) fn stop(self) {
-        // Nobody is left whom a slow end would spare.
+        // No writers are left for the rate limit to protect.
         self.store.limits.rate.set_rate(None);
         self.store.jobs.shut_down();
         self.store.commit.close();
         let own = std::thread::current().id();
-        // Who drops the last handle in a call is on one of these threads: that one ends when it returns.
+        // If a callback dropped the last handle, this is a pool thread. It exits when the callback
+        // returns.
         let others = |thread: &JoinHandle<()>| thread.thread().id() != own;
         for thread in self.threads.into_iter().filter(others) {
-            // A panic was printed where it happened; what it left behind is the next open's to recover.
+            // A panic has already been printed, and the next open recovers from its effects.
             let _ = thread.join();
         }
     }
@@ -88,7 +90,7 @@ fn spawn(
         })
 }
 
-/// Ends all writing when a thread of the pool panics: writers would wait for it for ever.
+/// Fails the store if a pool thread panics. Writers would otherwise wait for it forever.
 struct Watch {
     store: Arc<Store>,
     thread: String,
@@ -100,8 +102,8 @@ impl Drop for Watch {
             self.store.commit.fail(Error::Panicked {
                 thread: self.thread.clone(),
             });
-            // Nobody else may come by any more: this may have been the log thread.
-            self.store.commit.make_calls();
+            // Deliver the notifications here, because this may have been the log thread.
+            self.store.commit.deliver_notifications();
         }
     }
 }
@@ -110,11 +112,11 @@ fn write_log(store: &Arc<Store>) {
     let commit = &store.commit;
     loop {
         match commit.wait_for_work() {
-            LogWork::Write(token) => commit.run(token, &**store, LOG_ROUNDS),
-            LogWork::Calls => {}
+            LogWork::Write(leader) => commit.run(leader, &**store, LOG_ROUNDS),
+            LogWork::Notifications => {}
             LogWork::Ended => return,
         }
-        commit.make_calls_as_log_thread(|| store.jobs.wake());
+        commit.deliver_on_log_thread(|| store.jobs.wake());
     }
 }
 

@@ -1,4 +1,8 @@
-//! Which job is next, and running it.
+//! The job scheduler: chooses the next background job, runs it, and backs off after failures.
+//!
+//! Work that writers wait for comes first. The order is: writing the log, persisting the expiry
+//! bound, preparing a log segment, reclaiming space, flushing, trimming the log, deleting obsolete
+//! tables, and compacting.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
@@ -10,122 +14,123 @@ use crate::compaction::{CompactionKind, CompactionPlan, InProgress, ManualCompac
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileKind;
 use crate::store::Store;
-use crate::store::jobs::{Job, ManualJob, MarkKind, Marks, Role, Sealed, Work, WorkKind};
+use crate::store::jobs::{ClaimKind, Job, JobState, ManualJob, Role, Sealed, Work, WorkKind};
 use crate::store::keyspaces::OpenKeyspace;
 
-/// How long work rests after a failure, and how often idle workers look at the disk's room.
+/// The backoff after a failure, and the interval at which idle workers check the disk space.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// A caller who runs jobs by hand and waits for one goes past so many failures of others.
+/// In a store without threads, the number of failed jobs that a waiting caller tolerates.
 const IDLE_FAILURES_MAX: u32 = 16;
 
 impl Store {
-    /// The next piece of work, if there is any.
+    /// The next job, if any.
     pub(crate) fn next_job(&self) -> Option<Job> {
         self.find_job(&mut self.jobs.lock(), Role::Any)
     }
 
-    /// Waits for work; `None` when the store closes.
+    /// Blocks until there is a job. Returns `None` when the store closes.
     pub(crate) fn wait_for_job(&self, role: Role) -> Option<Job> {
-        let mut marks = self.jobs.lock();
+        let mut job_state = self.jobs.lock();
         loop {
             if self.jobs.stopping.load(Ordering::Acquire) {
                 return None;
             }
-            if let Some(job) = self.find_job(&mut marks, role) {
+            if let Some(job) = self.find_job(&mut job_state, role) {
                 return Some(job);
             }
-            let waited = self.jobs.changed.wait_timeout(marks, RETRY_AFTER);
-            marks = waited.unwrap_or_else(PoisonError::into_inner).0;
-            if self.limits.space.is_tight() {
-                self.look_for_space();
+            let waited = self.jobs.changed.wait_timeout(job_state, RETRY_AFTER);
+            job_state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            if self.limits.space.is_low() {
+                self.check_space();
             }
         }
     }
 
-    /// What writers wait for comes first.
-    fn find_job(&self, marks: &mut Marks, role: Role) -> Option<Job> {
+    /// Claims the most urgent job that `role` accepts.
+    fn find_job(&self, job_state: &mut JobState, role: Role) -> Option<Job> {
         if self.commit.needs_writer() {
-            return Some(self.jobs.job(Work::WriteLog, MarkKind::None));
+            return Some(self.jobs.job(Work::WriteLog, ClaimKind::None));
         }
         if self.check_writable().is_err() {
             return None;
         }
-        if !marks.noting_time && self.should_note_time() {
-            marks.noting_time = true;
-            return Some(self.jobs.job(Work::NoteTime, MarkKind::NotingTime));
+        if !job_state.persisting_time && self.should_persist_time() {
+            job_state.persisting_time = true;
+            return Some(self.jobs.job(Work::PersistTime, ClaimKind::PersistingTime));
         }
         let now = self.clock.monotonic();
-        let flushes = now >= marks.flushes_rest_until;
-        if flushes && !marks.preparing && self.wants_spare() && !self.limits.space.is_short() {
-            marks.preparing = true;
-            return Some(self.jobs.job(Work::PrepareLog, MarkKind::Preparing));
+        let flushes = now >= job_state.flush_backoff;
+        if flushes && !job_state.preparing && self.wants_spare() && !self.limits.space.is_full() {
+            job_state.preparing = true;
+            return Some(self.jobs.job(Work::PrepareLog, ClaimKind::Preparing));
         }
-        let is_short = self.limits.space.is_short();
-        let makes_room = is_short && now >= marks.room_rests_until;
-        if makes_room && !marks.preparing && self.has_room_to_give() {
-            marks.room_rests_until = now + RETRY_AFTER;
-            marks.preparing = true;
-            return Some(self.jobs.job(Work::MakeRoom, MarkKind::Preparing));
+        let is_full = self.limits.space.is_full();
+        let makes_room = is_full && now >= job_state.reclaim_backoff;
+        if makes_room && !job_state.preparing && self.can_reclaim_space() {
+            job_state.reclaim_backoff = now + RETRY_AFTER;
+            job_state.preparing = true;
+            return Some(self.jobs.job(Work::ReclaimSpace, ClaimKind::Preparing));
         }
         let keyspaces = self.contents.keyspaces.all();
-        if flushes && let Some(keyspace) = marks.next_to_flush(&keyspaces) {
-            marks.flushing.insert(keyspace.id);
-            let mark = MarkKind::Flushing(keyspace.id);
-            return Some(self.jobs.job(Work::Flush(Arc::clone(keyspace)), mark));
+        if flushes && let Some(keyspace) = job_state.next_to_flush(&keyspaces) {
+            job_state.flushing.insert(keyspace.id);
+            let claim = ClaimKind::Flushing(keyspace.id);
+            return Some(self.jobs.job(Work::Flush(Arc::clone(keyspace)), claim));
         }
-        if flushes && !marks.preparing && !is_short && self.log_rests() {
-            marks.preparing = true;
-            return Some(self.jobs.job(Work::TrimLog, MarkKind::Preparing));
+        if flushes && !job_state.preparing && !is_full && self.log_is_oversized() {
+            job_state.preparing = true;
+            return Some(self.jobs.job(Work::TrimLog, ClaimKind::Preparing));
         }
-        if !marks.removing && !self.contents.obsolete.is_empty() {
-            marks.removing = true;
-            return Some(self.jobs.job(Work::RemoveTables, MarkKind::Removing));
+        if !job_state.removing && !self.contents.obsolete.is_empty() {
+            job_state.removing = true;
+            return Some(self.jobs.job(Work::RemoveTables, ClaimKind::Removing));
         }
-        if role == Role::Urgent || now < marks.compactions_rest_until {
+        if role == Role::Urgent || now < job_state.compaction_backoff {
             return None;
         }
-        // What runs takes room that is still free; and deletes need log and flushes, also where inputs stay
-        // on the disk for the sake of a checkpoint or a reader.
-        let room = self.limits.space.is_tight().then(|| {
-            let running = marks.compacting.values().flat_map(InProgress::plans);
+        // Running compactions will use some of the free space. Deletes also need space for the log
+        // and for flushes, even if a checkpoint or a reader keeps the inputs on disk.
+        let space_left = self.limits.space.is_low().then(|| {
+            let running = job_state.compacting.values().flat_map(InProgress::plans);
             let running: u64 = running.map(CompactionPlan::expected_len).sum();
-            let for_deletes = self.in_memory_len() + self.limits.share.kept_for_deletes();
-            // Much of it is kept aside for them already.
+            let for_deletes = self.in_memory_len() + self.limits.allowance.kept_for_deletes();
+            // The reserve already covers part of that.
             let for_deletes = for_deletes.saturating_sub(self.limits.reserve.len());
             self.free_space().saturating_sub(running + for_deletes)
         });
-        marks.keyspace_rests_until.retain(|_, until| now < *until);
-        let mut in_turn = marks.in_turn(&keyspaces);
-        in_turn.retain(|keyspace| !marks.keyspace_rests_until.contains_key(&keyspace.id));
+        job_state.keyspace_backoff.retain(|_, until| now < *until);
+        let mut in_turn = job_state.in_turn(&keyspaces);
+        in_turn.retain(|keyspace| !job_state.keyspace_backoff.contains_key(&keyspace.id));
         in_turn.into_iter().find_map(|keyspace| {
-            let running = marks.compacting.entry(keyspace.id).or_default();
+            let running = job_state.compacting.entry(keyspace.id).or_default();
             let view = keyspace.view();
-            if room.is_none() && running.is_quiet(&view.version, now) {
+            if space_left.is_none() && running.is_quiet(&view.version, now) {
                 return None;
             }
             let picker = self.picker(keyspace, &view.version, running);
-            let plan = match room {
-                Some(room) if is_short || self.limits.pressure.must_stop() => {
-                    let pressed = picker.clone().within(self.room_with_reserve() / 2);
+            let plan = match space_left {
+                Some(space_left) if is_full || self.limits.throttle.must_stop() => {
+                    let pressed = picker.clone().within(self.space_with_reserve() / 2);
                     picker
-                        .within(room)
+                        .within(space_left)
                         .pick_for_room()
                         .or_else(|| pressed.pick_as_last_resort())
                 }
-                Some(room) => picker.without_rest().within(room).pick(),
+                Some(space_left) => picker.without_rest().within(space_left).pick(),
                 None => picker.while_written(view.has_unflushed()).pick(),
             };
-            // Workers ask whenever anything happens, in any keyspace, and writers wait for the lock meanwhile.
-            if plan.is_none() && room.is_none() && self.jobs.has_threads {
+            // Cache the empty result. Workers poll after every event in any keyspace, and writers
+            // wait for this lock meanwhile.
+            if plan.is_none() && space_left.is_none() && self.jobs.has_threads {
                 running.note_quiet(&view.version, now + RETRY_AFTER);
             }
             Some(self.compaction_job(keyspace, plan?, running))
         })
     }
 
-    /// Whether readers may soon have to be told of deadlines that are not noted as past.
-    fn should_note_time(&self) -> bool {
+    /// Whether values will soon expire beyond the persisted expiry bound.
+    fn should_persist_time(&self) -> bool {
         self.expiry
             .is_due(|noted, until| self.contents.keyspaces.expire_within(noted, until))
     }
@@ -134,12 +139,15 @@ impl Store {
     pub(crate) fn next_manual_job(
         &self,
         keyspace: &Arc<OpenKeyspace>,
-        wish: &ManualCompaction,
+        request: &ManualCompaction,
     ) -> ManualJob {
-        let mut marks = self.jobs.lock();
-        let running = marks.compacting.entry(keyspace.id).or_default();
+        let mut job_state = self.jobs.lock();
+        let running = job_state.compacting.entry(keyspace.id).or_default();
         let view = keyspace.view();
-        match self.picker(keyspace, &view.version, running).manual(wish) {
+        match self
+            .picker(keyspace, &view.version, running)
+            .manual(request)
+        {
             ManualStep::Run(plan) => ManualJob::Run(self.compaction_job(keyspace, plan, running)),
             ManualStep::Wait if running.plans().next().is_none() => match running.obstacle() {
                 Some(damage) => ManualJob::Damaged(damage.clone()),
@@ -156,12 +164,12 @@ impl Store {
         plan: CompactionPlan,
         running: &mut InProgress,
     ) -> Job {
-        let mark = MarkKind::Compacting(keyspace.id, running.begin(plan.clone()));
+        let claim = ClaimKind::Compacting(keyspace.id, running.begin(plan.clone()));
         self.jobs
-            .job(Work::Compact(Arc::clone(keyspace), plan), mark)
+            .job(Work::Compact(Arc::clone(keyspace), plan), claim)
     }
 
-    /// Does a piece of work.
+    /// Runs a job and records its outcome.
     pub(crate) fn run_job(&self, job: Job) -> Result<()> {
         let running = self.jobs.begin(&job)?;
         let result = self.run_work(job.work());
@@ -172,17 +180,17 @@ impl Store {
         drop(job);
         drop(running);
         self.jobs.ended.fetch_add(1, Ordering::Release);
-        // What was done may make other work possible.
+        // The finished job may enable other jobs.
         self.jobs.wake();
-        self.commit.make_calls();
+        self.commit.deliver_notifications();
         result
     }
 
     fn run_work(&self, work: &Work) -> Result<()> {
         match work {
             Work::WriteLog => {
-                if let Some(token) = self.commit.take_token() {
-                    self.commit.run(token, self, u32::MAX);
+                if let Some(leader) = self.commit.become_leader() {
+                    self.commit.run(leader, self, u32::MAX);
                 }
                 Ok(())
             }
@@ -196,10 +204,10 @@ impl Store {
                 self.fit_reserve();
                 Ok(())
             }
-            Work::MakeRoom => self.make_room(),
+            Work::ReclaimSpace => self.reclaim_space(),
             Work::Flush(keyspace) => self.flush_keyspace(keyspace),
             Work::Compact(keyspace, plan) => self.compact(keyspace, plan),
-            Work::NoteTime => self.expiry.note_ahead(),
+            Work::PersistTime => self.expiry.persist_ahead(),
             Work::RemoveTables => {
                 self.remove_files(&self.contents.obsolete.take());
                 Ok(())
@@ -216,48 +224,49 @@ impl Store {
             }
             self.update_pressure();
         }
-        // Until memtables are written out no log can go, and while L0 is too deep nothing can be deleted. Other
-        // compactions may never fit: they have the first half only.
+        // Flushes may use the whole reserve, because no log can be released without them. So may
+        // intra-L0 compactions, because a deep L0 stalls deletes. Other compactions may never fit,
+        // so they get only the first half.
         let may_use_reserve = match work {
             Work::Compact(_, plan) => {
-                plan.kind == CompactionKind::IntraL0 || self.limits.reserve.lacks() == 0
+                plan.kind == CompactionKind::IntraL0 || self.limits.reserve.shortfall() == 0
             }
             _ => matches!(work, Work::Flush(_)),
         };
         let has_more_room =
-            error.is_disk_full() && may_use_reserve && self.limits.reserve.give_up_half();
-        tracing::error!(%error, "background work failed; it is tried again");
-        let mut marks = self.jobs.lock();
-        marks.note_failure(work.kind(), error, self.commit.published());
+            error.is_disk_full() && may_use_reserve && self.limits.reserve.release_half();
+        tracing::error!(%error, "background work failed; it will be retried");
+        let mut job_state = self.jobs.lock();
+        job_state.note_failure(work.kind(), error, self.commit.published());
         if has_more_room {
             return;
         }
-        set_damaged_table_aside(&mut marks, work, error);
+        exclude_corrupt_file(&mut job_state, work, error);
         if let Work::Compact(keyspace, plan) = work
             && error.is_disk_full()
-            && let Some(running) = marks.compacting.get_mut(&keyspace.id)
+            && let Some(running) = job_state.compacting.get_mut(&keyspace.id)
         {
             running.note_too_large(plan, self.clock.wall());
         }
-        let rest_until = match work {
-            Work::Compact(..) if error.is_disk_full() => &mut marks.compactions_rest_until,
+        let backoff = match work {
+            Work::Compact(..) if error.is_disk_full() => &mut job_state.compaction_backoff,
             Work::Compact(keyspace, _) => {
-                marks.keyspace_rests_until.entry(keyspace.id).or_default()
+                job_state.keyspace_backoff.entry(keyspace.id).or_default()
             }
-            _ => &mut marks.flushes_rest_until,
+            _ => &mut job_state.flush_backoff,
         };
-        // A caller who runs jobs by hand decides for himself when to try again.
+        // Without threads, the caller decides when to retry.
         if self.jobs.has_threads {
-            *rest_until = self.clock.monotonic() + RETRY_AFTER;
+            *backoff = self.clock.monotonic() + RETRY_AFTER;
         }
     }
 
-    /// Seals every memtable and waits until all of them are written out.
+    /// Seals all memtables and waits until they are flushed.
     pub(crate) fn flush_all(&self) -> Result<()> {
         let sealed = {
-            let token = self.commit.take_token().ok_or(Error::Closed)?;
+            let leader = self.commit.become_leader().ok_or(Error::Closed)?;
             self.check_writable()?;
-            self.seal_all(&token)
+            self.seal_all(&leader)
         };
         self.wait_for_flush(&sealed)?;
         if self.jobs.has_threads {
@@ -268,16 +277,17 @@ impl Store {
         Ok(())
     }
 
-    /// A job holds its memtables for a while after its table is in force. Where more are sealed, there is no last one.
+    /// Waits for the flush job to drop its memtables, which happens shortly after it installs its
+    /// table. Returns at once if more memtables have been sealed.
     fn wait_for_last_flush_to_end(&self, keyspace: &OpenKeyspace) {
-        let is_ending = |marks: &mut Marks| {
-            marks.flushing.contains(&keyspace.id) && keyspace.view().sealed.is_empty()
+        let is_ending = |job_state: &mut JobState| {
+            job_state.flushing.contains(&keyspace.id) && keyspace.view().sealed.is_empty()
         };
         drop(self.jobs.changed.wait_while(self.jobs.lock(), is_ending));
     }
 
-    /// Waits until these memtables are written out. Fails as soon as one of their flushes does, whatever
-    /// becomes of other work.
+    /// Waits until these memtables are flushed. Fails as soon as one of their flushes fails,
+    /// regardless of other jobs.
     pub(crate) fn wait_for_flush(&self, sealed: &[Sealed]) -> Result<()> {
         let kinds: Vec<_> = sealed
             .iter()
@@ -291,13 +301,14 @@ impl Store {
                         .iter()
                         .any(|left| Arc::as_ptr(left) == one.as_ptr())
                 };
-                // It may have been sealed just after it was dropped: no job writes that out.
+                // A memtable sealed just after its keyspace was dropped is never flushed.
                 keyspace.is_dropped() || !sealed.iter().any(waits)
             })
         })
     }
 
-    /// Waits until `done`, running jobs where no thread does. Fails as soon as a job of these kinds does.
+    /// Waits until `done` returns `true`, running jobs itself if the store has no threads. Fails as
+    /// soon as a job of one of the `kinds` fails.
     pub(crate) fn work_until(
         &self,
         kinds: &[WorkKind],
@@ -322,19 +333,19 @@ impl Store {
                 return Err(error);
             }
             if self.jobs.has_threads {
-                let marks = self.jobs.lock();
+                let job_state = self.jobs.lock();
                 if self.jobs.stopping.load(Ordering::Acquire) {
                     return Err(Error::Closed);
                 }
                 let pause = Duration::from_millis(10);
-                drop(self.jobs.changed.wait_timeout(marks, pause));
+                drop(self.jobs.changed.wait_timeout(job_state, pause));
                 continue;
             }
-            // What is wanted may stand behind work that fails again and again.
+            // Prefer the awaited work, which may be queued behind a job that keeps failing.
             let wanted = || self.job_of(kinds).or_else(|| self.next_job());
             match wanted() {
                 None if done(self) => return Ok(()),
-                // What is left is in the hands of somebody who took a job and has not run it.
+                // The caller holds a job for the remaining work and has not run it.
                 None => return Err(Error::Stalled),
                 Some(job) => {
                     if let Err(error) = self.run_job(job) {
@@ -349,37 +360,40 @@ impl Store {
         Ok(())
     }
 
-    /// A flush of one of these kinds.
+    /// Claims a flush of one of the `kinds`.
     fn job_of(&self, kinds: &[WorkKind]) -> Option<Job> {
-        let mut marks = self.jobs.lock();
+        let mut job_state = self.jobs.lock();
         let keyspaces = self.contents.keyspaces.all();
         kinds.iter().find_map(|kind| {
             let WorkKind::Flush(id) = kind else {
                 return None;
             };
             let keyspace = keyspaces.get(id)?;
-            let wanted = marks.has_flushable(&keyspace.view().sealed) && marks.flushing.insert(*id);
-            let mark = MarkKind::Flushing(*id);
-            wanted.then(|| self.jobs.job(Work::Flush(Arc::clone(keyspace)), mark))
+            let wanted =
+                job_state.has_flushable(&keyspace.view().sealed) && job_state.flushing.insert(*id);
+            let claim = ClaimKind::Flushing(*id);
+            wanted.then(|| self.jobs.job(Work::Flush(Arc::clone(keyspace)), claim))
         })
     }
 }
 
-/// A compaction that met a damaged table or value log would meet it again and again.
-fn set_damaged_table_aside(marks: &mut Marks, work: &Work, error: &Error) {
+/// Excludes a corrupt table or value log from compactions, which would otherwise fail on it
+/// forever.
+fn exclude_corrupt_file(job_state: &mut JobState, work: &Work, error: &Error) {
     let (Work::Compact(keyspace, plan), Some(damage)) = (work, damage_to_avoid(error)) else {
         return;
     };
     if let Some(FileKind::Table(number) | FileKind::ValueLog(number)) = FileKind::of(&damage.file)
         && (plan.drained.contains(number) || plan.tables().any(|table| table.number == number))
-        && let Some(running) = marks.compacting.get_mut(&keyspace.id)
+        && let Some(running) = job_state.compacting.get_mut(&keyspace.id)
     {
-        tracing::error!(%damage, "a damaged file is set aside; repair salvages what is intact");
+        tracing::error!(%damage, "compactions will skip a corrupt file; run a repair to salvage its intact data");
         running.set_aside(number, damage);
     }
 }
 
-/// A table that the disk does not read is tried again, as nothing goes on without it. Values can stay where they are.
+/// The corruption to exclude after `error`. An unreadable table is retried, because compaction
+/// cannot proceed without it. The values of an unreadable value log can stay where they are.
 fn damage_to_avoid(error: &Error) -> Option<Corruption> {
     match error {
         Error::Corruption(damage) => Some(damage.clone()),

@@ -121,7 +121,7 @@ mod tests {
     use crate::memtable::Memtable;
     use crate::options::KeyspaceOptions;
     use crate::sstable::TableOwner;
-    use crate::util::rate_limiter::Urgency;
+    use crate::util::rate_limiter::IoPriority;
 
     /// A hundred puts, a delete, and a range delete that reaches beyond them all.
     fn memtable() -> Arc<Memtable> {
@@ -165,7 +165,7 @@ mod tests {
                 overlap_max: 0,
                 ..Cuts::beside(u64::MAX, [])
             },
-            urgency: Urgency::Flush,
+            io_priority: IoPriority::Flush,
             tables,
             rate: &no_limit(),
             cancelled: &NOT_CANCELLED,

@@ -16,14 +16,14 @@ use std::sync::atomic::AtomicBool;
 use ringwood_env::UnixMillis;
 
 use super::output::{Cuts, NewTables, Outputs, Part, Paying};
-use super::retain::{Dropped, Fate, Retention, Sieve};
+use super::retain::{Dropped, Fate, Retention, RetentionFilter};
 use crate::cursor::Cursor;
 use crate::error::Result;
 use crate::files::DataFile;
 use crate::key::{InternalKey, Kind, SeqNo};
 use crate::range_tombstone::RangeTombstones;
 use crate::sstable::{TableMeta, ValueLogMeta};
-use crate::util::rate_limiter::{RateLimiter, Urgency};
+use crate::util::rate_limiter::{IoPriority, RateLimiter};
 
 /// Bytes read or moved between two looks at the rate limit and the cancel flag.
 const BREATH_LEN: u64 = 256 << 10;
@@ -38,7 +38,7 @@ pub(crate) struct Compaction<'a, C, T> {
     pub(crate) cuts: Cuts,
     pub(crate) tables: T,
     pub(crate) rate: &'a RateLimiter,
-    pub(crate) urgency: Urgency,
+    pub(crate) io_priority: IoPriority,
     pub(crate) cancelled: &'a AtomicBool,
 }
 
@@ -88,12 +88,12 @@ impl<C: Cursor, T: NewTables> Compaction<'_, C, T> {
         let kept = self.retention.kept_ranges(&self.tombstones);
         let paying = Paying {
             rate: self.rate,
-            urgency: self.urgency,
+            io_priority: self.io_priority,
             cancelled: self.cancelled,
         };
         let outputs = Outputs::new(&mut self.tables, &self.cuts, kept, paying);
-        let sieve = Sieve::new(&self.retention, self.tombstones);
-        let outcome = sift(&mut self.inputs, &self.cuts.part, sieve, outputs);
+        let retention_filter = RetentionFilter::new(&self.retention, self.tombstones);
+        let outcome = sift(&mut self.inputs, &self.cuts.part, retention_filter, outputs);
         if !matches!(outcome, Ok(Some(_))) {
             self.tables.abandon();
         }
@@ -105,7 +105,7 @@ impl<C: Cursor, T: NewTables> Compaction<'_, C, T> {
 fn sift<T: NewTables>(
     inputs: &mut impl Cursor,
     part: &Part,
-    mut sieve: Sieve<'_>,
+    mut retention_filter: RetentionFilter<'_>,
     mut outputs: Outputs<'_, T>,
 ) -> Result<Option<Compacted>> {
     let mut read = CompactionStatistics::default();
@@ -122,7 +122,7 @@ fn sift<T: NewTables>(
         let (key, value) = (inputs.key(), inputs.value());
         read.entries_read += 1;
         read.bytes_read += (key.user.len() + value.len()) as u64;
-        let (is_new_key, fate) = sieve.take(key, || value)?;
+        let (is_new_key, fate) = retention_filter.take(key, || value)?;
         if is_new_key {
             outputs.cut_before(key.user)?;
         }

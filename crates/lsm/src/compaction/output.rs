@@ -12,7 +12,7 @@ use crate::error::Result;
 use crate::key::InternalKey;
 use crate::range_tombstone::{Fragment, RangeTombstone, RangeTombstones};
 use crate::sstable::{TableMeta, ValueLogMeta};
-use crate::util::rate_limiter::{RateLimiter, Urgency};
+use crate::util::rate_limiter::{IoPriority, RateLimiter};
 
 /// Where output tables end.
 #[derive(Clone, Debug)]
@@ -127,13 +127,13 @@ pub(crate) trait NewTables {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Paying<'a> {
     pub(crate) rate: &'a RateLimiter,
-    pub(crate) urgency: Urgency,
+    pub(crate) io_priority: IoPriority,
     pub(crate) cancelled: &'a AtomicBool,
 }
 
 impl Paying<'_> {
     fn take(&self, bytes: u64) {
-        self.rate.take(bytes, self.urgency, self.cancelled);
+        self.rate.take(bytes, self.io_priority, self.cancelled);
     }
 }
 

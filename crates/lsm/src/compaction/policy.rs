@@ -364,9 +364,9 @@ impl<'a> Picker<'a> {
     /// Bytes of a table that have expired. What had when it was made was held back by an expiry filter, which
     /// would do so again.
     fn expired_len(&self, table: &Table) -> u64 {
-        let expired = table.spread.expired_len(self.now_ms);
+        let expired = table.expiry_histogram.expired_len(self.now_ms);
         let held = match self.options.expiry_filter {
-            Some(_) => table.spread.expired_len(table.created_at_ms),
+            Some(_) => table.expiry_histogram.expired_len(table.created_at_ms),
             None => 0,
         };
         expired.saturating_sub(held)
@@ -456,12 +456,13 @@ pub(crate) enum ManualStep {
 
 impl Picker<'_> {
     /// The next step of a manual compaction.
-    pub(crate) fn manual(&self, wish: &ManualCompaction) -> ManualStep {
+    pub(crate) fn manual(&self, request: &ManualCompaction) -> ManualStep {
         let span = Span {
-            start: &wish.start,
-            end: wish.end.as_ref().map(|end| &**end),
+            start: &request.start,
+            end: request.end.as_ref().map(|end| &**end),
         };
-        let wanted = |table: &Table| table.first_seq <= wish.upto && Span::of(table).overlaps(span);
+        let wanted =
+            |table: &Table| table.first_seq <= request.upto && Span::of(table).overlaps(span);
         let above = (0..BOTTOM).find(|level| {
             let mut tables = self.version.overlapping(*level, span.start, span.end);
             tables.any(|table| wanted(table))
@@ -471,10 +472,10 @@ impl Picker<'_> {
             Some(level) => self.manual_level(level, wanted),
             None => {
                 let stale = |table: &Table| {
-                    let old = table.number < wish.since;
+                    let old = table.number < request.since;
                     let drops = old && (table.removes() || self.any_expired(table))
-                        || wish.with_history.contains(&table.number);
-                    wanted(table) && (drops || self.is_untidy(table, wish.since))
+                        || request.with_history.contains(&table.number);
+                    wanted(table) && (drops || self.is_untidy(table, request.since))
                 };
                 let bottom = self.version.level(BOTTOM).overlapping(span.start, span.end);
                 let Some(table) = bottom.iter().find(|table| stale(table)) else {

@@ -1,18 +1,21 @@
-//! Which entries a flush or compaction keeps.
+//! Retention rules: decides which entries a flush or compaction keeps, and when tombstones and
+//! expired values are dropped.
 //!
-//! Snapshots cut the order of changes into *stripes*: stripe 0 holds what the oldest snapshot sees,
-//! the last one what no snapshot sees. Two changes in one stripe are seen by the same readers.
+//! Snapshots divide the sequence numbers into *stripes*. Stripe 0 holds the changes that the oldest
+//! snapshot sees, and the last stripe holds those that no snapshot sees. Two changes in one stripe
+//! are visible to the same readers.
 //!
-//! *Invariants*
-//! - `retain-1`: no reader at a snapshot, or at anything newer than the newest one, sees a difference.
-//! - `retain-2`: of a user key the newest change of each stripe counts; what it hides within the stripe
-//!   goes, be it hidden by a change of the key or by a range delete.
-//! - `retain-3`: a delete or range delete goes when it is in stripe 0 (so everything it hides within
-//!   the inputs goes as well) and nothing older lies below.
-//! - `retain-4`: what has expired is turned into a delete at the same sequence number: it reveals
-//!   nothing older, and a clock set back does not bring it back. The delete carries the deadline
-//!   as long as there is an [`ExpiryFilter`], which is asked before it goes. One that keeps values has them
-//!   stay as they are until then.
+//! # Invariants
+//! - `retain-1`: the result is indistinguishable for a reader at any snapshot, or at any sequence
+//!   number after the newest snapshot.
+//! - `retain-2`: only the newest change to a key in each stripe is kept. A change that is hidden
+//!   within its stripe, by a newer change or by a range tombstone, is dropped.
+//! - `retain-3`: a tombstone or range tombstone is dropped if it is in stripe 0, so that all inputs
+//!   it hides are dropped too, and no older data lies below.
+//! - `retain-4`: an expired value becomes a tombstone with the same sequence number. It thus
+//!   reveals no older value, and setting the clock back does not revive it. If there is an
+//!   [`ExpiryFilter`], the tombstone carries the expiry time and is dropped only when the filter
+//!   agrees. A filter that keeps values leaves the entry unchanged until then.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -27,21 +30,20 @@ use crate::key::{InternalKey, Kind, SeqNo, split_deadline};
 use crate::options::ExpiryFilter;
 use crate::range_tombstone::{RangeTombstone, RangeTombstoneCursor, RangeTombstones, Readers};
 
-/// What must be kept, and for whom.
+/// The inputs to the retention rules.
 pub(crate) struct Retention<'a> {
-    /// Ascending: every open snapshot, and the newest change that was published when the list was
-    /// made, as a reader may come who sees that and nothing newer.
+    /// In ascending order: every open snapshot, and the last published change when the list was
+    /// made, because a new reader may read at exactly that number.
     pub(crate) snapshots: Vec<SeqNo>,
-    /// Whether any table that is older than the inputs and not one of them may hold a change to a
-    /// user key from the first to the second (both included).
+    /// Whether an older table that is not an input may hold a key in the given inclusive range.
     pub(crate) older_below: &'a dyn Fn(&[u8], &[u8]) -> bool,
     pub(crate) expiry_filter: Option<Arc<dyn ExpiryFilter>>,
-    /// What is past its deadline at this time has expired.
+    /// The time against which expiry is checked.
     pub(crate) now: UnixMillis,
 }
 
 impl Retention<'_> {
-    /// The stripe of a change: how many snapshots do not see it.
+    /// The stripe of a change, which is the number of snapshots that do not see it.
     #[inline]
     fn stripe(&self, seq: SeqNo) -> usize {
         self.snapshots.partition_point(|&snapshot| snapshot < seq)
@@ -53,7 +55,7 @@ impl Retention<'_> {
         self.snapshots.get(stripe).copied().unwrap_or(SeqNo::MAX)
     }
 
-    /// The range deletes that are kept of `tombstones`.
+    /// The range tombstones that must be kept.
     pub(crate) fn kept_ranges(&self, tombstones: &RangeTombstones) -> RangeTombstones {
         let mut kept = Vec::new();
         for fragment in tombstones.iter() {
@@ -62,16 +64,16 @@ impl Retention<'_> {
             };
             kept.extend(fragment.tombstones().filter(hides_something));
         }
-        // Of those in one stripe this leaves the newest.
+        // This keeps only the newest tombstone of each stripe.
         RangeTombstones::from_tombstones(kept, Readers::At(&self.snapshots))
     }
 }
 
-/// What becomes of an entry.
+/// The decision for one entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     Keep,
-    /// Kept as a delete, with the deadline that made it one if somebody may still ask.
+    /// Keep the entry as a tombstone, with its expiry time if a filter may still need that.
     KeepAsDelete(Option<UnixMillis>),
     Drop(DropReason),
 }
@@ -81,11 +83,11 @@ pub(crate) enum Fate {
 pub(crate) enum DropReason {
     /// A newer change to the key hides it from every reader.
     Shadowed,
-    /// A newer range delete does.
+    /// A newer range tombstone hides it from every reader.
     Covered,
-    /// A delete with nothing left to hide.
+    /// A tombstone that hides nothing.
     Tombstone,
-    /// Expired, with nothing left to hide.
+    /// An expired value that hides nothing.
     Expired,
 }
 
@@ -128,19 +130,19 @@ impl fmt::Display for Dropped {
     }
 }
 
-/// Decides on entries, which must come in order.
-pub(crate) struct Sieve<'a> {
+/// Applies the retention rules to a stream of entries in internal key order.
+pub(crate) struct RetentionFilter<'a> {
     retention: &'a Retention<'a>,
     cover: RangeTombstoneCursor,
     /// The user key of the last entry; `None` before the first.
     user: Option<Vec<u8>>,
-    /// Its sequence number, and the stripe of that.
+    /// The last entry's sequence number and stripe.
     seq: SeqNo,
     stripe: usize,
 }
 
-impl<'a> Sieve<'a> {
-    /// `tombstones` are the range deletes of all inputs.
+impl<'a> RetentionFilter<'a> {
+    /// `tombstones` are the range tombstones of all inputs.
     pub(crate) fn new(retention: &'a Retention<'a>, tombstones: Arc<RangeTombstones>) -> Self {
         debug_assert!(retention.snapshots.is_sorted());
         Self {
@@ -152,7 +154,7 @@ impl<'a> Sieve<'a> {
         }
     }
 
-    /// Takes the next entry; whether its user key is another than the last one's.
+    /// Decides on the next entry. Also returns whether it starts a new user key.
     #[inline]
     pub(crate) fn take<'v>(
         &mut self,
@@ -189,7 +191,7 @@ impl<'a> Sieve<'a> {
         Ok((is_new_key, fate))
     }
 
-    /// Notes the key of an entry; whether its user key is another than before.
+    /// Records the entry's key and checks the order. Returns whether it starts a new user key.
     #[inline]
     fn enter(&mut self, key: InternalKey<'_>) -> Result<bool> {
         let last_seq = std::mem::replace(&mut self.seq, key.seq());
@@ -204,12 +206,12 @@ impl<'a> Sieve<'a> {
                 last.extend_from_slice(key.user);
                 Ok(true)
             }
-            // To go on would write a table in which keys cannot be found.
+            // Continuing would write a table in which lookups fail.
             Ordering::Less | Ordering::Equal => Err(malformed(CorruptionKind::Order).into()),
         }
     }
 
-    /// Whether what has expired stays as it is.
+    /// Whether the filter wants an expired entry kept with its value.
     fn is_kept(&self, user: &[u8], deadline: UnixMillis) -> bool {
         let filter = self.retention.expiry_filter.as_ref();
         filter.is_some_and(|filter| filter.keeps_values() && !filter.may_forget(user, deadline))
@@ -234,8 +236,8 @@ impl<'a> Sieve<'a> {
     }
 }
 
-/// An entry no writer of ours makes. Sources check what they read; this is the second line, which does
-/// not know the file.
+/// The error for an entry that the engine cannot have written. The sources validate their data
+/// first, so this fallback does not know the file.
 fn malformed(kind: CorruptionKind) -> Corruption {
     Corruption::new(Path::new("(an input of a compaction)"), 0, kind)
 }

@@ -1,16 +1,19 @@
-//! Which values move to a new value log. Pure, as all of the policy.
+//! Value log garbage collection (GC): decides which values a compaction moves to a new value log.
+//! Like the rest of the compaction policy, it performs no I/O.
 //!
-//! Compactions copy pointers, and leave values where they are, but for two reasons:
+//! Compactions normally copy pointers and leave the values in place. They move values for two
+//! reasons:
 //!
-//! - *Gathering.* With each level that they go down, the keys of a log are spread among ten times as many
-//!   others. Values that would become too thin are gathered into a log of their new neighbourhood. So a scan
-//!   finds its values in few logs, and few tables point into a log, however large the store is.
-//! - *Collecting.* While a keyspace has more garbage than it may, the tables that point into the log that is cheapest
-//!   to empty are rewritten in place, and their values move out.
+//! - *Locality.* At each lower level, the keys of a log are interleaved with ten times as many
+//!   other keys. Values that would become too sparse are moved to a log with their new neighbours.
+//!   A scan thus reads few logs, and few tables point into each log, however large the store is.
+//! - *Garbage.* While a keyspace exceeds its garbage limit, GC picks the log that is cheapest to
+//!   empty. It rewrites the tables that point into that log, within their level, and moves the live
+//!   values out.
 //!
 //! # Invariants
-//! - `values-3`: collecting comes to an end. It takes values only out of logs that have garbage already, and
-//!   puts them into logs that have none.
+//! - `values-3`: GC terminates. It moves values only out of logs that already have garbage, and
+//!   into logs that have none.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,24 +24,25 @@ use crate::files::FileNumber;
 use crate::manifest::{BOTTOM, Table, Usage};
 use crate::sstable::References;
 
-/// Values are gathered that would be less than this part of those around them.
-const THIN: f64 = 1.0 / 24.0;
-/// A compaction empties logs on its way that have so many times the garbage that all may have: the
-/// collector would soon come for them.
-const RIPE: f64 = 1.5;
-/// Not even a full disk has more bytes of tables rewritten for one of garbage: a few long values may lie among all keys.
+/// Values are moved if their log would hold less than this fraction of the values around them.
+const SPARSE_FRACTION: f64 = 1.0 / 24.0;
+/// A compaction also empties logs whose garbage ratio is this multiple of the limit, because GC
+/// would soon pick them.
+const EAGER_GC_FACTOR: f64 = 1.5;
+/// Maximum table bytes rewritten per byte of garbage, even on a full disk. A few large values may
+/// be scattered over all tables.
 const TABLES_PER_GARBAGE_MAX: u64 = 256;
-/// Where room is tight, this part of the garbage is borne that is otherwise.
-const BORNE_WHEN_TIGHT: f64 = 0.25;
+/// When disk space is low, the garbage limit is multiplied by this.
+const LOW_SPACE_FACTOR: f64 = 0.25;
 
 impl Picker<'_> {
-    /// The share of garbage that the keyspace's files may have, 0 to 1.
+    /// The fraction of the keyspace's files that may be garbage, from 0 to 1.
     pub(super) fn garbage_max(&self) -> f64 {
         let share = f64::from(self.options.value_log.unwrap_or_default().garbage_percent) / 100.0;
-        self.room.map_or(share, |_| share * BORNE_WHEN_TIGHT)
+        self.room.map_or(share, |_| share * LOW_SPACE_FACTOR)
     }
 
-    /// A step towards emptying the cheapest log, if the keyspace has more garbage than `share`.
+    /// Plans a step towards emptying the cheapest log, if the keyspace's garbage exceeds `share`.
     pub(super) fn pick_garbage(&self, share: f64) -> Option<CompactionPlan> {
         if !self.has_more_garbage_than(share) {
             return None;
@@ -46,7 +50,7 @@ impl Picker<'_> {
         let logs = self.version.value_logs().iter();
         let mut due: Vec<_> = logs
             .filter(|log| log.garbage() > share && !self.running.is_damaged(log.number))
-            // Emptied by half, it would only have taken room.
+            // A log that is only partly emptied would take more space, not less.
             .filter(|log| self.room.is_none_or(|room| log.live_len < room))
             .filter(|log| log.tables_len / TABLES_PER_GARBAGE_MAX <= log.garbage_len())
             .collect();
@@ -54,7 +58,8 @@ impl Picker<'_> {
         due.into_iter().find_map(|log| self.empty(log.number))
     }
 
-    /// The same before other work, but not while writers are kept waiting for L0.
+    /// Like `pick_garbage`, for running ahead of other compactions. Yields while a deep L0 delays
+    /// writers.
     pub(super) fn pick_garbage_first(&self, share: f64) -> Option<CompactionPlan> {
         let deep = self.options.l0_trigger.midpoint(self.options.l0_stop);
         (self.version.sublevels().len() <= deep).then(|| self.pick_garbage(share))?
@@ -66,7 +71,8 @@ impl Picker<'_> {
         garbage > share * (garbage + rest)
     }
 
-    /// Rewrites the first tables that point into `log` and lie side by side, a dozen at most. Those of L0 go down first.
+    /// Plans to rewrite the first run of adjacent tables that point into `log`, a dozen at most. L0
+    /// tables must first be compacted into a lower level.
     fn empty(&self, log: FileNumber) -> Option<CompactionPlan> {
         let kind = CompactionKind::Collect(log);
         let points = |table: &Table| table.references.contains(log) && !self.running.is_busy(table);
@@ -91,7 +97,7 @@ impl Picker<'_> {
         in_place.or_else(|| self.first_from_l0(kind, points))
     }
 
-    /// The values that a compaction is there to move.
+    /// The values that this compaction exists to move.
     pub(super) fn must_drain(&self, plan: &CompactionPlan) -> References {
         self.drain(plan, |log, _| match plan.kind {
             CompactionKind::Collect(collected) => log.number == collected,
@@ -100,7 +106,7 @@ impl Picker<'_> {
         })
     }
 
-    /// These, and those that are best moved on its way.
+    /// The values that the compaction must move, plus those that are worth moving at the same time.
     pub(super) fn should_drain(&self, plan: &CompactionPlan) -> References {
         let must = self.must_drain(plan);
         if matches!(
@@ -113,14 +119,16 @@ impl Picker<'_> {
         let shares = shares(plan);
         self.drain(plan, |log, len| {
             // INVARIANT values-3.
-            let is_thin = !plan.is_in_place() && shares[&log.number] < THIN;
-            let is_ripe =
-                is_due && log.garbage() > RIPE * self.garbage_max() && 2 * len >= log.live_len;
-            must.contains(log.number) || is_thin || is_ripe
+            let is_sparse = !plan.is_in_place() && shares[&log.number] < SPARSE_FRACTION;
+            let is_ripe = is_due
+                && log.garbage() > EAGER_GC_FACTOR * self.garbage_max()
+                && 2 * len >= log.live_len;
+            must.contains(log.number) || is_sparse || is_ripe
         })
     }
 
-    /// What the inputs point to in the logs that are `wanted`, given that many bytes.
+    /// The inputs' references into the logs that `wanted` selects. `wanted` receives each log and
+    /// the bytes that the inputs reference in it.
     fn drain(&self, plan: &CompactionPlan, wanted: impl Fn(&Usage, u64) -> bool) -> References {
         let all: References = plan
             .tables()
@@ -133,7 +141,7 @@ impl Picker<'_> {
         all.iter().filter(is_drained).collect()
     }
 
-    /// Whether a table has values from before `since` among garbage, or in several logs.
+    /// Whether a table points into logs older than `since` that contain garbage or are too many.
     pub(super) fn is_untidy(&self, table: &Table, since: FileNumber) -> bool {
         let old = table
             .references
@@ -142,13 +150,13 @@ impl Picker<'_> {
         let old: Vec<_> = old
             .filter_map(|log| self.version.value_logs().get(log))
             .collect();
-        // Logs do not end where tables do: two are as few as can be.
+        // Log boundaries do not align with table boundaries, so two logs per table is the minimum.
         old.len() > 2 || old.iter().any(|log| log.garbage_len() > 0)
     }
 }
 
-/// For each log, the part of an output's values that will be its own, where that is most. Each level, and each
-/// table of L0, is taken to spread over all outputs.
+/// For each log, the largest fraction of an output table's values that will come from it. Assumes
+/// that each level, and each L0 table, is spread evenly over all outputs.
 fn shares(plan: &CompactionPlan) -> BTreeMap<FileNumber, f64> {
     let len_of = |table: &Arc<Table>| table.references.len() as f64;
     let all: f64 = plan.tables().map(len_of).sum();

@@ -1,5 +1,7 @@
-//! Cursors over many sources: [`merge`] makes several one, [`level`] makes tables a level, and
-//! [`visible`] turns changes into what a user sees.
+//! Range scans, and the public iterator types.
+//!
+//! [`level`] concatenates the tables of a level, [`merge`] merges the memtables and levels into one
+//! ordered stream, and [`visible`] reduces that stream to the newest visible value of each key.
 
 mod level;
 mod merge;
@@ -19,11 +21,12 @@ use crate::cursor::Values;
 use crate::error::Result;
 use crate::memory::slice::Slice;
 
-/// The keys of a range at one moment, in order, in both directions.
+/// A bidirectional iterator over a range of keys, created by
+/// [`Keyspace::range`](crate::Keyspace::range).
 ///
-/// A new iterator stands nowhere: seek first. It sees the state of the moment it was made (or of its
-/// snapshot), whatever is written meanwhile, and keeps that state's memory and files for as long as it
-/// lives. After a failed move it stands nowhere; seeking again is allowed.
+/// A new iterator is not positioned, so seek first. It sees the state at its creation, or that of
+/// its snapshot, regardless of later writes. It keeps the memtables and files of that state alive
+/// until it is dropped. After a failed move it is not positioned, and the caller may seek again.
 ///
 /// ```no_run
 /// # fn example(keyspace: &ringwood_lsm::Keyspace) -> ringwood_lsm::Result<()> {
@@ -47,15 +50,16 @@ use crate::memory::slice::Slice;
 /// # }
 /// ```
 pub struct Iter {
-    /// Dropped before what it reads from.
+    /// Declared first so that it is dropped before the files that it reads.
     cursor: VisibleCursor<MergeCursor>,
     values: Box<dyn Values>,
-    /// The value shown, where it is from a value log.
+    /// The current value, if it was read from a value log.
     separated: Option<Slice>,
 }
 
 impl Iter {
-    /// What `view` shows of `sources`; `values` keeps their files from going away.
+    /// Iterates over the entries of `sources` that `view` can see. `values` keeps their files
+    /// alive.
     pub(crate) fn new(sources: MergeCursor, view: View, values: Box<dyn Values>) -> Self {
         Self {
             cursor: VisibleCursor::new(sources, view),
@@ -64,82 +68,86 @@ impl Iter {
         }
     }
 
-    /// Whether the iterator stands on a key.
+    /// Returns whether the iterator is positioned at a key.
     #[inline]
     #[must_use]
     pub fn valid(&self) -> bool {
         self.cursor.valid()
     }
 
-    /// Goes to the first key of the range.
+    /// Moves to the first key of the range.
     ///
     /// # Errors
-    /// [`Error::Corruption`](crate::Error::Corruption), [`Error::Io`](crate::Error::Io), and
-    /// [`Error::WouldBlock`](crate::Error::WouldBlock) for an iterator limited to memory.
+    /// [`Error::Corruption`](crate::Error::Corruption) or [`Error::Io`](crate::Error::Io) if the
+    /// data cannot be read; [`Error::WouldBlock`](crate::Error::WouldBlock) if a memory-only
+    /// iterator needs the disk.
     pub fn seek_to_first(&mut self) -> Result<()> {
         self.cursor.seek_to_first()?;
         self.follow_pointer()
     }
 
-    /// Goes to the last key of the range.
+    /// Moves to the last key of the range.
     ///
     /// # Errors
-    /// As [`Iter::seek_to_first`].
+    /// See [`Iter::seek_to_first`].
     pub fn seek_to_last(&mut self) -> Result<()> {
         self.cursor.seek_to_last()?;
         self.follow_pointer()
     }
 
-    /// Goes to the range's first key at or behind `key`.
+    /// Moves to the first key of the range that is at or after `key`.
     ///
     /// # Errors
-    /// As [`Iter::seek_to_first`].
+    /// See [`Iter::seek_to_first`].
     pub fn seek(&mut self, key: &[u8]) -> Result<()> {
         self.cursor.seek(key)?;
         self.follow_pointer()
     }
 
-    /// Goes to the range's last key at or before `key`.
+    /// Moves to the last key of the range that is at or before `key`.
     ///
     /// # Errors
-    /// As [`Iter::seek_to_first`].
+    /// See [`Iter::seek_to_first`].
     pub fn seek_back(&mut self, key: &[u8]) -> Result<()> {
         self.cursor.seek_back(key)?;
         self.follow_pointer()
     }
 
-    /// Goes one key on; does nothing where it stands nowhere.
+    /// Moves to the next key. Does nothing if the iterator is not [valid](Iter::valid).
     ///
     /// # Errors
-    /// As [`Iter::seek_to_first`].
-    #[allow(clippy::should_implement_trait)] // it moves, and may fail; `entries` gives an `Iterator`
+    /// See [`Iter::seek_to_first`].
+    #[allow(clippy::should_implement_trait)] // it can fail; `entries` provides an `Iterator`
     #[inline]
     pub fn next(&mut self) -> Result<()> {
         self.cursor.next()?;
         self.follow_pointer()
     }
 
-    /// Goes one key back; does nothing where it stands nowhere.
+    /// Moves to the previous key. Does nothing if the iterator is not [valid](Iter::valid).
     ///
     /// # Errors
-    /// As [`Iter::seek_to_first`].
+    /// See [`Iter::seek_to_first`].
     #[inline]
     pub fn prev(&mut self) -> Result<()> {
         self.cursor.prev()?;
         self.follow_pointer()
     }
 
-    /// The key.
+    /// Returns the current key.
     ///
     /// # Panics
-    /// Where the iterator stands nowhere, as do [`Iter::value`] and [`Iter::pin_value`].
+    /// If the iterator is not [valid](Iter::valid).
     #[inline]
     #[must_use]
     pub fn key(&self) -> &[u8] {
         self.cursor.key()
     }
 
-    /// The value, until the next move.
+    /// Returns the current value, borrowed until the next move.
+    ///
+    /// # Panics
+    /// If the iterator is not [valid](Iter::valid).
     #[inline]
     #[must_use]
     pub fn value(&self) -> &[u8] {
@@ -148,7 +156,10 @@ impl Iter {
             .unwrap_or_else(|| self.cursor.value())
     }
 
-    /// The value, for as long as it is held; not copied.
+    /// Returns the current value as a [`Slice`] that outlives the iterator, without copying it.
+    ///
+    /// # Panics
+    /// If the iterator is not [valid](Iter::valid).
     #[must_use]
     pub fn pin_value(&self) -> Slice {
         self.separated
@@ -156,27 +167,27 @@ impl Iter {
             .unwrap_or_else(|| self.cursor.pin_value())
     }
 
-    /// When the value expires, if ever.
+    /// Returns the current value's expiry time in milliseconds since the Unix epoch, if it has one.
     #[must_use]
     pub fn deadline(&self) -> Option<UnixMillis> {
         self.cursor.deadline()
     }
 
-    /// The entries from where the iterator stands to the end of the range; all of them, if it stands
-    /// nowhere.
+    /// Converts to an [`Iterator`] from the current key to the end of the range. If the iterator is
+    /// not positioned, it starts at the first key.
     #[must_use]
     pub fn entries(self) -> Entries {
         Entries::new(self, Way::On)
     }
 
-    /// The entries from where the iterator stands back to the beginning of the range; all of them, if
-    /// it stands nowhere.
+    /// Converts to an [`Iterator`] from the current key back to the start of the range. If the
+    /// iterator is not positioned, it starts at the last key.
     #[must_use]
     pub fn entries_back(self) -> Entries {
         Entries::new(self, Way::Back)
     }
 
-    /// Reads the value that the cursor has come to, if it is in a value log.
+    /// Reads the current value from its value log, if the entry is a pointer.
     #[inline]
     fn follow_pointer(&mut self) -> Result<()> {
         self.separated = None;
@@ -203,12 +214,12 @@ enum Way {
     Back,
 }
 
-/// Keys and values in order, as an [`Iterator`]; ends after the first error.
+/// An [`Iterator`] over key-value pairs; see [`Iter::entries`]. It ends after the first error.
 #[derive(Debug)]
 pub struct Entries {
     iter: Iter,
     way: Way,
-    /// Made before the next entry is taken; `None`: at the end.
+    /// The move to make before yielding the next entry, or `None` at the end.
     next_move: Option<Move>,
 }
 

@@ -44,7 +44,7 @@ pub(crate) struct View {
 /// The user keys of a source that a [`View`] shows.
 pub(crate) struct VisibleCursor<C> {
     entries: C,
-    judge: Judge,
+    visibility: Visibility,
     lower: Bound<Vec<u8>>,
     upper: Bound<Vec<u8>>,
     place: Place,
@@ -69,7 +69,7 @@ impl<C: Cursor> VisibleCursor<C> {
     pub(crate) fn new(entries: C, view: View) -> Self {
         Self {
             entries,
-            judge: Judge::new(&view),
+            visibility: Visibility::new(&view),
             lower: view.lower,
             upper: view.upper,
             place: Place::Nowhere,
@@ -89,7 +89,7 @@ impl<C: Cursor> VisibleCursor<C> {
     pub(crate) fn seek_to_first(&mut self) -> Result<()> {
         self.place = Place::Nowhere;
         match &self.lower {
-            Bound::Included(lower) => self.entries.seek(self.judge.newest_of(lower))?,
+            Bound::Included(lower) => self.entries.seek(self.visibility.newest_of(lower))?,
             Bound::Excluded(lower) => self.entries.seek(InternalKey::after_all(lower))?,
             Bound::Unbounded => self.entries.seek_to_first()?,
         }
@@ -112,7 +112,7 @@ impl<C: Cursor> VisibleCursor<C> {
             return self.seek_to_first();
         }
         self.place = Place::Nowhere;
-        self.entries.seek(self.judge.newest_of(target))?;
+        self.entries.seek(self.visibility.newest_of(target))?;
         self.find_forward(false)
     }
 
@@ -214,7 +214,7 @@ impl<C: Cursor> VisibleCursor<C> {
                 break;
             }
             passed += 1;
-            if key.seq() > self.judge.at {
+            if key.seq() > self.visibility.at {
                 self.pass_newer(passed, &mut newer)?;
                 continue;
             }
@@ -222,7 +222,7 @@ impl<C: Cursor> VisibleCursor<C> {
                 self.pass_changes(passed)?;
                 continue;
             }
-            match self.judge.verdict(key, || self.entries.value())? {
+            match self.visibility.verdict(key, || self.entries.value())? {
                 Verdict::Shown { deadline } => {
                     self.deadline = deadline;
                     self.kind = key.kind();
@@ -238,7 +238,8 @@ impl<C: Cursor> VisibleCursor<C> {
                 // Whatever else the key has at this moment is older, hence covered too.
                 Verdict::Covered(cover) => {
                     covered += 1;
-                    let end = (covered % PATIENCE == 1).then(|| self.judge.cover_end(key.user));
+                    let end =
+                        (covered % PATIENCE == 1).then(|| self.visibility.cover_end(key.user));
                     self.entries.next()?;
                     if let Some(end) = end.filter(|_| self.entries.valid()) {
                         self.entries.skip_older(cover, before_all(end))?;
@@ -257,7 +258,7 @@ impl<C: Cursor> VisibleCursor<C> {
         }
         let user = self.entries.key().user;
         match met {
-            Some(met) if equal(met, user) => self.entries.seek(self.judge.newest_of(met)),
+            Some(met) if equal(met, user) => self.entries.seek(self.visibility.newest_of(met)),
             _ => {
                 user.clone_into(met.get_or_insert_default());
                 self.entries.next()
@@ -291,7 +292,7 @@ impl<C: Cursor> VisibleCursor<C> {
                 continue;
             };
             let key = InternalKey::new(&self.key, change.seq, change.kind);
-            match self.judge.verdict(key, || &change.value)? {
+            match self.visibility.verdict(key, || &change.value)? {
                 Verdict::Shown { deadline } => {
                     self.deadline = deadline;
                     self.value = change.value;
@@ -300,7 +301,7 @@ impl<C: Cursor> VisibleCursor<C> {
                     break;
                 }
                 Verdict::Covered(cover) if keys % PATIENCE == 1 && self.entries.valid() => {
-                    let start = self.judge.cover_start(&self.key);
+                    let start = self.visibility.cover_start(&self.key);
                     self.entries.skip_older_back(cover, before_all(start))?;
                 }
                 Verdict::Covered(_) | Verdict::Gone => {}
@@ -315,12 +316,12 @@ impl<C: Cursor> VisibleCursor<C> {
         for _ in 0..PATIENCE {
             match self.change_of_key() {
                 None => return Ok(newest),
-                Some(change) if change.seq <= self.judge.at => newest = Some(change),
+                Some(change) if change.seq <= self.visibility.at => newest = Some(change),
                 Some(_) => {}
             }
             self.entries.prev()?;
         }
-        self.entries.seek(self.judge.newest_of(&self.key))?;
+        self.entries.seek(self.visibility.newest_of(&self.key))?;
         let newest = self.change_of_key();
         self.entries.seek_back(before_all(&self.key))?;
         Ok(newest)
@@ -348,7 +349,7 @@ struct Change {
 }
 
 /// Decides what is shown.
-struct Judge {
+struct Visibility {
     at: SeqNo,
     /// Only sets that are not empty.
     tombstones: Vec<RangeTombstoneCursor>,
@@ -370,7 +371,7 @@ enum Verdict {
     Covered(SeqNo),
 }
 
-impl Judge {
+impl Visibility {
     fn new(view: &View) -> Self {
         let filled = view.tombstones.iter().filter(|set| !set.is_empty());
         Self {

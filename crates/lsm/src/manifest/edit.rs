@@ -15,7 +15,7 @@ use crate::files::FileNumber;
 use crate::key::{InternalKey, SeqNo};
 use crate::manifest::LEVELS;
 use crate::options::{Compression, KeyspaceOptions, ValueLogOptions};
-use crate::sstable::{Expiring, References, Spread, TableMeta};
+use crate::sstable::{ExpiryBucket, ExpiryHistogram, References, TableMeta};
 use crate::util::varint::{self, put};
 
 /// One change to what the store consists of.
@@ -298,7 +298,7 @@ fn put_meta(out: &mut Vec<u8>, meta: &TableMeta) {
     match meta.deadlines {
         None => out.push(0),
         Some((least, greatest)) => {
-            let buckets = meta.spread.buckets();
+            let buckets = meta.expiry_histogram.buckets();
             out.push(if buckets.is_empty() { 1 } else { 2 });
             put(out, least);
             put(out, greatest);
@@ -372,23 +372,24 @@ impl<'a> Reader<'a> {
     }
 
     /// Deadlines, and how bytes spread over them.
-    fn deadlines(&mut self) -> Result<(Option<(u64, u64)>, Spread), MalformedEdit> {
+    fn deadlines(&mut self) -> Result<(Option<(u64, u64)>, ExpiryHistogram), MalformedEdit> {
         let kind = self.byte()?;
         if kind == 0 {
-            return Ok((None, Spread::default()));
+            return Ok((None, ExpiryHistogram::default()));
         }
         let bounds = Some((self.number()?, self.number()?));
         match kind {
-            1 => Ok((bounds, Spread::default())),
+            1 => Ok((bounds, ExpiryHistogram::default())),
             2 => {
                 let buckets = (0..self.number()?).map(|_| {
-                    Ok(Expiring {
+                    Ok(ExpiryBucket {
                         deadline: self.number()?,
                         len: self.number()?,
                     })
                 });
-                let spread = Spread::from_buckets(buckets.collect::<Result<_, _>>()?);
-                Ok((bounds, spread.ok_or(MalformedEdit)?))
+                let expiry_histogram =
+                    ExpiryHistogram::from_buckets(buckets.collect::<Result<_, _>>()?);
+                Ok((bounds, expiry_histogram.ok_or(MalformedEdit)?))
             }
             _ => Err(MalformedEdit),
         }
@@ -442,7 +443,7 @@ impl<'a> Reader<'a> {
             range_deletes: self.number()?,
             ..TableMeta::empty(FileNumber::new(0), 0)
         };
-        (meta.deadlines, meta.spread) = self.deadlines()?;
+        (meta.deadlines, meta.expiry_histogram) = self.deadlines()?;
         let meta = TableMeta {
             raw_key_len: self.number()?,
             raw_value_len: self.number()?,
@@ -483,11 +484,12 @@ mod tests {
                         deletes: d,
                         range_deletes: e,
                         deadlines,
-                        spread: match deadlines {
+                        expiry_histogram: match deadlines {
                             Some((deadline, len)) if len % 2 == 0 => {
-                                Spread::from_buckets(vec![Expiring { deadline, len }]).unwrap()
+                                ExpiryHistogram::from_buckets(vec![ExpiryBucket { deadline, len }])
+                                    .unwrap()
                             }
-                            _ => Spread::default(),
+                            _ => ExpiryHistogram::default(),
                         },
                         raw_key_len: f,
                         raw_value_len: g,

@@ -274,7 +274,7 @@ impl Manifest {
 
     fn put_checkpoint_off(&mut self, error: &Error) {
         self.no_checkpoint_before = self.position.end + CHECKPOINT_AFTER;
-        tracing::warn!(%error, "the manifest could not be written anew; the old one goes on");
+        tracing::warn!(%error, "cannot rewrite the manifest; continuing with the current one");
     }
 
     fn write(&mut self, payload: &[u8]) -> Result<()> {

@@ -1,37 +1,38 @@
-//! The one memory budget: everybody reserves what they hold, and the block cache gets the rest.
+//! The memory budget of a store: consumers reserve memory, and the block cache gets the remainder.
 //!
-//! A reservation never fails. It makes the cache give way, down to a floor, so that a write does not wait
-//! for memory that only cached blocks occupy. Those who can do with less (by writing a memtable out) ask
-//! [`MemoryBudget::available`] when to.
-//! That what one gives up serves the next is the business of the [heap](crate::memory::heap).
+//! A reservation never fails. It shrinks the cache, down to a floor, so that a write never waits
+//! for memory that only cached blocks occupy. Consumers that can free memory, by flushing a
+//! memtable, poll [`MemoryBudget::available`]. The shared [heap](crate::memory::heap) ensures that
+//! freed memory can be reused.
 //!
-//! *Not here*: blocks that readers hold when the cache has let go of them, or never kept them. A hit takes
-//! no lock and counts in no place that others write to; to know who lets go last, each would have to. So
-//! [`Slice`](crate::Slice) says that holding many for long is memory beyond the budget. Nor what an iterator
-//! has read ahead: at most 256 KiB of each level, and 4 MiB of value logs.
+//! Two things are not counted. One is blocks that readers still hold after eviction, or that were
+//! never cached. Counting them would add a contended write to every cache hit, so
+//! [`Slice`](crate::Slice) documents the exception instead. The other is iterator read-ahead, which
+//! is at most 256 KiB per level and 4 MiB for value logs.
 //!
-//! *Invariants*
-//! - `budget-1`: the cache's capacity is what is not reserved, or the floor if that is more.
-//! - `budget-2`: when a reservation has grown, the cache has already made room.
+//! # Invariants
+//! - `budget-1`: the cache's capacity is the unreserved memory, or the floor if that is larger.
+//! - `budget-2`: when a reservation has grown, the cache has already shrunk.
 
 use std::fmt;
 use std::sync::Arc;
 
 use crate::util::sync::Mutex;
 
-/// The cache is left a sixteenth of the whole: without its metadata every read is several.
+/// The cache keeps at least a sixteenth of the budget. Without cached index blocks, every lookup
+/// would take several disk reads.
 const FLOOR_SHARE: usize = 16;
 
-/// What memory is held for.
+/// The purpose of a reservation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Consumer {
-    /// Memtables: filling, waiting to be written out, and pinned by readers.
+    /// Active and sealed memtables, and those pinned by readers.
     Memtables,
-    /// What open tables keep beside their cached blocks.
+    /// The memory of open tables outside the block cache.
     OpenTables,
-    /// Groups of writes that wait for the log, and the one that is being written.
+    /// Commit groups that are queued or being written.
     LogBuffers,
-    /// What flushes and compactions read and write through.
+    /// The I/O buffers of flushes and compactions.
     Compactions,
 }
 
@@ -43,7 +44,7 @@ impl Consumer {
         Self::Compactions,
     ];
 
-    /// What operators call it.
+    /// The name used in statistics.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Memtables => "memtables",
@@ -54,23 +55,24 @@ impl Consumer {
     }
 }
 
-/// A cache whose size may be changed at any time.
-pub(crate) trait Elastic: Send + Sync {
-    /// Holds at most `bytes` from now on, and does when this returns.
+/// A cache whose capacity can change at any time.
+pub(crate) trait Resizable: Send + Sync {
+    /// Sets the capacity, and evicts down to it before returning.
     fn set_capacity(&self, bytes: usize);
 }
 
-/// All memory the engine may hold, and who holds it.
+/// Tracks the engine's memory by consumer.
 pub(crate) struct MemoryBudget {
     total: usize,
-    cache: Arc<dyn Elastic>,
-    /// By consumer. Held while the cache adapts, so that it adapts to the latest state.
+    cache: Arc<dyn Resizable>,
+    /// Reserved bytes by consumer. Locked while the cache is resized, so that resizes apply in
+    /// order.
     reserved: Mutex<[usize; Consumer::ALL.len()]>,
 }
 
 impl MemoryBudget {
-    /// `total` bytes, all of them the cache's at first.
-    pub(crate) fn new(total: usize, cache: Arc<dyn Elastic>) -> Arc<Self> {
+    /// Creates a budget of `total` bytes, all initially assigned to the cache.
+    pub(crate) fn new(total: usize, cache: Arc<dyn Resizable>) -> Arc<Self> {
         cache.set_capacity(total);
         Arc::new(Self {
             total,
@@ -94,13 +96,14 @@ impl MemoryBudget {
         self.total
     }
 
-    /// Bytes that may yet be reserved with the whole within its bounds. 0 asks for memtables to be written out.
+    /// Bytes that can still be reserved within the budget. 0 means that memtables should be
+    /// flushed.
     pub(crate) fn available(&self) -> usize {
         let reserved: usize = self.usage().iter().map(|(_, bytes)| bytes).sum();
         (self.total - self.floor()).saturating_sub(reserved)
     }
 
-    /// What each consumer has reserved, in bytes.
+    /// The reserved bytes of each consumer.
     pub(crate) fn usage(&self) -> [(Consumer, usize); Consumer::ALL.len()] {
         let reserved = *self.reserved.lock().expect("adapting does not panic");
         Consumer::ALL.map(|consumer| (consumer, reserved[consumer as usize]))
@@ -127,7 +130,7 @@ impl fmt::Debug for MemoryBudget {
     }
 }
 
-/// Memory that is accounted for; dropping it returns it to the cache.
+/// Memory charged to the budget. Dropping it returns the memory to the cache.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     budget: Arc<MemoryBudget>,
@@ -152,7 +155,7 @@ impl Reservation {
     }
 
     /// # Panics
-    /// When there are fewer than `by` bytes.
+    /// If fewer than `by` bytes are reserved.
     pub(crate) fn shrink(&mut self, by: usize) {
         let rest = self.bytes.checked_sub(by);
         self.set(rest.expect("no more is returned than was reserved"));
@@ -165,8 +168,8 @@ impl Drop for Reservation {
     }
 }
 
-/// Bytes that an allocation of `len` bytes takes in fact: the allocator puts a header before it and
-/// rounds up, to whole pages where it is long.
+/// Estimates the real size of an allocation of `len` bytes. The allocator adds a header and rounds
+/// up, to whole pages for large allocations.
 pub(crate) const fn allocated_len(len: usize) -> usize {
     const HEADER_LEN: usize = 8;
     const PAGE_LEN: usize = 4096;
@@ -187,7 +190,7 @@ mod tests {
     #[derive(Default)]
     struct Capacity(AtomicUsize);
 
-    impl Elastic for Capacity {
+    impl Resizable for Capacity {
         fn set_capacity(&self, bytes: usize) {
             self.0.store(bytes, Relaxed);
         }
@@ -197,7 +200,7 @@ mod tests {
     fn the_cache_gets_what_is_not_reserved_budget_1() {
         let cache = Arc::new(Capacity::default());
         let capacity = || cache.0.load(Relaxed);
-        let budget = MemoryBudget::new(1600, Arc::clone(&cache) as Arc<dyn Elastic>);
+        let budget = MemoryBudget::new(1600, Arc::clone(&cache) as Arc<dyn Resizable>);
         assert_eq!((capacity(), budget.available()), (1600, 1500));
 
         let mut memtable = budget.reserve(Consumer::Memtables, 300);

@@ -1,15 +1,18 @@
-//! One heap for what the engine holds much of and for long: cached blocks, filters and memtables.
+//! A process-wide heap for the engine's large, long-lived memory: cached blocks, filters and
+//! memtables.
 //!
-//! The budget hands bytes from one holder to the next, and that bounds the process only if the next can use what the last gave up.
-//! Allocators keep freed memory for the thread that had taken it, so a cache that is filled by one thread after another
-//! would come to be held once for each. Here all threads and all stores of a process take from the same free memory. What is
-//! short-lived stays with the program's allocator, where no thread waits for another. See decision 46.
+//! The memory budget moves bytes from one consumer to another. That bounds the process only if
+//! memory freed by one consumer can be reused by the next. General-purpose allocators keep freed
+//! memory in per-thread arenas, so a cache filled by several threads in turn would be resident once
+//! per thread. This heap gives all threads and stores one pool of free memory. Short-lived
+//! allocations stay with the global allocator, which has no lock contention. See decision 46.
 //!
-//! Which memory is free depends on other threads and stores, so nothing but addresses may depend on it.
+//! The free list depends on other threads and stores. To keep the engine deterministic, nothing but
+//! addresses may depend on it.
 //!
 //! # Invariants
-//! - heap-1: a piece is its owner's alone, and stays in place, until it is dropped.
-//! - heap-2: the heap grows only for a piece that no free memory holds.
+//! - heap-1: an allocation belongs exclusively to its owner and does not move until it is dropped.
+//! - heap-2: the heap grows only for an allocation that does not fit in free memory.
 
 #![allow(unsafe_code)]
 
@@ -23,13 +26,15 @@ use dlmalloc::Dlmalloc;
 
 use crate::util::locks::lock;
 
-/// Longer pieces are left to the program's allocator, which maps them: here each might add a region that no other fits.
-const PIECE_LEN_MAX: usize = 1 << 20;
+/// Larger allocations go to the global allocator, which maps them. In this heap, each could add a
+/// region that fits no later allocation.
+const ALLOCATION_LEN_MAX: usize = 1 << 20;
 const REGION_LEN_MIN: usize = 4 << 20;
-/// A region is such a part of all before it, at least, so that they are few: the heap walks through all when it grows.
+/// A new region is at least the heap's size divided by this. That keeps the regions few, which
+/// matters because growing the heap visits all of them.
 const REGION_SHARE: usize = 8;
 const PAGE_LEN: usize = 4096;
-const GIVEN_BACK_LEN_MIN: usize = 8 << 10;
+const RELEASE_LEN_MIN: usize = 8 << 10;
 
 static HEAP: Heap = Heap::new();
 
@@ -40,7 +45,7 @@ impl Heap {
         let mut heap = Dlmalloc::new_with_allocator(Regions {
             may_grow: true,
             total_len: Cell::new(0),
-            passed_by_len: 0,
+            oversized_len: 0,
         });
         heap.set_max_release_check_rate(0);
         Self(Mutex::new(heap))
@@ -49,40 +54,46 @@ impl Heap {
     fn take(&self, layout: Layout) -> Option<NonNull<u8>> {
         let mut heap = lock(&self.0);
         let len_before = heap.allocator().total_len.get();
-        // SAFETY: the alignment of a layout is a power of two.
+        // SAFETY: a layout's alignment is a power of two.
         let start = unsafe { heap.malloc(layout.size(), layout.align()) };
-        // What is free all the same is of no use: gaps of short blocks, say, since values have become long.
+        // If the heap had to grow, its free memory is too fragmented to be useful, for example
+        // because values have become larger than the freed blocks. Release it.
         if heap.allocator().total_len.get() > len_before {
-            heap.allocator_mut().passed_by_len = 0;
-            give_back(&mut heap);
+            heap.allocator_mut().oversized_len = 0;
+            release_free_pages(&mut heap);
         }
         NonNull::new(start)
     }
 
-    /// Notes a piece that is too long for it, to which what is free is of no use either. Pages go back whenever such pieces have
-    /// come to twice as much: soon where they begin to come, and ever more seldom while they go on.
-    fn note_passed_by(&self, len: usize) {
+    /// Records an allocation that is too large for this heap and so cannot reuse its free memory.
+    ///
+    /// Free pages are released each time the total of such allocations doubles: soon after they
+    /// begin, and less often as they continue.
+    fn record_oversized(&self, len: usize) {
         let mut heap = lock(&self.0);
-        let passed_by_len = &mut heap.allocator_mut().passed_by_len;
-        let due = (*passed_by_len + 1).next_power_of_two();
-        *passed_by_len += len as u64;
-        if *passed_by_len >= due.max(REGION_LEN_MIN as u64) {
-            give_back(&mut heap);
+        let oversized_len = &mut heap.allocator_mut().oversized_len;
+        let due = (*oversized_len + 1).next_power_of_two();
+        *oversized_len += len as u64;
+        if *oversized_len >= due.max(REGION_LEN_MIN as u64) {
+            release_free_pages(&mut heap);
         }
     }
 }
 
-/// The heap does not tell what is free: so all of it is taken, the longest first.
+/// Returns the heap's free pages to the operating system.
 ///
-/// INVARIANT heap-2: it is locked to the end, or others would find nothing free meanwhile.
+/// dlmalloc cannot list its free chunks, so this allocates all of them, largest first, discards
+/// their pages and frees them again.
+///
+/// INVARIANT heap-2: the heap stays locked throughout, or other threads would find no free memory.
 #[cold]
-fn give_back(heap: &mut Dlmalloc<Regions>) {
+fn release_free_pages(heap: &mut Dlmalloc<Regions>) {
     heap.allocator_mut().may_grow = false;
     let mut taken = Vec::new();
     let mut len = heap.allocator().total_len.get();
-    // SAFETY: what is taken is ours alone, and is freed once.
+    // SAFETY: each chunk allocated here is exclusively ours and is freed once.
     unsafe {
-        while len >= GIVEN_BACK_LEN_MIN {
+        while len >= RELEASE_LEN_MIN {
             let start = heap.c_malloc(len);
             if start.is_null() {
                 len /= 2;
@@ -98,15 +109,17 @@ fn give_back(heap: &mut Dlmalloc<Regions>) {
     heap.allocator_mut().may_grow = true;
 }
 
-/// Where the heap's memory comes from: the program's allocator, for good. Only pages go back, by [`give_back`].
+/// Supplies the heap with regions from the global allocator. Regions are never freed;
+/// [`release_free_pages`] only discards their pages.
 struct Regions {
     may_grow: bool,
     total_len: Cell<usize>,
-    /// Of pieces that were too long for them, since the last was added.
-    passed_by_len: u64,
+    /// Total size of the oversized allocations since the last region was added.
+    oversized_len: u64,
 }
 
-// SAFETY: a region is as long as is said, nobody else's, and never freed. It is flagged so that it is not joined with another.
+// SAFETY: each region has the reported size, is exclusively the heap's, and is never freed. Its
+// flag keeps dlmalloc from merging it with another region.
 unsafe impl dlmalloc::Allocator for Regions {
     fn alloc(&self, least_len: usize) -> (*mut u8, usize, u32) {
         const NEITHER_JOINED_NOR_FREED: u32 = 1;
@@ -145,23 +158,23 @@ unsafe impl dlmalloc::Allocator for Regions {
     }
 }
 
-/// Bytes that are not initialised.
-pub(crate) struct Piece {
+/// An owned block of uninitialised memory.
+pub(crate) struct Allocation {
     start: NonNull<u8>,
     layout: Layout,
 }
 
-// SAFETY: it owns its bytes (heap-1), and hands out nothing but their address.
-unsafe impl Send for Piece {}
+// SAFETY: it owns its bytes (heap-1) and exposes only their address.
+unsafe impl Send for Allocation {}
 // SAFETY: as above.
-unsafe impl Sync for Piece {}
+unsafe impl Sync for Allocation {}
 
-impl Piece {
+impl Allocation {
     pub(crate) fn new(layout: Layout) -> Self {
-        let start = if layout.size() <= PIECE_LEN_MAX {
+        let start = if layout.size() <= ALLOCATION_LEN_MAX {
             HEAP.take(layout)
         } else {
-            HEAP.note_passed_by(layout.size());
+            HEAP.record_oversized(layout.size());
             // SAFETY: the size is not zero.
             NonNull::new(unsafe { alloc::alloc(layout) })
         };
@@ -178,12 +191,13 @@ impl Piece {
     }
 }
 
-impl Drop for Piece {
+impl Drop for Allocation {
     fn drop(&mut self) {
         let (start, layout) = (self.start.as_ptr(), self.layout);
-        // SAFETY: it goes back once, to where its size says that it came from, with the layout that it was taken with.
+        // SAFETY: the block is freed once, with its original layout. Its size determines which
+        // allocator it came from.
         unsafe {
-            if layout.size() <= PIECE_LEN_MAX {
+            if layout.size() <= ALLOCATION_LEN_MAX {
                 lock(&HEAP.0).free(start, layout.size(), layout.align());
             } else {
                 alloc::dealloc(start, layout);
@@ -192,27 +206,30 @@ impl Drop for Piece {
     }
 }
 
-/// Hands the system back what memtables and caches have held and no longer do, of all stores of this process.
+/// Returns unused memtable and cache memory to the operating system, for all stores in the process.
 ///
-/// Otherwise it is mostly kept for the next that need it. A store calls this when its last handle is gone; call it when one rests behind a load. Writes and
-/// reads from the disk may wait meanwhile, the longer the more is free. Gives nothing back but on Linux.
-pub fn give_back_memory() {
-    give_back(&mut lock(&HEAP.0));
+/// The engine otherwise keeps most freed memory for reuse. A store calls this when its last handle
+/// is dropped. Call it yourself when a store becomes idle after a burst of load.
+///
+/// Writes and uncached reads may block during the call, for longer if more memory is free. It has
+/// an effect only on Linux.
+pub fn release_memory() {
+    release_free_pages(&mut lock(&HEAP.0));
 }
 
-/// Gives memory back when it is dropped.
-pub(crate) struct GiveBack;
+/// Calls [`release_memory`] when dropped.
+pub(crate) struct ReleaseOnDrop;
 
-impl Drop for GiveBack {
+impl Drop for ReleaseOnDrop {
     fn drop(&mut self) {
-        give_back_memory();
+        release_memory();
     }
 }
 
-/// Has the system take back the pages within these bytes; they come again when they are touched.
+/// Discards the whole pages within a byte range. They are mapped again on the next access.
 ///
 /// # Safety
-/// The bytes are the caller's alone, and what they hold is not needed.
+/// The caller must own the bytes exclusively and must not need their contents.
 #[cfg(all(target_os = "linux", not(miri)))]
 unsafe fn discard(start: *mut u8, len: usize) {
     use rustix::mm::{Advice, madvise};
@@ -220,44 +237,46 @@ unsafe fn discard(start: *mut u8, len: usize) {
     let skipped = start.align_offset(page_len);
     let len = len.saturating_sub(skipped) / page_len * page_len;
     let first = start.wrapping_add(skipped).cast();
-    // SAFETY: the pages are within the bytes. Where it fails, they stay.
+    // SAFETY: the pages lie within the caller's bytes. If the call fails, they stay mapped.
     let _ = unsafe { madvise(first, len, Advice::LinuxDontNeed) };
 }
 
 #[cfg(not(all(target_os = "linux", not(miri))))]
 const unsafe fn discard(_: *mut u8, _: usize) {}
 
-/// Items that never change. Most are dropped soon; those that are to stay are moved to the heap.
-pub(crate) struct Buffer<T>(Place<T>);
+/// An immutable array. It starts on the global allocator, because most buffers are dropped soon,
+/// and moves to the shared heap if it is to be kept.
+pub(crate) struct Buffer<T>(Storage<T>);
 
-enum Place<T> {
-    Passing(Box<[T]>),
-    /// Holds nothing but `T`s, all initialised.
-    Kept(Piece),
+enum Storage<T> {
+    Transient(Box<[T]>),
+    /// Contains only initialised `T`s.
+    Shared(Allocation),
 }
 
 impl<T: Copy> Buffer<T> {
-    /// Moves the items to the heap.
+    /// Moves the items to the shared heap.
     pub(crate) fn keep(&mut self) {
         const { assert!(size_of::<T>() > 0) };
-        let Place::Passing(items) = &self.0 else {
+        let Storage::Transient(items) = &self.0 else {
             return;
         };
         let layout = Layout::for_value(&**items);
-        if layout.size() > PIECE_LEN_MAX {
-            return HEAP.note_passed_by(layout.size());
+        if layout.size() > ALLOCATION_LEN_MAX {
+            return HEAP.record_oversized(layout.size());
         }
-        let piece = Piece::new(layout);
-        let to = piece.start.cast::<T>().as_ptr();
-        // SAFETY: the piece has their layout and is ours alone (heap-1); a copy of a `T` is one.
+        let allocation = Allocation::new(layout);
+        let to = allocation.start.cast::<T>().as_ptr();
+        // SAFETY: the allocation has the items' layout and is exclusively ours (heap-1), and `T` is
+        // `Copy`.
         unsafe { to.copy_from_nonoverlapping(items.as_ptr(), items.len()) };
-        self.0 = Place::Kept(piece);
+        self.0 = Storage::Shared(allocation);
     }
 }
 
 impl<T> From<Vec<T>> for Buffer<T> {
     fn from(items: Vec<T>) -> Self {
-        Self(Place::Passing(items.into()))
+        Self(Storage::Transient(items.into()))
     }
 }
 
@@ -267,11 +286,11 @@ impl<T> Deref for Buffer<T> {
     #[inline]
     fn deref(&self) -> &[T] {
         match &self.0 {
-            Place::Passing(items) => items,
-            Place::Kept(piece) => {
-                let count = piece.len() / size_of::<T>();
-                // SAFETY: `keep` has filled it with so many, and nobody writes to it again.
-                unsafe { NonNull::slice_from_raw_parts(piece.start.cast(), count).as_ref() }
+            Storage::Transient(items) => items,
+            Storage::Shared(allocation) => {
+                let count = allocation.len() / size_of::<T>();
+                // SAFETY: `keep` initialised `count` items, and they are never written again.
+                unsafe { NonNull::slice_from_raw_parts(allocation.start.cast(), count).as_ref() }
             }
         }
     }
@@ -287,7 +306,7 @@ mod tests {
         #[repr(align(64))]
         struct Line(usize);
 
-        let counts = [0, 1, 63, 64, 65, 1000, PIECE_LEN_MAX / 64, 20_000];
+        let counts = [0, 1, 63, 64, 65, 1000, ALLOCATION_LEN_MAX / 64, 20_000];
         let lines = |count: usize| (count..2 * count).map(Line).collect::<Vec<_>>();
         let keep = |count| {
             let mut buffer = Buffer::from(lines(count));
@@ -297,7 +316,7 @@ mod tests {
         };
         let pairs = counts.map(|count| (keep(count), keep(1500)));
         let buffers = pairs.map(|(buffer, _gap_behind_it)| buffer);
-        give_back_memory();
+        release_memory();
         for (buffer, count) in buffers.iter().zip(counts) {
             assert!(buffer.as_ptr().is_aligned());
             assert!(**buffer == *lines(count), "{count}");
@@ -311,11 +330,11 @@ mod tests {
         let layout = Layout::new::<[u8; 4200]>();
         let fill_and_empty = || {
             let pieces: Vec<_> = (0..3000).map(|_| heap.take(layout)).collect();
-            for piece in pieces {
+            for allocation in pieces {
                 // SAFETY: it was taken so.
-                unsafe { lock(&heap.0).free(piece.unwrap().as_ptr(), 4200, 1) };
+                unsafe { lock(&heap.0).free(allocation.unwrap().as_ptr(), 4200, 1) };
             }
-            give_back(&mut lock(&heap.0));
+            release_free_pages(&mut lock(&heap.0));
             lock(&heap.0).allocator().total_len.get()
         };
         let lens =
@@ -336,13 +355,13 @@ mod tests {
             start.write_bytes(7, LEN);
             lock(&heap.0).free(start, LEN, 1);
         }
-        heap.note_passed_by(REGION_LEN_MIN - 1);
+        heap.record_oversized(REGION_LEN_MIN - 1);
         assert_eq!(middle(), 7);
-        heap.note_passed_by(1);
+        heap.record_oversized(1);
         assert_eq!(middle(), 0);
         // SAFETY: as above; the heap keeps nothing in the middle of what is free.
         unsafe { start.add(LEN / 2).write(7) };
-        heap.note_passed_by(REGION_LEN_MIN - 1);
+        heap.record_oversized(REGION_LEN_MIN - 1);
         assert_eq!(middle(), 7, "not before they have come to twice as much");
         heap.take(Layout::new::<[u8; REGION_LEN_MIN]>()).unwrap();
         assert_eq!(middle(), 0, "at once where it grows");

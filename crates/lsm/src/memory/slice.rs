@@ -1,4 +1,4 @@
-//! Bytes that keep alive what they are part of, so that a read returns them without a copy.
+//! [`Slice`]: reference-counted bytes, which let reads return values without copying them.
 
 #![allow(unsafe_code)]
 
@@ -7,9 +7,10 @@ use std::ops::Deref;
 use std::ptr::NonNull;
 use std::sync::Arc;
 
-/// Bytes of a cached block, a memtable or a buffer, kept alive for as long as this value lives.
+/// Immutable bytes that keep their backing block, memtable or buffer alive.
 ///
-/// Cloning is cheap and copies no bytes. Holding many for long keeps memory beyond the budget.
+/// A slice dereferences to `[u8]`, and cloning it copies no bytes. Holding many slices for a long
+/// time can keep more memory allocated than the store's budget allows.
 #[derive(Clone)]
 pub struct Slice {
     bytes: NonNull<[u8]>,
@@ -30,12 +31,12 @@ impl Slice {
         }
     }
 
-    /// All bytes of `owner`, which is kept.
+    /// Creates a slice of all bytes of `owner`, and keeps `owner` alive.
     pub fn from_owner<T: AsRef<[u8]> + Send + Sync + 'static>(owner: T) -> Self {
         Self::of(Arc::new(owner), T::as_ref)
     }
 
-    /// No bytes.
+    /// Creates an empty slice.
     #[must_use]
     pub const fn empty() -> Self {
         Self {
@@ -44,10 +45,10 @@ impl Slice {
         }
     }
 
-    /// These bytes without their first `n`.
+    /// Returns the slice without its first `n` bytes.
     ///
     /// # Panics
-    /// When there are fewer than `n`.
+    /// If the slice is shorter than `n` bytes.
     #[must_use]
     pub fn skip(self, n: usize) -> Self {
         let bytes = NonNull::from(&self[n..]);
@@ -62,11 +63,11 @@ impl Deref for Slice {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        // SAFETY: `bytes` was borrowed from a `T` behind the `Arc` in `_owner` (or is empty, and
-        // dangling is then allowed). The `Arc` keeps `T` in place, and nobody has `&mut T` while we
-        // hold it. `part` may only have returned memory that lives as long as a shared borrow of `T`
-        // does; nothing tells `T` when such a borrow ends, so a safe `T` cannot free or change it
-        // before it is dropped.
+        // SAFETY: `bytes` was borrowed from a `T` behind the `Arc` in `_owner`, or it is empty and
+        // may dangle. The `Arc` keeps `T` in place, and no `&mut T` exists while we hold it. `part`
+        // can only return memory that lives as long as a shared borrow of `T`. A safe `T` cannot
+        // observe the end of that borrow, so it cannot free or change the memory before it is
+        // dropped.
         unsafe { self.bytes.as_ref() }
     }
 }

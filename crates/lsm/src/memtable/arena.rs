@@ -10,7 +10,7 @@
 use std::alloc::Layout;
 use std::ptr::{self, NonNull};
 
-use crate::memory::heap::Piece;
+use crate::memory::heap::Allocation;
 
 /// What every piece's address and length is a multiple of.
 pub(super) const ALIGN: usize = size_of::<u64>();
@@ -19,13 +19,13 @@ const CHUNK_LEN_MAX: usize = 4096;
 /// No more than this is left unused at the end of a chunk.
 const SHORT_LEN_MAX: usize = CHUNK_LEN_MAX / 4;
 /// What the heap and the list of chunks take for each.
-const CHUNK_OVERHEAD: usize = 16 + size_of::<Piece>();
+const CHUNK_OVERHEAD: usize = 16 + size_of::<Allocation>();
 /// So that an idle keyspace costs little.
 const FIRST_STEP: usize = 8 << 10;
 const LAST_STEP: usize = 1 << 20;
 
 pub(super) struct Arena {
-    chunks: Vec<Piece>,
+    chunks: Vec<Allocation>,
     /// Where the next piece begins, and how many bytes are left there.
     next: *mut u8,
     unused: usize,
@@ -75,7 +75,7 @@ impl Arena {
 
     fn add_chunk(&mut self, len: usize) -> NonNull<u8> {
         let layout = Layout::from_size_align(len, ALIGN).expect("it is to hold what is in memory");
-        let chunk = Piece::new(layout);
+        let chunk = Allocation::new(layout);
         let start = chunk.start();
         self.chunks.push(chunk);
         self.taken += len + CHUNK_OVERHEAD;

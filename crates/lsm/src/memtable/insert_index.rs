@@ -1,50 +1,52 @@
-//! Tells the writer of a skiplist where an entry goes: a B-tree of all entries, which no reader knows of.
+//! The insert index: a B-tree that finds the insert position in a memtable's skiplist. Only the
+//! writer uses it.
 //!
-//! A search of a large list waits for memory a dozen times, one after the other. A page here has four bytes of each of
-//! its keys side by side, so a search mostly looks at no key at all. And with one thread that uses it, it needs none
-//! of what makes a B-tree hard.
+//! Searching a large skiplist incurs about a dozen dependent cache misses. A page of this tree
+//! stores four bytes of each key contiguously, so most searches read no full key. Because a single
+//! thread uses the tree, it needs no concurrency control.
 //!
 //! # Invariants
-//! - guide-1: entries of a page ascend, and each of an upper page is the first of the page below it. So nothing that
-//!   comes to a page is before its first entry, which for the first pages is the one that the guide began with.
-//! - guide-2: all keys that may ever come to a page begin with the same `shared` bytes.
+//! - guide-1: the entries of a page are in ascending order, and each entry of an inner page is the
+//!   first entry of its child. No insert into a page therefore sorts before the page's first entry.
+//!   For the leftmost pages, that is the sentinel with which the index was created.
+//! - guide-2: all keys that can ever be inserted into a page share its first `shared` bytes.
 
 use std::slice;
 
 use crate::util::bytes::{common_prefix, head};
 use crate::util::prefetch::prefetch_all;
 
-/// Entries of a page. Few in tests, whose lists are short.
+/// Entries per page. Tests use few, so that their short lists still split pages.
 const ENTRIES: usize = if cfg!(test) { 4 } else { 32 };
 
-pub(super) struct Guide<T> {
+pub(super) struct InsertIndex<T> {
     root: Box<Page<T>>,
-    /// Beside the one that it began with.
+    /// The number of pages, excluding the initial one.
     pages: usize,
 }
 
-/// What a guide asks about the entries that it has.
+/// Gives the index access to the keys of its entries.
 pub(super) trait Keys<T> {
-    /// The user key of any entry.
+    /// The user key of an entry.
     fn user(&self, entry: T) -> &[u8];
-    /// Whether an entry, which is not the first of all, sorts before the one that comes.
+    /// Whether `entry`, which is not the sentinel, sorts before the entry being inserted.
     fn is_before(&self, entry: T) -> bool;
 }
 
 struct Page<T> {
     len: usize,
     shared: usize,
-    /// Of each user key what follows the shared bytes.
+    /// The four bytes of each user key that follow the shared prefix.
     heads: [u32; ENTRIES],
     heights: [u8; ENTRIES],
     entries: [T; ENTRIES],
-    /// One for each entry; none at the bottom.
-    #[allow(clippy::vec_box)] // they are shifted with the entries, and long
+    /// One child per entry. Empty in a leaf.
+    #[allow(clippy::vec_box)] // pages are large, and inserts shift them
     below: Vec<Box<Page<T>>>,
 }
 
-impl<T: Copy> Guide<T> {
-    /// `first` is before all entries, and as high as any.
+impl<T: Copy> InsertIndex<T> {
+    /// `first` is the sentinel: it sorts before all entries and has the maximum height.
     pub(super) fn new(first: T) -> Self {
         Self {
             root: Page::new(first, u8::MAX),
@@ -52,12 +54,13 @@ impl<T: Copy> Guide<T> {
         }
     }
 
-    /// About as many bytes as it has grown by.
+    /// The approximate memory that the index has added since its creation, in bytes.
     pub(super) fn len(&self) -> usize {
         self.pages * size_of::<Page<T>>()
     }
 
-    /// Adds an entry. Gives some of those right before it with their heights, at least one, the nearest first.
+    /// Inserts an entry. Returns one or more of its immediate predecessors with their heights,
+    /// nearest first.
     pub(super) fn insert(
         &mut self,
         entry: T,
@@ -71,7 +74,7 @@ impl<T: Copy> Guide<T> {
             self.pages += 1;
         }
         let user = keys.user(entry);
-        // `limit`: the first entry behind the page.
+        // `limit` is the first entry after the page.
         let (mut page, mut limit) = (&mut *self.root, None);
         loop {
             prefetch_all(&page.below);
@@ -83,7 +86,7 @@ impl<T: Copy> Guide<T> {
             };
             prefetch_all(slice::from_ref(&**below));
             let behind = page.entries[..page.len].get(at).copied().or(limit);
-            // On the way down, so that the page above always has room.
+            // Split on the way down, so that the parent always has space.
             if below.len == ENTRIES {
                 let upper = below.split(behind, keys);
                 let first = upper.entries[0];
@@ -113,7 +116,7 @@ impl<T: Copy> Page<T> {
         (head(user, self.shared) >> 32) as u32
     }
 
-    /// How many entries are before the one that comes. INVARIANT guide-1: the first is.
+    /// The number of entries that sort before the new one. INVARIANT guide-1: the first entry does.
     fn place(&self, user: &[u8], keys: &impl Keys<T>) -> usize {
         let (head, others) = (self.head_of(user), &self.heads[1..self.len]);
         let start = 1 + others.iter().filter(|&&other| other < head).count();
@@ -133,7 +136,7 @@ impl<T: Copy> Page<T> {
         self.len += 1;
     }
 
-    /// Gives away the upper half of a full page.
+    /// Splits a full page and returns its upper half.
     fn split(&mut self, limit: Option<T>, keys: &impl Keys<T>) -> Box<Self> {
         const HALF: usize = ENTRIES / 2;
         let mut upper = Box::new(Self {
@@ -152,7 +155,7 @@ impl<T: Copy> Page<T> {
         upper
     }
 
-    /// INVARIANT guide-2: keys between two others begin with what these have in common.
+    /// INVARIANT guide-2: all keys between two bounds share the bounds' common prefix.
     fn end_at(&mut self, limit: T, keys: &impl Keys<T>) {
         let shared = common_prefix(keys.user(self.entries[0]), keys.user(limit));
         if shared > self.shared {
@@ -197,20 +200,20 @@ mod tests {
         let users: Vec<_> = [Vec::new()].into_iter().chain(users).collect();
         let (users, compared) = (&users, &Cell::new(0));
         let height = |entry: usize| !entry.to_le_bytes()[0];
-        let (mut guide, mut model) = (Guide::new(0), BTreeSet::from([(&users[0], 0)]));
+        let (mut insert_index, mut model) = (InsertIndex::new(0), BTreeSet::from([(&users[0], 0)]));
         for comes in 1..users.len() {
             let keys = Listed {
                 users,
                 comes,
                 compared,
             };
-            let before: Vec<_> = guide.insert(comes, height(comes), &keys).collect();
+            let before: Vec<_> = insert_index.insert(comes, height(comes), &keys).collect();
             let expected = model.range(..(&users[comes], comes)).rev();
             let expected = expected.map(|&(_, entry)| (entry, height(entry)));
             assert_eq!(before, Vec::from_iter(expected.take(before.len().max(1))));
             model.insert((&users[comes], comes));
         }
-        check_shared(&guide.root, None, users);
+        check_shared(&insert_index.root, None, users);
         compared.get()
     }
 

@@ -31,7 +31,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::arena::{ALIGN, Arena};
 use super::index::{self, KeyIndex};
-use super::insert_index::{Guide, Keys};
+use super::insert_index::{InsertIndex, Keys};
 use crate::key::{InternalKey, SeqNo};
 use crate::util::bytes::{compare, equal, head};
 use crate::util::prefetch::{prefetch, prefetch_all};
@@ -78,7 +78,7 @@ pub(super) struct SkipList {
 struct Writer {
     nodes: Arena,
     values: Arena,
-    guide: Guide<NonNull<Node>>,
+    insert_index: InsertIndex<NonNull<Node>>,
 }
 
 // SAFETY: nodes are shared under list-1; the arenas own what they point to, and are behind the lock.
@@ -124,7 +124,7 @@ impl SkipList {
             writer: Mutex::new(Writer {
                 nodes,
                 values,
-                guide: Guide::new(head),
+                insert_index: InsertIndex::new(head),
             }),
             index: OnceLock::new(),
             head,
@@ -165,7 +165,7 @@ impl SkipList {
         let Writer {
             nodes,
             values,
-            guide,
+            insert_index,
         } = &mut *self.writer.lock().expect("inserting does not panic");
         let height = tower_height(key);
         let node = Node::allocate(nodes, values, key, value, height);
@@ -175,16 +175,16 @@ impl SkipList {
         let probe = Probe::new(key);
         let stored_height = u8::try_from(height).expect("at most HEIGHT_MAX");
         let keys = (self, &probe);
-        let near = guide.insert(node, stored_height, &keys);
+        let near = insert_index.insert(node, stored_height, &keys);
         let gaps = self
             .gaps_behind(near, height)
             .unwrap_or_else(|| self.gaps(&probe, height));
         // In steps: the budget hears of each change.
         let allocated =
-            nodes.allocated() + values.allocated() + guide.len().next_multiple_of(16 << 10);
+            nodes.allocated() + values.allocated() + insert_index.len().next_multiple_of(16 << 10);
         self.allocated.store(allocated, Ordering::Relaxed);
         self.filled.store(
-            nodes.filled() + values.filled() + guide.len(),
+            nodes.filled() + values.filled() + insert_index.len(),
             Ordering::Relaxed,
         );
         debug_assert!(

@@ -8,7 +8,7 @@ use super::{Readers, SeqNo};
 
 /// A range delete.
 #[derive(Clone, Copy)]
-pub(super) struct Piece<'a> {
+pub(super) struct Allocation<'a> {
     pub(super) start: &'a [u8],
     pub(super) end: &'a [u8],
     pub(super) seq: SeqNo,
@@ -23,7 +23,7 @@ struct Holding<'a> {
 }
 
 impl<'a> Holding<'a> {
-    fn begin(&mut self, piece: Piece<'a>) {
+    fn begin(&mut self, piece: Allocation<'a>) {
         *self.seqs.entry(piece.seq).or_default() += 1;
         self.ends.push(Reverse((piece.end, piece.seq)));
     }
@@ -58,7 +58,7 @@ impl<'a> Holding<'a> {
 }
 
 /// The fragments of range deletes. Empty ones vanish.
-pub(super) fn sweep(mut pieces: Vec<Piece<'_>>, readers: Readers<'_>) -> Run {
+pub(super) fn sweep(mut pieces: Vec<Allocation<'_>>, readers: Readers<'_>) -> Run {
     pieces.retain(|piece| piece.start < piece.end);
     pieces.sort_by(|a, b| a.start.cmp(b.start)); // stable: quick where they are sorted already
     let mut starting = pieces.into_iter().peekable();

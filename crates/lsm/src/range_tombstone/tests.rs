@@ -146,22 +146,22 @@ proptest! {
             check_invariants(&story.set);
             for (key, at) in &questions {
                 // Changes that are published together leave no moment between them.
-                let moments = &story.published_once;
-                let at = moments[usize::try_from(*at).unwrap() % moments.len()];
-                let may_ask = at >= story.floor || story.snapshots.contains(&at);
-                if may_ask {
+                let read_points = &story.published_once;
+                let at = read_points[usize::try_from(*at).unwrap() % read_points.len()];
+                let may_probe = at >= story.floor || story.snapshots.contains(&at);
+                if may_probe {
                     let expected = naive(&story.all, key, at);
                     prop_assert_eq!(story.set.newest_covering(key, at), expected);
                 }
             }
         }
         // One pass over all of them comes to the same as one after another.
-        let moments = story.moments();
+        let read_points = story.read_points();
         let at_once =
-            RangeTombstones::from_tombstones(story.all.clone(), Readers::At(&moments));
+            RangeTombstones::from_tombstones(story.all.clone(), Readers::At(&read_points));
         check_invariants(&at_once);
         for (key, _) in &questions {
-            for at in moments.iter().copied().chain([SeqNo::MAX]) {
+            for at in read_points.iter().copied().chain([SeqNo::MAX]) {
                 let expected = naive(&story.all, key, at);
                 prop_assert_eq!(at_once.newest_covering(key, at), expected);
                 prop_assert_eq!(story.set.newest_covering(key, at), expected);
@@ -218,20 +218,20 @@ impl Default for Story {
 }
 
 impl Story {
-    fn moments(&self) -> Vec<SeqNo> {
-        let mut moments = self.snapshots.clone();
-        moments.push(SeqNo::new(self.published));
-        moments.sort_unstable();
-        moments.dedup();
-        moments
+    fn read_points(&self) -> Vec<SeqNo> {
+        let mut read_points = self.snapshots.clone();
+        read_points.push(SeqNo::new(self.published));
+        read_points.sort_unstable();
+        read_points.dedup();
+        read_points
     }
 
     fn take(&mut self, step: Step) {
         match step {
             Step::Delete(start, end) => {
                 let seq = SeqNo::new(self.all.len() as u64 + 1);
-                let moments = self.moments();
-                self.set = self.set.with(&start, &end, seq, Readers::At(&moments));
+                let read_points = self.read_points();
+                self.set = self.set.with(&start, &end, seq, Readers::At(&read_points));
                 self.floor = SeqNo::new(self.published);
                 self.all.push(RangeTombstone { start, end, seq });
             }
@@ -263,11 +263,16 @@ fn one_by_one(
     let mut set = RangeTombstones::default();
     for n in 0..count {
         let (start, end) = range(n);
-        let mut moments = snapshots.to_vec();
-        moments.push(SeqNo::new(n.into()));
-        moments.sort_unstable();
+        let mut read_points = snapshots.to_vec();
+        read_points.push(SeqNo::new(n.into()));
+        read_points.sort_unstable();
         let seq = SeqNo::new(u64::from(n) + 1);
-        set = set.with(&numbered(start), &numbered(end), seq, Readers::At(&moments));
+        set = set.with(
+            &numbered(start),
+            &numbered(end),
+            seq,
+            Readers::At(&read_points),
+        );
     }
     set
 }

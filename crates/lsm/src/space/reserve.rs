@@ -1,18 +1,21 @@
-//! Room kept aside on the disk, for deletes where others have taken the rest.
+//! The disk reserve: a preallocated file whose space is released so that deletes can proceed on a
+//! full disk.
 //!
-//! What [`Share`](crate::space::Share) wants free is anybody's until it is written: another program may fill the
-//! disk, and a quota may end that the disk does not tell of. Then a delete could not be logged, nor could
-//! memtables be written out so that the log can go, and nothing would end in room. So a file holds some, as
-//! the store grows, and gives it up in halves as the log and flushes are refused; others on the disk can take no
-//! more of it than that. It is whole again before puts are taken.
+//! The space that [`DiskAllowance`](crate::space::DiskAllowance) keeps free is not protected:
+//! another program can fill the disk, or an unreported quota can run out. Deletes could then be
+//! neither logged nor flushed, and the store could never free space. The reserve file grows with
+//! the store and is halved each time the log or a flush runs out of space. Other programs can take
+//! only the part that has been released. Puts resume only when there is space to restore the whole
+//! reserve.
+//!
+//! The file holds no data, so its errors are only logged. There is no reserve on a file system that
+//! cannot preallocate.
 //!
 //! # Invariants
-//! - reserve-1: a delete is refused for want of room only when nothing is held any more, or by `reserve-2`.
-//! - reserve-2: the log does not take the room that writing its memtables out needs. Deletes that come faster than
-//!   that is done are refused until it is.
-//!
-//! It holds no data: whatever fails here is told, and does no harm. Where a file system cannot allocate, there is
-//! none.
+//! - reserve-1: a delete is rejected for lack of space only if the reserve is empty, or by
+//!   `reserve-2`.
+//! - reserve-2: the log does not take the space needed to flush its memtables. Deletes that outpace
+//!   the flush are rejected until it completes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,14 +27,16 @@ use ringwood_env::{Disk, DiskFile, OpenMode};
 use crate::files::RESERVE;
 use crate::wal::FIRST_LEN;
 
-/// The reserve is this part of the store, or as much as is in memory.
+/// The reserve is the store's size divided by this, or the size of the unflushed data if that is
+/// larger.
 const STORE_PARTS: u64 = 64;
 const LEN_MAX: u64 = 256 << 20;
-/// Of a small store it is this part, up to so many bytes: log segments and tables do not get smaller with it.
+/// A small store reserves a larger fraction, up to the size below, because segments and tables do
+/// not shrink with the store.
 const SMALL_STORE_PARTS: u64 = 4;
 const SMALL_LEN_MAX: u64 = 2 << 20;
 
-/// The file that holds room.
+/// The reserve file and its target size.
 #[derive(Debug)]
 pub(crate) struct Reserve {
     disk: Arc<dyn Disk>,
@@ -41,7 +46,7 @@ pub(crate) struct Reserve {
 }
 
 impl Reserve {
-    /// What an earlier run has left.
+    /// Adopts the reserve file of an earlier run, if there is one.
     pub(crate) fn open(disk: Arc<dyn Disk>, directory: &Path) -> Self {
         let path = directory.join(RESERVE);
         let len = disk.file_len(&path).unwrap_or(0);
@@ -53,50 +58,50 @@ impl Reserve {
         }
     }
 
-    /// Takes the room that the file's length stands for: in a sparse copy of a store it is a hole.
+    /// Allocates the file's whole length. In a sparse copy of a store the file is a hole.
     pub(crate) fn fill_holes(&self) {
         let len = self.len();
         if len > 0
             && let Err(error) = self.file().and_then(|file| file.allocate(len))
         {
-            tracing::debug!(%error, len, "less room may be kept aside than it seems");
+            tracing::debug!(%error, len, "cannot allocate the disk reserve; it may be sparse");
         }
     }
 
-    /// Bytes that are held.
+    /// The reserve's current size, in bytes.
     pub(crate) fn len(&self) -> u64 {
         self.len.load(Ordering::Relaxed)
     }
 
-    /// Bytes that should be held beside.
-    pub(crate) fn lacks(&self) -> u64 {
+    /// Bytes by which the reserve is below its target size.
+    pub(crate) fn shortfall(&self) -> u64 {
         let wanted = self.wanted.load(Ordering::Relaxed);
         wanted.saturating_sub(self.len())
     }
 
-    /// Notes how much a store of `store_len` bytes needs, with `in_memory_len` that are not written out.
+    /// Sets the target size for a store of `store_len` bytes with `in_memory_len` unflushed bytes.
     pub(crate) fn measure(&self, store_len: u64, in_memory_len: u64) {
         let least = (store_len / SMALL_STORE_PARTS).min(SMALL_LEN_MAX);
         let wanted = (store_len / STORE_PARTS).max(in_memory_len).max(least);
-        // In few steps, up and down.
+        // Round to a power of two, so that the file is rarely resized.
         let wanted = wanted.clamp(FIRST_LEN, LEN_MAX).next_power_of_two();
         self.wanted.store(wanted, Ordering::Relaxed);
     }
 
-    /// Holds as much as is needed.
+    /// Resizes the file to its target size, unless it is within a factor of two above it.
     pub(crate) fn fit(&self) {
         let (wanted, len) = (self.wanted.load(Ordering::Relaxed), self.len());
         if (wanted..=2 * wanted).contains(&len) {
             return;
         }
         if let Err(error) = self.resize(wanted) {
-            tracing::debug!(%error, wanted, "no more room could be kept aside");
+            tracing::debug!(%error, wanted, "cannot resize the disk reserve");
             let _ = self.resize(len);
         }
     }
 
-    /// Gives up half of what is held; whether there was any.
-    pub(crate) fn give_up_half(&self) -> bool {
+    /// Releases half of the reserve. Returns whether any space was released.
+    pub(crate) fn release_half(&self) -> bool {
         let len = self.len();
         if len == 0 {
             return false;
@@ -104,21 +109,21 @@ impl Reserve {
         let half = if len > FIRST_LEN { len / 2 } else { 0 };
         tracing::warn!(
             left = half,
-            "room kept aside is used: the disk has no other"
+            "the disk is full; releasing part of the disk reserve"
         );
         let given = self.resize(half);
         given.is_ok()
     }
 
-    /// Whether the disk has room for `len` bytes: it is asked for them.
-    pub(crate) fn could_hold(&self, len: u64) -> bool {
+    /// Whether `len` bytes can be allocated, tested with a temporary file.
+    pub(crate) fn can_allocate(&self, len: u64) -> bool {
         let path = self.path.with_extension("tmp");
         let taken = self.disk.open(&path, OpenMode::CreateNew);
         let taken = taken.and_then(|file| file.allocate(len));
         let _ = self.disk.remove_file(&path);
         match taken {
             Ok(()) => true,
-            // Only a write can tell.
+            // Without preallocation, only a real write can find out.
             Err(error) => error.kind() == io::ErrorKind::Unsupported,
         }
     }
@@ -128,7 +133,8 @@ impl Reserve {
             self.disk.remove_file(&self.path)?;
         } else {
             let file = self.file()?;
-            // Also to the same length: that gives back what an allocation left behind the end when it failed.
+            // Truncate even to the same length: that frees blocks that a failed allocation left
+            // past the end.
             if len <= file.len()? {
                 file.set_len(len)?;
             } else {

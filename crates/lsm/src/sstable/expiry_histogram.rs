@@ -1,38 +1,41 @@
-//! How the bytes that expire spread over their deadlines: what share of a table has expired at a given time
-//! can be told without opening it, and one far deadline hides nothing.
+//! A histogram of a table's bytes by expiry time.
 //!
-//! Deadlines fall into *buckets* by how far they lie behind the making of the table, four to each doubling:
-//! a bucket's bytes count as expired with its last deadline, so at most a quarter late of their time to live.
-//! The number of buckets does not grow with the table.
+//! It lets the compaction picker estimate how much of a table has expired without opening the
+//! table, even if some entries expire much later.
+//!
+//! Buckets are logarithmic in the time from the table's creation to the deadline, with four buckets
+//! per doubling. A bucket counts as expired at its latest deadline, which is late by at most a
+//! quarter of the time to live. The number of buckets does not grow with the table.
 
 use ringwood_env::UnixMillis;
 
-/// Least difference that is told apart: about a second.
+/// The base-2 logarithm of the finest resolution in milliseconds, about one second.
 const FINEST_LOG2: u32 = 10;
-/// Buckets to each doubling, as a power of two.
+/// The base-2 logarithm of the number of buckets per doubling.
 const BUCKETS_LOG2: u32 = 2;
 
-/// One bucket that is not empty.
+/// A non-empty bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Expiring {
-    /// The greatest deadline among them.
+pub(crate) struct ExpiryBucket {
+    /// The latest deadline in the bucket.
     pub(crate) deadline: UnixMillis,
     /// Bytes of keys and values before compression.
     pub(crate) len: u64,
 }
 
-/// Bytes by deadline, ascending. Empty for tables in which nothing expires, and for those of earlier builds.
+/// Buckets in ascending order of deadline. Empty if nothing in the table expires, or if the table
+/// was written before this property existed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Spread(Vec<Expiring>);
+pub(crate) struct ExpiryHistogram(Vec<ExpiryBucket>);
 
-impl Spread {
-    /// As it was stored; `None` where it is not in order.
-    pub(crate) fn from_buckets(buckets: Vec<Expiring>) -> Option<Self> {
+impl ExpiryHistogram {
+    /// Restores a stored histogram. Returns `None` if the buckets are out of order.
+    pub(crate) fn from_buckets(buckets: Vec<ExpiryBucket>) -> Option<Self> {
         let in_order = buckets.is_sorted_by(|a, b| a.deadline < b.deadline);
         in_order.then_some(Self(buckets))
     }
 
-    pub(crate) fn buckets(&self) -> &[Expiring] {
+    pub(crate) fn buckets(&self) -> &[ExpiryBucket] {
         &self.0
     }
 
@@ -40,7 +43,7 @@ impl Spread {
         self.0.is_empty()
     }
 
-    /// Counts an entry of a table that was made at `made`.
+    /// Counts an entry of a table created at time `made`.
     pub(super) fn add(&mut self, deadline: UnixMillis, len: u64, made: UnixMillis) {
         let wanted = bucket(deadline, made);
         let at = self
@@ -51,11 +54,12 @@ impl Spread {
                 one.deadline = one.deadline.max(deadline);
                 one.len = one.len.saturating_add(len);
             }
-            _ => self.0.insert(at, Expiring { deadline, len }),
+            _ => self.0.insert(at, ExpiryBucket { deadline, len }),
         }
     }
 
-    /// Whether anything may have its deadline behind `after`, up to `until`. Where nothing is known it may.
+    /// Whether any entry may expire later than `after` and no later than `until`. An empty
+    /// histogram gives no information, so it returns `true`.
     pub(crate) fn may_expire_within(&self, after: UnixMillis, until: UnixMillis) -> bool {
         let at = self.0.partition_point(|one| one.deadline <= after);
         let starts = at
@@ -64,14 +68,14 @@ impl Spread {
         self.is_empty() || (at < self.0.len() && starts < until)
     }
 
-    /// Bytes of which it is certain that their deadline lies before `now`.
+    /// The bytes whose deadline is certainly before `now`.
     pub(crate) fn expired_len(&self, now: UnixMillis) -> u64 {
         let expired = self.0.iter().take_while(|one| one.deadline < now);
         expired.fold(0, |sum, one| sum.saturating_add(one.len))
     }
 }
 
-/// Which bucket a deadline falls into.
+/// The index of the bucket for `deadline`.
 fn bucket(deadline: UnixMillis, made: UnixMillis) -> u64 {
     let behind = deadline.saturating_sub(made);
     let Some(log2) = behind.checked_ilog2().filter(|log2| *log2 >= FINEST_LOG2) else {
@@ -91,23 +95,23 @@ mod tests {
 
     #[test]
     fn one_far_deadline_hides_nothing() {
-        let mut spread = Spread::default();
+        let mut expiry_histogram = ExpiryHistogram::default();
         for entry in 0..900 {
-            spread.add(MADE + HOUR + entry, 100, MADE);
+            expiry_histogram.add(MADE + HOUR + entry, 100, MADE);
         }
-        spread.add(u64::MAX, 10_000, MADE);
-        assert!(spread.may_expire_within(MADE + HOUR, MADE + HOUR + 1));
+        expiry_histogram.add(u64::MAX, 10_000, MADE);
+        assert!(expiry_histogram.may_expire_within(MADE + HOUR, MADE + HOUR + 1));
         let rest = MADE + HOUR + 899;
-        assert!(spread.may_expire_within(rest - 1, rest));
+        assert!(expiry_histogram.may_expire_within(rest - 1, rest));
         assert!(
-            spread.may_expire_within(rest, rest + 1),
+            expiry_histogram.may_expire_within(rest, rest + 1),
             "before the far one it may"
         );
-        assert!(!spread.may_expire_within(u64::MAX, u64::MAX));
-        assert_eq!(spread.expired_len(MADE + HOUR), 0);
-        assert_eq!(spread.expired_len(MADE + HOUR + 900), 90_000);
+        assert!(!expiry_histogram.may_expire_within(u64::MAX, u64::MAX));
+        assert_eq!(expiry_histogram.expired_len(MADE + HOUR), 0);
+        assert_eq!(expiry_histogram.expired_len(MADE + HOUR + 900), 90_000);
         assert_eq!(
-            spread.expired_len(u64::MAX),
+            expiry_histogram.expired_len(u64::MAX),
             90_000,
             "not before it is past"
         );
@@ -120,23 +124,23 @@ mod tests {
             shifts in prop::collection::vec(0..48_u32, 200),
             later in 0..1_u64 << 48,
         ) {
-            let mut spread = Spread::default();
+            let mut expiry_histogram = ExpiryHistogram::default();
             let deadlines: Vec<_> = entries.iter().zip(shifts).map(|((behind, len), shift)| {
                 (MADE - 5 * HOUR + (behind >> shift), *len)
             }).collect();
             for (deadline, len) in &deadlines {
-                spread.add(*deadline, *len, MADE);
+                expiry_histogram.add(*deadline, *len, MADE);
             }
-            prop_assert!(spread.buckets().len() <= 200);
-            prop_assert_eq!(Spread::from_buckets(spread.buckets().to_vec()), Some(spread.clone()));
+            prop_assert!(expiry_histogram.buckets().len() <= 200);
+            prop_assert_eq!(ExpiryHistogram::from_buckets(expiry_histogram.buckets().to_vec()), Some(expiry_histogram.clone()));
             let before = |now| -> u64 {
                 deadlines.iter().filter(|(deadline, _)| *deadline < now).map(|(_, len)| len).sum()
             };
             let now = MADE + later;
-            let expired = spread.expired_len(now);
+            let expired = expiry_histogram.expired_len(now);
             prop_assert!(expired <= before(now));
             prop_assert!(expired >= before(MADE + (later - later / 4).saturating_sub(1024)));
-            prop_assert_eq!(spread.expired_len(u64::MAX), before(u64::MAX));
+            prop_assert_eq!(expiry_histogram.expired_len(u64::MAX), before(u64::MAX));
         }
     }
 }

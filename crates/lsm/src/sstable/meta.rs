@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::batch::KeyspaceNumber;
 use crate::files::FileNumber;
 use crate::key::{InternalKey, SeqNo};
-use crate::sstable::expiry_histogram::Spread;
+use crate::sstable::expiry_histogram::ExpiryHistogram;
 use crate::sstable::pointer::References;
 
 /// Whose entries a table holds: what a repair goes by where the manifest is lost.
@@ -35,7 +35,7 @@ pub(crate) struct TableMeta {
     /// Least and greatest deadline of expiring entries, if there are any.
     pub(crate) deadlines: Option<(u64, u64)>,
     /// How their bytes spread over these.
-    pub(crate) spread: Spread,
+    pub(crate) expiry_histogram: ExpiryHistogram,
     /// Bytes of keys and values before compression; of those in value logs, as stored there.
     pub(crate) raw_key_len: u64,
     pub(crate) raw_value_len: u64,
@@ -64,7 +64,7 @@ impl TableMeta {
             deletes: 0,
             range_deletes: 0,
             deadlines: None,
-            spread: Spread::default(),
+            expiry_histogram: ExpiryHistogram::default(),
             raw_key_len: 0,
             raw_value_len: 0,
             created_at_ms,

@@ -40,7 +40,7 @@ mod tests;
 
 pub(crate) use block::Block;
 pub(crate) use cursor::TableCursor;
-pub(crate) use expiry_histogram::{Expiring, Spread};
+pub(crate) use expiry_histogram::{ExpiryBucket, ExpiryHistogram};
 pub(crate) use filter::filter_hash;
 pub(crate) use format::BlockKind;
 pub(crate) use meta::{TableMeta, TableOwner};

@@ -6,7 +6,7 @@
 //! ```
 //! Numbers are u64. A tag this build does not know is passed over, so that later builds may add some.
 
-use super::expiry_histogram::{Expiring, Spread};
+use super::expiry_histogram::{ExpiryBucket, ExpiryHistogram};
 use super::format::{Malformed, len_u32};
 use super::meta::{TableMeta, TableOwner};
 use super::pointer::{Pointer, References};
@@ -40,7 +40,7 @@ const TAG_KEYSPACE_NAME: u8 = 0x43;
 const TAG_SMALLEST: u8 = 0x40;
 const TAG_LARGEST: u8 = 0x41;
 const TAG_DEADLINES: u8 = 0x42;
-const TAG_SPREAD: u8 = 0x44;
+const TAG_EXPIRY_HISTOGRAM: u8 = 0x44;
 const TAG_REFERENCES: u8 = 0x45;
 const TAG_FILTER_PARTITIONS: u8 = 0x46;
 const TAG_FINGERPRINT: u8 = 0x47;
@@ -66,7 +66,7 @@ impl TableProperties {
                 let (min, max) = meta.deadlines.unwrap_or((deadline, deadline));
                 meta.deadlines = Some((min.min(deadline), max.max(deadline)));
                 let len = key.user.len() as u64 + value_len;
-                meta.spread.add(deadline, len, meta.created_at_ms);
+                meta.expiry_histogram.add(deadline, len, meta.created_at_ms);
             }
             Kind::RangeDelete => return Err(Malformed),
         }
@@ -154,12 +154,12 @@ impl TableProperties {
                 &[min.to_le_bytes(), max.to_le_bytes()].concat(),
             );
         }
-        if !self.meta.spread.is_empty() {
-            let buckets = self.meta.spread.buckets().iter();
+        if !self.meta.expiry_histogram.is_empty() {
+            let buckets = self.meta.expiry_histogram.buckets().iter();
             let bytes: Vec<u8> = buckets
                 .flat_map(|one| [one.deadline.to_le_bytes(), one.len.to_le_bytes()].concat())
                 .collect();
-            append_record(&mut out, TAG_SPREAD, &bytes);
+            append_record(&mut out, TAG_EXPIRY_HISTOGRAM, &bytes);
         }
         if self.filter_partitions > 1 {
             append_record(
@@ -221,7 +221,9 @@ impl TableProperties {
                 _ => return Err(Malformed),
             },
         };
-        let spread = parse_spread(find(TAG_SPREAD).unwrap_or_default()).ok_or(Malformed)?;
+        let expiry_histogram =
+            parse_expiry_histogram(find(TAG_EXPIRY_HISTOGRAM).unwrap_or_default())
+                .ok_or(Malformed)?;
         Ok(Self {
             meta: TableMeta {
                 number: FileNumber::new(number(1)?),
@@ -234,7 +236,7 @@ impl TableProperties {
                 deletes: number(5)?,
                 range_deletes: number(6)?,
                 deadlines,
-                spread,
+                expiry_histogram,
                 raw_key_len: number(7)?,
                 raw_value_len: number(8)?,
                 created_at_ms: number(9)?,
@@ -262,7 +264,7 @@ impl TableProperties {
     }
 }
 
-fn parse_spread(bytes: &[u8]) -> Option<Spread> {
+fn parse_expiry_histogram(bytes: &[u8]) -> Option<ExpiryHistogram> {
     let (numbers, []) = bytes.as_chunks::<8>() else {
         return None;
     };
@@ -272,8 +274,8 @@ fn parse_spread(bytes: &[u8]) -> Option<Spread> {
     };
     let buckets = pairs
         .iter()
-        .map(|&[deadline, len]| Expiring { deadline, len });
-    Spread::from_buckets(buckets.collect())
+        .map(|&[deadline, len]| ExpiryBucket { deadline, len });
+    ExpiryHistogram::from_buckets(buckets.collect())
 }
 
 fn append_record(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
@@ -324,12 +326,12 @@ mod tests {
                 deletes: 5,
                 range_deletes: 6,
                 deadlines: Some((7, 8)),
-                spread: Spread::from_buckets(vec![
-                    Expiring {
+                expiry_histogram: ExpiryHistogram::from_buckets(vec![
+                    ExpiryBucket {
                         deadline: 7,
                         len: 1 << 40,
                     },
-                    Expiring {
+                    ExpiryBucket {
                         deadline: 8,
                         len: 2,
                     },
@@ -357,8 +359,8 @@ mod tests {
         let mut encoded = properties.encode();
         for cut in 0..encoded.len() {
             // Without its last records the table merely has no deadlines, or is one of an earlier build.
-            let spread = 5 + 2 * 16;
-            let whole = [spread, spread + 21].contains(&(encoded.len() - cut));
+            let expiry_histogram = 5 + 2 * 16;
+            let whole = [expiry_histogram, expiry_histogram + 21].contains(&(encoded.len() - cut));
             assert_eq!(
                 TableProperties::parse(&encoded[..cut], 999).is_ok(),
                 whole,

@@ -49,8 +49,8 @@ impl TableReader {
             .and_then(|(user, trailer)| InternalKey::from_parts(user, *trailer));
         seen.finish(last, &tombstones);
         seen.data_len = data_end - HEADER_LEN as u64;
-        if self.properties().meta.spread.is_empty() {
-            seen.meta.spread = crate::sstable::Spread::default(); // a table of an earlier build
+        if self.properties().meta.expiry_histogram.is_empty() {
+            seen.meta.expiry_histogram = crate::sstable::ExpiryHistogram::default(); // a table of an earlier build
         }
         if seen == *self.properties() {
             Ok(())

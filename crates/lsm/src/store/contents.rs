@@ -1,6 +1,6 @@
-//! What an open store consists of: on the disk, as the manifest says, and in memory, as readers see it.
+//! The contents of an open store: the manifest on disk and the keyspaces in memory.
 //!
-//! It changes in `install` only, under whose invariants it stands.
+//! Only the `install` module changes them, and its invariants apply.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -11,10 +11,10 @@ use crate::util::locks::lock;
 
 pub(crate) struct Contents {
     manifest: Arc<Mutex<Manifest>>,
-    /// The manifest's own, to be had while it is held for a sync.
+    /// The manifest's file number counter, usable while the manifest is locked for a sync.
     pub(crate) numbers: Arc<FileNumbers>,
     pub(crate) keyspaces: Keyspaces,
-    /// What was part of it, and is still on the disk.
+    /// Files that have left the store but are not deleted yet.
     pub(crate) obsolete: Arc<ObsoleteFiles>,
 }
 
@@ -33,12 +33,12 @@ impl Contents {
         }
     }
 
-    /// Its holder decides what the store consists of.
+    /// Locks the manifest. Only the holder of this lock may change the store's contents.
     pub(super) fn manifest(&self) -> MutexGuard<'_, Manifest> {
         lock(&self.manifest)
     }
 
-    /// A new file, to be put into versions.
+    /// Wraps a new file so that versions can refer to it.
     pub(crate) fn live<M: FileMeta>(&self, meta: M) -> Arc<LiveFile<M>> {
         LiveFile::new(Arc::new(meta), Arc::clone(&self.obsolete))
     }

@@ -1,17 +1,21 @@
-//! Changes to what the store consists of: keyspaces and tables come and go here, and nowhere else.
+//! Installs changes to the store's contents: creating and dropping keyspaces, and the results of
+//! flushes and compactions.
 //!
-//! Each change is one record of the manifest, and then one swap of a view; whoever holds the manifest
-//! does both, so views follow each other in the manifest's order. Readers never wait for either.
+//! Each change appends one manifest record and then swaps one view. Both steps happen under the
+//! manifest lock, so views change in manifest order. Readers wait for neither step.
 //!
 //! # Invariants
-//! - install-1: files are durable, and their names, before the manifest names them.
-//! - install-2: a view shows a change only after the manifest has it.
-//! - install-3: a log goes only after everything in it is in tables that the manifest names.
-//! - install-4: when it is unknown whether the manifest has a change, files of both outcomes stay.
-//! - install-5: what other keyspaces have in the log only is durable before a flush is named: after a
-//!   power cut nothing is kept of which something older, in another keyspace, is lost.
-//! - install-6: so is the log of a flush that has deletes or deadlines. Compactions leave no trace of those, and a
-//!   repair without a manifest would find in the log only what they have removed.
+//! - install-1: files and their directory entries are durable before the manifest lists them.
+//! - install-2: a view shows a change only after the manifest has recorded it.
+//! - install-3: a log segment is released only after all its changes are in tables that the
+//!   manifest lists.
+//! - install-4: if it is unknown whether the manifest recorded a change, the files of both outcomes
+//!   are kept.
+//! - install-5: the logged changes of other keyspaces are durable before a flush is installed. A
+//!   power failure therefore cannot keep a change while losing an older change in another keyspace.
+//! - install-6: the log is also synced before installing a flush that contains tombstones or
+//!   expiring values. Compactions remove these without a trace, and a repair without a manifest
+//!   would then find only the deleted data in the log.
 
 use std::sync::Arc;
 
@@ -29,18 +33,18 @@ use crate::store::Store;
 use crate::store::keyspaces::OpenKeyspace;
 use crate::store::view::{LoggedMemtable, View};
 
-/// What comes to a keyspace.
+/// The files that a change adds to a keyspace.
 #[derive(Default)]
 struct Added {
-    /// Each with its level.
+    /// Tables with their levels.
     tables: Vec<(usize, Arc<Table>)>,
     value_logs: Vec<Arc<ValueLog>>,
-    /// Those of them that were made for this.
+    /// The files that were newly written for this change, as opposed to moved.
     new: Vec<DataFile>,
 }
 
 impl Store {
-    /// Makes a keyspace, durable on return.
+    /// Creates a keyspace. It is durable on return.
     pub(crate) fn create_keyspace(
         &self,
         name: &str,
@@ -64,7 +68,7 @@ impl Store {
             id,
             name.to_owned(),
             KeyspaceOptions {
-                table_len: self.limits.share.table_len(options.table_len),
+                table_len: self.limits.allowance.table_len(options.table_len),
                 ..options
             },
             SeqNo::ZERO,
@@ -75,7 +79,7 @@ impl Store {
         Ok(keyspace)
     }
 
-    /// Drops a keyspace, durable on return. Its files go when the last reader does.
+    /// Drops a keyspace, durably. Its files are deleted after their last reader finishes.
     pub(crate) fn drop_keyspace(&self, name: &str) -> Result<()> {
         self.check_writable()?;
         let mut manifest = self.manifest();
@@ -103,7 +107,7 @@ impl Store {
         Ok(())
     }
 
-    /// Puts the tables made of `memtables` in their place, and frees the logs that held them.
+    /// Replaces `memtables` with the flushed tables, and releases the log segments that held them.
     pub(crate) fn install_flush(
         &self,
         keyspace: &OpenKeyspace,
@@ -111,7 +115,7 @@ impl Store {
         made: Compacted,
     ) -> Result<()> {
         if !is_planted(Plant::FlushBeforeLogSync) {
-            self.sync_log_beside(keyspace, &made.tables)?;
+            self.sync_log_for_flush(keyspace, &made.tables)?;
         }
         let last_seq = memtables
             .iter()
@@ -150,7 +154,7 @@ impl Store {
         Ok(())
     }
 
-    /// Puts the tables that a compaction made at `level` in the place of its inputs.
+    /// Replaces a compaction's inputs with its outputs at `level`.
     pub(crate) fn install_compaction(
         &self,
         keyspace: &OpenKeyspace,
@@ -170,7 +174,7 @@ impl Store {
         Ok(())
     }
 
-    /// Moves tables to another level as they are.
+    /// Moves tables to another level without rewriting them (a trivial move).
     pub(crate) fn install_move(
         &self,
         keyspace: &OpenKeyspace,
@@ -267,7 +271,7 @@ impl Store {
         }
     }
 
-    /// Deletes files that no manifest names.
+    /// Deletes files that the manifest does not list.
     pub(crate) fn remove_files(&self, files: &[DataFile]) {
         self.tables.forget_dead();
         for file in files {
@@ -277,7 +281,8 @@ impl Store {
     }
 }
 
-/// What `version` becomes by a change that the manifest has. Value logs that it leaves without a pointer are obsolete.
+/// Applies a recorded change to `version`, and marks value logs that lose their last reference as
+/// obsolete.
 fn next_version(version: &Version, added: &Added, removed: &[(usize, Arc<Table>)]) -> Arc<Version> {
     let new = added.value_logs.iter().cloned();
     let (value_logs, dead) = version.value_logs().with(new, &added.tables, removed);

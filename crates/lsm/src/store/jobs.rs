@@ -1,7 +1,8 @@
-//! Background work, as values: somebody takes a job and runs it.
+//! Background jobs as values, and the bookkeeping of running and failed jobs.
 //!
-//! What is to be done is read off the store's state each time somebody asks; only what is being done
-//! is remembered, by a mark that goes with the job. So a job that fails, or is dropped, is offered again.
+//! There is no job queue. The scheduler derives the next job from the store's state on every
+//! request. Only work in progress is recorded, by a [`Claim`] that the job releases when it is
+//! dropped. A job that fails or is dropped is therefore offered again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,96 +18,102 @@ use crate::store::keyspaces::{Keyspaces, OpenKeyspace};
 use crate::store::view::LoggedMemtable;
 use crate::util::locks::lock;
 
-/// A piece of background work. Dropped without being run, it is offered again.
+/// A unit of background work, such as a flush or a compaction.
+///
+/// Get one from [`Db::next_job`](crate::Db::next_job) and pass it to [`Db::run`](crate::Db::run). A
+/// job that is dropped without being run is offered again.
 pub struct Job {
     work: Work,
-    /// Says that the work is being done, until the job is dropped.
-    mark: Mark,
+    /// Keeps the same work from being offered again until the job is dropped.
+    claim: Claim,
 }
 
 pub(crate) enum Work {
-    /// Write what waits to be logged; only where no thread does, or it is in a call of a user's.
+    /// Write the queued commit groups. Needed only if there is no log thread, or it is running a
+    /// callback.
     WriteLog,
-    /// Make the next log segment ready.
+    /// Prepare the next log segment.
     PrepareLog,
-    /// Give back room that the log does not need at its present rate.
+    /// Release log space that the current write rate does not need.
     TrimLog,
-    /// Give up what is kept for speed, on a disk that is full.
-    MakeRoom,
-    /// Write out a keyspace's sealed memtables.
+    /// On a full disk, release space that is kept only for performance.
+    ReclaimSpace,
+    /// Flush a keyspace's sealed memtables.
     Flush(Arc<OpenKeyspace>),
     Compact(Arc<OpenKeyspace>, CompactionPlan),
-    /// Delete tables that nobody reads any more.
+    /// Delete obsolete tables that have no readers.
     RemoveTables,
-    /// Note ahead of need what will have expired.
-    NoteTime,
+    /// Persist a new expiry bound before readers need it.
+    PersistTime,
 }
 
-/// What a manual compaction does next.
+/// The next step of a manual compaction.
 pub(crate) enum ManualJob {
     Run(Job),
-    /// Ask again when this many jobs have ended.
+    /// Ask again when the count of ended jobs reaches this number.
     WaitFor(u64),
-    /// What is left to do is in the way of a damaged table.
+    /// A corrupt table blocks the remaining work.
     Damaged(Corruption),
     Done,
 }
 
-/// What a worker takes.
+/// The jobs that a worker accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Any,
-    /// Only what writers wait for, and what is done in a moment.
+    /// Only jobs that writers wait for, and very short jobs.
     Urgent,
 }
 
-/// A keyspace with memtables that wait to be written out. It does not keep them: each goes without waiting for the last.
+/// A keyspace with its sealed memtables. The references are weak, so that each memtable is freed as
+/// soon as it is flushed.
 pub(crate) type Sealed = (Arc<OpenKeyspace>, Vec<Weak<LoggedMemtable>>);
 
-/// What is being done.
+/// Tracks the jobs in progress and wakes the workers.
 #[derive(Debug)]
 pub(crate) struct Jobs {
-    marks: Arc<Mutex<Marks>>,
+    job_state: Arc<Mutex<JobState>>,
     pub(crate) changed: Condvar,
-    /// Cancels running compactions, and ends workers.
+    /// Cancels running compactions and stops the workers.
     pub(crate) stopping: AtomicBool,
-    /// Jobs that ended, well or not.
+    /// Number of jobs that have ended, successfully or not.
     pub(crate) ended: AtomicU64,
     pub(crate) has_threads: bool,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Marks {
+pub(crate) struct JobState {
     pub(crate) preparing: bool,
     pub(crate) removing: bool,
-    pub(crate) noting_time: bool,
+    pub(crate) persisting_time: bool,
     pub(crate) flushing: BTreeSet<KeyspaceNumber>,
     pub(crate) compacting: BTreeMap<KeyspaceNumber, InProgress>,
-    /// Work rests until then, on the monotonic clock, once some of its kind has failed. Compactions
-    /// by themselves: a table that cannot be read must not keep memtables from being written out.
-    pub(crate) flushes_rest_until: Duration,
-    pub(crate) compactions_rest_until: Duration,
-    /// Compactions of one keyspace rest alone, unless the disk was full: others may well succeed.
-    pub(crate) keyspace_rests_until: BTreeMap<KeyspaceNumber, Duration>,
-    /// Until then no room is made by force: what could be given up was.
-    pub(crate) room_rests_until: Duration,
-    /// How often work of a kind has failed, and why it did last.
+    /// Monotonic times until which jobs back off after a failure. Compactions have their own time,
+    /// so that an unreadable table does not delay flushes.
+    pub(crate) flush_backoff: Duration,
+    pub(crate) compaction_backoff: Duration,
+    /// Compaction backoff per keyspace, for failures other than a full disk. Other keyspaces may
+    /// still succeed.
+    pub(crate) keyspace_backoff: BTreeMap<KeyspaceNumber, Duration>,
+    /// Backoff for reclaiming space, because the last attempt released everything that it could.
+    pub(crate) reclaim_backoff: Duration,
+    /// The failure count and the last error of each kind of work.
     failures: BTreeMap<WorkKind, (u64, Error)>,
-    /// Kinds whose last work failed, each with how many failures there had been by then.
+    /// The kinds whose last job failed, each with the value of `failure_count` at that time.
     failing: BTreeMap<WorkKind, u64>,
-    /// For keyspaces whose last flush failed: the last change by then.
+    /// For each keyspace whose last flush failed, the last published change at that time.
     flush_failed_at: BTreeMap<KeyspaceNumber, SeqNo>,
-    /// Failures of all kinds.
+    /// Total number of failures.
     failure_count: u64,
-    /// Memtables with later changes are not written out yet: a checkpoint is taken.
+    /// While a checkpoint is captured, memtables with later changes must not be flushed.
     flush_upto: Option<SeqNo>,
-    /// Jobs that are being run.
+    /// Number of running jobs.
     running: u32,
-    /// No job is run any more.
+    /// Whether new jobs are rejected.
     closed: bool,
 }
 
-/// Work that somebody may wait for.
+/// The kinds of work that a caller can wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum WorkKind {
     Flush(KeyspaceNumber),
@@ -114,17 +121,17 @@ pub(crate) enum WorkKind {
     Other,
 }
 
-/// While it lives, memtables of later changes wait.
-pub(crate) struct HeldFlushes<'a>(&'a Jobs);
+/// A guard that holds back the flushes of memtables with later changes.
+pub(crate) struct FlushHold<'a>(&'a Jobs);
 
-impl Drop for HeldFlushes<'_> {
+impl Drop for FlushHold<'_> {
     fn drop(&mut self) {
         self.0.lock().flush_upto = None;
         self.0.wake();
     }
 }
 
-/// Held while a job runs; closing waits for it.
+/// A guard held while a job runs. Closing the store waits for it.
 pub(crate) struct Running<'a>(&'a Jobs);
 
 impl Drop for Running<'_> {
@@ -134,21 +141,21 @@ impl Drop for Running<'_> {
     }
 }
 
-struct Mark {
-    marks: Arc<Mutex<Marks>>,
-    kind: MarkKind,
+struct Claim {
+    job_state: Arc<Mutex<JobState>>,
+    kind: ClaimKind,
 }
 
-pub(crate) enum MarkKind {
+pub(crate) enum ClaimKind {
     None,
     Preparing,
     Removing,
-    NotingTime,
+    PersistingTime,
     Flushing(KeyspaceNumber),
     Compacting(KeyspaceNumber, JobId),
 }
 
-impl Marks {
+impl JobState {
     pub(crate) fn note_failure(&mut self, kind: WorkKind, error: &Error, published: SeqNo) {
         let (count, last) = self.failures.entry(kind).or_insert((0, error.clone()));
         *count += 1;
@@ -167,8 +174,10 @@ impl Marks {
         }
     }
 
-    /// Whose memtables are written out next: the oldest, so that none waits for ever behind those of others. Where that
-    /// failed, they go behind all that there were then, as it may fail for ever; not behind later ones, as it may not.
+    /// Picks the keyspace with the oldest sealed memtable, so that no keyspace starves.
+    ///
+    /// After a failed flush, a keyspace queues behind the memtables that existed at that time,
+    /// because it may keep failing. It stays ahead of newer memtables, because it may recover.
     pub(crate) fn next_to_flush<'a>(
         &self,
         keyspaces: &'a BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>,
@@ -187,7 +196,8 @@ impl Marks {
         })
     }
 
-    /// In which order keyspaces are compacted: the one where it failed last comes last, as it may fail for ever.
+    /// Orders keyspaces for compaction. The most recently failed keyspace comes last, because it
+    /// may keep failing.
     pub(crate) fn in_turn<'a>(
         &self,
         keyspaces: &'a BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>,
@@ -199,7 +209,7 @@ impl Marks {
         all
     }
 
-    /// What keeps memtables or tables from being written out, as far as it is known.
+    /// The known error that blocks flushes or compactions, if any.
     fn failing(&self, keyspaces: &Keyspaces) -> Option<Error> {
         let mut failing = self.failing.keys().filter(|kind| match kind {
             WorkKind::Flush(id) | WorkKind::Compact(id) => keyspaces.contains(*id),
@@ -218,7 +228,7 @@ impl Marks {
         failed.map(|(_, error)| error.clone()).or_else(damage)
     }
 
-    /// Whether any of a view's sealed memtables may be written out now.
+    /// Whether any of the sealed memtables may be flushed now.
     pub(crate) fn has_flushable(&self, sealed: &[Arc<LoggedMemtable>]) -> bool {
         sealed
             .iter()
@@ -238,9 +248,9 @@ impl Work {
             Self::WriteLog
             | Self::PrepareLog
             | Self::TrimLog
-            | Self::MakeRoom
+            | Self::ReclaimSpace
             | Self::RemoveTables
-            | Self::NoteTime => WorkKind::Other,
+            | Self::PersistTime => WorkKind::Other,
         }
     }
 }
@@ -254,7 +264,7 @@ impl Job {
 impl Jobs {
     pub(crate) fn new(has_threads: bool) -> Self {
         Self {
-            marks: Arc::default(),
+            job_state: Arc::default(),
             changed: Condvar::new(),
             stopping: AtomicBool::new(false),
             ended: AtomicU64::new(0),
@@ -262,56 +272,56 @@ impl Jobs {
         }
     }
 
-    /// Says that there may be something to do.
+    /// Wakes the workers to look for a job.
     pub(crate) fn wake(&self) {
         if self.has_threads {
-            // With the lock: a worker that has just found nothing must not miss it.
-            let _marks = self.lock();
+            // Take the lock, so that a worker that has just found no job cannot miss the wakeup.
+            let _job_state = self.lock();
             self.changed.notify_all();
         }
     }
 
-    /// Ends workers as soon as they are done with what they do; compactions are cancelled.
+    /// Cancels compactions, and stops each worker after its current job.
     pub(crate) fn shut_down(&self) {
         self.stopping.store(true, Ordering::Release);
-        let _marks = self.lock();
+        let _job_state = self.lock();
         self.changed.notify_all();
     }
 
-    /// Why memtables or tables of these keyspaces are not written out, if it is known.
+    /// The known error that blocks flushes or compactions of these keyspaces, if any.
     pub(crate) fn failing(&self, keyspaces: &Keyspaces) -> Option<Error> {
         self.lock().failing(keyspaces)
     }
 
-    /// A job, marked as being done.
-    pub(crate) fn job(&self, work: Work, kind: MarkKind) -> Job {
-        let marks = Arc::clone(&self.marks);
+    /// Creates a job that releases the claim `kind` when it is dropped.
+    pub(crate) fn job(&self, work: Work, kind: ClaimKind) -> Job {
+        let job_state = Arc::clone(&self.job_state);
         Job {
             work,
-            mark: Mark { marks, kind },
+            claim: Claim { job_state, kind },
         }
     }
 
-    /// Lets a job run, if it is one of this store's and the store is not closed.
+    /// Registers a job as running. Fails if it belongs to another store or the store is closed.
     pub(crate) fn begin(&self, job: &Job) -> Result<Running<'_>> {
-        if !Arc::ptr_eq(&self.marks, &job.mark.marks) {
+        if !Arc::ptr_eq(&self.job_state, &job.claim.job_state) {
             return Err(Error::OfAnotherStore { what: "job" });
         }
-        let mut marks = self.lock();
-        if marks.closed {
+        let mut job_state = self.lock();
+        if job_state.closed {
             return Err(Error::Closed);
         }
-        marks.running += 1;
+        job_state.running += 1;
         Ok(Running(self))
     }
 
-    /// Waits for jobs that run, and lets no more begin.
+    /// Rejects new jobs and waits for the running ones.
     pub(crate) fn close(&self) {
-        let mut marks = self.lock();
-        marks.closed = true;
-        while marks.running > 0 {
-            let waited = self.changed.wait(marks);
-            marks = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut job_state = self.lock();
+        job_state.closed = true;
+        while job_state.running > 0 {
+            let waited = self.changed.wait(job_state);
+            job_state = waited.unwrap_or_else(PoisonError::into_inner);
         }
     }
 
@@ -320,14 +330,14 @@ impl Jobs {
         self.ended.load(Ordering::Acquire)
     }
 
-    /// Damaged tables that compactions leave alone.
+    /// The corrupt tables that compactions avoid.
     pub(crate) fn damaged_tables(&self) -> Vec<Corruption> {
-        let marks = self.lock();
-        let all = marks.compacting.values().flat_map(InProgress::damaged);
+        let job_state = self.lock();
+        let all = job_state.compacting.values().flat_map(InProgress::damaged);
         all.cloned().collect()
     }
 
-    /// How often work of this kind has failed, and why it did last.
+    /// The failure count and the last error of this kind of work.
     pub(crate) fn failures(&self, kind: WorkKind) -> (u64, Option<Error>) {
         match self.lock().failures.get(&kind) {
             Some((count, last)) => (*count, Some(last.clone())),
@@ -335,37 +345,39 @@ impl Jobs {
         }
     }
 
-    /// Keeps memtables with changes behind `seq` from being written out. One at a time.
-    pub(crate) fn hold_flushes_behind(&self, seq: SeqNo) -> HeldFlushes<'_> {
+    /// Holds back flushes of memtables with changes after `seq`. Only one guard may exist at a
+    /// time.
+    pub(crate) fn hold_flushes_after(&self, seq: SeqNo) -> FlushHold<'_> {
         self.lock().flush_upto = Some(seq);
-        HeldFlushes(self)
+        FlushHold(self)
     }
 
-    /// The part of a view's sealed memtables that may be written out now. The view was loaded before.
+    /// The sealed memtables that may be flushed now. The caller must load the view before this
+    /// call.
     pub(crate) fn flushable(&self, sealed: &[Arc<LoggedMemtable>]) -> Vec<Arc<LoggedMemtable>> {
         let upto = self.lock().flush_upto;
         let may_go = |memtable: &&Arc<LoggedMemtable>| is_flushable(memtable, upto);
         sealed.iter().filter(may_go).cloned().collect()
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Marks> {
-        lock(&self.marks)
+    pub(crate) fn lock(&self) -> MutexGuard<'_, JobState> {
+        lock(&self.job_state)
     }
 }
 
-impl Drop for Mark {
+impl Drop for Claim {
     fn drop(&mut self) {
-        let mut marks = lock(&self.marks);
+        let mut job_state = lock(&self.job_state);
         match &self.kind {
-            MarkKind::None => {}
-            MarkKind::Preparing => marks.preparing = false,
-            MarkKind::Removing => marks.removing = false,
-            MarkKind::NotingTime => marks.noting_time = false,
-            MarkKind::Flushing(id) => {
-                marks.flushing.remove(id);
+            ClaimKind::None => {}
+            ClaimKind::Preparing => job_state.preparing = false,
+            ClaimKind::Removing => job_state.removing = false,
+            ClaimKind::PersistingTime => job_state.persisting_time = false,
+            ClaimKind::Flushing(id) => {
+                job_state.flushing.remove(id);
             }
-            MarkKind::Compacting(id, job) => {
-                if let Some(running) = marks.compacting.get_mut(id) {
+            ClaimKind::Compacting(id, job) => {
+                if let Some(running) = job_state.compacting.get_mut(id) {
                     running.end(*job);
                 }
             }
@@ -379,11 +391,11 @@ impl fmt::Debug for Job {
             Work::WriteLog => write!(f, "write the log"),
             Work::PrepareLog => write!(f, "prepare a log segment"),
             Work::TrimLog => write!(f, "give back room of the log"),
-            Work::MakeRoom => write!(f, "make room on a full disk"),
+            Work::ReclaimSpace => write!(f, "make room on a full disk"),
             Work::Flush(keyspace) => write!(f, "flush {:?}", keyspace.name),
             Work::Compact(keyspace, plan) => write!(f, "compact {:?}: {plan:?}", keyspace.name),
             Work::RemoveTables => write!(f, "remove obsolete tables"),
-            Work::NoteTime => write!(f, "note the time"),
+            Work::PersistTime => write!(f, "note the time"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The keyspaces of an open store.
+//! The in-memory state of each keyspace of an open store, and the lock-free map that holds them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,29 +51,33 @@ impl OpenKeyspace {
         })
     }
 
-    /// What readers look into now.
+    /// The current view, for a short read.
     #[inline]
     pub(crate) fn view(&self) -> Guard<Arc<View>> {
         self.view.load()
     }
 
-    /// The same, to be held for longer.
+    /// The current view, for holding over a longer time.
     pub(crate) fn view_owned(&self) -> Arc<View> {
         self.view.load_full()
     }
 
-    /// Its tables, for work that takes long: a view would keep its memtables too, when they are written out.
+    /// The current tables. Long operations use this, because a view would also pin flushed
+    /// memtables.
     pub(crate) fn version(&self) -> Arc<Version> {
         Arc::clone(&self.view().version)
     }
 
-    /// Replaces the view by what `change` makes of it. Memtables are switched by the commit token's
-    /// holder and tables by the manifest's; neither waits for the other, so `change` may run twice.
+    /// Replaces the view with the result of `change`.
+    ///
+    /// The commit leader switches memtables while the holder of the manifest lock switches tables.
+    /// Neither waits for the other, so `change` may run more than once.
     pub(crate) fn change_view(&self, change: impl Fn(&View) -> View) {
         self.view.rcu(|view| change(view));
     }
 
-    /// Makes `active` the memtable that takes writes. INVARIANT commit-3: for the token's holder only.
+    /// Seals the active memtable and replaces it with `active`. INVARIANT commit-3: only the leader
+    /// may do this.
     pub(crate) fn seal(&self, active: &Arc<LoggedMemtable>) {
         self.change_view(|view| View {
             active: Arc::clone(active),
@@ -82,17 +86,17 @@ impl OpenKeyspace {
         });
     }
 
-    /// Whether a value may expire behind `after`, and at `until` at the latest.
+    /// Whether any value may expire later than `after` and no later than `until`.
     fn expires_within(&self, after: UnixMillis, until: UnixMillis) -> bool {
         let view = self.view();
         let is_within = |least, greatest| least <= until && greatest > after;
         let mut memtables = view.memtables().filter_map(|one| one.table.deadlines());
         let mut tables = view.version.tables().filter_map(|(_, table)| {
             let (least, greatest) = table.deadlines?;
-            is_within(least, greatest).then_some(&table.spread)
+            is_within(least, greatest).then_some(&table.expiry_histogram)
         });
         memtables.any(|(least, greatest)| is_within(least, greatest))
-            || tables.any(|spread| spread.may_expire_within(after, until))
+            || tables.any(|expiry_histogram| expiry_histogram.may_expire_within(after, until))
     }
 
     /// Bytes in the active memtable.
@@ -108,7 +112,7 @@ impl OpenKeyspace {
         self.dropped.store(true, Ordering::Release);
     }
 
-    /// Fails where the keyspace was dropped.
+    /// Fails if the keyspace was dropped.
     pub(crate) fn check_alive(&self) -> Result<()> {
         if self.is_dropped() {
             return Err(Error::NoSuchKeyspace {
@@ -119,12 +123,12 @@ impl OpenKeyspace {
     }
 }
 
-/// All keyspaces, by id. Replaced as a whole when one comes or goes, so that a write never locks.
+/// All keyspaces by number. The map is copied on change, so that writes can read it without a lock.
 #[derive(Debug, Default)]
 pub(crate) struct Keyspaces {
     by_id: ArcSwap<BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>>,
-    /// No active memtable has more bytes: so a write need not look at those of other keyspaces. For the holder of the
-    /// commit token.
+    /// An upper bound on the size of all active memtables, which saves a write from checking every
+    /// keyspace. Used only by the commit leader.
     fullest: AtomicUsize,
 }
 
@@ -145,20 +149,20 @@ impl Keyspaces {
             .map(Arc::clone)
     }
 
-    /// Whether a value of any may expire behind `after`, and at `until` at the latest.
+    /// Whether a value in any keyspace may expire later than `after` and no later than `until`.
     pub(crate) fn expire_within(&self, after: UnixMillis, until: UnixMillis) -> bool {
         let all = self.all();
         all.values().any(|one| one.expires_within(after, until))
     }
 
-    /// Notes that an active memtable has come to so many bytes.
+    /// Records that an active memtable has reached `filled` bytes.
     pub(crate) fn note_filled(&self, filled: usize) {
         if filled > self.fullest.load(Ordering::Relaxed) {
             self.fullest.store(filled, Ordering::Relaxed);
         }
     }
 
-    /// Those whose active memtable has at least `len` bytes.
+    /// The keyspaces whose active memtable has at least `len` bytes.
     pub(crate) fn filled_to(&self, len: usize) -> Vec<Arc<OpenKeyspace>> {
         if self.fullest.load(Ordering::Relaxed) < len {
             return Vec::new();

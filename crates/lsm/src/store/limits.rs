@@ -1,7 +1,9 @@
-//! What an open store may take of memory, of the disk's room and of its time, and what holds writers back.
+//! The resource limits of an open store (memory, disk space and background I/O), and the
+//! backpressure that follows from them.
 //!
 //! # Invariants
-//! - limits-1: the pressure on writers is that of the latest views: an older picture never replaces a newer one.
+//! - limits-1: the write throttle reflects the latest views. An older computation never overwrites
+//!   a newer one.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -12,29 +14,33 @@ use crate::compaction::{self, WritePressure};
 use crate::memory::budget::{Consumer, MemoryBudget};
 use crate::options::Options;
 use crate::space::reserve::Reserve;
-use crate::space::{Share, Space};
+use crate::space::{DiskAllowance, SpaceMonitor};
 use crate::store::keyspaces::{Keyspaces, OpenKeyspace};
 use crate::util::locks::lock;
 use crate::util::rate_limiter::RateLimiter;
-use crate::write::throttle::Pressure;
+use crate::write::throttle::WriteThrottle;
 
-/// Memtables that may wait to be written out before writes must wait for them.
+/// Number of sealed memtables at which writes stall.
 const SEALED_MAX: usize = 3;
-/// With one less, writes are held to this. The flush has its next memtable already, so little is lost by it, and one of the
-/// default length takes a second to fill: writers wait a millisecond now and then, not for a whole flush at once.
-const BEHIND_A_FLUSH: WritePressure = WritePressure::Delay {
+/// The write rate when a keyspace is one memtable short of a stall.
+///
+/// The flush already has its next memtable, so the limit costs little throughput. A memtable of the
+/// default size then takes a second to fill, and writers wait a millisecond at a time instead of
+/// waiting for a whole flush.
+const NEAR_STALL_DELAY: WritePressure = WritePressure::Delay {
     bytes_per_second: 64 << 20,
 };
 
 pub(crate) struct Limits {
     pub(crate) budget: Arc<MemoryBudget>,
-    pub(crate) share: Share,
-    pub(crate) space: Space,
+    pub(crate) allowance: DiskAllowance,
+    pub(crate) space: SpaceMonitor,
     pub(crate) reserve: Reserve,
     pub(crate) rate: RateLimiter,
-    pub(crate) pressure: Pressure,
+    pub(crate) throttle: WriteThrottle,
     pressure_update: Mutex<()>,
-    /// The least that memtables were seen to take since [`Limits::memtables_have_grown`] last said so.
+    /// The lowest memtable memory use seen since [`Limits::memtables_have_grown`] last returned
+    /// `true`.
     memtables_least: AtomicUsize,
 }
 
@@ -42,26 +48,26 @@ impl Limits {
     pub(crate) fn new(
         options: &Options,
         budget: Arc<MemoryBudget>,
-        share: Share,
+        allowance: DiskAllowance,
         reserve: Reserve,
     ) -> Self {
         Self {
             budget,
-            share,
-            space: Space::default(),
+            allowance,
+            space: SpaceMonitor::default(),
             reserve,
             rate: RateLimiter::new(
                 options.background_rate,
                 Arc::clone(&options.clock),
                 std::thread::sleep,
             ),
-            pressure: Pressure::new(options.threads > 0),
+            throttle: WriteThrottle::new(options.threads > 0),
             pressure_update: Mutex::default(),
             memtables_least: AtomicUsize::new(0),
         }
     }
 
-    /// Whether they take so much more than before that it is worth walking all keyspaces.
+    /// Whether memtable memory has grown enough to justify visiting all keyspaces.
     pub(super) fn memtables_have_grown(&self) -> bool {
         let (_, len) = self.budget.usage()[Consumer::Memtables as usize];
         let least = self.memtables_least.fetch_min(len, Relaxed);
@@ -72,7 +78,7 @@ impl Limits {
         have_grown
     }
 
-    /// Recomputes how far background work is behind.
+    /// Recomputes the backpressure from the state of all keyspaces.
     pub(super) fn update_pressure(&self, keyspaces: &Keyspaces, clock: &dyn Clock) {
         // INVARIANT limits-1.
         let _turn = lock(&self.pressure_update);
@@ -81,7 +87,7 @@ impl Limits {
             let view = keyspace.view();
             let by_memtables = match SEALED_MAX.saturating_sub(view.sealed.len()) {
                 0 => WritePressure::Stop,
-                1 => BEHIND_A_FLUSH,
+                1 => NEAR_STALL_DELAY,
                 _ => WritePressure::None,
             };
             [
@@ -89,18 +95,20 @@ impl Limits {
                 compaction::pressure(&view.version, &keyspace.options),
             ]
         });
-        let by_budget = self.pressure_of_budget(keyspaces.values());
-        self.pressure
+        let by_budget = self.budget_pressure(keyspaces.values());
+        self.throttle
             .update(wanted.chain([by_budget]), clock.monotonic());
     }
 
-    /// Many keyspaces can overrun the budget while none of them is behind. One alone is stopped by [`SEALED_MAX`].
-    fn pressure_of_budget<'a>(
+    /// Stalls writes if many keyspaces together exceed the budget although none is behind.
+    /// [`SEALED_MAX`] covers a single keyspace.
+    fn budget_pressure<'a>(
         &self,
         keyspaces: impl Iterator<Item = &'a Arc<OpenKeyspace>>,
     ) -> WritePressure {
-        // INVARIANT space-3: deletes do not wait for flushes that wait for them. Puts are refused then.
-        let is_in_vain = self.space.is_short() && self.space.blocks_flushes();
+        // INVARIANT space-3: deletes must not wait for flushes that need the space those deletes
+        // will free. Puts are rejected in this state.
+        let is_in_vain = self.space.is_full() && self.space.blocks_flushes();
         if self.budget.available() > 0 || is_in_vain {
             return WritePressure::None;
         }
@@ -108,7 +116,8 @@ impl Limits {
         for view in keyspaces.map(|one| one.view()) {
             if !view.sealed.is_empty() {
                 waiting += view.sealed.len();
-                // The active one too: it is not sealed for the budget before they are written out.
+                // Count the active memtable too: it cannot be sealed for the budget until the
+                // others are flushed.
                 len += view
                     .memtables()
                     .map(|one| one.table.memory_used())
@@ -122,28 +131,28 @@ impl Limits {
         }
     }
 
-    /// Whether the disk has room for puts, where `in_memory_len` bytes are still to be written out.
-    pub(super) fn look_for_space(
+    /// Whether the disk has space for puts, given that `in_memory_len` bytes still need flushing.
+    pub(super) fn check_space(
         &self,
         disk: &LatchedDisk,
         options: &Options,
         in_memory_len: u64,
     ) -> bool {
-        self.share.follow_quota(disk, &options.path);
+        self.allowance.follow_quota(disk, &options.path);
         // INVARIANT space-1
-        let wanted = self.share.kept_free() + in_memory_len + self.reserve.lacks();
+        let wanted = self.allowance.kept_free() + in_memory_len + self.reserve.shortfall();
         let look = || self.space.look(disk, &options.path, wanted);
-        look() || self.asks_for_more(disk, options, wanted) && look()
+        look() || self.probe_quota(disk, options, wanted) && look()
     }
 
-    /// Whether a quota that once refused a write gives more by now. Asked now and then.
-    fn asks_for_more(&self, disk: &LatchedDisk, options: &Options, wanted: u64) -> bool {
-        if disk.withheld() == 0 || !self.space.may_ask(options.clock.monotonic()) {
+    /// Probes, at intervals, whether a quota that rejected a write has more space now.
+    fn probe_quota(&self, disk: &LatchedDisk, options: &Options, wanted: u64) -> bool {
+        if disk.withheld() == 0 || !self.space.may_probe(options.clock.monotonic()) {
             return false;
         }
-        // Others are left as much meanwhile.
+        // The probe allocates `wanted` bytes, so require as much again for other users of the disk.
         let free = options.disk.available_space(&options.path);
-        let gives = free.is_ok_and(|free| free / 2 >= wanted) && self.reserve.could_hold(wanted);
+        let gives = free.is_ok_and(|free| free / 2 >= wanted) && self.reserve.can_allocate(wanted);
         if gives {
             disk.forget_withheld();
         }

@@ -1,9 +1,9 @@
-//! The log of an open store: its end, how much of it is needed, and when it is synced.
+//! The write-ahead log of an open store: writing, syncing, closing, and releasing flushed segments.
 //!
 //! # Invariants
-//! - log-1: a segment is listed in the manifest before it is written, and until nothing needs it.
-//! - log-2: a writer waits for the disk for the sake of its own write only, as far as can be: segments are made
-//!   ahead of it, and what a flush needs synced is synced beside it.
+//! - log-1: a segment is listed in the manifest from before its first write until it is obsolete.
+//! - log-2: as far as possible, a writer waits only for the I/O of its own write. Segments are
+//!   prepared in advance, and the sync that a flush needs runs concurrently with writes.
 
 mod segments;
 
@@ -26,15 +26,15 @@ use crate::wal::{Frame, LogWriter, SegmentPool, segment_len_for};
 
 /// The log and its segments.
 pub(crate) struct Log {
-    /// Written by the commit token's holder; locked for a moment by a flush that frees segments.
+    /// Used by the commit leader, and locked briefly by a flush that releases segments.
     writer: Mutex<LogWriter>,
-    /// Number of the writer's segment, to be read without it.
+    /// The number of the current segment, readable without locking the writer.
     current: AtomicU64,
     first_seq: SeqNo,
-    /// Whether the present segment is so full that the next one should be made.
+    /// Whether the current segment is full enough to prepare the next one.
     spare_due: AtomicBool,
     grew: AtomicBool,
-    /// Bytes that are kept for feeds, to be read without the manifest.
+    /// Bytes retained for change feeds, readable without locking the manifest.
     kept_len: AtomicU64,
     segments: Mutex<SegmentPool>,
     /// Signalled when a preparation ends.
@@ -60,12 +60,12 @@ impl Log {
         self.first_seq
     }
 
-    /// Bytes of all segments, those that are kept for feeds or for another use too.
+    /// Total size of all segments, including those retained for feeds or recycling.
     pub(crate) fn disk_len(&self) -> u64 {
         lock(&self.segments).bytes() + self.kept_len.load(Ordering::Relaxed)
     }
 
-    /// Whether a segment was begun since this was last asked.
+    /// Whether a new segment was started since the last call.
     pub(super) fn has_grown(&self) -> bool {
         self.grew.swap(false, Ordering::Relaxed)
     }
@@ -82,12 +82,13 @@ impl Store {
         };
         let next = self.contents.numbers.issue();
         let noted = if self.has_unflushed() {
-            // Where no log has begun, nothing was written: the next open reads what this one has read.
+            // Without a segment nothing was written, and the next open replays the same log as this
+            // one.
             let Some(end) = end else {
                 return Ok(());
             };
-            // Written by now and never again: noted, so that a log which is not all there at the next
-            // open is damage, and no tail torn off by a crash.
+            // Record the final end of the log. If the next open finds less, it reports corruption
+            // instead of a torn tail.
             self.manifest().append(&[Edit::SealLogs {
                 last: end.log,
                 end: end.offset,
@@ -111,49 +112,51 @@ impl Store {
                 self.discard_logs(unwanted);
             }
             Err(error) => {
-                tracing::warn!(%error, "the log was closed, but its end could not be noted");
+                tracing::warn!(%error, "the log was closed, but its end could not be recorded in the manifest");
             }
         }
         Ok(())
     }
 
-    /// Bytes that must be written before the log can go, the next segment's included.
+    /// Bytes that must be written before the log can be released, including the next segment.
     pub(crate) fn in_memory_len(&self) -> u64 {
         self.unflushed_len() as u64 + lock(&self.log.segments).next_len()
     }
 
-    /// The log. Held by the token's holder while it writes, and for moments by others.
+    /// Locks the log writer. The commit leader holds it while writing; other threads hold it
+    /// briefly.
     pub(crate) fn log(&self) -> MutexGuard<'_, LogWriter> {
         lock(&self.log.writer)
     }
 
-    /// The segment written now. Read BEFORE looking at memtables: whatever is applied later stands in
-    /// this segment or in a later one.
+    /// The current segment. Read this before inspecting the memtables: any change applied later is
+    /// in this segment or a later one.
     pub(crate) fn current_log(&self) -> FileNumber {
         FileNumber::new(self.log.current.load(Ordering::Acquire))
     }
 
-    /// Edits that give up the logs below `needed`, but for what feeds may want.
+    /// The edits that release the segments below `needed`, except those retained for feeds.
     pub(crate) fn releasing_logs(&self, manifest: &Manifest, needed: FileNumber) -> Vec<Edit> {
         let segments = lock(&self.log.segments);
         let mut edits = manifest
             .state()
             .releasing_logs(needed, self.log_len_kept(), |log| segments.end_of(log));
-        // No table says how far they went where their last changes were to a keyspace that is dropped.
+        // Record the last sequence number: no table has it if the last changes were to a dropped
+        // keyspace.
         edits.extend(segments.last_seq_below(needed).map(Edit::LastSeq));
         edits
     }
 
     /// INVARIANT space-2.
     fn log_len_kept(&self) -> u64 {
-        if self.limits.space.is_short() {
+        if self.limits.space.is_full() {
             0
         } else {
             self.options.log_len_kept
         }
     }
 
-    /// The oldest log that some memtable needs, but for those in `flushed`.
+    /// The oldest segment that a memtable needs, ignoring the memtables in `flushed`.
     pub(crate) fn first_needed_log(&self, flushed: &[Arc<LoggedMemtable>]) -> FileNumber {
         if is_planted(Plant::CurrentLogAfterMemtables) {
             let needed = self.first_log_in_memtables(flushed);
@@ -179,9 +182,13 @@ impl Store {
         needed.min()
     }
 
-    /// INVARIANT install-5, install-6: makes the log durable where the tables `made` of a keyspace ask for that. Writers go
-    /// on for most of it.
-    pub(crate) fn sync_log_beside(&self, flushed: &OpenKeyspace, made: &[TableMeta]) -> Result<()> {
+    /// INVARIANT install-5, install-6: syncs the log if installing the flushed tables `made`
+    /// requires it. Writes continue during most of the sync.
+    pub(crate) fn sync_log_for_flush(
+        &self,
+        flushed: &OpenKeyspace,
+        made: &[TableMeta],
+    ) -> Result<()> {
         let synced = Some(self.commit.synced());
         let is_at_risk = |other: &Arc<OpenKeyspace>| {
             other.id != flushed.id
@@ -193,14 +200,14 @@ impl Store {
         let removes = |table: &TableMeta| {
             Some(table.last_seq) > synced && (table.removes() || table.deadlines.is_some())
         };
-        // A log that is kept for feeds must have all that tables have.
+        // A log that is retained for feeds must contain every change that the tables contain.
         if self.log_len_kept() == 0
             && !made.iter().any(removes)
             && !self.contents.keyspaces.all().values().any(is_at_risk)
         {
             return Ok(());
         }
-        // The second time for what was written during the first.
+        // The second pass syncs the bytes written during the first.
         for _ in 0..2 {
             let dirty = self.log().dirty();
             dirty.sync()?;
@@ -208,7 +215,7 @@ impl Store {
         self.sync_log()
     }
 
-    /// Makes every write that the log has durable.
+    /// Makes all logged writes durable.
     pub(super) fn sync_log(&self) -> Result<()> {
         let begin = self.clock.monotonic();
         let result = self.log().sync();
@@ -218,8 +225,8 @@ impl Store {
         result
     }
 
-    /// The log, in a segment that has room for the frame.
-    pub(super) fn log_with_room_for(&self, frame: &Frame) -> Result<MutexGuard<'_, LogWriter>> {
+    /// Locks the log writer, after switching to a new segment if `frame` does not fit.
+    pub(super) fn log_with_space_for(&self, frame: &Frame) -> Result<MutexGuard<'_, LogWriter>> {
         loop {
             let log = self.log();
             if log.fits(frame) {
@@ -229,14 +236,14 @@ impl Store {
             drop(log);
             lock(&self.log.segments).expect(durability.unwrap_or_default());
             let len = segment_len_for(frame.payload_len());
-            if self.limits.space.is_short() {
-                self.check_room_for_segment(len)?;
+            if self.limits.space.is_full() {
+                self.check_space_for_segment(len)?;
             }
-            match self.leave_segment(len) {
+            match self.rotate_log(len) {
                 Err(error) if error.is_disk_full() => {
                     self.limits.space.note_full();
                     // INVARIANT reserve-1
-                    if !self.limits.reserve.give_up_half() {
+                    if !self.limits.reserve.release_half() {
                         return Err(self.disk_full());
                     }
                 }
@@ -246,7 +253,7 @@ impl Store {
         }
     }
 
-    /// Has the next segment made, once it is time.
+    /// Requests the preparation of the next segment once the current one is full enough.
     pub(super) fn ask_for_spare(&self, log: &LogWriter) {
         if log.is_well_begun() && !self.log.spare_due.load(Ordering::Relaxed) {
             self.log.spare_due.store(true, Ordering::Relaxed);
@@ -254,8 +261,9 @@ impl Store {
         }
     }
 
-    /// Of the segments that were there `before`, keeps the obsolete ones for feeds or for another use, or deletes them.
-    /// INVARIANT install-3: the manifest, durably, does not list them as live any more.
+    /// Retains, recycles or deletes the segments in `before` that have become obsolete.
+    ///
+    /// INVARIANT install-3: the manifest has durably recorded that they are not live.
     pub(crate) fn free_logs(
         &self,
         manifest: MutexGuard<'_, Manifest>,
@@ -282,7 +290,7 @@ impl Store {
         }
         let unwanted = {
             let mut segments = lock(&self.log.segments);
-            match self.limits.space.is_short() {
+            match self.limits.space.is_full() {
                 true => segments.give_back(),
                 false => segments.misfits(),
             }

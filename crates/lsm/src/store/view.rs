@@ -1,4 +1,4 @@
-//! What a reader of one keyspace looks into: memtables and tables, replaced as a whole.
+//! [`View`]: the memtables and tables of one keyspace, replaced atomically so that readers need no lock. RocksDB calls this a super version.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use crate::manifest::Version;
 use crate::memory::budget::MemoryBudget;
 use crate::memtable::Memtable;
 
-/// A memtable with the oldest log that its contents need.
+/// A memtable, with the oldest log segment that holds one of its changes.
 pub(crate) struct LoggedMemtable {
     pub(crate) table: Arc<Memtable>,
-    /// Number of the log that holds the oldest change; 0 while empty.
+    /// The number of that segment, or 0 while the memtable is empty.
     first_log: AtomicU64,
 }
 
@@ -24,14 +24,15 @@ impl LoggedMemtable {
         })
     }
 
-    /// Notes that the next change stands in `log`. Called before it is inserted, in log order.
+    /// Records that the next change is stored in segment `log`. Call this before the insert, in log
+    /// order.
     pub(crate) fn note_log(&self, log: FileNumber) {
         if self.first_log.load(Ordering::Relaxed) == 0 {
             self.first_log.store(log.get(), Ordering::Release);
         }
     }
 
-    /// The oldest log that is needed until this memtable is written out.
+    /// The oldest segment that must be kept until this memtable is flushed.
     pub(crate) fn first_log(&self) -> Option<FileNumber> {
         match self.first_log.load(Ordering::Acquire) {
             0 => None,
@@ -48,12 +49,12 @@ impl fmt::Debug for LoggedMemtable {
     }
 }
 
-/// Everything a reader looks into, from newest to oldest. Immutable but for the active memtable.
+/// The sources of a read, from newest to oldest. Only the active memtable is mutable.
 #[derive(Clone, Debug)]
 pub(crate) struct View {
-    /// Takes writes.
+    /// The memtable that receives writes.
     pub(crate) active: Arc<LoggedMemtable>,
-    /// Full, on their way to a table; newest first.
+    /// Memtables waiting to be flushed, newest first.
     pub(crate) sealed: Vec<Arc<LoggedMemtable>>,
     /// The tables.
     pub(crate) version: Arc<Version>,
@@ -65,7 +66,7 @@ impl View {
         std::iter::once(&self.active).chain(&self.sealed)
     }
 
-    /// Whether a memtable holds what only the log has besides.
+    /// Whether any memtable holds changes that are not in a table yet.
     pub(crate) fn has_unflushed(&self) -> bool {
         self.memtables().any(|memtable| !memtable.table.is_empty())
     }

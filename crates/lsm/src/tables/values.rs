@@ -1,4 +1,7 @@
-//! From a pointer to its value: out of the cache, or out of a value log.
+//! Resolves value log pointers to values, through the block cache.
+//!
+//! [`ValueReader`] serves point lookups. [`ValueScan`] serves iterators and compactions, and reads
+//! ahead in each value log.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,10 +15,11 @@ use crate::memory::slice::Slice;
 use crate::sstable::{Block, Pointer, StoredValue, ValueLogReader, Window};
 use crate::tables::{OpenFile, TableCache};
 
-/// Logs of which a scan keeps what it has read ahead: more than lie side by side under one key.
+/// Maximum number of read-ahead windows per scan. This exceeds the number of value logs that
+/// interleave at any key.
 const WINDOWS_MAX: usize = 64;
 
-/// Reads values of a version.
+/// Reads the separated values of one version.
 #[derive(Clone, Copy)]
 pub(crate) struct ValueReader<'a> {
     pub(crate) files: &'a TableCache,
@@ -24,7 +28,7 @@ pub(crate) struct ValueReader<'a> {
 }
 
 impl ValueReader<'_> {
-    /// One value by itself.
+    /// Reads one value, without read-ahead.
     pub(crate) fn get(self, pointer: &[u8]) -> Result<Slice> {
         let pointer = decode(pointer)?;
         self.cached_or(pointer, Priority::Data, |log| {
@@ -32,7 +36,7 @@ impl ValueReader<'_> {
         })
     }
 
-    /// Asks the disk for a value that will be read. A hint: failures show then.
+    /// Prefetches a value. Errors surface when the value is read.
     pub(crate) fn prefetch(self, pointer: &[u8]) {
         if let Some(pointer) = Pointer::decode(pointer)
             && self.files.blocks().get(cache_key(pointer)).is_none()
@@ -52,7 +56,7 @@ impl ValueReader<'_> {
         let cache = self.files.blocks();
         let key = cache_key(pointer);
         if let Some(block) = cache.get(key) {
-            return block.into_value().ok_or_else(leads_nowhere);
+            return block.into_value().ok_or_else(invalid_pointer);
         }
         let log = self.open(pointer.log)?;
         let block = read(&log)?;
@@ -61,7 +65,7 @@ impl ValueReader<'_> {
         } else {
             Arc::new(block)
         };
-        block.into_value().ok_or_else(leads_nowhere)
+        block.into_value().ok_or_else(invalid_pointer)
     }
 
     fn open(self, log: FileNumber) -> Result<OpenFile<ValueLogReader>> {
@@ -69,12 +73,12 @@ impl ValueReader<'_> {
             .version
             .value_logs()
             .get(log)
-            .ok_or_else(leads_nowhere)?;
+            .ok_or_else(invalid_pointer)?;
         self.files.value_reader(&usage.log, self.read.tier)
     }
 }
 
-/// Reads values in the order of their keys, and so ahead in each log. Keeps the version's files.
+/// Reads values in key order, with read-ahead in each log. Keeps the version's files alive.
 pub(crate) struct ValueScan {
     files: Arc<TableCache>,
     version: Arc<Version>,
@@ -92,7 +96,7 @@ impl ValueScan {
         }
     }
 
-    /// Hands a value over as it is stored, past the cache.
+    /// Passes a value in its stored form to `take`, bypassing the cache.
     pub(crate) fn with_stored<T>(
         &mut self,
         pointer: Pointer,
@@ -126,7 +130,7 @@ impl Values for ValueScan {
     }
 }
 
-/// What was read ahead of the logs that were come upon last.
+/// The read-ahead windows of the most recently encountered value logs.
 #[derive(Default)]
 struct Windows(Vec<(FileNumber, Window)>);
 
@@ -151,15 +155,16 @@ fn cache_key(pointer: Pointer) -> CacheKey {
     }
 }
 
-/// Reads the pointer of an entry.
+/// Decodes an entry's pointer.
 #[inline]
 pub(crate) fn decode(pointer: &[u8]) -> Result<Pointer> {
-    Pointer::decode(pointer).ok_or_else(leads_nowhere)
+    Pointer::decode(pointer).ok_or_else(invalid_pointer)
 }
 
-/// A pointer that no writer of ours makes, in a block whose checksum matched. `verify` names the table.
+/// The error for an invalid pointer in a block with a valid checksum. `verify` identifies the
+/// table.
 #[cold]
-fn leads_nowhere() -> Error {
+fn invalid_pointer() -> Error {
     Corruption::new(
         Path::new("(a table's pointer to a value)"),
         0,

@@ -1,19 +1,19 @@
-//! The store's own idea of now, which never goes back, and does not follow a clock that leaps ahead.
+//! The store's clock, which never goes back and ignores large forward jumps of the system clock.
 //!
-//! What was seen expired stays expired, so a clock that goes back is waited for. One that leaps ahead
-//! would expire everything for good, in one reading. So the wall clock is followed only as far as
-//! `leap_max` beyond what monotonic time says has passed since the last reading that was believed;
-//! beyond that the store's time goes on at the pace of monotonic time, until the wall clock comes
-//! back into reach, is confirmed, or the store is opened again.
+//! Expiry is permanent, so if the system clock goes back, the store's time stands still until it
+//! catches up. A forward jump is more dangerous, because a single reading could expire all data.
+//! The wall clock is therefore followed only up to `leap_max` beyond the monotonic time elapsed
+//! since the last trusted reading. After a larger jump, the store's time advances with the
+//! monotonic clock until the wall clock is back in range or is confirmed, or the store is reopened.
+//!
+//! The first reading after an open is trusted, because a machine may have been off for years. The
+//! exception is a reading more than `leap_max` behind the recorded time: some machines learn the
+//! time only after booting. The first reading that is not so far behind is trusted instead.
 //!
 //! # Invariants
-//! - clock-1: no reading is less than one before it.
-//! - clock-2: a reading is at most `leap_max` ahead of the first believed (or last confirmed) one and twice what has passed since.
-//!
-//! What the clock says when the store is opened is believed: a machine may have been off for years. One
-//! that lies further than `leap_max` behind what the store knows is wrong at that moment (there are
-//! machines that learn the time only after their start), so the first believed reading is the one that
-//! is not behind any more.
+//! - clock-1: no reading is less than an earlier one.
+//! - clock-2: a reading is at most the first trusted (or last confirmed) reading, plus twice the
+//!   time elapsed since, plus `leap_max`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -25,21 +25,22 @@ use crate::cursor::ReadTier;
 use crate::error::Result;
 use crate::util::locks::lock;
 
-/// A clock whose wall time is never less than what it showed, or was told, before.
+/// A clock whose wall time never falls below an earlier reading or a recorded time.
 #[derive(Debug)]
 pub(crate) struct ForwardClock {
     inner: Arc<dyn Clock>,
     high: AtomicU64,
     leap_max_ms: u64,
-    /// Readings up to this one need no look at monotonic time: it only grows.
+    /// Wall readings up to this value are accepted without reading the monotonic clock, since
+    /// elapsed time can only raise the limit.
     followed_until: AtomicU64,
-    /// The last believed reading.
-    believed: Mutex<Option<Reading>>,
-    /// How far the wall clock is ahead while it is not followed; 0 while it is.
+    /// The last trusted reading.
+    trusted: Mutex<Option<Reading>>,
+    /// The lead of the wall clock while it is ignored, or 0 while it is followed.
     held_back_ms: AtomicU64,
 }
 
-/// Both clocks at one moment.
+/// Simultaneous readings of both clocks.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     wall: UnixMillis,
@@ -53,58 +54,59 @@ impl ForwardClock {
             high: AtomicU64::new(high),
             leap_max_ms: millis(leap_max),
             followed_until: AtomicU64::new(0),
-            believed: Mutex::default(),
+            trusted: Mutex::default(),
             held_back_ms: AtomicU64::new(0),
         }
     }
 
-    /// Notes a time that was seen before a restart.
+    /// Raises the clock to a time recorded before a restart.
     pub(crate) fn raise(&self, seen: UnixMillis) {
         self.high.fetch_max(seen, Ordering::Relaxed);
     }
 
-    /// The latest time that was shown or told of.
+    /// The latest time that was returned or recorded.
     pub(crate) fn high(&self) -> UnixMillis {
         self.high.load(Ordering::Relaxed)
     }
 
-    /// Milliseconds that the wall clock is ahead of monotonic time while it is not followed.
+    /// The lead of the wall clock in milliseconds while it is ignored, or 0.
     pub(crate) fn held_back_ms(&self) -> u64 {
         self.wall();
         self.held_back_ms.load(Ordering::Relaxed)
     }
 
-    /// What this clock shows, and the machine's where that is behind.
+    /// The store's time, and the lesser of that time and the system clock.
     pub(crate) fn both(&self) -> (UnixMillis, UnixMillis) {
         let now = self.wall();
         (now, now.min(self.inner.wall()))
     }
 
-    /// Milliseconds that the wall clock is behind what this one shows.
+    /// Milliseconds by which the system clock is behind the store's time.
     pub(crate) fn behind_ms(&self) -> u64 {
         let (now, machine) = self.both();
         now - machine
     }
 
-    /// Believes a reading of the wall clock, however far that has leapt.
+    /// Trusts a wall clock reading, however far it has jumped.
     pub(crate) fn confirm(&self, wall: UnixMillis) {
-        self.believe(&mut lock(&self.believed), wall, self.inner.monotonic());
+        self.trust(&mut lock(&self.trusted), wall, self.inner.monotonic());
         if self.held_back_ms.swap(0, Ordering::Relaxed) > 0 {
-            tracing::info!("the machine's clock is confirmed, and followed again");
+            tracing::info!("the system clock was confirmed; the store follows it again");
         }
     }
 
-    /// What to make of a reading that lies beyond what can be followed without a look.
+    /// The slow path: checks a wall reading against the monotonic clock, and returns the time to
+    /// use.
     #[cold]
-    fn judge(&self, wall: UnixMillis) -> UnixMillis {
-        let mut believed = lock(&self.believed);
+    fn check_reading(&self, wall: UnixMillis) -> UnixMillis {
+        let mut trusted = lock(&self.trusted);
         let monotonic = self.inner.monotonic();
         let high = self.high();
-        let Some(last) = *believed else {
+        let Some(last) = *trusted else {
             if wall.saturating_add(self.leap_max_ms) < high {
                 return high;
             }
-            self.believe(&mut believed, wall.max(high), monotonic);
+            self.trust(&mut trusted, wall.max(high), monotonic);
             return wall;
         };
         let passed = millis(monotonic.saturating_sub(last.monotonic));
@@ -114,31 +116,32 @@ impl ForwardClock {
             return expected;
         }
         if self.held_back_ms.swap(0, Ordering::Relaxed) > 0 {
-            tracing::info!("the machine's clock is followed again");
+            tracing::info!("the system clock is back in range; the store follows it again");
         }
-        // Many small steps are no way around the limit: they count for what has passed beside them.
+        // Credit a step only up to the elapsed time, so that many small steps cannot bypass the
+        // limit.
         let credit = expected.saturating_add(passed);
-        self.believe(&mut believed, wall.clamp(expected, credit), monotonic);
+        self.trust(&mut trusted, wall.clamp(expected, credit), monotonic);
         wall
     }
 
-    fn believe(&self, believed: &mut Option<Reading>, wall: UnixMillis, monotonic: Duration) {
-        *believed = Some(Reading { wall, monotonic });
+    fn trust(&self, trusted: &mut Option<Reading>, wall: UnixMillis, monotonic: Duration) {
+        *trusted = Some(Reading { wall, monotonic });
         let until = wall.saturating_add(self.leap_max_ms);
         self.followed_until.store(until, Ordering::Relaxed);
     }
 
     /// INVARIANT clock-2.
     fn hold(&self, wall: UnixMillis, expected: UnixMillis) {
-        // Every reading is looked at, so that the clock's return is seen.
+        // Send every reading through the slow path, to notice when the clock is corrected.
         self.followed_until.store(0, Ordering::Relaxed);
         let ahead_ms = wall - expected;
         if self.held_back_ms.swap(ahead_ms, Ordering::Relaxed) == 0 {
             tracing::error!(
                 ahead_ms,
                 limit_ms = self.leap_max_ms,
-                "the machine's clock leapt ahead by more than has passed, and is not followed: nothing \
-                 expires by it. Set the clock right; if it is right now, restart, and it is believed"
+                "the system clock jumped forward; the store ignores the jump, so no keys expire \
+                 because of it. Correct the clock, or restart if the new time is correct"
             );
         }
     }
@@ -150,10 +153,10 @@ impl Clock for ForwardClock {
         let now = if wall <= self.followed_until.load(Ordering::Relaxed) {
             wall
         } else {
-            self.judge(wall)
+            self.check_reading(wall)
         };
         let high = self.high.load(Ordering::Relaxed);
-        // The common case writes nothing shared more than once a millisecond.
+        // This writes to shared memory at most once per millisecond.
         if now > high {
             self.high.fetch_max(now, Ordering::Relaxed).max(now)
         } else {
@@ -170,24 +173,25 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// What readers compare deadlines with.
+/// The source against which readers check expiry times.
 pub(crate) trait Deadlines: Send + Sync {
-    /// What deadlines up to and including are past.
+    /// The current time. Deadlines up to and including it are due.
     fn now(&self) -> UnixMillis;
 
-    /// Whether `deadline`, which is not after [`now`](Self::now), has passed for good: who is told so may
-    /// have to be right for ever. Where it has not, it will have in a moment.
+    /// Whether `deadline`, which is not after [`now`](Self::now), has passed permanently. If this
+    /// returns `false`, it will return `true` shortly.
     ///
     /// # Errors
-    /// [`Error::WouldBlock`](crate::Error::WouldBlock) where that takes the disk and `tier` is memory;
-    /// [`Error::Io`](crate::Error::Io), [`Error::Failed`](crate::Error::Failed): nobody can say.
+    /// [`Error::WouldBlock`](crate::Error::WouldBlock) if the answer requires disk I/O and `tier`
+    /// is memory; [`Error::Io`](crate::Error::Io) or [`Error::Failed`](crate::Error::Failed) if the
+    /// time cannot be persisted.
     fn has_passed(&self, deadline: UnixMillis, tier: ReadTier) -> Result<bool>;
 }
 
-/// For those to whom nothing has expired.
-pub(crate) struct NothingPasses;
+/// Treats no value as expired, for reads that include expired values.
+pub(crate) struct NeverExpires;
 
-impl Deadlines for NothingPasses {
+impl Deadlines for NeverExpires {
     fn now(&self) -> UnixMillis {
         UnixMillis::MIN
     }
@@ -197,7 +201,7 @@ impl Deadlines for NothingPasses {
     }
 }
 
-/// A clock that nobody sets back needs no memory.
+/// Test clocks are not set back, so they need no persisted bound.
 #[cfg(test)]
 impl<C: Clock> Deadlines for C {
     fn now(&self) -> UnixMillis {
@@ -310,7 +314,7 @@ mod tests {
                 }
                 let now = clock.wall();
                 prop_assert!(now >= last);
-                if lock(&clock.believed).is_some() {
+                if lock(&clock.trusted).is_some() {
                     let ahead = bound.map_or(now, |bound| bound + 2 * u64::from(passed));
                     prop_assert!(now <= ahead + HOUR_MS);
                     bound = Some(ahead);

@@ -1,26 +1,27 @@
-//! What has expired, and that it stays so for whoever was told.
+//! Makes TTL expiry permanent across restarts.
 //!
-//! A clock may be set back while the machine is down. The time of the last write is in the log, but the
-//! time at which a *reader* was told that a key is gone would be nowhere, and the key would be back. So
-//! the manifest has a bound below which the store's clock never starts again, and no deadline beyond it
-//! has passed before a higher bound is on the disk. The new one lies [`AHEAD_MS`] ahead, and is moved on
-//! in the background ([`Expiry::note_ahead`]) before the time comes near it, while anything is about to
-//! expire: readers find what has just expired noted, and wait for nothing.
+//! The clock may be set back while the machine is down. The log records the time of the last write,
+//! but not the time at which a read reported a key as expired, so that key could reappear. The
+//! manifest therefore holds a lower bound for the store's clock, and a deadline counts as passed
+//! only once a bound at or beyond it is on disk.
 //!
-//! Where the clock takes a step, or the disk is slow to take the note, deadlines pass when it is taken, and a
-//! value is shown until then: who holds a lease has it a moment longer, and nobody waits. Only a reader of
-//! a store without threads notes it himself, as nobody else may come to do so; and the first of one that
-//! was closed for so long that its clock is doubted, as nothing is to rest on that before somebody asks.
+//! A new bound lies [`AHEAD_MS`] in the future. While any value is about to expire, a background
+//! job advances the bound early ([`Expiry::persist_ahead`]), so readers normally do not wait. If
+//! the clock jumps or the disk is slow, a value stays visible until the bound is written: a lease
+//! lasts slightly longer, but no reader blocks.
 //!
-//! The price: a store that is open again within [`AHEAD_MS`] has a clock that is ahead by what is left of it.
+//! A reader writes the bound itself in two cases. One is a store without threads. The other is the
+//! first such read after an implausibly long downtime, when the clock is suspect and must not be
+//! persisted before a read depends on it.
+//!
+//! The cost is that a store reopened within [`AHEAD_MS`] has a clock that is ahead by the
+//! remainder. If the disk has no space for the bound, the value is reported as expired anyway,
+//! because a full disk must not prevent reads.
 //!
 //! # Invariants
-//! - expiry-1: a deadline that a reader was told has passed, has passed after every later open.
-//! - expiry-2: where threads work in the background and the clock is not doubted, no reader waits for the
-//!   disk to be told so.
-//!
-//! Where the disk has no room for the bound, the answer is given all the same: a full disk must not keep
-//! anybody from reading.
+//! - expiry-1: once a reader has seen a deadline as passed, it has passed after every later open.
+//! - expiry-2: if the store has worker threads and the clock is not suspect, no reader waits for
+//!   the disk in order to check expiry.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -34,121 +35,122 @@ use crate::manifest::{Edit, Manifest};
 use crate::time::clock::ForwardClock;
 use crate::util::locks::lock;
 
-/// How far ahead of the clock a new bound lies.
+/// The lead of a new bound over the clock, in milliseconds.
 pub(crate) const AHEAD_MS: u64 = 5000;
-/// The bound is moved on when it is no further ahead than this: several looks for work before it is needed.
+/// The bound is renewed when its lead falls to this. That leaves time for several worker polls.
 const RENEW_MS: u64 = 3000;
-/// How often what is about to expire is looked for.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The interval between searches for values that are about to expire.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Knows up to when deadlines have passed for good.
+/// Tracks the time up to which deadlines have passed permanently.
 #[derive(Debug)]
 pub(crate) struct Expiry {
     clock: Arc<ForwardClock>,
     manifest: Arc<Mutex<Manifest>>,
-    /// On the disk: no later clock shows less.
-    noted: AtomicU64,
-    /// Whether somebody needs a higher bound now.
+    /// The bound on disk. The clock never starts below it.
+    persisted: AtomicU64,
+    /// Whether a higher bound has been requested.
     wanted: AtomicBool,
-    /// Whether the clock may be wrong, and nothing rests on it yet.
-    doubted: AtomicBool,
-    /// When what expires was last looked for, on the monotonic clock.
-    looked: Mutex<Option<Duration>>,
+    /// Whether the clock may be wrong and has not been persisted yet.
+    suspect: AtomicBool,
+    /// The monotonic time of the last search for expiring values.
+    searched: Mutex<Option<Duration>>,
 }
 
 impl Expiry {
     pub(crate) fn new(
         clock: Arc<ForwardClock>,
         manifest: Arc<Mutex<Manifest>>,
-        doubted: bool,
+        suspect: bool,
     ) -> Self {
-        let noted = AtomicU64::new(lock(&manifest).state().clock_high);
+        let persisted = AtomicU64::new(lock(&manifest).state().clock_high);
         Self {
             clock,
             manifest,
-            noted,
+            persisted,
             wanted: AtomicBool::new(false),
-            doubted: AtomicBool::new(doubted),
-            looked: Mutex::default(),
+            suspect: AtomicBool::new(suspect),
+            searched: Mutex::default(),
         }
     }
 
-    /// Asks for a bound beyond `deadline`, which has passed or is close; whether somebody must be woken for it.
+    /// Requests a bound beyond `deadline` if that has passed or is close. Returns whether a worker
+    /// must be woken.
     #[must_use]
     pub(crate) fn want(&self, deadline: UnixMillis) -> bool {
         let is_close = || deadline <= self.ahead(RENEW_MS);
-        !self.is_noted(deadline) && is_close() && !self.wanted.swap(true, Ordering::Relaxed)
+        !self.is_persisted(deadline) && is_close() && !self.wanted.swap(true, Ordering::Relaxed)
     }
 
-    /// Whether the bound should be moved on, where `expires_within` says whether anything expires behind a
-    /// first and up to a second moment.
+    /// Whether the bound should be advanced. `expires_within(after, until)` must return whether any
+    /// value expires in that interval.
     pub(crate) fn is_due(&self, expires_within: impl Fn(UnixMillis, UnixMillis) -> bool) -> bool {
         if self.wanted.load(Ordering::Relaxed) {
             return true;
         }
-        let noted = self.noted.load(Ordering::Relaxed);
-        if self.is_doubted() || noted >= self.ahead(RENEW_MS) || !self.may_look() {
+        let persisted = self.persisted.load(Ordering::Relaxed);
+        if self.is_suspect() || persisted >= self.ahead(RENEW_MS) || !self.may_search() {
             return false;
         }
-        expires_within(noted, self.ahead(AHEAD_MS))
+        expires_within(persisted, self.ahead(AHEAD_MS))
     }
 
-    /// Whether the clock may be wrong, and nothing rests on it yet.
-    pub(crate) fn is_doubted(&self) -> bool {
-        self.doubted.load(Ordering::Relaxed)
+    /// Whether the clock may be wrong and has not been persisted yet.
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.suspect.load(Ordering::Relaxed)
     }
 
-    /// To look through all tables takes a while.
-    fn may_look(&self) -> bool {
-        let (now, mut looked) = (self.clock.monotonic(), lock(&self.looked));
-        let may = looked.is_none_or(|last| now >= last + LOOK_EVERY);
+    /// Rate-limits the search, which visits all tables.
+    fn may_search(&self) -> bool {
+        let (now, mut searched) = (self.clock.monotonic(), lock(&self.searched));
+        let may = searched.is_none_or(|last| now >= last + SEARCH_INTERVAL);
         if may {
-            *looked = Some(now);
+            *searched = Some(now);
         }
         may
     }
 
-    /// A moment so far ahead of the machine's clock, or now where the store's time is ahead of that: bounds
-    /// of many short runs do not add up.
+    /// The time `ms` ahead of the system clock, or the store's time if that is later. Using the
+    /// system clock keeps the leads of many short runs from adding up.
     fn ahead(&self, ms: u64) -> UnixMillis {
         let (now, machine) = self.clock.both();
         machine.saturating_add(ms).max(now)
     }
 
-    /// Moves the bound on.
+    /// Advances the bound.
     ///
     /// # Errors
-    /// As an append to the manifest.
-    pub(crate) fn note_ahead(&self) -> Result<()> {
+    /// If the manifest cannot be written.
+    pub(crate) fn persist_ahead(&self) -> Result<()> {
         self.wanted.store(false, Ordering::Relaxed);
-        self.note(self.ahead(RENEW_MS))
+        self.persist(self.ahead(RENEW_MS))
     }
 
-    /// Whether `deadline` is past at every later open.
+    /// Whether the bound on disk covers `deadline`.
     #[inline]
-    pub(crate) fn is_noted(&self, deadline: UnixMillis) -> bool {
-        deadline <= self.noted.load(Ordering::Relaxed) || is_planted(Plant::ExpiryNotNoted)
+    pub(crate) fn is_persisted(&self, deadline: UnixMillis) -> bool {
+        deadline <= self.persisted.load(Ordering::Relaxed) || is_planted(Plant::ExpiryNotNoted)
     }
 
-    /// Makes sure that `deadline` is past at every later open.
+    /// Ensures that the bound on disk covers `deadline`.
     ///
     /// # Errors
-    /// As an append to the manifest.
+    /// If the manifest cannot be written.
     #[cold]
-    pub(crate) fn note(&self, deadline: UnixMillis) -> Result<()> {
+    pub(crate) fn persist(&self, deadline: UnixMillis) -> Result<()> {
         let mut manifest = lock(&self.manifest);
-        if self.is_noted(deadline) {
-            return Ok(()); // while we waited
+        if self.is_persisted(deadline) {
+            return Ok(()); // another thread persisted it meanwhile
         }
         let bound = self.ahead(AHEAD_MS).max(deadline);
         match manifest.append(&[Edit::ClockHigh(bound)]) {
             Err(error) if error.is_disk_full() && !manifest.has_failed() => {
-                tracing::debug!(%error, "that values have expired could not be noted");
+                tracing::debug!(%error, "no disk space to persist the expiry bound");
             }
-            noted => noted?,
+            persisted => persisted?,
         }
-        self.noted.store(bound, Ordering::Relaxed);
-        self.doubted.store(false, Ordering::Relaxed);
+        self.persisted.store(bound, Ordering::Relaxed);
+        self.suspect.store(false, Ordering::Relaxed);
         Ok(())
     }
 }
@@ -164,14 +166,14 @@ mod tests {
 
     const NOW: UnixMillis = 1_700_000_000_000;
 
-    fn expiry(disk: &FaultyDisk, doubted: bool) -> (Arc<ManualClock>, Expiry) {
+    fn expiry(disk: &FaultyDisk, suspect: bool) -> (Arc<ManualClock>, Expiry) {
         let machine = Arc::new(ManualClock::new(NOW));
         let hour = Duration::from_secs(3600);
         let clock = ForwardClock::new(Arc::clone(&machine) as Arc<dyn Clock>, 0, hour);
         let manifest = Manifest::create(Arc::new(disk.clone()), Path::new(""), 1);
         let manifest = manifest.expect("nothing is there yet");
         let manifest = Arc::new(Mutex::new(manifest));
-        (machine, Expiry::new(Arc::new(clock), manifest, doubted))
+        (machine, Expiry::new(Arc::new(clock), manifest, suspect))
     }
 
     #[test]
@@ -183,8 +185,8 @@ mod tests {
         assert!(!expiry.want(NOW), "somebody was woken already");
         assert!(expiry.is_due(|_, _| false));
 
-        expiry.note_ahead().unwrap();
-        assert!(expiry.is_noted(NOW + AHEAD_MS) && !expiry.is_noted(NOW + AHEAD_MS + 1));
+        expiry.persist_ahead().unwrap();
+        assert!(expiry.is_persisted(NOW + AHEAD_MS) && !expiry.is_persisted(NOW + AHEAD_MS + 1));
         assert!(!expiry.is_due(|_, _| false));
         machine.advance(Duration::from_millis(AHEAD_MS));
         assert!(!expiry.want(NOW + AHEAD_MS), "it is noted");
@@ -201,12 +203,12 @@ mod tests {
             })
         };
         assert!(is_due());
-        machine.advance(LOOK_EVERY - Duration::from_millis(1));
+        machine.advance(SEARCH_INTERVAL - Duration::from_millis(1));
         assert!(!is_due(), "it was looked for just now");
         machine.advance(Duration::from_millis(1));
         assert!(is_due());
 
-        expiry.note_ahead().unwrap();
+        expiry.persist_ahead().unwrap();
         machine.advance(Duration::from_millis(AHEAD_MS - RENEW_MS));
         assert!(!expiry.is_due(|_, _| true), "the bound is far enough ahead");
         machine.advance(Duration::from_millis(1));
@@ -216,9 +218,9 @@ mod tests {
     #[test]
     fn nothing_rests_on_a_doubted_clock_before_somebody_asks() {
         let (_, expiry) = expiry(&FaultyDisk::new(0), true);
-        assert!(expiry.is_doubted() && !expiry.is_due(|_, _| true));
-        expiry.note(NOW).unwrap();
-        assert!(!expiry.is_doubted());
+        assert!(expiry.is_suspect() && !expiry.is_due(|_, _| true));
+        expiry.persist(NOW).unwrap();
+        assert!(!expiry.is_suspect());
     }
 
     // expiry-1
@@ -228,7 +230,7 @@ mod tests {
             let disk = FaultyDisk::new(0);
             let (_, expiry) = expiry(&disk, false);
             disk.set_plan(FaultPlan::fail(Failure::once(on, 1, fault)));
-            (expiry.note(NOW).is_ok(), expiry.is_noted(NOW))
+            (expiry.persist(NOW).is_ok(), expiry.is_persisted(NOW))
         };
         assert_eq!(note_where(Class::Writes, Fault::NoSpace), (true, true));
         assert_eq!(note_where(Class::Writes, Fault::Io), (false, false));

@@ -1,11 +1,11 @@
-//! Comparing short byte strings, eight bytes at a time.
+//! Comparisons of short byte strings, eight bytes at a time.
 //!
-//! Keys of one store mostly begin alike and are short: the system's `memcmp` then costs more in its
-//! call, and in waiting for what was just written, than in comparing.
+//! Keys are usually short and share a prefix. For such keys, the call to `memcmp` and its stalls on
+//! recently written bytes cost more than the comparison itself.
 
 use std::cmp::Ordering;
 
-/// Bytes that both begin with.
+/// The length of the common prefix.
 #[inline]
 pub(crate) fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     let (a_words, _) = a.as_chunks::<8>();
@@ -25,7 +25,7 @@ pub(crate) fn common_prefix(a: &[u8], b: &[u8]) -> usize {
         .count()
 }
 
-/// Which of two byte strings sorts first.
+/// Compares two byte strings lexicographically.
 #[inline]
 pub(crate) fn compare(a: &[u8], b: &[u8]) -> Ordering {
     let len = a.len().min(b.len());
@@ -43,13 +43,13 @@ pub(crate) fn compare(a: &[u8], b: &[u8]) -> Ordering {
         .then_with(|| a.len().cmp(&b.len()))
 }
 
-/// Whether two byte strings are the same.
+/// Whether two byte strings are equal.
 #[inline]
 pub(crate) fn equal(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && starts_with(a, b)
 }
 
-/// Whether `bytes` begin with `prefix`.
+/// Whether `bytes` starts with `prefix`.
 #[inline]
 pub(crate) fn starts_with(bytes: &[u8], prefix: &[u8]) -> bool {
     let Some(begin) = bytes.get(..prefix.len()) else {
@@ -58,7 +58,7 @@ pub(crate) fn starts_with(bytes: &[u8], prefix: &[u8]) -> bool {
     let (Some(end), Some(prefix_end)) = (begin.last_chunk::<8>(), prefix.last_chunk::<8>()) else {
         return begin.iter().zip(prefix).all(|(x, y)| x == y);
     };
-    // What the words leave over lies in the last eight bytes.
+    // The last eight bytes cover the remainder that is not a whole word.
     let mut words = begin
         .as_chunks::<8>()
         .0
@@ -68,10 +68,10 @@ pub(crate) fn starts_with(bytes: &[u8], prefix: &[u8]) -> bool {
         && words.all(|(x, y)| u64::from_ne_bytes(*x) == u64::from_ne_bytes(*y))
 }
 
-/// The eight bytes from `at` on, as a number that sorts like them; filled up with zeros.
+/// The eight bytes at `at`, zero-padded, as an integer that sorts in the same order.
 ///
 /// # Panics
-/// When `at` is behind the end.
+/// If `at` is past the end.
 #[inline]
 pub(crate) fn head(bytes: &[u8], at: usize) -> u64 {
     let rest = &bytes[at..];

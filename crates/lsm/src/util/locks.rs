@@ -1,9 +1,9 @@
-//! Locks that outlive a panic.
+//! A helper for locking mutexes that ignores poisoning.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Locks `mutex`, also where a thread panicked with it. For data that is whole after every statement,
-/// or that says itself when it is not.
+/// Locks `mutex` even if a thread panicked while holding it. Use this only for data that is
+/// consistent after every statement, or that records its own failure.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,3 +1,5 @@
+//! Small helpers that do not depend on the rest of the engine.
+
 pub(crate) mod bytes;
 pub(crate) mod locks;
 pub(crate) mod prefetch;

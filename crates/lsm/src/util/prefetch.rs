@@ -1,15 +1,15 @@
-//! Asks the processor for memory that is read soon, so that several waits for it become one.
+//! CPU prefetch hints, which let several cache misses overlap.
 #![allow(unsafe_code)]
 
 const LINE_LEN: usize = 64;
-/// Behind this the processor has noticed by itself where a reader goes.
+/// Beyond this many bytes the hardware prefetcher has detected the access pattern.
 const LEN_MAX: usize = 1024;
 
-/// Asks for the cache line at `address`, which may be any. A hint: on other processors than x86-64 it does nothing.
+/// Prefetches the cache line at `address`, which need not be valid. Does nothing except on x86-64.
 #[inline]
 pub(crate) fn prefetch<T>(address: *const T) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
-    // SAFETY: every x86-64 has the instruction; it changes nothing, and no address makes it fault.
+    // SAFETY: every x86-64 processor has this instruction. It changes no state and cannot fault.
     unsafe {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
         _mm_prefetch::<_MM_HINT_T0>(address.cast());
@@ -17,7 +17,7 @@ pub(crate) fn prefetch<T>(address: *const T) {
     let _ = address;
 }
 
-/// Asks for the beginning of `items`.
+/// Prefetches the start of `items`.
 #[inline]
 pub(crate) fn prefetch_all<T>(items: &[T]) {
     let start = items.as_ptr().cast::<u8>();

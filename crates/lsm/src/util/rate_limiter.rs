@@ -1,4 +1,4 @@
-//! How many bytes a second flushes and compactions write together.
+//! The I/O rate limiter that flushes, compactions and checkpoint copies share.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,23 +7,24 @@ use std::time::Duration;
 
 use ringwood_env::Clock;
 
-/// A budget not used within this time is lost.
+/// Unused allowance accumulates for at most this long.
 const BURST: Duration = Duration::from_millis(100);
-/// How long a wait goes on after it was cancelled, at most.
+/// The longest single sleep, which bounds the delay of a cancellation.
 const NAP_MAX: Duration = Duration::from_millis(50);
 
-/// Who goes first.
+/// The priority of background I/O.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Urgency {
-    /// Writers wait for it: it waits for other flushes only. Compactions pay for what it took.
+pub(crate) enum IoPriority {
+    /// Writers wait for flushes, so a flush queues only behind other flushes. Compactions absorb
+    /// its cost.
     Flush,
     Compaction,
 }
 
-/// A token bucket, kept as the time at which all that was taken is paid for.
+/// A token bucket, represented as the time at which all taken bytes are paid for.
 ///
-/// Whoever takes bytes is told at once how long to wait, and waits without the lock. So nobody can be
-/// overtaken for ever, and the rate holds whatever the number of threads.
+/// A caller learns its delay immediately and sleeps without the lock. No caller can starve, and the
+/// rate holds for any number of threads.
 pub(crate) struct RateLimiter {
     clock: Arc<dyn Clock>,
     sleep: Box<dyn Fn(Duration) + Send + Sync>,
@@ -34,14 +35,14 @@ pub(crate) struct RateLimiter {
 struct State {
     /// `None`: no limit.
     bytes_per_second: Option<u64>,
-    /// When all bytes taken are paid for.
+    /// The time at which all taken bytes are paid for.
     paid_at: Duration,
-    /// When those of flushes are, as if there were no compactions.
+    /// The same for flushes alone.
     flushes_paid_at: Duration,
 }
 
 impl RateLimiter {
-    /// `sleep` lets time pass on `clock`.
+    /// Creates a limiter. `sleep` must advance `clock`.
     pub(crate) fn new(
         bytes_per_second: Option<u64>,
         clock: Arc<dyn Clock>,
@@ -54,7 +55,8 @@ impl RateLimiter {
         }
     }
 
-    /// Holds from now on. What is owed at another rate is forgiven: at one that was far too low, that may be days.
+    /// Changes the rate and forgives the outstanding debt, which could be days at a rate that was
+    /// far too low.
     pub(crate) fn set_rate(&self, bytes_per_second: Option<u64>) {
         let mut state = self.state();
         if state.bytes_per_second != bytes_per_second {
@@ -62,14 +64,14 @@ impl RateLimiter {
         }
     }
 
-    /// Takes `bytes` and waits as long as that needs, or until `cancelled`.
-    pub(crate) fn take(&self, bytes: u64, urgency: Urgency, cancelled: &AtomicBool) {
+    /// Takes `bytes` and sleeps until they are paid for, the rate changes, or `cancelled` is set.
+    pub(crate) fn take(&self, bytes: u64, io_priority: IoPriority, cancelled: &AtomicBool) {
         if bytes == 0 {
             return;
         }
         let (mut wait, rate) = {
             let mut state = self.state();
-            let wait = state.reserve(bytes, urgency, self.clock.as_ref());
+            let wait = state.reserve(bytes, io_priority, self.clock.as_ref());
             (wait, state.bytes_per_second)
         };
         let is_held = || self.state().bytes_per_second == rate;
@@ -81,7 +83,7 @@ impl RateLimiter {
     }
 
     fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        // Each field is whole at any time, so a panic elsewhere left nothing half done.
+        // Ignore poisoning: the state is consistent after every statement.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -95,8 +97,8 @@ impl State {
         }
     }
 
-    /// Takes `bytes`; the time until they may be written.
-    fn reserve(&mut self, bytes: u64, urgency: Urgency, clock: &dyn Clock) -> Duration {
+    /// Takes `bytes` and returns the delay before they may be written.
+    fn reserve(&mut self, bytes: u64, io_priority: IoPriority, clock: &dyn Clock) -> Duration {
         let Some(rate) = self.bytes_per_second else {
             return Duration::ZERO;
         };
@@ -105,9 +107,9 @@ impl State {
         let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(rate.max(1));
         let cost = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
         self.paid_at = self.paid_at.max(floor).saturating_add(cost);
-        let free_at = match urgency {
-            Urgency::Compaction => self.paid_at,
-            Urgency::Flush => {
+        let free_at = match io_priority {
+            IoPriority::Compaction => self.paid_at,
+            IoPriority::Flush => {
                 self.flushes_paid_at = self.flushes_paid_at.max(floor).saturating_add(cost);
                 self.flushes_paid_at
             }
@@ -153,7 +155,7 @@ mod tests {
         let (clock, limiter) = limiter(Some(1_000_000));
         let seconds = seconds_for(&clock, || {
             for _ in 0..100 {
-                limiter.take(100_000, Urgency::Compaction, &NEVER);
+                limiter.take(100_000, IoPriority::Compaction, &NEVER);
             }
         });
         assert!(
@@ -162,7 +164,7 @@ mod tests {
         );
         clock.advance(Duration::from_secs(60));
         let seconds = seconds_for(&clock, || {
-            limiter.take(1_100_000, Urgency::Compaction, &NEVER)
+            limiter.take(1_100_000, IoPriority::Compaction, &NEVER)
         });
         assert!(
             (0.99..=1.01).contains(&seconds),
@@ -174,12 +176,14 @@ mod tests {
     fn a_flush_does_not_wait_for_compactions_and_they_pay_for_it() {
         let (clock, limiter) = limiter(Some(1_000_000));
         let cancelled = AtomicBool::new(true); // takes a second's worth without waiting for it
-        limiter.take(1_000_000, Urgency::Compaction, &cancelled);
-        let flush = seconds_for(&clock, || limiter.take(300_000, Urgency::Flush, &NEVER));
+        limiter.take(1_000_000, IoPriority::Compaction, &cancelled);
+        let flush = seconds_for(&clock, || limiter.take(300_000, IoPriority::Flush, &NEVER));
         assert!((0.19..=0.21).contains(&flush), "{flush}");
-        let compaction = seconds_for(&clock, || limiter.take(1, Urgency::Compaction, &NEVER));
+        let compaction = seconds_for(&clock, || limiter.take(1, IoPriority::Compaction, &NEVER));
         assert!((0.99..=1.01).contains(&compaction), "{compaction}");
-        let flush = seconds_for(&clock, || limiter.take(1_000_000, Urgency::Flush, &NEVER));
+        let flush = seconds_for(&clock, || {
+            limiter.take(1_000_000, IoPriority::Flush, &NEVER)
+        });
         assert!(
             (0.89..=1.01).contains(&flush),
             "a flush keeps to the rate too: {flush}"
@@ -189,9 +193,9 @@ mod tests {
     #[test]
     fn no_limit_and_cancelled_waits_end_at_once() {
         let (clock, limiter) = limiter(None);
-        limiter.take(u64::MAX, Urgency::Flush, &NEVER);
+        limiter.take(u64::MAX, IoPriority::Flush, &NEVER);
         limiter.set_rate(Some(1));
-        limiter.take(u64::MAX, Urgency::Flush, &AtomicBool::new(true));
+        limiter.take(u64::MAX, IoPriority::Flush, &AtomicBool::new(true));
         assert_eq!(clock.monotonic(), Duration::from_secs(60));
     }
 }

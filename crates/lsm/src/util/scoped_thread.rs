@@ -1,9 +1,10 @@
-//! A part of some work on a thread of its own, for as long as the work lasts.
+//! A helper for running part of a task on a scoped thread, if the system can start one.
 
 use std::thread::Scope;
 
-/// Begins `work` on a thread of its own, and gives what waits for its outcome. `None`: there is no thread to be had.
-pub(crate) fn begin_beside<'scope, T: Send + 'scope>(
+/// Starts `work` on a named thread and returns a closure that joins it. Returns `None` if no thread
+/// can be started.
+pub(crate) fn spawn_scoped<'scope, T: Send + 'scope>(
     scope: &'scope Scope<'scope, '_>,
     name: &str,
     work: impl FnOnce() -> T + Send + 'scope,

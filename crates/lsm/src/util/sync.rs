@@ -1,8 +1,7 @@
-//! The primitives of code whose interleavings are checked: the standard ones, or those of a model
-//! checker.
+//! Synchronisation primitives that can be replaced by those of the Shuttle model checker.
 //!
-//! Built with `RUSTFLAGS='--cfg shuttle'`, every operation on them is a place where the checker may
-//! switch to another thread. Only such modules import from here.
+//! With `RUSTFLAGS='--cfg shuttle'`, every operation on them is a point at which the checker may
+//! switch threads. Only modules whose interleavings are checked import from here.
 
 #[cfg(not(shuttle))]
 pub(crate) use std::{
@@ -23,7 +22,7 @@ pub(crate) use shuttle::thread;
 #[cfg(all(test, not(shuttle)))]
 pub(crate) use std::thread;
 
-/// As the standard one, which the checker does not have.
+/// A stand-in for [`std::sync::OnceLock`], which Shuttle does not provide.
 #[cfg(shuttle)]
 pub(crate) struct OnceLock<T> {
     value: std::sync::OnceLock<T>,

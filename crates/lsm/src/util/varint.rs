@@ -1,4 +1,4 @@
-//! Numbers in as few bytes as they need: LEB128.
+//! Variable-length integers in the LEB128 encoding.
 
 /// Appends `n`.
 #[inline]
@@ -10,7 +10,8 @@ pub(crate) fn put(out: &mut Vec<u8>, mut n: u64) {
     out.push((n & 0x7f) as u8);
 }
 
-/// Takes a number off the front of `bytes`; `None` where they end within it, or it has more than 64 bits.
+/// Decodes an integer and advances `bytes`. Returns `None` if the input is truncated or the value
+/// exceeds 64 bits.
 #[inline]
 pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
     let mut n = 0;

@@ -1,21 +1,20 @@
-//! Finding the one byte of a frame that is not what was written.
+//! Single-byte error correction for log frames, based on their CRC.
 //!
-//! A CRC is linear: how the checksum of bytes with one change differs from the checksum of those that
-//! were written depends on the change and on how many bytes follow, and on nothing else. So the
-//! difference is walked back from the end, a byte a step, and at each asked whether a change there
-//! explains it. That takes as long as the bytes are many, not as many times 255.
+//! A CRC is linear. The difference between the stored and the computed checksum depends only on the
+//! flipped bits and on the number of bytes that follow them. The search therefore steps the
+//! difference backwards from the end, one byte at a time, and tests whether a change at that
+//! position explains it. This takes linear time instead of 255 trials per byte.
 //!
-//! What explains a difference need not be what happened: of bytes that were never written whole, some
-//! change has the right checksum by chance. A second hash of the payload, which knows nothing of the
-//! first, decides (`wal-7`).
+//! A candidate can be wrong: in a partially written frame, some single-byte change may match the
+//! checksum by chance. An independent hash of the payload confirms the correction (`wal-7`).
 
 use super::format::{FRAME_HEADER_LEN, FrameHeader, checksum, payload_hash};
 use crate::files::FileNumber;
 
-/// CRC32C with its bits reversed, as it is computed.
+/// The CRC32C polynomial in reflected form.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// What a byte that leaves a checksum does to it.
+/// The standard byte-wise CRC lookup table.
 const STEPS: [u32; 256] = {
     let mut steps = [0; 256];
     let mut byte = 0_u32;
@@ -32,7 +31,7 @@ const STEPS: [u32; 256] = {
     steps
 };
 
-/// Which byte's step has this highest byte: exactly one.
+/// The inverse of [`STEPS`], indexed by an entry's highest byte, which is unique.
 const BYTES: [u8; 256] = {
     let mut bytes = [0; 256];
     let mut byte = 0_u8;
@@ -45,14 +44,14 @@ const BYTES: [u8; 256] = {
     }
 };
 
-/// A byte, and in which bits it is not what it was.
+/// A byte position and the bits that are flipped in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Change {
     at: usize,
     bits: u8,
 }
 
-/// Every change of one of `len` bytes after which their checksum differs by `difference`, which is not 0.
+/// All single-byte changes to `len` bytes that alter the checksum by the non-zero `difference`.
 fn explain(difference: u32, len: usize) -> impl Iterator<Item = Change> {
     let mut difference = difference;
     (0..len).rev().filter_map(move |at| {
@@ -64,20 +63,20 @@ fn explain(difference: u32, len: usize) -> impl Iterator<Item = Change> {
     })
 }
 
-/// A header that one byte keeps from being whole.
-pub(super) struct MendedHeader {
+/// A frame header with one byte corrected.
+pub(super) struct CorrectedHeader {
     pub(super) header: FrameHeader,
     pub(super) bytes: [u8; FRAME_HEADER_LEN],
-    /// The byte.
+    /// The position of the corrected byte.
     pub(super) at: usize,
 }
 
-/// Every header of a frame of segment `log` that these bytes are but for one.
+/// All valid frame headers of segment `log` that differ from `bytes` in one byte.
 pub(super) fn headers(
     bytes: [u8; FRAME_HEADER_LEN],
     log: FileNumber,
     salt: u32,
-) -> impl Iterator<Item = MendedHeader> {
+) -> impl Iterator<Item = CorrectedHeader> {
     let (stored, checked) = bytes
         .split_first_chunk()
         .expect("it begins with its checksum");
@@ -93,7 +92,7 @@ pub(super) fn headers(
         let mut mended = bytes;
         mended[change.at] ^= change.bits;
         let header = FrameHeader::decode(&mended, log, salt)?;
-        Some(MendedHeader {
+        Some(CorrectedHeader {
             header,
             bytes: mended,
             at: change.at,
@@ -101,10 +100,11 @@ pub(super) fn headers(
     })
 }
 
-/// Makes of a payload what `header` says of it, where it is that but for one byte; returns which.
+/// Corrects `payload` in place if one byte keeps it from matching `header`. Returns that byte's
+/// position.
 pub(super) fn payload(payload: &mut [u8], header: &FrameHeader, salt: u32) -> Option<usize> {
     let difference = header.payload_checksum ^ checksum(salt, payload);
-    // The checksum is right and the hash is not: no single byte does that.
+    // A single wrong byte cannot produce a matching checksum with a mismatched hash.
     if difference == 0 {
         return None;
     }

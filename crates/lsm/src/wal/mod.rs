@@ -1,34 +1,36 @@
-//! The write-ahead log: every change is in it, in order, before it is in memory.
+//! The write-ahead log (WAL). Every change is written to it, in order, before it enters a memtable.
 //!
-//! [`writer`] appends commit groups to *segments*, [`reader`] replays them after a restart and says
-//! what was lost, frame by frame as [`segment_reader`] finds them and [`mend`] puts them right, [`recover`](mod@recover) makes durable
-//! what was replayed, [`segment`] makes segments and recycles them, [`frame`] gathers a group where it can be written from without a copy, and
-//! [`format`](mod@format) is what stands on the disk.
+//! The log is a sequence of recycled files called *segments*. Each commit group is one *frame*.
+//!
+//! - [`format`](mod@format) defines the bytes on disk, and [`frame`] buffers a group so that it can
+//!   be written without a copy.
+//! - [`writer`] appends frames, and [`segment`] creates and recycles segments.
+//! - [`segment_reader`] finds the frames of one segment, and [`crc_correct`] corrects single bytes.
+//! - [`reader`] replays the log and detects a torn tail, and [`recover`](mod@recover) makes the
+//!   replayed frames durable.
+//!
+//! The manifest records which segments are live. [`commit`](crate::write::commit) forms the groups.
 //!
 //! # Invariants
-//! 1. `wal-1` A frame is accepted only in the segment it was written for: its checksum is salted with
-//!    the segment's secret and it names the segment, whose number is never used again. So the
-//!    remains of a recycled file, whatever their bytes, are no frames.
-//! 2. `wal-2` What is replayed is a prefix of what was written: sequence numbers are contiguous from
-//!    frame to frame, across segments too, and nothing behind a hole is accepted.
-//! 3. `wal-3` A hole is forgiven (a *torn tail*) only while nothing says that the missing bytes were
-//!    durable. Every frame says up to where the log was durable when it was composed; a hole below
-//!    such a watermark is corruption, and an error.
-//! 4. `wal-4` A page that holds synced bytes is never written again with others: a synced frame is
-//!    padded to the page's end. So no torn write can reach what was acknowledged.
-//! 5. `wal-5` Direct and cached writes do not meet: the log is written past the cache only when no
-//!    byte of it waits in the cache.
-//! 6. `wal-6` What recovery builds upon, it has either found below a watermark or written again and
-//!    synced: that it can be read, and synced, does not say that it is on the disk.
-//!
-//! 7. `wal-7` A frame in which one byte is not what was written is read as what it was, if its checksum
-//!    tells the byte and a hash that is independent of it agrees. A crash leaves such a frame too: then
-//!    it is a write that nobody was told of, and whole. Otherwise a torn write and damage of the last
-//!    frame could not be told apart.
-//!
-//! # Not here
-//! Which segments are live, and when one is obsolete: the manifest. Who is in a group, who waits and
-//! who is woken: [`commit`](crate::write::commit).
+//! 1. `wal-1` A frame is accepted only in the segment for which it was written. Its checksum is
+//!    salted with the segment's secret, and it contains the segment's number, which is never
+//!    reused. The old contents of a recycled file are therefore never mistaken for frames.
+//! 2. `wal-2` Replay yields a prefix of the writes. Sequence numbers are contiguous from frame to
+//!    frame, also across segments, and nothing after a hole is accepted.
+//! 3. `wal-3` A hole is accepted as a *torn tail* only if there is no evidence that the missing
+//!    bytes were durable. Every frame records the position up to which the log was durable when the
+//!    frame was built. A hole below such a watermark is corruption and causes an error.
+//! 4. `wal-4` A page with synced bytes is never rewritten with different contents, because a synced
+//!    frame is padded to the end of its page. A torn write therefore cannot damage acknowledged
+//!    data.
+//! 5. `wal-5` Direct and buffered writes do not mix. The log uses direct I/O only when it has no
+//!    dirty bytes in the page cache.
+//! 6. `wal-6` Recovery relies only on frames that lie below a watermark, or that it has rewritten
+//!    and synced. Being able to read and sync a frame does not prove that it is on disk.
+//! 7. `wal-7` A frame with one wrong byte is read as the original frame if its checksum identifies
+//!    the byte and an independent hash agrees. A crash can leave such a frame too; it is then an
+//!    unacknowledged write that is recovered intact. Without this rule, corruption of the last
+//!    frame could not be distinguished from a torn write.
 
 mod crc_correct;
 pub(crate) mod format;
@@ -49,7 +51,7 @@ mod tests;
 pub(crate) use format::payload_len_max;
 pub(crate) use frame::Frame;
 pub(crate) use reader::{Recovered, TornTail, holds_frames, read_log};
-pub(crate) use recover::{recover, recover_side_by_side};
+pub(crate) use recover::{recover, recover_in_parallel};
 pub(crate) use salvage::salvage;
 pub(crate) use segment::{FIRST_LEN, Preparation, Segment, SegmentPool, segment_len_for};
 pub(crate) use segment_reader::LiveSegment;

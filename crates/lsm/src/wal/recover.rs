@@ -15,7 +15,7 @@ use super::reader::{Recovered, RecoveredFrame, read_log, replay_all};
 use super::segment_reader::{LiveSegment, SegmentReader};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::injected_bugs::{Plant, is_planted};
-use crate::util::scoped_thread::begin_beside;
+use crate::util::scoped_thread::spawn_scoped;
 
 /// Bytes written at once, unless a frame is longer.
 const WRITE_LEN: usize = 1 << 20;
@@ -55,14 +55,14 @@ pub(crate) fn recover(
 /// # Errors
 /// As [`recover`]; and [`Error::Io`] where the two have not read the same. The log may have been written anew,
 /// and mended, although `replay` failed.
-pub(crate) fn recover_side_by_side(
+pub(crate) fn recover_in_parallel(
     disk: &dyn Disk,
     segments: &[LiveSegment],
     replay: &mut dyn FnMut(RecoveredFrame<'_>) -> Result<()>,
 ) -> Result<Recovered> {
     std::thread::scope(|scope| {
         let secure = || recover(disk, segments, &mut |_| Ok(()));
-        let Some(secured) = begin_beside(scope, "ringwood-open", secure) else {
+        let Some(secured) = spawn_scoped(scope, "ringwood-open", secure) else {
             return recover(disk, segments, replay);
         };
         let replayed = read_log(disk, segments, replay);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ringwood_env::{Disk, DiskFile, OpenMode};
 
-use super::crc_correct::{self, MendedHeader};
+use super::crc_correct::{self, CorrectedHeader};
 use super::format::{
     self, FIRST_FRAME, FRAME_ALIGNMENT, FRAME_HEADER_LEN, FrameHeader, NO_HASH, PAGE_LEN,
     SegmentHeader, SegmentHeaderFault, checksum, payload_hash, to_usize,
@@ -198,7 +198,7 @@ impl<'a> SegmentReader<'a> {
         bytes: [u8; FRAME_HEADER_LEN],
     ) -> Result<Option<(FrameHeader, usize)>> {
         let SegmentHeader { number, salt, .. } = self.header;
-        for MendedHeader { header, bytes, at } in crc_correct::headers(bytes, number, salt) {
+        for CorrectedHeader { header, bytes, at } in crc_correct::headers(bytes, number, salt) {
             if !self.load_frame(offset, &header)? {
                 continue;
             }

@@ -1,22 +1,27 @@
-//! The one place that orders writes: groups of batches go through append, sync, apply, publish.
+//! The commit pipeline, which orders all writes and implements group commit.
 //!
-//! Writers leave their batches in a queue. Whoever holds the *token* takes the oldest group, writes
-//! it to the log as one frame, and tells its members. There is ONE group in flight: while it is on
-//! its way to the disk, the next one fills (measured against several in flight; they split groups
-//! and cost more). A writer who finds the pipeline at rest takes the token and writes inline, with no thread to
-//! wake; where many write, the log thread does it. Followers are told before the next group is
-//! closed, so that it refills.
+//! A sync is slow, so concurrent writes share one. Writers add their batches to a queue of groups.
+//! One thread at a time is the *leader*. It takes the oldest group and runs four steps: append the
+//! group to the log as one frame, sync it, apply it to the memtables, and publish its sequence
+//! number to readers.
 //!
-//! What users want called (wakers and callbacks of tickets) is theirs: it waits in a list until
-//! somebody who holds nothing of the store [makes the calls](CommitQueue::make_calls).
+//! Only one group is in flight, and the next one fills meanwhile. Several groups in flight measured
+//! slower, because they make the groups smaller. A writer that finds the pipeline idle becomes the
+//! leader and commits inline, which avoids a thread wakeup. Under concurrent synced writes the log
+//! thread leads. Members are woken before the next group is closed, so that their next writes can
+//! join it.
+//!
+//! The wakers and callbacks of tickets (*notifications*) are user code. They wait in a list until a
+//! thread that holds no lock of the store [delivers them](CommitQueue::deliver_notifications).
 //!
 //! # Invariants
-//! - commit-1: sequence numbers are assigned here only, when a group is written, without gaps in the log.
-//! - commit-2: a change is visible only after its frame is as durable as its group asked.
-//! - commit-3: memtables are written to, and replaced, only by the token's holder.
-//! - commit-5: code of users runs where neither the token nor any lock of the store is held, nor an
-//!   update's key; while it runs, writes go on.
-//! - commit-4: after a failed log write nothing is written any more, and nobody is told otherwise.
+//! - commit-1: sequence numbers are assigned only here, when a group is written, and without gaps
+//!   in the log.
+//! - commit-2: a change becomes visible only after its frame is as durable as its group requested.
+//! - commit-3: only the leader writes to memtables or replaces them.
+//! - commit-4: after a failed log write nothing more is written, and no write is acknowledged.
+//! - commit-5: user code runs only on a thread that is not the leader and holds no lock of the
+//!   store, including key locks. Writes continue while it runs.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -31,13 +36,14 @@ use crate::options::Durability;
 use crate::util::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::util::sync::{Condvar, Mutex, MutexGuard, thread_local};
 use crate::wal::Frame;
-use crate::write::ticket::{Calls, GroupOutcome, Ticket};
+use crate::write::ticket::{GroupOutcome, Notifications, Ticket};
 
-/// A group is closed at this many bytes, or what a segment takes; one larger batch is a group of its own.
+/// Maximum size of a group, unless a segment holds less. A larger batch forms a group of its own.
 const GROUP_LEN_MAX: usize = 1 << 20;
-/// Groups that wait at most, where nobody waits with them: this many MiB of memory.
+/// Maximum number of queued groups for non-blocking submits. This bounds their memory to as many
+/// MiB.
 const GROUPS_MAX: usize = 32;
-/// Groups that an inline writer commits for others before it hands over to the log thread.
+/// Maximum number of groups that an inline leader commits before handing over to the log thread.
 const INLINE_ROUNDS_MAX: u32 = 16;
 
 /// Batches that share one frame of the log.
@@ -48,15 +54,15 @@ pub(crate) struct Group {
     outcome: Arc<GroupOutcome>,
 }
 
-/// What the pipeline needs of the store around it. Called by the token's holder only.
+/// The store operations that the pipeline needs. Only the leader calls them.
 pub(crate) trait CommitTarget {
-    /// The log, held.
+    /// The locked log writer.
     type Log<'a>
     where
         Self: 'a;
-    /// Gives the log, in a segment that has room for the frame. Nothing is written yet.
-    fn make_room(&self, frame: &Frame) -> Result<Self::Log<'_>>;
-    /// Writes the frame and, where asked, makes it durable with everything before it.
+    /// Locks the log and ensures that its segment has space for `frame`. Does not write the frame.
+    fn reserve_log(&self, frame: &Frame) -> Result<Self::Log<'_>>;
+    /// Writes the frame and, if requested, makes it and all earlier frames durable.
     fn append(
         &self,
         log: Self::Log<'_>,
@@ -64,51 +70,52 @@ pub(crate) trait CommitTarget {
         first_seq: SeqNo,
         durability: Durability,
     ) -> Result<()>;
-    /// Puts the frame's changes into memtables, where nobody sees them yet.
+    /// Inserts the frame's changes into the memtables. Readers cannot see them yet.
     fn apply(&self, frame: &Frame, first_seq: SeqNo);
-    /// Replaces memtables that are full. Runs after the group is visible and its members are told.
-    fn after_publish(&self, token: &Token<'_>);
+    /// Seals full memtables. Runs after the group is visible and its tickets are complete.
+    fn after_publish(&self, leader: &LeaderGuard<'_>);
 }
 
-/// The pipeline's state.
+/// The state of the commit pipeline.
 #[derive(Debug)]
 pub(crate) struct CommitQueue {
     queue: Mutex<Queue>,
-    /// Signalled when there is something for the log thread, and when the token is put back.
+    /// Signalled when there is work for the log thread, and when the leader steps down.
     changed: Condvar,
-    /// The change that comes next. Moved by the token's holder only.
+    /// The next sequence number to assign. Only the leader advances it.
     next_seq: AtomicU64,
     /// The last change that readers may see.
     published: AtomicU64,
-    /// The last change that is known to be on the disk, with all before it.
+    /// The sequence number up to which all changes are known to be durable.
     synced: AtomicU64,
     /// Whether a log thread serves the queue.
     has_thread: bool,
-    /// Groups are part of it, from when they are opened.
+    /// The buffers of queued groups count towards this budget.
     budget: Arc<MemoryBudget>,
-    /// What users want called, in the order in which it came about.
-    calls: Mutex<Vec<Calls>>,
-    /// Whether there are any, to be seen without the lock.
-    calls_wait: AtomicBool,
-    /// Whether the log thread is in a call that may take its time.
-    log_thread_away: AtomicBool,
+    /// Pending notifications, in completion order.
+    notifications: Mutex<Vec<Notifications>>,
+    /// Whether any notifications are pending, readable without the lock.
+    has_notifications: AtomicBool,
+    /// Whether the log thread is running a callback that may block.
+    log_thread_busy: AtomicBool,
 }
 
 thread_local! {
-    /// Queues whose calls this thread must not make: it is in one of them, or holds a key's lock.
+    /// The queues whose notifications this thread must not deliver, because it is already
+    /// delivering one or holds a key lock.
     #[allow(clippy::missing_const_for_thread_local)] // the model checker's macro takes no `const`
-    static HOLDING_CALLS: RefCell<Vec<usize>> = RefCell::new(Vec::new());
+    static DEFERRING: RefCell<Vec<usize>> = RefCell::new(Vec::new());
 }
 
-/// While it lives, this thread makes no calls of the queue.
+/// A guard that keeps this thread from delivering the queue's notifications.
 #[derive(Debug)]
-pub(crate) struct HeldCalls<'a> {
+pub(crate) struct DeferGuard<'a> {
     queue: &'a CommitQueue,
 }
 
-impl Drop for HeldCalls<'_> {
+impl Drop for DeferGuard<'_> {
     fn drop(&mut self) {
-        HOLDING_CALLS.with(|holding| {
+        DEFERRING.with(|holding| {
             let mut holding = holding.borrow_mut();
             let at = holding
                 .iter()
@@ -121,12 +128,12 @@ impl Drop for HeldCalls<'_> {
 #[derive(Debug)]
 struct Queue {
     groups: VecDeque<Group>,
-    token_taken: bool,
-    /// Callers of [`CommitQueue::take_token`] that sleep.
-    token_waiters: u32,
-    /// Whether anybody sleeps who was not woken since.
-    is_slept_on: bool,
-    /// Members of the last group written: more than one says that writers come together.
+    has_leader: bool,
+    /// Number of threads blocked in [`CommitQueue::become_leader`].
+    leader_waiters: u32,
+    /// Whether a thread has gone to sleep since the last wakeup.
+    has_sleepers: bool,
+    /// The member count of the last group. More than one indicates concurrent writers.
     last_members: u32,
     failure: Option<Error>,
     closed: bool,
@@ -134,20 +141,20 @@ struct Queue {
     group_len_max: usize,
 }
 
-/// What the log thread does next.
+/// The log thread's next action.
 #[derive(Debug)]
 pub(crate) enum LogWork<'a> {
-    Write(Token<'a>),
-    /// Somebody has left calls behind.
-    Calls,
+    Write(LeaderGuard<'a>),
+    /// Deliver pending notifications.
+    Notifications,
     /// The queue is closed.
     Ended,
 }
 
-/// The exclusive right to write the log and the memtables. Put back by [`CommitQueue::run`] or on drop.
+/// The exclusive right to write the log and the memtables. Dropping it gives up leadership.
 #[derive(Debug)]
 #[must_use]
-pub(crate) struct Token<'a> {
+pub(crate) struct LeaderGuard<'a> {
     queue: &'a CommitQueue,
 }
 
@@ -160,7 +167,8 @@ impl std::fmt::Debug for Group {
 }
 
 impl CommitQueue {
-    /// A pipeline whose next change is `next_seq`; a frame of the log takes `payload_len_max` bytes.
+    /// Creates a pipeline that starts at `next_seq`. A log frame holds at most `payload_len_max`
+    /// bytes.
     pub(crate) fn new(
         next_seq: SeqNo,
         has_thread: bool,
@@ -169,9 +177,9 @@ impl CommitQueue {
     ) -> Self {
         let queue = Queue {
             groups: VecDeque::new(),
-            token_taken: false,
-            token_waiters: 0,
-            is_slept_on: false,
+            has_leader: false,
+            leader_waiters: 0,
+            has_sleepers: false,
             last_members: 0,
             failure: None,
             closed: false,
@@ -186,9 +194,9 @@ impl CommitQueue {
             synced: AtomicU64::new(next_seq.get() - 1),
             has_thread,
             budget,
-            calls: Mutex::default(),
-            calls_wait: AtomicBool::new(false),
-            log_thread_away: AtomicBool::new(false),
+            notifications: Mutex::default(),
+            has_notifications: AtomicBool::new(false),
+            log_thread_busy: AtomicBool::new(false),
         }
     }
 
@@ -197,37 +205,38 @@ impl CommitQueue {
         SeqNo::new(self.published.load(Ordering::Acquire))
     }
 
-    /// The last change that is known to be on the disk, with all before it.
+    /// The sequence number up to which all changes are known to be durable.
     pub(crate) fn synced(&self) -> SeqNo {
         SeqNo::new(self.synced.load(Ordering::Acquire))
     }
 
-    /// Everything that was written is on the disk: nobody writes meanwhile.
-    pub(crate) fn all_is_synced(&self, _: &Token<'_>) {
+    /// Records that all published changes are durable. Leadership rules out concurrent writes.
+    pub(crate) fn mark_all_synced(&self, _: &LeaderGuard<'_>) {
         self.synced
             .store(self.published.load(Ordering::Acquire), Ordering::Release);
     }
 
-    /// The last change that recovery has found, where the next one does not follow it.
+    /// Sets the last recovered change as the synced position. After a crash there is a gap between
+    /// it and the next sequence number.
     pub(crate) fn recovered(self, last: SeqNo) -> Self {
         self.synced.store(last.get(), Ordering::Release);
         self
     }
 
-    /// Queues a batch, to be written by whoever serves the queue.
+    /// Queues a batch for the next leader, without waiting.
     pub(crate) fn submit(&self, batch: &Batch, durability: Durability) -> Result<Ticket> {
         let mut queue = self.lock();
         if queue.groups.len() >= GROUPS_MAX {
             return Err(Error::Stalled);
         }
         let ticket = queue.push(batch, durability, &self.budget)?;
-        if !queue.token_taken {
+        if !queue.has_leader {
             self.wake(queue);
         }
         Ok(ticket)
     }
 
-    /// Queues a batch and waits for its outcome, writing the log itself where that is quicker.
+    /// Queues a batch and waits for its outcome. The caller becomes the leader if that is faster.
     pub(crate) fn write(
         &self,
         batch: &Batch,
@@ -239,19 +248,20 @@ impl CommitQueue {
             Ok(ticket) => ticket,
             Err(error) => {
                 drop(queue);
-                // Of a writer who panicked: nobody may come after this one.
-                self.make_calls();
+                // Deliver any notifications that a panicked writer left: no other thread may come
+                // to do so.
+                self.deliver_notifications();
                 return Err(error);
             }
         };
         let alone = self.is_alone();
-        let inline = queue.token_is_free()
+        let inline = queue.may_lead()
             && (alone || durability == Durability::Buffered || queue.last_members <= 1);
         if inline {
-            queue.token_taken = true;
+            queue.has_leader = true;
             drop(queue);
-            self.run(Token { queue: self }, target, INLINE_ROUNDS_MAX);
-        } else if queue.token_taken {
+            self.run(LeaderGuard { queue: self }, target, INLINE_ROUNDS_MAX);
+        } else if queue.has_leader {
             drop(queue);
         } else {
             self.wake(queue);
@@ -259,162 +269,176 @@ impl CommitQueue {
         self.wait(ticket, alone, target)
     }
 
-    /// Waits for a batch that is queued. `alone`: nobody else may come to write it.
+    /// Waits for a queued batch. If `alone`, no other thread is certain to write it, so this one
+    /// does.
     fn wait(&self, ticket: Ticket, alone: bool, target: &impl CommitTarget) -> Result<SeqNo> {
         while alone && !ticket.is_done() {
-            if let Some(token) = self.take_token() {
-                self.run(token, target, u32::MAX);
+            if let Some(leader) = self.become_leader() {
+                self.run(leader, target, u32::MAX);
             }
         }
         let outcome = ticket.wait();
-        self.make_calls();
+        self.deliver_notifications();
         outcome
     }
 
-    /// Waits for a batch that was submitted, and writes the log itself where nobody else may.
+    /// Waits for a submitted batch, and writes the log if no other thread will.
     pub(crate) fn finish(&self, ticket: Ticket, target: &impl CommitTarget) -> Result<SeqNo> {
         self.wait(ticket, self.is_alone(), target)
     }
 
-    /// Whether nobody else may come to serve the queue: there is no log thread, or it is in a call.
+    /// Whether the caller cannot rely on the log thread: there is none, or it is running a
+    /// callback.
     fn is_alone(&self) -> bool {
-        !self.has_thread || self.holds_calls() || self.is_log_thread_away()
+        !self.has_thread || self.defers_notifications() || self.is_log_thread_busy()
     }
 
-    /// Waits for the token. Gives `None` once the queue is closed.
-    pub(crate) fn take_token(&self) -> Option<Token<'_>> {
+    /// Blocks until the caller is the leader. Returns `None` once the queue is closed.
+    pub(crate) fn become_leader(&self) -> Option<LeaderGuard<'_>> {
         let mut queue = self.lock();
-        queue.token_waiters += 1;
-        while queue.token_taken && !queue.closed {
+        queue.leader_waiters += 1;
+        while queue.has_leader && !queue.closed {
             queue = self.sleep(queue);
         }
-        queue.token_waiters -= 1;
+        queue.leader_waiters -= 1;
         if queue.closed {
             return None;
         }
-        queue.token_taken = true;
-        Some(Token { queue: self })
+        queue.has_leader = true;
+        Some(LeaderGuard { queue: self })
     }
 
-    /// Waits until there is something to write, and gives the token with it, or calls to be made.
+    /// Blocks the log thread until there are groups to write or notifications to deliver.
     pub(crate) fn wait_for_work(&self) -> LogWork<'_> {
         let mut queue = self.lock();
         loop {
-            if self.calls_wait.load(Ordering::Acquire) {
-                return LogWork::Calls;
+            if self.has_notifications.load(Ordering::Acquire) {
+                return LogWork::Notifications;
             }
             if queue.closed {
                 return LogWork::Ended;
             }
-            if queue.token_is_free() && !queue.groups.is_empty() {
-                queue.token_taken = true;
-                return LogWork::Write(Token { queue: self });
+            if queue.may_lead() && !queue.groups.is_empty() {
+                queue.has_leader = true;
+                return LogWork::Write(LeaderGuard { queue: self });
             }
             queue = self.sleep(queue);
         }
     }
 
-    /// Whether a batch waits, and nobody is writing or about to; or calls do that a writer left behind who
-    /// panicked, where no log thread makes them.
+    /// Whether a job must serve the queue: a batch is waiting and no thread will write it, or a
+    /// panicked writer left notifications and there is no log thread.
     pub(crate) fn needs_writer(&self) -> bool {
-        if !self.has_thread && self.calls_wait.load(Ordering::Acquire) && !self.holds_calls() {
+        if !self.has_thread
+            && self.has_notifications.load(Ordering::Acquire)
+            && !self.defers_notifications()
+        {
             return true;
         }
-        if self.has_thread && !self.is_log_thread_away() {
+        if self.has_thread && !self.is_log_thread_busy() {
             return false;
         }
         let queue = self.lock();
-        !queue.token_taken && !queue.groups.is_empty()
+        !queue.has_leader && !queue.groups.is_empty()
     }
 
-    /// Says that the log thread is in a call, until this is said to be over: others serve the queue.
-    fn set_log_thread_away(&self, away: bool) {
-        self.log_thread_away.store(away, Ordering::Release);
+    /// Records whether the log thread is running a callback. Other threads serve the queue
+    /// meanwhile.
+    fn set_log_thread_busy(&self, busy: bool) {
+        self.log_thread_busy.store(busy, Ordering::Release);
     }
 
-    pub(crate) fn is_log_thread_away(&self) -> bool {
-        self.log_thread_away.load(Ordering::Acquire)
+    pub(crate) fn is_log_thread_busy(&self) -> bool {
+        self.log_thread_busy.load(Ordering::Acquire)
     }
 
-    /// Keeps this thread from making calls, as it holds what they may want.
-    pub(crate) fn hold_calls(&self) -> HeldCalls<'_> {
-        HOLDING_CALLS.with(|holding| holding.borrow_mut().push(self.address()));
-        HeldCalls { queue: self }
+    /// Keeps this thread from delivering notifications while it holds a lock that they may need.
+    pub(crate) fn defer_notifications(&self) -> DeferGuard<'_> {
+        DEFERRING.with(|holding| holding.borrow_mut().push(self.address()));
+        DeferGuard { queue: self }
     }
 
-    /// Makes the calls that wait. INVARIANT commit-5: the caller holds nothing of the store.
-    pub(crate) fn make_calls(&self) {
-        self.make_calls_after(|_| {});
+    /// Delivers the pending notifications. INVARIANT commit-5: the caller holds no lock of the
+    /// store.
+    pub(crate) fn deliver_notifications(&self) {
+        self.deliver_with(|_| {});
     }
 
-    /// The same on the log thread. It is away from the first call on that may wait for writes, which may come up
-    /// while others are made; `call_stand_ins` wakes those who serve the queue then.
-    pub(crate) fn make_calls_as_log_thread(&self, call_stand_ins: impl Fn()) {
-        self.make_calls_after(|call| {
-            if call.may_block() && !self.is_log_thread_away() {
-                self.set_log_thread_away(true);
-                call_stand_ins();
+    /// Delivers notifications on the log thread.
+    ///
+    /// Before the first callback, which may wait for writes, the thread marks itself as busy and
+    /// calls `wake_workers` so that the workers serve the queue. Such a callback can arrive during
+    /// delivery.
+    pub(crate) fn deliver_on_log_thread(&self, wake_workers: impl Fn()) {
+        self.deliver_with(|call| {
+            if call.may_block() && !self.is_log_thread_busy() {
+                self.set_log_thread_busy(true);
+                wake_workers();
             }
         });
-        self.set_log_thread_away(false);
+        self.set_log_thread_busy(false);
     }
 
-    fn make_calls_after(&self, prepare: impl Fn(&Calls)) {
-        if !self.calls_wait.load(Ordering::Acquire) || self.holds_calls() {
+    fn deliver_with(&self, prepare: impl Fn(&Notifications)) {
+        if !self.has_notifications.load(Ordering::Acquire) || self.defers_notifications() {
             return;
         }
-        // A call that writes leads back here: what comes of it is called by this loop.
-        let _held = self.hold_calls();
+        // A callback that writes re-enters this function. This loop delivers its notifications.
+        let _held = self.defer_notifications();
         loop {
-            let calls = {
-                let mut calls = self.lock_calls();
-                self.calls_wait.store(false, Ordering::Release);
-                std::mem::take(&mut *calls)
+            let notifications = {
+                let mut notifications = self.lock_notifications();
+                self.has_notifications.store(false, Ordering::Release);
+                std::mem::take(&mut *notifications)
             };
-            if calls.is_empty() {
+            if notifications.is_empty() {
                 return;
             }
-            for call in calls {
+            for call in notifications {
                 prepare(&call);
-                call.make();
+                call.deliver();
             }
         }
     }
 
-    /// Leaves calls to whoever makes them next. The log thread is told by whoever puts the token back.
-    fn queue_calls(&self, calls: impl IntoIterator<Item = Calls>) {
-        let mut waiting = self.lock_calls();
-        waiting.extend(calls);
+    /// Queues notifications for later delivery. The leader wakes the log thread when it steps down.
+    fn queue_notifications(&self, notifications: impl IntoIterator<Item = Notifications>) {
+        let mut waiting = self.lock_notifications();
+        waiting.extend(notifications);
         if !waiting.is_empty() {
-            self.calls_wait.store(true, Ordering::Release);
+            self.has_notifications.store(true, Ordering::Release);
         }
     }
 
-    fn holds_calls(&self) -> bool {
-        HOLDING_CALLS.with(|holding| holding.borrow().contains(&self.address()))
+    fn defers_notifications(&self) -> bool {
+        DEFERRING.with(|holding| holding.borrow().contains(&self.address()))
     }
 
-    /// Names the queue for as long as anybody is inside of it.
+    /// Identifies the queue. The address is stable while the queue is borrowed.
     fn address(&self) -> usize {
         std::ptr::from_ref(self).addr()
     }
 
-    fn lock_calls(&self) -> MutexGuard<'_, Vec<Calls>> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_notifications(&self) -> MutexGuard<'_, Vec<Notifications>> {
+        self.notifications
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes queued groups, the oldest first, and puts the token back. `rounds_max` limits the
-    /// groups written for others, as long as there is a log thread to go on with them; so do calls that
-    /// wait: the caller makes them next, if it can.
-    pub(crate) fn run(&self, token: Token<'_>, target: &impl CommitTarget, rounds_max: u32) {
+    /// Commits queued groups, oldest first, and then gives up leadership.
+    ///
+    /// If there is a log thread to take over, the leader stops after `rounds_max` groups, or as
+    /// soon as notifications are pending. The caller should deliver those next.
+    pub(crate) fn run(&self, leader: LeaderGuard<'_>, target: &impl CommitTarget, rounds_max: u32) {
         let mut rounds = 0;
         loop {
             let (group, failure) = {
                 let mut queue = self.lock();
-                // Whoever waits for the token is let in between groups: no stream of writes keeps it away.
-                let called = self.calls_wait.load(Ordering::Acquire) && rounds > 0;
+                // Yield to threads that wait for leadership between groups, so that a stream of
+                // writes cannot starve them.
+                let called = self.has_notifications.load(Ordering::Acquire) && rounds > 0;
                 let enough = self.has_thread && (rounds >= rounds_max || called);
-                let hand_over = enough || queue.token_waiters > 0 && rounds > 0;
+                let hand_over = enough || queue.leader_waiters > 0 && rounds > 0;
                 match queue.groups.pop_front() {
                     Some(group) if !hand_over => (group, queue.failure.clone()),
                     rest => {
@@ -422,32 +446,33 @@ impl CommitQueue {
                             queue.groups.push_front(group);
                         }
                         drop(queue);
-                        drop(token);
+                        drop(leader);
                         return;
                     }
                 }
             };
-            self.commit_and_tell(group, failure, target, &token);
+            self.commit_and_complete(group, failure, target, &leader);
             rounds += 1;
         }
     }
 
-    /// Takes no more writes; what is queued fails with [`Error::Closed`]. Waits for the token.
+    /// Waits for the current leader and closes the queue. Queued writes fail with
+    /// [`Error::Closed`].
     pub(crate) fn close(&self) {
-        if let Some(token) = self.take_token() {
+        if let Some(leader) = self.become_leader() {
             let groups = {
                 let mut queue = self.lock();
                 queue.closed = true;
                 std::mem::take(&mut queue.groups)
             };
             let closed = |group: Group| group.outcome.complete(Err(Error::Closed));
-            self.queue_calls(groups.into_iter().filter_map(closed));
-            drop(token);
+            self.queue_notifications(groups.into_iter().filter_map(closed));
+            drop(leader);
         }
-        self.make_calls();
+        self.deliver_notifications();
     }
 
-    /// Takes no more writes, for `cause`; what is queued fails at once.
+    /// Stops accepting writes because of `cause`. Queued writes fail immediately.
     pub(crate) fn fail(&self, cause: Error) {
         let groups = {
             let mut queue = self.lock();
@@ -459,28 +484,29 @@ impl CommitQueue {
             let cause = Arc::clone(&cause);
             group.outcome.complete(Err(Error::Failed { cause }))
         };
-        // Whoever says so may hold anything.
-        self.queue_calls(groups.into_iter().filter_map(failed));
-        // ORDER: a log thread that has looked for calls and found none is asleep by now, and hears this.
+        // Only queue the notifications: the caller may hold any lock.
+        self.queue_notifications(groups.into_iter().filter_map(failed));
+        // ORDER: a log thread that found no notifications is asleep by now and receives this
+        // wakeup.
         self.wake(self.lock());
     }
 
-    /// Whether writes are taken no more because the store was closed.
+    /// Whether the queue was closed.
     pub(crate) fn is_closed(&self) -> bool {
         self.lock().closed
     }
 
-    /// Why nothing is written any more, if so.
+    /// The error that stopped all writes, if any.
     pub(crate) fn failure(&self) -> Option<Error> {
         self.lock().failure.clone()
     }
 
-    fn commit_and_tell(
+    fn commit_and_complete(
         &self,
         group: Group,
         failure: Option<Error>,
         target: &impl CommitTarget,
-        token: &Token<'_>,
+        leader: &LeaderGuard<'_>,
     ) {
         let Group {
             mut frame,
@@ -488,8 +514,8 @@ impl CommitQueue {
             members,
             outcome,
         } = group;
-        // A panic below must not leave the members waiting.
-        let told = Told {
+        // Complete the members' tickets even if the code below panics.
+        let completion = CompletionGuard {
             queue: self,
             outcome: Some(outcome),
         };
@@ -511,25 +537,25 @@ impl CommitQueue {
         queue.spare = Some(frame);
         drop(queue);
         let committed = result.is_ok();
-        told.complete(result);
+        completion.complete(result);
         if committed {
-            target.after_publish(token);
+            target.after_publish(leader);
         }
     }
 
-    /// The order of a write. Everything else in this file is about who calls it.
+    /// The four steps of a commit. The rest of this file decides which thread runs them.
     fn commit(
         &self,
         frame: &mut Frame,
         durability: Durability,
         target: &impl CommitTarget,
     ) -> Result<SeqNo> {
-        // Nothing is written yet: a failure here leaves no trace, and takes no sequence number.
-        let log = target.make_room(frame)?;
+        // A failure here has no effect: nothing is written and no sequence number is used.
+        let log = target.reserve_log(frame)?;
         let first_seq = SeqNo::new(self.next_seq.load(Ordering::Relaxed));
         let next_seq = first_seq.plus(u64::from(frame.count()));
 
-        // ORDER: append, sync. From here on a failure leaves the outcome open, and ends all writing.
+        // ORDER: append, then sync. A failure leaves the outcome unknown and stops all writes.
         target
             .append(log, frame, first_seq, durability)
             .map_err(|cause| Error::OutcomeUnknown {
@@ -544,10 +570,10 @@ impl CommitQueue {
             self.published.store(next_seq.get() - 1, Ordering::Release);
             std::thread::yield_now();
         }
-        // ORDER: apply only what the log holds: a memtable must never be ahead of it.
+        // ORDER: apply after logging, so that a memtable is never ahead of the log.
         target.apply(frame, first_seq);
 
-        // ORDER: publish last: a reader who sees the number finds every change up to it.
+        // ORDER: publish last, so that a reader that sees the number finds every change up to it.
         self.published.store(next_seq.get() - 1, Ordering::Release);
         Ok(first_seq)
     }
@@ -556,17 +582,17 @@ impl CommitQueue {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until there is something new to look at.
+    /// Sleeps until the queue's state changes.
     fn sleep<'a>(&self, mut queue: MutexGuard<'a, Queue>) -> MutexGuard<'a, Queue> {
-        queue.is_slept_on = true;
+        queue.has_sleepers = true;
         let woken = self.changed.wait(queue);
         woken.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Wakes those who sleep, to look at what is new. It costs more than a buffered write, also where nobody
-    /// hears it: so it is done once for each who lay down.
+    /// Wakes the sleeping threads, if there are any. Signalling the condition variable costs more
+    /// than a buffered write, even without a waiter.
     fn wake(&self, mut queue: MutexGuard<'_, Queue>) {
-        let is_heard = std::mem::take(&mut queue.is_slept_on);
+        let is_heard = std::mem::take(&mut queue.has_sleepers);
         drop(queue);
         if is_heard {
             self.changed.notify_all();
@@ -575,12 +601,12 @@ impl CommitQueue {
 }
 
 impl Queue {
-    /// Whether a writer may take the token: those who wait for it go first.
-    fn token_is_free(&self) -> bool {
-        !self.token_taken && self.token_waiters == 0
+    /// Whether a writer may become the leader. Threads that already wait for leadership go first.
+    fn may_lead(&self) -> bool {
+        !self.has_leader && self.leader_waiters == 0
     }
 
-    /// Adds a batch to the last group, or opens one.
+    /// Adds a batch to the last group, or starts a new group if that one is full.
     fn push(
         &mut self,
         batch: &Batch,
@@ -617,22 +643,22 @@ impl Queue {
     }
 }
 
-/// Tells a group's members its outcome; that it is unknown, where the writer panicked.
-struct Told<'a> {
+/// Completes a group's tickets. If the leader panics, it completes them with an unknown outcome.
+struct CompletionGuard<'a> {
     queue: &'a CommitQueue,
     outcome: Option<Arc<GroupOutcome>>,
 }
 
-impl Told<'_> {
+impl CompletionGuard<'_> {
     fn complete(mut self, result: Result<SeqNo>) {
         let outcome = self.outcome.take().expect("it is told once");
-        if let Some(calls) = outcome.complete(result) {
-            self.queue.queue_calls([calls]);
+        if let Some(notifications) = outcome.complete(result) {
+            self.queue.queue_notifications([notifications]);
         }
     }
 }
 
-impl Drop for Told<'_> {
+impl Drop for CompletionGuard<'_> {
     fn drop(&mut self) {
         if let Some(outcome) = self.outcome.take() {
             let thread = std::thread::current().name().unwrap_or("writer").to_owned();
@@ -641,18 +667,20 @@ impl Drop for Told<'_> {
             let unknown = Err(Error::OutcomeUnknown {
                 cause: Arc::new(cause),
             });
-            self.queue.queue_calls(outcome.complete(unknown));
+            self.queue.queue_notifications(outcome.complete(unknown));
         }
     }
 }
 
-impl Drop for Token<'_> {
+impl Drop for LeaderGuard<'_> {
     fn drop(&mut self) {
         let mut queue = self.queue.lock();
-        queue.token_taken = false;
-        let calls_wait = self.queue.calls_wait.load(Ordering::Acquire);
-        let wanted =
-            queue.token_waiters > 0 || !queue.groups.is_empty() || queue.closed || calls_wait;
+        queue.has_leader = false;
+        let has_notifications = self.queue.has_notifications.load(Ordering::Acquire);
+        let wanted = queue.leader_waiters > 0
+            || !queue.groups.is_empty()
+            || queue.closed
+            || has_notifications;
         if wanted {
             self.queue.wake(queue);
         }

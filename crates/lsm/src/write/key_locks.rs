@@ -1,7 +1,7 @@
-//! Locks by key, so that read-modify-writes of one key follow each other.
+//! Striped key locks, which serialise the read-modify-write updates of a key.
 //!
 //! # Invariants
-//! - key-lock-1: no thread holds two locks of a store, so nobody waits in a ring.
+//! - key-lock-1: a thread holds at most one key lock per store, so key locks cannot deadlock.
 
 use std::cell::RefCell;
 use std::sync::{Mutex, MutexGuard};
@@ -14,18 +14,18 @@ use crate::util::locks::lock;
 
 const STRIPES: usize = 256;
 
-/// A lock for every key, shared by keys whose hashes meet.
+/// A fixed set of locks. Keys that hash to the same stripe share a lock.
 #[derive(Debug)]
 pub(crate) struct KeyLocks {
     stripes: Box<[Mutex<()>]>,
 }
 
 thread_local! {
-    /// The stores in an update of which this thread is.
+    /// The stores in which this thread holds a key lock.
     static UPDATING: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Nobody else updates the key while it lives.
+/// A guard that excludes other updates of the key.
 pub(crate) struct KeyLock<'a> {
     locks: &'a KeyLocks,
     _stripe: MutexGuard<'a, ()>,
@@ -40,12 +40,12 @@ impl Default for KeyLocks {
 }
 
 impl KeyLocks {
-    /// Waits until nobody else updates `key`.
+    /// Locks `key`.
     ///
-    /// INVARIANT key-lock-1: also where the two keys' hashes do not meet today.
+    /// INVARIANT key-lock-1: nesting is rejected even if the two keys are in different stripes.
     ///
     /// # Errors
-    /// [`Error::NestedUpdate`].
+    /// [`Error::NestedUpdate`] if this thread already holds a key lock of the store.
     pub(crate) fn lock(&self, keyspace: KeyspaceNumber, key: &[u8]) -> Result<KeyLock<'_>> {
         if UPDATING.with_borrow(|updating| updating.contains(&self.address())) {
             return Err(Error::NestedUpdate);

@@ -1,4 +1,8 @@
-//! How writers are slowed while background work is behind: evenly, by debt, rather than stop and go.
+//! Write backpressure: slows writers while flushes or compactions are behind.
+//!
+//! Alternating between full speed and a stall would cause latency spikes. Instead, each keyspace
+//! requests a write rate based on its compaction debt, and [`WriteThrottle`] paces all writers at
+//! the lowest one. A full write stall is the last resort.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
@@ -12,27 +16,27 @@ use crate::util::locks::lock;
 
 const NO_LIMIT: u64 = 0;
 const STOP: u64 = u64::MAX;
-/// Shorter waits are saved up: a sleep is never shorter than this, as the kernel's are not.
+/// Minimum sleep. Shorter delays accumulate, because the kernel cannot sleep that briefly.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
-/// How often a stopped writer looks whether the store has failed meanwhile.
+/// How often a stalled writer checks whether the store has failed.
 const STOP_CHECK: Duration = Duration::from_millis(100);
 
-/// The rate at which writes are let in.
+/// Paces writes at the rate that background work can sustain.
 #[derive(Debug)]
-pub(crate) struct Pressure {
-    /// Bytes a second, [`NO_LIMIT`] or [`STOP`].
+pub(crate) struct WriteThrottle {
+    /// Bytes per second, [`NO_LIMIT`] or [`STOP`].
     limit: AtomicU64,
-    /// Since when writers are stopped, on the monotonic clock.
+    /// The monotonic time at which the current stall began.
     stopped_since: Mutex<Option<Duration>>,
-    /// When, on the monotonic clock, what was let in is paid for.
+    /// The monotonic time at which all admitted bytes are paid for.
     paid_until: Mutex<Duration>,
     eased: Condvar,
-    /// Whether writers may sleep: not where the caller runs the background work itself.
+    /// Whether writers may sleep. They may not if the caller runs the background jobs itself.
     may_wait: bool,
     waits: AtomicU64,
 }
 
-impl Pressure {
+impl WriteThrottle {
     pub(crate) fn new(may_wait: bool) -> Self {
         Self {
             limit: AtomicU64::new(NO_LIMIT),
@@ -44,14 +48,14 @@ impl Pressure {
         }
     }
 
-    /// Takes the hardest of what the keyspaces ask for.
+    /// Adopts the strictest of the requested limits.
     pub(crate) fn update(&self, wanted: impl Iterator<Item = WritePressure>, now: Duration) {
         let limits = wanted.map(|pressure| match pressure {
             WritePressure::None => NO_LIMIT,
             WritePressure::Delay { bytes_per_second } => bytes_per_second.clamp(1, STOP - 1),
             WritePressure::Stop => STOP,
         });
-        // The lowest rate is the hardest, but for the two that are no rates.
+        // The lowest rate is the strictest, except for the two special values.
         let hardest = limits.reduce(|a, b| match (a, b) {
             (STOP, _) | (_, STOP) => STOP,
             (NO_LIMIT, limit) | (limit, NO_LIMIT) => limit,
@@ -72,18 +76,18 @@ impl Pressure {
         self.limit.load(Ordering::Relaxed) == STOP
     }
 
-    /// How long writers have been stopped, if they are.
+    /// The duration of the current write stall, if any.
     pub(crate) fn stopped_for(&self, clock: &dyn Clock) -> Option<Duration> {
         let since = (*lock(&self.stopped_since))?;
         Some(clock.monotonic().saturating_sub(since))
     }
 
-    /// Times a writer had to wait.
+    /// Number of writes that had to wait.
     pub(crate) fn waits(&self) -> u64 {
         self.waits.load(Ordering::Relaxed)
     }
 
-    /// How long a writer that does not want to block should wait before its next write.
+    /// How long a non-blocking writer should pause before its next write.
     pub(crate) fn delay(&self, clock: &dyn Clock) -> Option<Duration> {
         match self.limit.load(Ordering::Relaxed) {
             NO_LIMIT => None,
@@ -97,7 +101,7 @@ impl Pressure {
         }
     }
 
-    /// Keeps the caller until `len` more bytes may be written.
+    /// Blocks until `len` more bytes may be written, or until `refusal` returns an error.
     pub(crate) fn hold_back(
         &self,
         len: usize,
@@ -111,7 +115,7 @@ impl Pressure {
         }
     }
 
-    /// Notes that `len` bytes were let in without waiting: [`Pressure::delay`] then asks for the time.
+    /// Charges `len` bytes without blocking. [`WriteThrottle::delay`] then reports the time owed.
     pub(crate) fn note(&self, len: usize, clock: &dyn Clock) {
         match self.limit.load(Ordering::Relaxed) {
             NO_LIMIT | STOP => {}
@@ -121,7 +125,7 @@ impl Pressure {
         }
     }
 
-    /// Notes that `len` bytes were let in; the time until they are paid for.
+    /// Charges `len` bytes and returns the time until they are paid for.
     fn charge(&self, len: usize, rate: u64, clock: &dyn Clock) -> Duration {
         let cost = Duration::from_nanos((len as u64).saturating_mul(1_000_000_000) / rate);
         let now = clock.monotonic();
@@ -142,7 +146,7 @@ impl Pressure {
             return Ok(());
         }
         self.waits.fetch_add(1, Ordering::Relaxed);
-        // In pieces: the limit may be lifted meanwhile, and the store closed.
+        // Sleep in steps, because the limit may be lifted or the store closed meanwhile.
         while !owed.is_zero() && self.limit.load(Ordering::Relaxed) != NO_LIMIT {
             let nap = owed.min(STOP_CHECK);
             std::thread::sleep(nap);
@@ -184,7 +188,7 @@ mod tests {
 
     #[test]
     fn the_hardest_wish_counts() {
-        let pressure = Pressure::new(true);
+        let pressure = WriteThrottle::new(true);
         let delay = |bytes_per_second| WritePressure::Delay { bytes_per_second };
         for (wishes, expected) in [
             (vec![], NO_LIMIT),
@@ -200,7 +204,7 @@ mod tests {
     #[test]
     fn bytes_cost_time_at_the_rate() {
         let clock = ManualClock::default();
-        let pressure = Pressure::new(false);
+        let pressure = WriteThrottle::new(false);
         pressure.update(
             [WritePressure::Delay {
                 bytes_per_second: 1000,
@@ -218,7 +222,7 @@ mod tests {
 
     #[test]
     fn a_stopped_writer_goes_on_when_eased_and_hears_of_failure() {
-        let pressure = Arc::new(Pressure::new(true));
+        let pressure = Arc::new(WriteThrottle::new(true));
         pressure.update([WritePressure::Stop].into_iter(), Duration::ZERO);
         let waiter = {
             let pressure = Arc::clone(&pressure);
@@ -233,7 +237,7 @@ mod tests {
         pressure.update([WritePressure::Stop].into_iter(), Duration::ZERO);
         let failed = pressure.hold_back(1, &SystemClock, || Some(Error::Closed));
         assert!(matches!(failed, Err(Error::Closed)));
-        let impatient = Pressure::new(false);
+        let impatient = WriteThrottle::new(false);
         impatient.update([WritePressure::Stop].into_iter(), Duration::ZERO);
         assert!(matches!(
             impatient.hold_back(1, &SystemClock, || None),

@@ -1,4 +1,7 @@
-//! The promise a submitted write is given, and the one place its group's outcome is told.
+//! Tickets: futures for submitted writes.
+//!
+//! All writes of a commit group share one [`GroupOutcome`]. A [`Ticket`] holds that outcome and the
+//! offset of its batch within the group, from which it computes the batch's sequence number.
 
 use std::fmt;
 use std::future::Future;
@@ -13,10 +16,11 @@ use crate::util::sync::{Mutex, MutexGuard, OnceLock};
 
 type Callback = Box<dyn FnOnce(Result<SeqNo>) + Send>;
 
-/// What became of one commit group; shared by the tickets of its members.
+/// The result of one commit group, shared by the tickets of its members.
 #[derive(Default)]
 pub(crate) struct GroupOutcome {
-    /// The group's first sequence number, or why it has none. Threads sleep on it, and are all woken by one call of the system.
+    /// The group's first sequence number, or its error. Blocked threads wait on this cell, and one
+    /// system call wakes them all.
     first_seq: OnceLock<Result<SeqNo, Error>>,
     waiters: Mutex<Waiters>,
 }
@@ -27,24 +31,26 @@ struct Waiters {
     callbacks: Vec<(u64, Callback)>,
 }
 
-/// What users want called when a group is done. It is theirs, and may do anything: write, wait, drop the
-/// store. So it is called where nothing of the store is held.
-#[must_use = "tickets that are awaited hear of the outcome through it"]
-pub(crate) struct Calls {
+/// The wakers and callbacks to invoke for a completed group.
+///
+/// They are user code and may write, wait or drop the store, so they must run while no lock of the
+/// store is held.
+#[must_use = "awaited tickets are woken only when this is delivered"]
+pub(crate) struct Notifications {
     outcome: Arc<GroupOutcome>,
     wakers: Vec<Waker>,
     callbacks: Vec<(u64, Callback)>,
 }
 
-impl Calls {
-    /// Whether any of them may take its time: wakers must not.
+impl Notifications {
+    /// Whether delivery may block. Callbacks may block; wakers must not.
     pub(crate) fn may_block(&self) -> bool {
         !self.callbacks.is_empty()
     }
 
-    pub(crate) fn make(self) {
-        // One that panics must not take the others' answers with it, nor the thread that writes the log.
-        // The panic itself was printed where it happened.
+    pub(crate) fn deliver(self) {
+        // A panic must not prevent the other notifications or end the log thread. The panic hook
+        // has already printed it.
         for waker in self.wakers {
             let _ = catch_unwind(AssertUnwindSafe(|| waker.wake()));
         }
@@ -55,7 +61,7 @@ impl Calls {
     }
 }
 
-impl fmt::Debug for Calls {
+impl fmt::Debug for Notifications {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Calls")
             .field("wakers", &self.wakers.len())
@@ -65,16 +71,19 @@ impl fmt::Debug for Calls {
 }
 
 impl GroupOutcome {
-    /// Says what the group's first sequence number is, and wakes the threads that wait. Gives what else
-    /// wants to hear. Called once.
-    pub(crate) fn complete(self: &Arc<Self>, first_seq: Result<SeqNo, Error>) -> Option<Calls> {
+    /// Sets the result and wakes the blocked threads. Returns the pending wakers and callbacks, if
+    /// any. Must be called exactly once.
+    pub(crate) fn complete(
+        self: &Arc<Self>,
+        first_seq: Result<SeqNo, Error>,
+    ) -> Option<Notifications> {
         self.first_seq
             .set(first_seq)
             .expect("a group completes once");
-        // ORDER: whoever gets the lock after this sees that it is done, and lists itself no more.
+        // ORDER: a thread that takes the lock after this sees the result and does not register.
         let Waiters { wakers, callbacks } = std::mem::take(&mut *self.lock());
         let wanted = !(wakers.is_empty() && callbacks.is_empty());
-        wanted.then(|| Calls {
+        wanted.then(|| Notifications {
             outcome: Arc::clone(self),
             wakers,
             callbacks,
@@ -85,7 +94,7 @@ impl GroupOutcome {
         self.first_seq.get().is_some()
     }
 
-    /// The outcome for the member whose last change is the group's change number `offset`.
+    /// The result for the member whose last change has index `offset` in the group.
     fn result(&self, offset: u64) -> Result<SeqNo> {
         let first_seq = self.first_seq.get().expect("asked once it is done");
         first_seq
@@ -96,25 +105,25 @@ impl GroupOutcome {
 
     /// Blocks until the group is done.
     fn wait(&self) {
-        // No spinning first: it takes the core from the writer that is waited for.
+        // Do not spin first: that would take a core away from the thread that writes the group.
         self.first_seq.wait();
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiters> {
-        // A callback that panics must not take the other members' answers with it.
+        // Ignore poisoning, so that a panicking callback does not affect the other members.
         self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A submitted write, on its way to the disk.
+/// A handle to the outcome of a write queued by [`Db::submit`](crate::Db::submit).
 ///
-/// Wait for it, await it (it needs no particular runtime), or drop it: the write happens all the same.
-/// Clones tell the same outcome.
+/// Block on it with [`Ticket::wait`], or await it on any async runtime. Dropping the ticket does
+/// not cancel the write. Clones report the same outcome.
 #[derive(Clone)]
 #[must_use = "the write is not acknowledged before its ticket completes"]
 pub struct Ticket {
     outcome: Arc<GroupOutcome>,
-    /// Of the batch's last change, from the group's first.
+    /// The index of the batch's last change within its group.
     offset: u64,
 }
 
@@ -123,37 +132,41 @@ impl Ticket {
         Self { outcome, offset }
     }
 
-    /// A ticket for what happened already.
+    /// Creates a ticket that is already complete.
     pub(crate) fn done(seq: SeqNo) -> Self {
         let outcome = Arc::new(GroupOutcome::default());
-        let calls = outcome.complete(Ok(seq));
-        debug_assert!(calls.is_none(), "nobody has the ticket yet");
+        let notifications = outcome.complete(Ok(seq));
+        debug_assert!(notifications.is_none(), "nobody has the ticket yet");
         Self::new(outcome, 0)
     }
 
-    /// Waits until the write is as durable as asked, and visible. Somebody else must be writing the
-    /// log: with 0 threads, run jobs first.
+    /// Blocks until the write is visible and has the requested durability. Returns the sequence
+    /// number of its last change.
+    ///
+    /// Another thread must write the log. In a store without threads, run the jobs first or use
+    /// [`Db::wait_for`](crate::Db::wait_for).
     ///
     /// # Errors
-    /// As [`Db::write`](crate::Db::write).
+    /// See [`Db::write`](crate::Db::write).
     pub fn wait(self) -> Result<SeqNo> {
         self.outcome.wait();
         self.outcome.result(self.offset)
     }
 
-    /// Whether waiting would return at once.
+    /// Returns whether the write has completed, successfully or not.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.outcome.is_done()
     }
 
-    /// Calls `done` when the write is as durable as asked, on a thread of the store or one that writes.
-    /// It may write, wait for writes, and drop the last handle of the store; while it runs, others that
-    /// were written with it may wait to hear. Called at once, on this thread, where that has happened
-    /// already.
+    /// Calls `done` with the outcome when the write completes.
     ///
-    /// Inside it, wait for tickets with [`Db::finish`](crate::Db::finish): [`wait`](Self::wait) needs a thread of the
-    /// store that is in no callback.
+    /// The callback runs on one of the store's threads or on a writing thread. If the write is
+    /// already complete, it runs immediately on the calling thread. It may write, wait for writes
+    /// and drop the last handle of the store, but a slow callback can delay other notifications.
+    ///
+    /// Inside the callback, wait for tickets with [`Db::wait_for`](crate::Db::wait_for).
+    /// [`wait`](Self::wait) needs a thread of the store that is not running a callback.
     pub fn on_complete(self, done: impl FnOnce(Result<SeqNo>) + Send + 'static) {
         {
             let mut waiters = self.outcome.lock();
@@ -212,7 +225,7 @@ mod tests {
             .on_complete(move |result| sender.send(result.unwrap()).unwrap());
         let waiter = std::thread::spawn(move || blocked.wait());
         assert!(receiver.try_recv().is_err());
-        outcome.complete(Ok(SeqNo::new(7))).unwrap().make();
+        outcome.complete(Ok(SeqNo::new(7))).unwrap().deliver();
         assert_eq!(waiter.join().unwrap().unwrap(), SeqNo::new(7));
         assert_eq!(receiver.recv().unwrap(), SeqNo::new(9));
     }

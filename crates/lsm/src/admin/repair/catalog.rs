@@ -1,26 +1,27 @@
-//! What the store consisted of, as far as it can be told.
+//! The first step of a repair: recovers as much of the manifest state as possible.
 
-use crate::admin::verify::{damage_of, levels_are_sound};
+use crate::admin::verify::{corruption_of, levels_are_valid};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::{self, CURRENT, FileKind, FileNumber};
 use crate::manifest::{Manifest, State};
 use crate::recovery;
 
-use super::{Aside, Bench};
+use super::{Quarantined, RepairContext};
 
-/// What is known of the store before its tables are looked at.
+/// The manifest state that was recovered before any table is read.
 pub(super) struct Catalog {
     pub(super) state: State,
-    /// Whether the state is the store's last. If not, it is one that it once had, perhaps the empty one.
+    /// Whether `state` is the store's latest state. Otherwise it is an earlier state, possibly
+    /// empty.
     pub(super) is_trusted: bool,
 }
 
-/// Reads the manifest in force, or whatever else still says something.
-pub(super) fn read(bench: &mut Bench<'_>) -> Result<Catalog> {
-    let path = &bench.options.path;
-    let catalog = match Manifest::read(&*bench.disk, path) {
+/// Reads the current manifest, or falls back to any other readable manifest.
+pub(super) fn read(context: &mut RepairContext<'_>) -> Result<Catalog> {
+    let path = &context.options.path;
+    let catalog = match Manifest::read(&*context.disk, path) {
         Ok(reading) => {
-            bench.report.healed = reading.damage;
+            context.report.healed = reading.damage;
             Catalog {
                 state: reading.state,
                 is_trusted: true,
@@ -30,39 +31,39 @@ pub(super) fn read(bench: &mut Bench<'_>) -> Result<Catalog> {
             return Err(error);
         }
         Err(error) => {
-            let damage = damage_of(error)?;
-            bench.problem(damage);
-            from_any_manifest(bench)?
+            let damage = corruption_of(error)?;
+            context.problem(damage);
+            from_any_manifest(context)?
         }
     };
-    let catalog = doubt(bench, catalog)?;
-    bench.report.manifest_rebuilt = !catalog.is_trusted;
+    let catalog = check_is_latest(context, catalog)?;
+    context.report.manifest_rebuilt = !catalog.is_trusted;
     if !catalog.is_trusted {
-        set_manifests_aside(bench)?;
+        quarantine_manifests(context)?;
     }
     Ok(catalog)
 }
 
-/// The newest manifest, if it is whole; else the newest that says anything.
-fn from_any_manifest(bench: &mut Bench<'_>) -> Result<Catalog> {
-    set_manifests_aside(bench)?;
+/// Uses the newest manifest if it is intact, and otherwise the newest one that lists a keyspace.
+fn from_any_manifest(context: &mut RepairContext<'_>) -> Result<Catalog> {
+    quarantine_manifests(context)?;
     let mut hint = None;
-    for (place, number) in manifests(bench)?.into_iter().rev().enumerate() {
-        let path = files::manifest_path(&bench.options.path, number);
-        let (state, damage) = match Manifest::salvage(&*bench.disk, &path) {
+    for (place, number) in manifests(context)?.into_iter().rev().enumerate() {
+        let path = files::manifest_path(&context.options.path, number);
+        let (state, damage) = match Manifest::salvage(&*context.disk, &path) {
             Err(error @ Error::UnsupportedFormat { .. }) => return Err(error),
-            Err(error) => (State::default(), Some(damage_of(error)?)),
+            Err(error) => (State::default(), Some(corruption_of(error)?)),
             Ok(read) => read,
         };
         match damage {
-            None if place == 0 && !is_superseded(bench, number) => {
+            None if place == 0 && !is_superseded(context, number) => {
                 return Ok(Catalog {
                     state,
                     is_trusted: true,
                 });
             }
             None => {}
-            Some(damage) => bench.problem(damage),
+            Some(damage) => context.problem(damage),
         }
         if !state.keyspaces.is_empty() {
             hint.get_or_insert(state);
@@ -74,39 +75,39 @@ fn from_any_manifest(bench: &mut Bench<'_>) -> Result<Catalog> {
     })
 }
 
-/// Whether a newer manifest than this one was in force: it was named as missing.
-fn is_superseded(bench: &Bench<'_>, number: FileNumber) -> bool {
-    bench.report.problems.iter().any(|damage| {
+/// Whether a newer manifest was current and has been reported as missing.
+fn is_superseded(context: &RepairContext<'_>, number: FileNumber) -> bool {
+    context.report.problems.iter().any(|damage| {
         let name = damage.file.file_name().unwrap_or_default();
         let kind = FileKind::parse(&name.to_string_lossy());
         matches!(kind, Some(FileKind::Manifest(in_force)) if in_force > number)
     })
 }
 
-/// Looks for signs that the state is not the store's last.
-fn doubt(bench: &mut Bench<'_>, mut catalog: Catalog) -> Result<Catalog> {
-    let (disk, options) = (&*bench.disk, bench.options);
+/// Marks the catalog as untrusted if there is evidence that it is not the latest state.
+fn check_is_latest(context: &mut RepairContext<'_>, mut catalog: Catalog) -> Result<Catalog> {
+    let (disk, options) = (&*context.disk, context.options);
     let unlisted = recovery::unlisted_logs(disk, options, &catalog.state)?;
     let is_sound = catalog
         .state
         .keyspaces
         .values()
-        .all(|one| levels_are_sound(one));
+        .all(|one| levels_are_valid(one));
     if catalog.is_trusted && !unlisted.is_empty() {
         let current = options.file(CURRENT);
-        bench.problem(Corruption::new(&current, 0, CorruptionKind::MissingRecord));
+        context.problem(Corruption::new(&current, 0, CorruptionKind::MissingRecord));
         catalog.is_trusted = false;
     } else if catalog.is_trusted && !is_sound {
         let current = options.file(CURRENT);
-        bench.problem(Corruption::new(&current, 0, CorruptionKind::Order));
+        context.problem(Corruption::new(&current, 0, CorruptionKind::Order));
         catalog.is_trusted = false;
     }
     Ok(catalog)
 }
 
-fn manifests(bench: &Bench<'_>) -> Result<Vec<FileNumber>> {
-    let path = &bench.options.path;
-    let names = bench
+fn manifests(context: &RepairContext<'_>) -> Result<Vec<FileNumber>> {
+    let path = &context.options.path;
+    let names = context
         .disk
         .read_dir(path)
         .map_err(|error| Error::io("list", path, error))?;
@@ -121,14 +122,14 @@ fn manifests(bench: &Bench<'_>) -> Result<Vec<FileNumber>> {
     Ok(numbers)
 }
 
-fn set_manifests_aside(bench: &mut Bench<'_>) -> Result<()> {
-    let directory = &bench.options.path;
-    let manifests = manifests(bench)?.into_iter();
+fn quarantine_manifests(context: &mut RepairContext<'_>) -> Result<()> {
+    let directory = &context.options.path;
+    let manifests = manifests(context)?.into_iter();
     let paths = manifests.map(|number| files::manifest_path(directory, number));
-    for path in paths.chain([bench.options.file(CURRENT)]) {
-        let aside = Aside { path, link: false };
-        if !bench.asides.contains(&aside) {
-            bench.asides.push(aside);
+    for path in paths.chain([context.options.file(CURRENT)]) {
+        let quarantined = Quarantined { path, link: false };
+        if !context.quarantine.contains(&quarantined) {
+            context.quarantine.push(quarantined);
         }
     }
     Ok(())

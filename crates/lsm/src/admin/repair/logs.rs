@@ -1,10 +1,11 @@
-//! The log: left alone where it is sound, else every whole frame of it becomes a part of L0.
+//! Repair of the write-ahead log. An intact log is left alone. Otherwise all of its intact frames
+//! are flushed to L0 tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use crate::admin::verify::damage_of;
+use crate::admin::verify::corruption_of;
 use crate::background::flush::Flush;
 use crate::batch::{BatchEntry, BatchReader, KeyspaceNumber};
 use crate::compaction::files::TableFiles;
@@ -21,38 +22,42 @@ use crate::util::rate_limiter::RateLimiter;
 use crate::wal::{self, LiveSegment};
 
 use super::catalog::Catalog;
-use super::{Aside, Bench, Loss};
+use super::{DataLoss, Quarantined, RepairContext};
 
-/// Puts into `state` what the log has, unless the store can read it as it is.
-pub(super) fn mend(bench: &mut Bench<'_>, catalog: &Catalog, state: &mut State) -> Result<()> {
+/// Adds the log's changes to `state` as tables, unless normal recovery can replay the log.
+pub(super) fn repair(
+    context: &mut RepairContext<'_>,
+    catalog: &Catalog,
+    state: &mut State,
+) -> Result<()> {
     let segments = if catalog.is_trusted {
-        let live = recovery::live_segments(bench.options, &catalog.state);
-        let read = wal::read_log(&*bench.disk, &live, &mut |frame| {
+        let live = recovery::live_segments(context.options, &catalog.state);
+        let read = wal::read_log(&*context.disk, &live, &mut |frame| {
             let batches = BatchReader::new(frame.payload);
             if batches.clone().any(|entry| entry.is_err()) {
                 let (at, kind) = (frame.position.offset, CorruptionKind::Encoding);
                 return Err(Corruption::new(frame.file, at, kind).into());
             }
-            recovery::refuse_unknown_keyspace(bench.options, &catalog.state, batches)
+            recovery::refuse_unknown_keyspace(context.options, &catalog.state, batches)
         });
         match read {
             Ok(sound) => {
-                bench.report.healed.extend(sound.mended);
+                context.report.healed.extend(sound.repaired);
                 return Ok(());
             }
-            Err(error) => bench.problem(damage_of(error)?),
+            Err(error) => context.problem(corruption_of(error)?),
         }
         live
     } else {
-        segments_found(bench, &catalog.state)?
+        segments_found(context, &catalog.state)?
     };
-    replay(bench, &segments, state)
+    replay(context, &segments, state)
 }
 
-/// The segments of the directory that an earlier state does not say are obsolete.
-fn segments_found(bench: &Bench<'_>, hint: &State) -> Result<Vec<LiveSegment>> {
-    let path = &bench.options.path;
-    let names = bench
+/// The segments in the directory that the earlier state `hint` does not mark as obsolete.
+fn segments_found(context: &RepairContext<'_>, hint: &State) -> Result<Vec<LiveSegment>> {
+    let path = &context.options.path;
+    let names = context
         .disk
         .read_dir(path)
         .map_err(|error| Error::io("list", path, error))?;
@@ -64,18 +69,22 @@ fn segments_found(bench: &Bench<'_>, hint: &State) -> Result<Vec<LiveSegment>> {
                 LogPart::Until(end) => Some(end),
                 LogPart::Nothing => continue,
             };
-            segments.push(recovery::segment(bench.options, number, end));
+            segments.push(recovery::segment(context.options, number, end));
         }
     }
     segments.sort_unstable_by_key(|segment| segment.number);
     Ok(segments)
 }
 
-fn replay(bench: &mut Bench<'_>, segments: &[LiveSegment], state: &mut State) -> Result<()> {
-    let disk = Arc::clone(&bench.disk);
+fn replay(
+    context: &mut RepairContext<'_>,
+    segments: &[LiveSegment],
+    state: &mut State,
+) -> Result<()> {
+    let disk = Arc::clone(&context.disk);
     let mut malformed = Vec::new();
     let mut replay = Replay {
-        bench,
+        context,
         state,
         memtables: BTreeMap::new(),
         skipped: BTreeSet::new(),
@@ -99,52 +108,52 @@ fn replay(bench: &mut Bench<'_>, segments: &[LiveSegment], state: &mut State) ->
     })?;
     replay.flush_all()?;
     for (file, offset, count) in malformed {
-        bench.problem(Corruption::new(&file, offset, CorruptionKind::Encoding));
-        lose(bench, file, None, Some(count.into()));
+        context.problem(Corruption::new(&file, offset, CorruptionKind::Encoding));
+        lose(context, file, None, Some(count.into()));
     }
-    bench.report.healed.extend(found.mended);
+    context.report.healed.extend(found.repaired);
     for lost in found.lost {
-        bench.problem(lost.to_corruption());
+        context.problem(lost.to_corruption());
         let bytes = (!lost.bytes.is_empty()).then_some(lost.bytes);
-        lose(bench, lost.file, bytes, lost.entries);
+        lose(context, lost.file, bytes, lost.entries);
     }
     *state = state.without_logs();
     Ok(())
 }
 
 fn lose(
-    bench: &mut Bench<'_>,
+    context: &mut RepairContext<'_>,
     file: std::path::PathBuf,
     bytes: Option<std::ops::Range<u64>>,
     entries: Option<u64>,
 ) {
-    let aside = Aside {
+    let quarantined = Quarantined {
         path: file.clone(),
         link: false,
     };
-    if !bench.asides.contains(&aside) {
-        bench.asides.push(aside);
+    if !context.quarantine.contains(&quarantined) {
+        context.quarantine.push(quarantined);
     }
-    bench.report.lost.push(Loss {
+    context.report.lost.push(DataLoss {
         file,
         bytes: bytes.into_iter().collect(),
         entries,
-        ..Loss::default()
+        ..DataLoss::default()
     });
 }
 
-/// Changes on their way from the log into tables.
+/// Collects salvaged changes in memtables and flushes them.
 struct Replay<'r, 'b> {
-    bench: &'r mut Bench<'b>,
+    context: &'r mut RepairContext<'b>,
     state: &'r mut State,
     memtables: BTreeMap<KeyspaceNumber, Arc<Memtable>>,
-    /// Keyspaces that were dropped.
+    /// Keyspaces that could not be recreated. Their changes are skipped.
     skipped: BTreeSet<KeyspaceNumber>,
 }
 
 impl Replay<'_, '_> {
     fn insert(&mut self, entry: BatchEntry<'_>, seq: SeqNo) -> Result<()> {
-        self.bench.last_seq = self.bench.last_seq.max(seq);
+        self.context.last_seq = self.context.last_seq.max(seq);
         if !self.knows(entry.keyspace) || seq <= self.state.keyspaces[&entry.keyspace].flushed {
             return Ok(());
         }
@@ -154,14 +163,14 @@ impl Replay<'_, '_> {
             .or_insert_with(Memtable::new);
         let key = InternalKey::new(entry.key, seq, entry.kind);
         memtable.insert_for(key, entry.value, || Readers::At(&[]));
-        self.bench.report.log_entries_saved += 1;
-        if memtable.filled() >= self.bench.options.memtable_len() {
+        self.context.report.log_entries_saved += 1;
+        if memtable.filled() >= self.context.options.memtable_len() {
             self.flush(entry.keyspace)?;
         }
         Ok(())
     }
 
-    /// Whether the keyspace is there; one that the manifest never had is made.
+    /// Whether the keyspace exists. Creates it if the manifest never had it.
     fn knows(&mut self, id: KeyspaceNumber) -> bool {
         if self.state.keyspaces.contains_key(&id) {
             return true;
@@ -186,7 +195,7 @@ impl Replay<'_, '_> {
         waiting.into_iter().try_for_each(|id| self.flush(id))
     }
 
-    /// Writes a memtable out. Its changes are newer than all that its keyspace has in tables.
+    /// Flushes a memtable. Its changes are newer than all tables of its keyspace.
     fn flush(&mut self, id: KeyspaceNumber) -> Result<()> {
         let memtable = self.memtables.remove(&id).expect("it was filled");
         let upto = memtable.last_seq().expect("it was filled");
@@ -195,7 +204,7 @@ impl Replay<'_, '_> {
             id,
             name: keyspace.name.as_str().into(),
         };
-        let bench = &self.bench;
+        let context = &self.context;
         let flush = Flush {
             memtables: &[memtable],
             snapshots: super::tables::keep_newest().snapshots,
@@ -203,13 +212,13 @@ impl Replay<'_, '_> {
             now: 0,
 
             tables: TableFiles::new(
-                Arc::clone(&bench.disk),
-                bench.options.path.clone(),
+                Arc::clone(&context.disk),
+                context.options.path.clone(),
                 TableOptions::new(owner, &keyspace.options, false),
-                bench.now,
-                || bench.numbers.issue(),
+                context.now,
+                || context.numbers.issue(),
             ),
-            rate: &RateLimiter::new(None, Arc::clone(&bench.options.clock), |_| {}),
+            rate: &RateLimiter::new(None, Arc::clone(&context.options.clock), |_| {}),
             cancelled: &NEVER,
         };
         let made = flush.run()?.expect("it is never cancelled").tables;

@@ -1,7 +1,7 @@
-//! `lost/`: where the originals of damaged files are kept, for whoever wants to look at them.
+//! The `lost/` directory, in which a repair keeps the originals of corrupt files for inspection.
 //!
-//! Tables never change, so a second name does. A log would be recycled and a manifest removed: these
-//! are copied.
+//! Tables are immutable, so they are hard-linked. Log segments and manifests are copied, because
+//! the store would recycle or remove them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,19 +12,23 @@ use crate::error::{Error, Result};
 use crate::files::CURRENT;
 
 const DIRECTORY: &str = "lost";
-/// Bytes copied at once, and lost at once where the disk does not give them back.
+/// Bytes copied per read. A read error loses this many bytes.
 const PIECE_LEN: usize = 4 << 10;
 
-/// A file to be set aside.
+/// A file to keep in `lost/`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Aside {
+pub(super) struct Quarantined {
     pub(super) path: PathBuf,
-    /// Give it a second name; else its bytes are copied.
+    /// Whether to hard-link the file instead of copying it.
     pub(super) link: bool,
 }
 
-/// Keeps all of `files` in `lost/`, durably; those that are missing are passed over. Returns their names.
-pub(super) fn keep(disk: &dyn Disk, directory: &Path, files: &[Aside]) -> Result<Vec<PathBuf>> {
+/// Stores `files` durably in `lost/` and returns their new paths. Missing files are skipped.
+pub(super) fn keep(
+    disk: &dyn Disk,
+    directory: &Path,
+    files: &[Quarantined],
+) -> Result<Vec<PathBuf>> {
     if files.is_empty() {
         return Ok(Vec::new());
     }
@@ -40,11 +44,15 @@ pub(super) fn keep(disk: &dyn Disk, directory: &Path, files: &[Aside]) -> Result
     Ok(kept)
 }
 
-/// Removes what is kept in `lost/` from its old place.
-pub(super) fn remove_originals(disk: &dyn Disk, directory: &Path, files: &[Aside]) -> Result<()> {
-    // The manifest in force has taken the place of the others itself.
-    let is_replaced = |file: &&Aside| file.path.ends_with(CURRENT);
-    for Aside { path, .. } in files.iter().filter(|file| !is_replaced(file)) {
+/// Removes the originals of the files that are kept in `lost/`.
+pub(super) fn remove_originals(
+    disk: &dyn Disk,
+    directory: &Path,
+    files: &[Quarantined],
+) -> Result<()> {
+    // Installing the new manifest has already replaced `CURRENT`.
+    let is_replaced = |file: &&Quarantined| file.path.ends_with(CURRENT);
+    for Quarantined { path, .. } in files.iter().filter(|file| !is_replaced(file)) {
         match disk.remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 return Err(Error::io("remove", path, error));
@@ -55,7 +63,7 @@ pub(super) fn remove_originals(disk: &dyn Disk, directory: &Path, files: &[Aside
     sync_dir(disk, directory)
 }
 
-fn keep_one(disk: &dyn Disk, lost: &Path, file: &Aside) -> Result<Option<PathBuf>> {
+fn keep_one(disk: &dyn Disk, lost: &Path, file: &Quarantined) -> Result<Option<PathBuf>> {
     let name = file.path.file_name().unwrap_or_default().to_string_lossy();
     let names = (0..).map(|n| match n {
         0 => lost.join(&*name),
@@ -70,7 +78,7 @@ fn keep_one(disk: &dyn Disk, lost: &Path, file: &Aside) -> Result<Option<PathBuf
         match kept {
             Ok(()) => return Ok(Some(to)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            // Of an earlier repair.
+            // An earlier repair used this name.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(Error::io("keep a copy of", &file.path, error)),
         }
@@ -78,7 +86,7 @@ fn keep_one(disk: &dyn Disk, lost: &Path, file: &Aside) -> Result<Option<PathBuf
     Ok(None)
 }
 
-/// Copies what can be read, durably; zeros stand for what cannot.
+/// Copies a file durably, writing zeros for the parts that cannot be read.
 fn copy(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
     let source = disk.open(from, OpenMode::Read)?;
     let target = disk.open(to, OpenMode::CreateNew)?;

@@ -1,4 +1,5 @@
-//! Tables: each checked, written anew where it is damaged, and put where it hides nothing newer.
+//! Repair of tables: checks each table, rewrites the corrupt ones, and places the results so that
+//! they hide no newer data.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 
 use ringwood_env::Clock;
 
-use crate::admin::verify::{check_table, damage_of, held_entries, table_files};
+use crate::admin::verify::{check_table, corruption_of, held_entries, table_files};
 use crate::batch::KeyspaceNumber;
 use crate::cache::BlockCache;
 use crate::compaction::files::TableFiles;
@@ -25,13 +26,13 @@ use crate::range_tombstone::{RangeTombstones, Readers};
 use crate::sstable::{
     self, Block, Pointer, Salvaged, TableMeta, TableOptions, TableOwner, TableReader, TableWriter,
 };
-use crate::util::rate_limiter::{RateLimiter, Urgency};
+use crate::util::rate_limiter::{IoPriority, RateLimiter};
 
-use super::{Aside, Bench, KeyRange, Loss, values};
+use super::{DataLoss, KeyRange, Quarantined, RepairContext, values};
 
-/// Checks every table of `state`, and returns the state with those replaced that are damaged.
-pub(super) fn mend(bench: &mut Bench<'_>, state: &State) -> Result<State> {
-    let mut mended = state.clone();
+/// Checks every table of `state`, and returns a state in which the corrupt tables are replaced.
+pub(super) fn repair(context: &mut RepairContext<'_>, state: &State) -> Result<State> {
+    let mut repaired = state.clone();
     for (id, keyspace) in &state.keyspaces {
         let owner = TableOwner {
             id: *id,
@@ -39,13 +40,19 @@ pub(super) fn mend(bench: &mut Bench<'_>, state: &State) -> Result<State> {
         };
         let (mut levels, mut tables) = (Vec::new(), Vec::new());
         for (level, meta) in keyspace.tables.values() {
-            let path = table_path(&bench.options.path, meta.number);
-            let sound = match check_table(&*bench.disk, &path, &owner, meta) {
+            let path = table_path(&context.options.path, meta.number);
+            let sound = match check_table(&*context.disk, &path, &owner, meta) {
                 Ok(()) => Some(TableMeta::clone(meta)),
                 Err(error) => {
                     let is_bottom = usize::from(*level) == BOTTOM;
                     let options = TableOptions::new(owner.clone(), &keyspace.options, is_bottom);
-                    save(bench, damage_of(error)?, options, Some(meta), meta.number)?
+                    save(
+                        context,
+                        corruption_of(error)?,
+                        options,
+                        Some(meta),
+                        meta.number,
+                    )?
                 }
             };
             if let Some(table) = sound {
@@ -53,8 +60,8 @@ pub(super) fn mend(bench: &mut Bench<'_>, state: &State) -> Result<State> {
                 tables.push(table);
             }
         }
-        values::mend(
-            bench,
+        values::repair(
+            context,
             &TableOptions::new(owner, &keyspace.options, false),
             &mut tables,
         )?;
@@ -66,7 +73,8 @@ pub(super) fn mend(bench: &mut Bench<'_>, state: &State) -> Result<State> {
                 level: *level,
                 number: meta.number,
             });
-        // INVARIANT repair-3: what was saved has no key and no number that the table had not.
+        // INVARIANT repair-3: a salvaged table has a subset of the original's keys and sequence
+        // numbers.
         let added = levels
             .into_iter()
             .zip(tables)
@@ -76,35 +84,35 @@ pub(super) fn mend(bench: &mut Bench<'_>, state: &State) -> Result<State> {
                 meta: Arc::new(meta),
             });
         for edit in removed.chain(added) {
-            mended
+            repaired
                 .apply(&edit)
                 .expect("one table takes another's place");
         }
     }
-    Ok(mended)
+    Ok(repaired)
 }
 
-/// Makes a state of all tables in the directory; `hint` is a state that the store once had.
-pub(super) fn rebuild(bench: &mut Bench<'_>, hint: &State) -> Result<State> {
-    let mut found: BTreeMap<KeyspaceNumber, Found> = BTreeMap::new();
+/// Builds a state from all tables in the directory. `hint` is an earlier state of the store.
+pub(super) fn rebuild(context: &mut RepairContext<'_>, hint: &State) -> Result<State> {
+    let mut found: BTreeMap<KeyspaceNumber, KeyspaceTables> = BTreeMap::new();
     for (id, keyspace) in &hint.keyspaces {
         let name = keyspace.name.clone();
         let options = keyspace.options.clone();
-        found.insert(*id, Found::new(name, options));
+        found.insert(*id, KeyspaceTables::new(name, options));
     }
-    for number in table_files(&*bench.disk, bench.options)? {
-        let Some((owner, meta)) = identify(bench, hint, number)? else {
+    for number in table_files(&*context.disk, context.options)? {
+        let Some((owner, meta)) = identify(context, hint, number)? else {
             continue;
         };
         let was_dropped = owner.id < hint.next_keyspace && !hint.keyspaces.contains_key(&owner.id);
         if !was_dropped {
-            let new = || Found::new(owner.name.to_string(), KeyspaceOptions::default());
+            let new = || KeyspaceTables::new(owner.name.to_string(), KeyspaceOptions::default());
             found.entry(owner.id).or_insert_with(new).tables.push(meta);
         }
     }
     let mut state = State::default();
     let mut apply = |edit: Edit| state.apply(&edit).expect("it is made in order");
-    apply(Edit::Identity(identity(bench, hint)));
+    apply(Edit::Identity(identity(context, hint)));
     let mut names = std::collections::BTreeSet::new();
     for (id, mut keyspace) in found {
         while !names.insert(keyspace.name.clone()) {
@@ -124,7 +132,7 @@ pub(super) fn rebuild(bench: &mut Bench<'_>, hint: &State) -> Result<State> {
             keyspace: id,
             upto: upto.unwrap_or(SeqNo::ZERO).max(flushed),
         });
-        for meta in one_level(bench, id, keyspace)? {
+        for meta in one_level(context, id, keyspace)? {
             apply(Edit::AddTable {
                 keyspace: id,
                 level: u8::try_from(BOTTOM).expect("there are seven levels"),
@@ -138,14 +146,14 @@ pub(super) fn rebuild(bench: &mut Bench<'_>, hint: &State) -> Result<State> {
     Ok(state)
 }
 
-/// A keyspace as its tables show it.
-struct Found {
+/// A keyspace reconstructed from its tables.
+struct KeyspaceTables {
     name: String,
     options: KeyspaceOptions,
     tables: Vec<TableMeta>,
 }
 
-impl Found {
+impl KeyspaceTables {
     fn new(name: String, options: KeyspaceOptions) -> Self {
         Self {
             name,
@@ -155,32 +163,32 @@ impl Found {
     }
 }
 
-fn identity(bench: &Bench<'_>, hint: &State) -> u128 {
-    let random = &bench.options.random;
+fn identity(context: &RepairContext<'_>, hint: &State) -> u128 {
+    let random = &context.options.random;
     match hint.identity {
         0 => u128::from(random.next_u64()) << 64 | u128::from(random.next_u64()),
         known => known,
     }
 }
 
-/// Whose a table is, and what it holds: as it is, or as far as it could be saved.
+/// Returns a table's keyspace and metadata, after salvaging the table if it is corrupt.
 fn identify(
-    bench: &mut Bench<'_>,
+    context: &mut RepairContext<'_>,
     hint: &State,
     number: FileNumber,
 ) -> Result<Option<(TableOwner, TableMeta)>> {
-    let path = table_path(&bench.options.path, number);
+    let path = table_path(&context.options.path, number);
     let cache = BlockCache::<Block>::new(0);
-    let checked = TableReader::open(&*bench.disk, &path, number, cache)
+    let checked = TableReader::open(&*context.disk, &path, number, cache)
         .and_then(|table| table.verify().map(|()| table));
     let damage = match checked {
         Ok(table) => {
             let properties = table.properties();
             return Ok(Some((properties.owner.clone(), properties.meta.clone())));
         }
-        Err(error) => damage_of(error)?,
+        Err(error) => corruption_of(error)?,
     };
-    let salvaged = match sstable::salvage(&*bench.disk, &path, number, &mut |_, _| Ok(())) {
+    let salvaged = match sstable::salvage(&*context.disk, &path, number, &mut |_, _| Ok(())) {
         Err(error) if error.is_refusal() => return Err(error),
         salvaged => salvaged.ok(),
     };
@@ -197,18 +205,18 @@ fn identify(
         .map(|properties| (properties.owner, properties.meta))
         .or(listed);
     let Some((owner, meta)) = known else {
-        lose_whole(bench, damage, None);
+        lose_whole(context, damage, None);
         return Ok(None);
     };
     let options = hint.keyspaces.get(&owner.id).map(|one| one.options.clone());
     let options = TableOptions::new(owner.clone(), &options.unwrap_or_default(), true);
-    let saved = save(bench, damage, options, Some(&meta), number)?;
+    let saved = save(context, damage, options, Some(&meta), number)?;
     Ok(saved.map(|meta| (owner, meta)))
 }
 
-/// Writes a table with all that is intact of a damaged one; `None`: nothing is.
+/// Writes the intact entries of a corrupt table to a new table. Returns `None` if there are none.
 fn save(
-    bench: &mut Bench<'_>,
+    context: &mut RepairContext<'_>,
     damage: Corruption,
     options: TableOptions,
     expected: Option<&TableMeta>,
@@ -216,55 +224,56 @@ fn save(
 ) -> Result<Option<TableMeta>> {
     let keyspace = options.owner.name.to_string();
     if let CorruptionKind::MissingFile | CorruptionKind::Foreign = damage.kind {
-        lose_whole(bench, damage, expected.map(|meta| (keyspace, meta)));
+        lose_whole(context, damage, expected.map(|meta| (keyspace, meta)));
         return Ok(None);
     }
-    let path = table_path(&bench.options.path, number);
+    let path = table_path(&context.options.path, number);
     if let Some(meta) = expected
-        && is_foreign(bench, &path, meta)?
+        && is_foreign(context, &path, meta)?
     {
         let foreign = Corruption::new(&path, 0, CorruptionKind::Foreign);
-        bench.problem(damage);
-        lose_whole(bench, foreign, Some((keyspace, meta)));
+        context.problem(damage);
+        lose_whole(context, foreign, Some((keyspace, meta)));
         return Ok(None);
     }
-    bench.problem(damage);
-    bench.asides.push(Aside {
+    context.problem(damage);
+    context.quarantine.push(Quarantined {
         path: path.clone(),
         link: true,
     });
-    let new_number = bench.numbers.issue();
-    let new_path = table_path(&bench.options.path, new_number);
-    let created_at = expected.map_or(bench.now, |meta| meta.created_at_ms);
-    let disk = Arc::clone(&bench.disk);
+    let new_number = context.numbers.issue();
+    let new_path = table_path(&context.options.path, new_number);
+    let created_at = expected.map_or(context.now, |meta| meta.created_at_ms);
+    let disk = Arc::clone(&context.disk);
     let mut writer = TableWriter::create(disk, &new_path, new_number, options, created_at)?;
-    let salvaged = copy_intact(bench, &path, number, &mut writer)?;
+    let salvaged = copy_intact(context, &path, number, &mut writer)?;
     let saved = writer.entries();
-    bench.report.table_entries_saved += saved;
-    note_loss(bench, &path, keyspace, expected, &salvaged, saved);
+    context.report.table_entries_saved += saved;
+    note_loss(context, &path, keyspace, expected, &salvaged, saved);
     if saved == 0 {
-        // No manifest names it: where it stays, the next open removes it.
+        // No manifest lists this file, so the next open removes it if this call fails.
         drop(writer);
-        let _ = bench.disk.remove_file(&new_path);
+        let _ = context.disk.remove_file(&new_path);
         return Ok(None);
     }
     let meta = writer.finish()?;
-    bench.report.tables_rewritten += 1;
-    bench.last_seq = bench.last_seq.max(meta.last_seq);
+    context.report.tables_rewritten += 1;
+    context.last_seq = context.last_seq.max(meta.last_seq);
     Ok(Some(meta))
 }
 
-/// INVARIANT repair-3: whether what is left of a damaged table shows that it never was the `expected` one.
-fn is_foreign(bench: &Bench<'_>, path: &Path, expected: &TableMeta) -> Result<bool> {
+/// INVARIANT repair-3: whether the remains of a corrupt table show that it is not the `expected`
+/// table.
+fn is_foreign(context: &RepairContext<'_>, path: &Path, expected: &TableMeta) -> Result<bool> {
     let keys = expected.smallest()..=expected.largest();
     let seqs = expected.first_seq..=expected.last_seq;
-    let mut has_stranger = false;
-    let salvaged = sstable::salvage(&*bench.disk, path, expected.number, &mut |key, _| {
-        has_stranger |= key < *keys.start() || key > *keys.end() || !seqs.contains(&key.seq());
+    let mut has_foreign_entry = false;
+    let salvaged = sstable::salvage(&*context.disk, path, expected.number, &mut |key, _| {
+        has_foreign_entry |= key < *keys.start() || key > *keys.end() || !seqs.contains(&key.seq());
         Ok(())
     })?;
     Ok(match salvaged.properties {
-        // Its length is that of the file, which may have been cut.
+        // Ignore the size: it comes from the file, which may be truncated.
         Some(properties) => {
             let len = expected.len;
             TableMeta {
@@ -272,19 +281,19 @@ fn is_foreign(bench: &Bench<'_>, path: &Path, expected: &TableMeta) -> Result<bo
                 ..properties.meta
             } != *expected
         }
-        None => has_stranger,
+        None => has_foreign_entry,
     })
 }
 
-/// Adds every intact entry of the table at `path`, but those that no table may hold.
+/// Adds every intact, valid entry of the table at `path` to `writer`.
 fn copy_intact(
-    bench: &Bench<'_>,
+    context: &RepairContext<'_>,
     path: &Path,
     number: FileNumber,
     writer: &mut TableWriter,
 ) -> Result<Salvaged> {
     let mut last: Option<Vec<u8>> = None;
-    let salvaged = sstable::salvage(&*bench.disk, path, number, &mut |key, value| {
+    let salvaged = sstable::salvage(&*context.disk, path, number, &mut |key, value| {
         let last_key = last.as_deref().and_then(InternalKey::decode);
         let is_valid = match key.kind() {
             Kind::Put | Kind::Delete => true,
@@ -306,9 +315,9 @@ fn copy_intact(
     Ok(salvaged)
 }
 
-/// Notes what of a table could not be saved, if anything.
+/// Reports the entries of a table that could not be salvaged, if any.
 fn note_loss(
-    bench: &mut Bench<'_>,
+    context: &mut RepairContext<'_>,
     path: &Path,
     keyspace: String,
     expected: Option<&TableMeta>,
@@ -324,11 +333,11 @@ fn note_loss(
         let bounds = (meta.smallest().user.to_vec(), meta.largest().user.to_vec());
         (Some(bounds.0), Some(bounds.1))
     });
-    let mut loss = Loss {
+    let mut loss = DataLoss {
         file: path.to_owned(),
         keyspace: Some(keyspace),
         entries,
-        ..Loss::default()
+        ..DataLoss::default()
     };
     for lost in salvaged.lost.iter().filter(|lost| held_entries(lost)) {
         loss.bytes.push(lost.bytes.clone());
@@ -340,7 +349,7 @@ fn note_loss(
             loss.keys.push(keys);
         }
     }
-    // Range deletes reach anywhere.
+    // Lost range tombstones may have covered any key of the table.
     let had_ranges = expected.is_none_or(|meta| meta.range_deletes > 0);
     if had_ranges && salvaged.range_tombstones.is_empty() {
         loss.keys = vec![KeyRange {
@@ -348,12 +357,16 @@ fn note_loss(
             end: last,
         }];
     }
-    bench.report.lost.push(loss);
+    context.report.lost.push(loss);
 }
 
-/// Notes that a table is missing, or that nobody knows whose it is.
-fn lose_whole(bench: &mut Bench<'_>, damage: Corruption, known: Option<(String, &TableMeta)>) {
-    bench.asides.push(Aside {
+/// Reports a table as entirely lost, because it is missing, foreign or of an unknown keyspace.
+fn lose_whole(
+    context: &mut RepairContext<'_>,
+    damage: Corruption,
+    known: Option<(String, &TableMeta)>,
+) {
+    context.quarantine.push(Quarantined {
         path: damage.file.clone(),
         link: true,
     });
@@ -364,30 +377,32 @@ fn lose_whole(bench: &mut Bench<'_>, damage: Corruption, known: Option<(String, 
     let entries = known
         .as_ref()
         .map(|(_, meta)| meta.entries + meta.range_deletes);
-    bench.report.lost.push(Loss {
+    context.report.lost.push(DataLoss {
         file: damage.file.clone(),
         keys: keys.collect(),
         entries,
         keyspace: known.map(|(keyspace, _)| keyspace),
         bytes: Vec::new(),
     });
-    bench.problem(damage);
+    context.problem(damage);
 }
 
-/// INVARIANT repair-3: tables in any order become one level. Those that overlap no other stay as they are.
+/// INVARIANT repair-3: arranges tables of unknown age in one level. Overlapping tables are merged,
+/// and the others are kept as they are.
 fn one_level(
-    bench: &mut Bench<'_>,
+    context: &mut RepairContext<'_>,
     id: KeyspaceNumber,
-    mut keyspace: Found,
+    mut keyspace: KeyspaceTables,
 ) -> Result<Vec<TableMeta>> {
     let owner = TableOwner {
         id,
         name: keyspace.name.as_str().into(),
     };
-    // ORDER: first. An obsolete table may be among them, with a change whose value has moved since: as a delete it
-    // gives way to the same change with a value.
-    values::mend(
-        bench,
+    // ORDER: repair value logs before merging. An obsolete table may hold a pointer to a value that
+    // has since moved. That pointer becomes a tombstone, which loses in the merge to the same
+    // change with its value.
+    values::repair(
+        context,
         &TableOptions::new(owner.clone(), &keyspace.options, true),
         &mut keyspace.tables,
     )?;
@@ -406,7 +421,7 @@ fn one_level(
     for group in groups {
         match <[TableMeta; 1]>::try_from(group) {
             Ok([only]) => level.push(only),
-            Err(group) => level.extend(merge(bench, &owner, &keyspace.options, &group)?),
+            Err(group) => level.extend(merge(context, &owner, &keyspace.options, &group)?),
         }
     }
     Ok(level)
@@ -414,7 +429,7 @@ fn one_level(
 
 /// Merges tables into new ones that do not overlap, keeping the newest change to each key.
 fn merge(
-    bench: &mut Bench<'_>,
+    context: &mut RepairContext<'_>,
     owner: &TableOwner,
     options: &KeyspaceOptions,
     tables: &[TableMeta],
@@ -422,9 +437,9 @@ fn merge(
     let mut cursors: Vec<Box<dyn Cursor>> = Vec::new();
     let mut ranges = Vec::new();
     for meta in tables {
-        let path = table_path(&bench.options.path, meta.number);
+        let path = table_path(&context.options.path, meta.number);
         let cache = BlockCache::<Block>::new(0);
-        let reader = TableReader::open(&*bench.disk, &path, meta.number, cache)?;
+        let reader = TableReader::open(&*context.disk, &path, meta.number, cache)?;
         ranges.push(Arc::clone(reader.range_tombstones()));
         let read = BlockRead {
             fill_cache: false,
@@ -432,7 +447,7 @@ fn merge(
         };
         cursors.push(Box::new(reader.cursor(read)));
     }
-    let clock = Arc::clone(&bench.options.clock) as Arc<dyn Clock>;
+    let clock = Arc::clone(&context.options.clock) as Arc<dyn Clock>;
     let retention = keep_newest();
     let compaction = Compaction {
         inputs: MergeCursor::new(cursors),
@@ -440,24 +455,25 @@ fn merge(
         retention,
         cuts: Cuts::beside(options.table_len, []),
         tables: TableFiles::new(
-            Arc::clone(&bench.disk),
-            bench.options.path.clone(),
+            Arc::clone(&context.disk),
+            context.options.path.clone(),
             TableOptions::new(owner.clone(), options, true),
-            bench.now,
-            || bench.numbers.issue(),
+            context.now,
+            || context.numbers.issue(),
         ),
         rate: &RateLimiter::new(None, clock, |_| {}),
-        urgency: Urgency::Compaction,
+        io_priority: IoPriority::Compaction,
         cancelled: &NEVER,
     };
     let made = compaction.run()?.expect("it is never cancelled").tables;
-    bench.report.tables_rewritten += made.len() as u64;
+    context.report.tables_rewritten += made.len() as u64;
     Ok(made)
 }
 
 static NEVER: AtomicBool = AtomicBool::new(false);
 
-/// The newest change to each key, deletes too: who knows what lies below. Nothing expires.
+/// Keeps the newest change to each key, including tombstones, because older data may exist below.
+/// Nothing expires.
 pub(super) fn keep_newest<'a>() -> Retention<'a> {
     Retention {
         snapshots: vec![SeqNo::MAX],

@@ -1,13 +1,13 @@
-//! Value logs: nothing points into a damaged one any more.
+//! Repair of value logs: removes all pointers into a corrupt value log.
 //!
-//! Its intact values go back beside their keys, until the next compaction separates them again. The key of a
-//! value that is lost is known, so it is deleted: no older value shows in its place.
+//! Intact values are stored inline in the tables until the next compaction separates them again. A
+//! lost value is replaced by a tombstone, so that no older value reappears.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Aside, Bench, KeyRange, Loss};
-use crate::admin::verify::{PlainValues, damaged_values, walk_table};
+use super::{DataLoss, KeyRange, Quarantined, RepairContext};
+use crate::admin::verify::{UncachedValues, damaged_values, walk_table};
 use crate::error::{Error, Result};
 use crate::files::{FileKind, FileNumber, table_path};
 use crate::key::{InternalKey, Kind};
@@ -15,78 +15,80 @@ use crate::manifest::State;
 use crate::range_tombstone::Fragment;
 use crate::sstable::{Pointer, TableMeta, TableOptions, TableWriter};
 
-/// Replaces those of a keyspace's sound tables that point into a damaged value log. INVARIANT repair-3: each
-/// has the keys and sequence numbers that it had.
-pub(super) fn mend(
-    bench: &mut Bench<'_>,
+/// Rewrites the intact tables of a keyspace that point into a corrupt value log. INVARIANT
+/// repair-3: each table keeps its keys and sequence numbers.
+pub(super) fn repair(
+    context: &mut RepairContext<'_>,
     options: &TableOptions,
     tables: &mut [TableMeta],
 ) -> Result<()> {
     let mut losses = BTreeMap::new();
     for table in &*tables {
-        for (log, damage) in damaged_values(&*bench.disk, bench.options, table)? {
-            let loss = Loss {
+        for (log, damage) in damaged_values(&*context.disk, context.options, table)? {
+            let loss = DataLoss {
                 file: damage.file.clone(),
                 keyspace: Some(options.owner.name.to_string()),
-                ..Loss::default()
+                ..DataLoss::default()
             };
             losses.insert(log, loss);
-            bench.problem(damage);
+            context.problem(damage);
         }
     }
     for table in tables {
         if table.references.logs().any(|log| losses.contains_key(&log)) {
-            *table = rewrite(bench, options, table, &mut losses)?;
+            *table = rewrite(context, options, table, &mut losses)?;
         }
     }
     for loss in losses.into_values() {
-        bench.asides.push(Aside {
+        context.quarantine.push(Quarantined {
             path: loss.file.clone(),
             link: true,
         });
-        bench.report.lost.push(loss);
+        context.report.lost.push(loss);
     }
     Ok(())
 }
 
-/// INVARIANT repair-4: the next open would remove them. Which logs a lost table pointed into is not always known,
-/// nor, without a manifest, that one is lost: so all are kept that `state` does not need.
-pub(super) fn set_orphans_aside(bench: &mut Bench<'_>, state: &State) -> Result<()> {
-    let is_table = |loss: &Loss| matches!(FileKind::of(&loss.file), Some(FileKind::Table(_)));
-    if !bench.report.manifest_rebuilt && !bench.report.lost.iter().any(is_table) {
+/// INVARIANT repair-4: quarantines unreferenced value logs, which the next open would delete.
+///
+/// The references of a lost table may be unknown, and without a manifest even the loss may go
+/// unnoticed. All value logs that `state` does not need are therefore kept.
+pub(super) fn quarantine_orphans(context: &mut RepairContext<'_>, state: &State) -> Result<()> {
+    let is_table = |loss: &DataLoss| matches!(FileKind::of(&loss.file), Some(FileKind::Table(_)));
+    if !context.report.manifest_rebuilt && !context.report.lost.iter().any(is_table) {
         return Ok(());
     }
     let tables = state.keyspaces.values().flat_map(|one| one.tables.values());
     let needed: BTreeSet<_> = tables
         .flat_map(|(_, meta)| meta.references.logs())
         .collect();
-    let directory = &bench.options.path;
-    let names = bench.disk.read_dir(directory);
+    let directory = &context.options.path;
+    let names = context.disk.read_dir(directory);
     for entry in names.map_err(|error| Error::io("list", directory, error))? {
-        let path = bench.options.file(&entry.name);
+        let path = context.options.file(&entry.name);
         let is_orphan =
             matches!(FileKind::of(&path), Some(FileKind::ValueLog(log)) if !needed.contains(&log));
-        let aside = Aside { path, link: true };
-        if is_orphan && !bench.asides.contains(&aside) {
-            bench.asides.push(aside);
+        let quarantined = Quarantined { path, link: true };
+        if is_orphan && !context.quarantine.contains(&quarantined) {
+            context.quarantine.push(quarantined);
         }
     }
     Ok(())
 }
 
 fn rewrite(
-    bench: &mut Bench<'_>,
+    context: &mut RepairContext<'_>,
     options: &TableOptions,
     table: &TableMeta,
-    losses: &mut BTreeMap<FileNumber, Loss>,
+    losses: &mut BTreeMap<FileNumber, DataLoss>,
 ) -> Result<TableMeta> {
-    let number = bench.numbers.issue();
-    let path = table_path(&bench.options.path, number);
-    let disk = Arc::clone(&bench.disk);
+    let number = context.numbers.issue();
+    let path = table_path(&context.options.path, number);
+    let disk = Arc::clone(&context.disk);
     let mut writer =
         TableWriter::create(disk, &path, number, options.clone(), table.created_at_ms)?;
-    let mut values = PlainValues::new(&*bench.disk, bench.options);
-    let old = walk_table(&*bench.disk, bench.options, table, |key, stored| {
+    let mut values = UncachedValues::new(&*context.disk, context.options);
+    let old = walk_table(&*context.disk, context.options, table, |key, stored| {
         let pointer = Pointer::of(key.kind(), stored);
         let Some((pointer, loss)) = pointer.and_then(|one| Some((one, losses.get_mut(&one.log)?)))
         else {
@@ -98,18 +100,18 @@ fn rewrite(
             return writer.add(key_as(Kind::Delete), &[]);
         };
         let (deadline, _) = key.kind().split(stored);
-        bench.report.table_entries_saved += 1;
+        context.report.table_entries_saved += 1;
         writer.add(key_as(key.kind().inline()), &[deadline, &value].concat())
     })?;
     for tombstone in old.range_tombstones().iter().flat_map(Fragment::tombstones) {
         writer.add_range_tombstone(&tombstone);
     }
-    bench.report.tables_rewritten += 1;
+    context.report.tables_rewritten += 1;
     writer.finish()
 }
 
-/// Notes a lost value; those that lay side by side are one stretch.
-fn note(loss: &mut Loss, key: &[u8], pointer: Pointer) {
+/// Records a lost value. Adjacent values are merged into one range.
+fn note(loss: &mut DataLoss, key: &[u8], pointer: Pointer) {
     *loss.entries.get_or_insert(0) += 1;
     let key = Some(key.to_vec());
     match (loss.bytes.last_mut(), loss.keys.last_mut()) {

@@ -199,7 +199,7 @@ impl Store {
             },
             tables: self.shelf.maker(),
             rate: &no_limit(),
-            urgency: Urgency::Compaction,
+            io_priority: IoPriority::Compaction,
             cancelled: &NOT_CANCELLED,
         };
         let compacted = compacted.run().unwrap().expect("nobody cancels");
@@ -445,7 +445,7 @@ impl Simple<'_> {
             cuts: self.cuts,
             tables: self.shelf.maker(),
             rate: &no_limit(),
-            urgency: Urgency::Compaction,
+            io_priority: IoPriority::Compaction,
             cancelled: &self.cancelled,
         };
         compaction.run()
@@ -726,7 +726,7 @@ fn whatever_fails_leaves_no_table_behind() {
             },
             tables: shelf.maker(),
             rate: &no_limit(),
-            urgency: Urgency::Compaction,
+            io_priority: IoPriority::Compaction,
             cancelled: &NOT_CANCELLED,
         };
         assert!(failing.run().is_err());
@@ -748,7 +748,7 @@ fn inputs_out_of_order_are_corruption() {
     ];
     for entries in disordered {
         let retention = Simple::new(Vec::new(), Vec::new()).retention;
-        let mut sieve = Sieve::new(&retention, RangeTombstones::empty());
+        let mut sieve = RetentionFilter::new(&retention, RangeTombstones::empty());
         sieve.take(entries[0].key(), || &[]).unwrap();
         let taken = sieve.take(entries[1].key(), || &[]);
         assert!(

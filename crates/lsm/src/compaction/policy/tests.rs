@@ -364,7 +364,7 @@ fn a_manual_compaction_leaves_only_the_lowest_level_and_no_deletes() {
     let mut tree = run(6, 500, 0.5, |random| {
         (key(random, 10_000), random.chance(0.7))
     });
-    let wish = ManualCompaction {
+    let request = ManualCompaction {
         start: Vec::new(),
         end: Bound::Unbounded,
         upto: SeqNo::new(tree.seq),
@@ -372,13 +372,13 @@ fn a_manual_compaction_leaves_only_the_lowest_level_and_no_deletes() {
         with_history: [].into(),
     };
     for _ in 0..10_000 {
-        match tree.picker().manual(&wish) {
+        match tree.picker().manual(&request) {
             ManualStep::Run(plan) => tree.begin_plan(plan),
             ManualStep::Wait => tree.finish(0),
             ManualStep::Done => break,
         }
     }
-    assert!(matches!(tree.picker().manual(&wish), ManualStep::Done));
+    assert!(matches!(tree.picker().manual(&request), ManualStep::Done));
     while !tree.jobs.is_empty() {
         tree.finish(0);
     }

@@ -1,4 +1,5 @@
-//! The room that the log takes: which segments there are, when the next is made, and when old ones go.
+//! Segment management for the write-ahead log: preparing the next segment, rotating, bounding the
+//! log's size, and releasing space when the store is idle or the disk is full.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -13,26 +14,26 @@ use crate::store::Store;
 use crate::store::keyspaces::OpenKeyspace;
 use crate::util::locks::lock;
 use crate::wal::{FIRST_LEN, Preparation, Segment, SegmentPool};
-use crate::write::commit::Token;
+use crate::write::commit::LeaderGuard;
 
-/// Bytes that the next open replays at most after a close in order: a few milliseconds.
+/// The most bytes that a clean close leaves to replay. Replaying them takes a few milliseconds.
 const REPLAYED_LEN_MAX: usize = 1 << 20;
-/// A close in order leaves segments of about this length at most, where little is in them.
+/// A clean close flushes if the live segments are larger than this, even if they hold little data.
 const LOG_LEN_CLOSED_MAX: u64 = 4 << 20;
-/// More segments than this are too many where little is in them.
+/// With more live segments than this, memtables are flushed even if they hold little data.
 const LOGS_MANY: usize = 16;
-/// At rest a segment that is more than this many times as long as what needs it is left.
-const LONG_AT_REST: u64 = 4;
+/// An idle store leaves a segment that is more than this many times the size of the unflushed data.
+const IDLE_OVERSIZE_FACTOR: u64 = 4;
 
 impl Store {
-    /// Whether a memtable holds what only the log has besides.
+    /// Whether any memtable holds changes that are not in a table yet.
     pub(super) fn has_unflushed(&self) -> bool {
         let keyspaces = self.contents.keyspaces.all();
         keyspaces.values().any(|one| one.view().has_unflushed())
     }
 
-    /// Writes out what the next open would replay for long, or what keeps many segments. Nobody writes
-    /// any more, and no job runs: the closer holds the token, as it were.
+    /// Flushes before closing if the log would be slow to replay or takes much space. No writes or
+    /// jobs are running, so the caller acts as the commit leader.
     pub(super) fn flush_before_close(&self) {
         let roomy = self.live_log_len() > LOG_LEN_CLOSED_MAX;
         if self.unflushed_len() < REPLAYED_LEN_MAX && !self.has_many_logs() && !roomy {
@@ -43,13 +44,13 @@ impl Store {
                 keyspace.seal(&self.new_memtable());
             }
             if let Err(error) = self.flush_keyspace(keyspace) {
-                tracing::warn!(%error, "memtables could not be written out; the log keeps them");
+                tracing::warn!(%error, "flush before closing failed; the data remains in the log");
                 return;
             }
         }
     }
 
-    /// Bytes that only the log and memtables have.
+    /// Bytes in memtables that are not in a table yet.
     pub(super) fn unflushed_len(&self) -> usize {
         let keyspaces = self.contents.keyspaces.all();
         let views = keyspaces.values().map(|keyspace| keyspace.view_owned());
@@ -61,44 +62,46 @@ impl Store {
             .sum()
     }
 
-    /// Bytes of all segments that are listed. Writers ask, so not of the manifest, which is held during its syncs.
+    /// Total size of the live segments. Writers call this, so it avoids the manifest lock, which is
+    /// held during syncs.
     fn live_log_len(&self) -> u64 {
         lock(&self.log.segments).live_len()
     }
 
-    /// Whether opening the store again and again has left many segments with little in them, or on a full
-    /// disk more than deletes may take.
+    /// Whether repeated opens have left too many segments, or the log exceeds the space reserved
+    /// for deletes on a full disk.
     fn has_many_logs(&self) -> bool {
         let is_many = self.manifest().state().logs.len() > LOGS_MANY;
         is_many
-            || self.limits.space.is_short()
-                && self.live_log_len() > self.limits.share.kept_for_deletes()
+            || self.limits.space.is_full()
+                && self.live_log_len() > self.limits.allowance.kept_for_deletes()
     }
 
-    /// Writes out what was replayed, where many segments hold it: a store that is opened often, and
-    /// never closed, must not grow by it. Also where it takes the budget: no write may come to see to that.
-    /// Waits for it where it is little.
+    /// Flushes the replayed memtables if they pin many segments or exhaust the memory budget.
+    ///
+    /// Otherwise a store that is opened often and never closed would keep growing, and no write may
+    /// come to trigger the flush. A small flush runs synchronously.
     pub(crate) fn flush_replayed(&self) {
         if !self.has_many_logs() && self.limits.budget.available() > 0 {
             return;
         }
-        let Some(token) = self.commit.take_token() else {
+        let Some(leader) = self.commit.become_leader() else {
             return;
         };
         let little = self.unflushed_len() < REPLAYED_LEN_MAX;
-        for (keyspace, _) in self.seal_all(&token) {
+        for (keyspace, _) in self.seal_all(&leader) {
             let flushed = if little {
                 self.flush_keyspace(&keyspace)
             } else {
                 Ok(())
             };
             if let Err(error) = flushed {
-                tracing::warn!(%error, "memtables could not be written out; it is tried again");
+                tracing::warn!(%error, "flush after recovery failed; it will be retried");
             }
         }
     }
 
-    /// Gives up the logs below `needed`, together with other edits.
+    /// Releases the segments below `needed`, in one manifest record with the edits `others`.
     pub(super) fn release_logs(&self, needed: FileNumber, others: &[Edit]) -> Result<()> {
         let mut manifest = self.manifest();
         let before = manifest.state().all_logs();
@@ -108,14 +111,14 @@ impl Store {
         Ok(())
     }
 
-    /// Whether the log keeps room for a rate at which it does not grow any more; or for a load that has ended
-    /// with a flush of everything.
-    pub(crate) fn log_rests(&self) -> bool {
+    /// Whether the log holds more space than it needs, because the write rate has dropped or
+    /// everything has been flushed.
+    pub(crate) fn log_is_oversized(&self) -> bool {
         let segments = lock(&self.log.segments);
         segments.rests(self.clock.monotonic()) || segments.can_give_back() && !self.has_unflushed()
     }
 
-    /// Gives back the room that only a higher rate of writes needed.
+    /// Releases the log space that only a higher write rate needed.
     pub(crate) fn trim_log(&self) -> Result<()> {
         let unwanted = lock(&self.log.segments).give_back();
         self.discard_logs(unwanted);
@@ -127,21 +130,22 @@ impl Store {
             segments.begin(self.contents.numbers.issue(), 0)
         };
         self.finish_preparation(segment)?;
-        let token = self.commit.take_token().ok_or(Error::Closed)?;
+        let leader = self.commit.become_leader().ok_or(Error::Closed)?;
         self.check_writable()?;
-        self.leave_segment(0)?;
-        self.seal_all(&token);
+        self.rotate_log(0)?;
+        self.seal_all(&leader);
         if self.has_unflushed() {
-            return Ok(()); // freed when that is written out
+            return Ok(()); // the flush will release the segments
         }
-        // No flush has synced what was written to a keyspace that is dropped, and nothing will once it is given up.
+        // No flush syncs the changes to a dropped keyspace, and nothing syncs a segment after its
+        // release.
         if self.log_len_kept() > 0 {
             self.sync_log()?;
         }
         self.release_logs(self.first_needed_log(&[]), &[])
     }
 
-    /// Notes how much room should be kept aside by now.
+    /// Recomputes the target size of the disk reserve.
     pub(crate) fn measure_reserve(&self) {
         let keyspaces = self.contents.keyspaces.all();
         let tables = |one: &Arc<OpenKeyspace>| -> u64 {
@@ -152,16 +156,16 @@ impl Store {
         self.limits.reserve.measure(store_len, self.in_memory_len());
     }
 
-    /// Keeps as much room aside as the store needs by now, where the disk has it.
+    /// Resizes the disk reserve to its target, if the disk has space.
     pub(crate) fn fit_reserve(&self) {
         self.measure_reserve();
-        if self.look_for_space() {
+        if self.check_space() {
             self.limits.reserve.fit();
         }
     }
 
-    /// Whether there is something that [`make_room`](Self::make_room) would give up.
-    pub(crate) fn has_room_to_give(&self) -> bool {
+    /// Whether [`reclaim_space`](Self::reclaim_space) can release anything.
+    pub(crate) fn can_reclaim_space(&self) -> bool {
         let gives = {
             let segments = lock(&self.log.segments);
             segments.has_obsolete() || self.has_long_segment(&segments)
@@ -173,24 +177,25 @@ impl Store {
         self.log.kept_len.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether the present segment, or on a full disk the spare behind it, is longer than what is to come
-    /// needs. Both are listed: they go once the log goes on behind them, and for that memtables are written
-    /// out. A spare alone is not worth that where there is room.
+    /// Whether the current segment is oversized, or on a full disk the spare segment is.
+    ///
+    /// Both are listed in the manifest, so releasing them requires a rotation and a flush. That is
+    /// not worthwhile for the spare alone unless the disk is full.
     fn has_long_segment(&self, segments: &SegmentPool) -> bool {
         let len = segments.len_of(self.current_log());
-        let is_long = len > FIRST_LEN && len > LONG_AT_REST * self.unflushed_len() as u64;
-        is_long || self.limits.space.is_short() && segments.has_spare(FIRST_LEN + 1)
+        let is_long = len > FIRST_LEN && len > IDLE_OVERSIZE_FACTOR * self.unflushed_len() as u64;
+        is_long || self.limits.space.is_full() && segments.has_spare(FIRST_LEN + 1)
     }
 
-    /// INVARIANT space-2: gives up what is kept for speed, and has all that is in memory written out, so
-    /// that the log can go.
-    pub(crate) fn make_room(&self) -> Result<()> {
+    /// INVARIANT space-2: releases space that is kept only for performance, and seals the memtables
+    /// so that the log can be released.
+    pub(crate) fn reclaim_space(&self) -> Result<()> {
         {
-            let token = self.commit.take_token().ok_or(Error::Closed)?;
+            let leader = self.commit.become_leader().ok_or(Error::Closed)?;
             self.check_writable()?;
             for keyspace in self.contents.keyspaces.all().values() {
-                if is_sealed_for_room(keyspace) {
-                    self.seal_memtable(keyspace, &token);
+                if sealing_frees_space(keyspace) {
+                    self.seal_memtable(keyspace, &leader);
                 }
             }
         }
@@ -198,50 +203,51 @@ impl Store {
             self.release_needless_logs()?;
         }
         match self.trim_log() {
-            // Then there is not even room for a short segment in the place of a long one, until the
-            // memtables are written out.
+            // There is no space even for a small replacement segment until the memtables are
+            // flushed.
             Err(error) if error.is_disk_full() => Ok(()),
             trimmed => trimmed,
         }
     }
 
-    /// Whether an active memtable has changes that could be written out next.
+    /// Whether any active memtable could be sealed and flushed next.
     fn has_unsealed(&self) -> bool {
         let keyspaces = self.contents.keyspaces.all();
         keyspaces
             .values()
-            .any(|keyspace| is_sealed_for_room(keyspace))
+            .any(|keyspace| sealing_frees_space(keyspace))
     }
 
-    /// Removes log segments that nobody keeps.
+    /// Deletes obsolete log segments.
     pub(crate) fn discard_logs(&self, logs: Vec<FileNumber>) {
         for number in logs {
             self.discard_file(&files::log_path(&self.options.path, number));
         }
     }
 
-    /// On a full disk, before the log goes on in a segment of at least `len` bytes: that will be a short one.
-    /// INVARIANT reserve-2.
-    pub(super) fn check_room_for_segment(&self, len: u64) -> Result<()> {
+    /// INVARIANT reserve-2: on a full disk, checks that there is space for a small new segment of
+    /// at least `len` bytes.
+    pub(super) fn check_space_for_segment(&self, len: u64) -> Result<()> {
         let unwanted = lock(&self.log.segments).give_back();
         self.discard_logs(unwanted);
-        // For the segment, and for writing out what it will hold as well.
+        // Space for the segment, for flushing its future contents, and for flushing the memtables.
         let wanted = 2 * len.max(FIRST_LEN) + self.unflushed_len() as u64;
         let has_spare = lock(&self.log.segments).has_spare(len);
-        // Where all is written out, a short one takes the place of the present.
+        // If everything is flushed, the small segment replaces the current one.
         let replaces = len <= FIRST_LEN && !self.has_unflushed();
-        if has_spare || replaces || self.room_with_reserve() >= wanted {
+        if has_spare || replaces || self.space_with_reserve() >= wanted {
             return Ok(());
         }
         Err(self.disk_full())
     }
 
-    /// Bytes that could be written at all.
-    pub(crate) fn room_with_reserve(&self) -> u64 {
+    /// Free disk space plus the reserve, in bytes.
+    pub(crate) fn space_with_reserve(&self) -> u64 {
         self.free_space().saturating_add(self.limits.reserve.len())
     }
 
-    /// A fresh segment of at least `len` bytes: the spare, or one made now, while the writer waits.
+    /// Returns an unused segment of at least `len` bytes. If there is no suitable spare, the writer
+    /// waits while one is prepared.
     fn next_segment(&self, len: u64) -> Result<Segment> {
         loop {
             let mut segments = lock(&self.log.segments);
@@ -256,12 +262,13 @@ impl Store {
         }
     }
 
-    /// Continues the log in another segment, of at least `len` bytes. With the token only.
-    pub(super) fn leave_segment(&self, len: u64) -> Result<()> {
+    /// Rotates the log to a new segment of at least `len` bytes. Only the commit leader may call
+    /// this.
+    pub(super) fn rotate_log(&self, len: u64) -> Result<()> {
         let segment = self.next_segment(len)?;
         let mut log = self.log();
         let previous = log.has_begun().then(|| log.number());
-        // ORDER: before a flush can see that the segment was left.
+        // ORDER: record the end before a flush can observe the rotation.
         lock(&self.log.segments).note_end(log.position());
         if let Some(previous) = previous {
             let last = SeqNo::new(log.next_seq().get() - 1);
@@ -275,14 +282,15 @@ impl Store {
         lock(&self.log.segments).begun(previous, self.clock.monotonic());
         self.log.spare_due.store(false, Ordering::Relaxed);
         self.log.grew.store(true, Ordering::Relaxed);
-        // Otherwise the next flush does it, in the record that it writes anyway.
-        if previous.is_none() || self.limits.space.is_short() && !self.has_unflushed() {
+        // In other cases the next flush releases them, in the manifest record that it writes
+        // anyway.
+        if previous.is_none() || self.limits.space.is_full() && !self.has_unflushed() {
             self.release_needless_logs()?;
         }
         Ok(())
     }
 
-    /// Gives up the logs that nothing needs, if there is room to say so.
+    /// Releases obsolete segments, unless the manifest has no space for the record.
     fn release_needless_logs(&self) -> Result<()> {
         match self.release_logs(self.first_needed_log(&[]), &[]) {
             Err(error) if error.is_disk_full() && !self.manifest().has_failed() => Ok(()),
@@ -290,13 +298,13 @@ impl Store {
         }
     }
 
-    /// Whether the next segment should be made now.
+    /// Whether the next segment should be prepared now.
     pub(crate) fn wants_spare(&self) -> bool {
         self.log.spare_due.load(Ordering::Relaxed) && lock(&self.log.segments).wants_spare()
     }
 
-    /// Makes the next segment, of at least `len` bytes, unless there is one or somebody is at it: then
-    /// waits for that. One at a time: the log goes up in the order of their numbers.
+    /// Ensures that a spare segment of at least `len` bytes exists. Only one preparation runs at a
+    /// time, because segments must be used in the order of their numbers.
     pub(crate) fn prepare_spare(&self, len: u64) -> Result<()> {
         let preparation = {
             let mut segments = lock(&self.log.segments);
@@ -330,15 +338,15 @@ impl Store {
         result
     }
 
-    /// Makes a segment and lists it in the manifest.
+    /// Creates a segment and lists it in the manifest.
     fn prepare_segment(&self, preparation: Preparation) -> Result<Segment> {
         let number = preparation.number();
         let segment = preparation.run().inspect_err(|_| {
-            // What a full disk cut short takes the room that a flush needs.
+            // Remove the partial file, which occupies space that a flush needs.
             let path = files::log_path(&self.options.path, number);
             self.discard_file(&path.with_extension("log.tmp"));
         })?;
-        // ORDER: listed before it is written, so that recovery knows when it is missing.
+        // ORDER: list the segment before writing to it, so that recovery can detect its loss.
         let mut manifest = self.manifest();
         let listed = manifest.append(&[Edit::AddLog { number }]);
         let is_unknown = manifest.has_failed();
@@ -354,13 +362,13 @@ impl Store {
         Ok(segment)
     }
 
-    /// Seals the memtables that hold the oldest part of a log that has grown too long.
-    pub(in crate::store) fn bound_log(&self, token: &Token<'_>) {
-        let is_short = self.limits.space.is_short();
-        let len_max = match is_short {
-            // Each delete that comes now takes log, of the room that is kept free.
-            true => (self.room_with_reserve() / 2).min(self.limits.share.kept_for_deletes()),
-            false => self.limits.share.log_len_max(&self.options),
+    /// If the log is too large, seals the memtables that pin its oldest segment.
+    pub(in crate::store) fn bound_log(&self, leader: &LeaderGuard<'_>) {
+        let is_full = self.limits.space.is_full();
+        let len_max = match is_full {
+            // Each further delete consumes log space from the space that is kept free.
+            true => (self.space_with_reserve() / 2).min(self.limits.allowance.kept_for_deletes()),
+            false => self.limits.allowance.log_len_max(&self.options),
         };
         if self.live_log_len() <= len_max {
             return;
@@ -368,17 +376,18 @@ impl Store {
         let needed = self.first_needed_log(&[]);
         for keyspace in self.contents.keyspaces.all().values() {
             if keyspace.view().active.first_log() == Some(needed)
-                && (!is_short || is_sealed_for_room(keyspace))
+                && (!is_full || sealing_frees_space(keyspace))
             {
-                self.seal_memtable(keyspace, token);
+                self.seal_memtable(keyspace, leader);
             }
         }
     }
 }
 
-/// Whether sealing its memtable makes room. Not while one waits: where there is not even room to write that
-/// out, more of them would only end all writing, deletes too.
-fn is_sealed_for_room(keyspace: &OpenKeyspace) -> bool {
+/// Whether sealing the keyspace's memtable helps to free space. It does not while another memtable
+/// is sealed: if that one cannot be flushed, sealing more would stall all writes, including
+/// deletes.
+fn sealing_frees_space(keyspace: &OpenKeyspace) -> bool {
     let view = keyspace.view();
     view.sealed.is_empty() && !view.active.table.is_empty()
 }

@@ -103,7 +103,7 @@ fn wal_6_a_log_that_is_recovered_side_by_side_is_replayed_mended_and_durable() {
     }
     log.disk.flip(&log.live[0].path, PAGE_LEN + 80, 0);
     let mut replayed = 0;
-    let recovered = recover_side_by_side(&log.disk, &log.live(), &mut |_| {
+    let recovered = recover_in_parallel(&log.disk, &log.live(), &mut |_| {
         replayed += 1;
         Ok(())
     });
@@ -127,7 +127,7 @@ fn a_log_that_changes_between_two_readers_is_an_error() {
             .count()
     };
     let before = syncs();
-    let recovered = recover_side_by_side(&log.disk, &log.live(), &mut |_| {
+    let recovered = recover_in_parallel(&log.disk, &log.live(), &mut |_| {
         while syncs() < before + 2 {
             std::thread::yield_now();
         }

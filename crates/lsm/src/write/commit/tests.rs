@@ -3,7 +3,7 @@ mod turns;
 
 use super::*;
 use crate::batch::KeyspaceId;
-use crate::memory::budget::Elastic;
+use crate::memory::budget::Resizable;
 
 /// A store that only notes what happens to it, and where it is told to, panics or fails.
 #[derive(Default)]
@@ -59,7 +59,7 @@ impl Target {
 impl CommitTarget for Target {
     type Log<'a> = ();
 
-    fn make_room(&self, _: &Frame) -> Result<()> {
+    fn reserve_log(&self, _: &Frame) -> Result<()> {
         Ok(())
     }
 
@@ -74,14 +74,14 @@ impl CommitTarget for Target {
         self.note(Step::Apply(first.get(), frame.count()));
     }
 
-    fn after_publish(&self, _: &Token<'_>) {
+    fn after_publish(&self, _: &LeaderGuard<'_>) {
         self.note(Step::Publish);
     }
 }
 
 struct NoCache;
 
-impl Elastic for NoCache {
+impl Resizable for NoCache {
     fn set_capacity(&self, _: usize) {}
 }
 
@@ -91,10 +91,10 @@ fn queue(has_thread: bool) -> CommitQueue {
     CommitQueue::new(SeqNo::new(1), has_thread, 1, budget)
 }
 
-/// The token, as the log thread gets it.
-fn token_of_work(queue: &CommitQueue) -> Token<'_> {
+/// Becomes the leader in the way that the log thread does.
+fn token_of_work(queue: &CommitQueue) -> LeaderGuard<'_> {
     match queue.wait_for_work() {
-        LogWork::Write(token) => token,
+        LogWork::Write(leader) => leader,
         other => panic!("{other:?}"),
     }
 }
@@ -104,11 +104,11 @@ fn token_of_work(queue: &CommitQueue) -> Token<'_> {
 fn serve(queue: &CommitQueue, target: &Target) {
     loop {
         match queue.wait_for_work() {
-            LogWork::Write(token) => queue.run(token, target, u32::MAX),
-            LogWork::Calls => {}
+            LogWork::Write(leader) => queue.run(leader, target, u32::MAX),
+            LogWork::Notifications => {}
             LogWork::Ended => return,
         }
-        queue.make_calls_as_log_thread(|| {});
+        queue.deliver_on_log_thread(|| {});
     }
 }
 
@@ -132,25 +132,25 @@ mod threads {
     fn who_waits_for_the_token_is_let_in_between_groups() {
         for has_thread in [false, true] {
             let (queue, target) = (queue(has_thread), Target::default());
-            let token = queue.take_token().unwrap();
+            let leader = queue.become_leader().unwrap();
             let tickets: Vec<_> = (0..3)
                 .map(|_| queue.submit(&batch(), Durability::Buffered).unwrap())
                 .collect();
             let inside = AtomicBool::new(false);
             thread::scope(|scope| {
                 scope.spawn(|| {
-                    let _token = queue.take_token().unwrap();
+                    let _leader = queue.become_leader().unwrap();
                     inside.store(true, Ordering::Relaxed);
                     assert_eq!(target.count(|step| *step == Step::Publish), 1);
                 });
-                while queue.lock().token_waiters == 0 {
+                while queue.lock().leader_waiters == 0 {
                     thread::yield_now();
                 }
-                queue.run(token, &target, u32::MAX);
+                queue.run(leader, &target, u32::MAX);
             });
             assert!(inside.load(Ordering::Relaxed));
-            let token = token_of_work(&queue);
-            queue.run(token, &target, u32::MAX);
+            let leader = token_of_work(&queue);
+            queue.run(leader, &target, u32::MAX);
             assert!(tickets.into_iter().all(|ticket| ticket.wait().is_ok()));
             assert_eq!(target.check_order(), 3);
         }
@@ -174,8 +174,8 @@ mod threads {
             tickets[0]
                 .clone()
                 .on_complete(move |_| call.store(true, Ordering::Relaxed));
-            let token = token_of_work(&queue);
-            let ran = catch_unwind(AssertUnwindSafe(|| queue.run(token, &target, u32::MAX)));
+            let leader = token_of_work(&queue);
+            let ran = catch_unwind(AssertUnwindSafe(|| queue.run(leader, &target, u32::MAX)));
             assert!(ran.is_err());
             assert!(queue.needs_writer(), "a job makes the call");
             let [first, second] = tickets.map(|ticket| {
@@ -190,7 +190,7 @@ mod threads {
             let later = queue.write(&batch(), Durability::Synced, &target);
             assert!(matches!(later, Err(Error::Failed { .. })), "{later:?}");
             assert!(called.load(Ordering::Relaxed) && !queue.needs_writer());
-            assert!(queue.take_token().is_some(), "it was put back");
+            assert!(queue.become_leader().is_some(), "it was put back");
         }
     }
 
@@ -249,20 +249,20 @@ mod shuttle_schedules {
         assert_eq!(seqs, (1..=count).collect::<Vec<_>>());
     }
 
-    /// Writers who serve the queue themselves, and one who wants the token for something else.
+    /// Writers who serve the queue themselves, and a thread that becomes the leader for another purpose.
     fn writers_inline() {
         let (queue, target) = (Arc::new(queue(false)), Arc::new(Target::default()));
         let writers = DURABILITIES.map(|durability| {
             let (queue, target) = (Arc::clone(&queue), Arc::clone(&target));
             thread::spawn(move || [0; 2].map(|_| write(&queue, &target, durability)))
         });
-        drop(queue.take_token().unwrap());
+        drop(queue.become_leader().unwrap());
         look(&queue, &target);
         let seqs = writers.map(|writer| writer.join().unwrap()).concat();
         expect_all(seqs, &target);
     }
 
-    /// A log thread, a writer, one who submits, and one who wants the token; then the end.
+    /// A log thread, a writer, a submitter and a thread that wants to lead; then the queue closes.
     fn with_a_log_thread() {
         let (queue, target) = (Arc::new(queue(true)), Arc::new(Target::default()));
         let spawn = |work: fn(&CommitQueue, &Target) -> Vec<u64>| {
@@ -284,7 +284,7 @@ mod shuttle_schedules {
                 vec![ticket.wait().unwrap().get()]
             }),
             spawn(|queue, target| {
-                drop(queue.take_token().unwrap());
+                drop(queue.become_leader().unwrap());
                 look(queue, target);
                 Vec::new()
             }),
@@ -352,9 +352,9 @@ mod shuttle_schedules {
     /// What failed with the queue is called by the log thread, also if it has just gone to sleep.
     fn calls_of_a_failed_queue() {
         let (queue, target) = (Arc::new(queue(true)), Arc::new(Target::default()));
-        let (told, heard) = shuttle::sync::mpsc::channel();
+        let (completion, heard) = shuttle::sync::mpsc::channel();
         let ticket = queue.submit(&batch(), Durability::Synced).unwrap();
-        ticket.on_complete(move |outcome| told.send(outcome.is_ok()).unwrap());
+        ticket.on_complete(move |outcome| completion.send(outcome.is_ok()).unwrap());
         let log = {
             let (queue, target) = (Arc::clone(&queue), Arc::clone(&target));
             thread::spawn(move || serve(&queue, &target))

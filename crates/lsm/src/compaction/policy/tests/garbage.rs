@@ -70,7 +70,7 @@ fn values_move_along_with_a_compaction_only_where_there_is_room() {
 }
 
 /// Tables side by side in a level. For each log, from [`LOG`] on: its garbage, and what each of its tables points to.
-fn side_by_side(level: usize, logs: &[(u64, &[u64])]) -> Version {
+fn in_parallel(level: usize, logs: &[(u64, &[u64])]) -> Version {
     let (mut tables, mut made, mut key) = (Vec::new(), Vec::new(), 100_u8);
     for ((garbage_len, lens), number) in logs.iter().zip((LOG.get()..).map(FileNumber::new)) {
         for len in *lens {
@@ -106,7 +106,7 @@ fn collected(version: &Version, running: &InProgress, room: Option<u64>) -> usiz
 #[test]
 fn the_cheapest_log_is_collected_when_it_is_due_in_steps_that_fit() {
     let next = |level, logs: &[(u64, &[u64])], room| {
-        collected(&side_by_side(level, logs), &InProgress::default(), room)
+        collected(&in_parallel(level, logs), &InProgress::default(), room)
     };
     let little: [(u64, &[u64]); 2] = [(10_000, &[10_000]), (0, &[100_000])];
     assert_eq!(next(6, &little, None), 0, "a twelfth is borne");
@@ -125,7 +125,7 @@ fn the_cheapest_log_is_collected_when_it_is_due_in_steps_that_fit() {
 
 #[test]
 fn values_3_the_garbage_of_a_damaged_log_has_nothing_rewritten() {
-    let version = side_by_side(6, &[(90_000, &[9000]), (100, &[9000])]);
+    let version = in_parallel(6, &[(90_000, &[9000]), (100, &[9000])]);
     let mut running = InProgress::default();
     assert_eq!(collected(&version, &running, None), 1);
     running.set_aside(
@@ -139,7 +139,7 @@ fn values_3_the_garbage_of_a_damaged_log_has_nothing_rewritten() {
 fn a_ripe_log_is_emptied_on_the_way_only_by_half_or_more() {
     let (options, running) = (a_fifth_may_be_garbage(), InProgress::default());
     let moved = |logs: &[(u64, &[u64])]| {
-        let version = side_by_side(5, logs);
+        let version = in_parallel(5, logs);
         let inputs = vec![(5, version.level(5).tables()[..2].to_vec())];
         let picker = Picker::new(&version, &options, &running, 0, SeqNo::MAX);
         let plan = picker.admitted(CompactionKind::Tombstones, inputs, 6);

@@ -5,7 +5,7 @@ use crate::error::{Corruption, CorruptionKind};
 use crate::key::{InternalKey, Kind};
 use crate::manifest::testing::table;
 use crate::options::{Compression, ExpiryFilter};
-use crate::sstable::{Expiring, Spread};
+use crate::sstable::{ExpiryBucket, ExpiryHistogram};
 
 fn version(tables: &[(usize, &Arc<Table>)]) -> Version {
     Version::load(
@@ -233,7 +233,7 @@ fn for_room_deletes_go_first_and_then_all_that_may_hide_something() {
 
 #[test]
 fn a_manual_compaction_takes_what_was_there_when_it_was_wished_for() {
-    let wish = ManualCompaction {
+    let request = ManualCompaction {
         start: b"c".to_vec(),
         end: Bound::Included(b"m".to_vec()),
         upto: SeqNo::new(5),
@@ -246,7 +246,7 @@ fn a_manual_compaction_takes_what_was_there_when_it_was_wished_for() {
             .map(|(level, meta)| (*level, of(meta.clone())));
         let version = Version::load(tables).unwrap();
         let (options, running) = (small_tables(), InProgress::default());
-        match Picker::new(&version, &options, &running, 500, SeqNo::MAX).manual(&wish) {
+        match Picker::new(&version, &options, &running, 500, SeqNo::MAX).manual(&request) {
             ManualStep::Run(plan) => numbers(&plan.inputs[0].1),
             ManualStep::Wait => panic!("nothing runs"),
             ManualStep::Done => Vec::new(),
@@ -334,11 +334,11 @@ fn an_expired_table_is_rewritten_once_and_again_after_as_long_as_it_waited() {
 
 fn expiring(level: usize, buckets: &[(u64, u64)], created_at_ms: u64) -> (usize, Arc<Table>) {
     let buckets = buckets.iter();
-    let buckets = buckets.map(|&(deadline, len)| Expiring { deadline, len });
+    let buckets = buckets.map(|&(deadline, len)| ExpiryBucket { deadline, len });
     let bounds = (500_000, 1 << 50);
     let table = TableMeta {
         deadlines: Some(bounds),
-        spread: Spread::from_buckets(buckets.collect()).unwrap(),
+        expiry_histogram: ExpiryHistogram::from_buckets(buckets.collect()).unwrap(),
         created_at_ms,
         ..meta(level as u64 + 1, [b"a", b"b"], [1, 1])
     };

@@ -36,7 +36,7 @@ fn woken_by<T: Send>(
 ) -> T {
     thread::scope(|scope| {
         let sleeper = scope.spawn(sleeper);
-        while !queue.lock().is_slept_on {
+        while !queue.lock().has_sleepers {
             assert!(!sleeper.is_finished(), "it did not wait");
             thread::yield_now();
         }
@@ -80,9 +80,9 @@ fn only_synced_writers_who_come_together_wait_for_the_log_thread() {
 #[test]
 fn commit_3_a_writer_waits_for_whoever_has_the_token() {
     let (queue, target) = (queue(false), Target::default());
-    let token = queue.take_token().unwrap();
+    let leader = queue.become_leader().unwrap();
     let write = || queue.write(&batch(), Buffered, &target).unwrap();
-    assert_eq!(woken_by(&queue, write, || drop(token)), SeqNo::new(1));
+    assert_eq!(woken_by(&queue, write, || drop(leader)), SeqNo::new(1));
 }
 
 #[test]
@@ -90,12 +90,12 @@ fn commit_5_nobody_waits_for_a_log_thread_that_may_be_in_a_call() {
     let (queue, target) = (queue(true), Target::default());
     let ticket = queue.submit(&batch(), Synced).unwrap();
     assert!(!queue.needs_writer());
-    queue.set_log_thread_away(true);
+    queue.set_log_thread_busy(true);
     assert!(queue.needs_writer());
     queue.finish(ticket, &target).unwrap();
-    queue.set_log_thread_away(false);
+    queue.set_log_thread_busy(false);
 
-    let _in_a_call = queue.hold_calls();
+    let _in_a_call = queue.defer_notifications();
     let ticket = queue.submit(&batch(), Synced).unwrap();
     queue.finish(ticket, &target).unwrap();
 }
@@ -104,7 +104,7 @@ fn commit_5_nobody_waits_for_a_log_thread_that_may_be_in_a_call() {
 fn commit_5_who_holds_the_calls_of_one_queue_makes_those_of_another() {
     let queues = [queue(false), queue(false)];
     let hears = queues.each_ref().map(submit_with_call);
-    let _held = queues[0].hold_calls();
+    let _held = queues[0].defer_notifications();
     for queue in &queues {
         queue.write(&batch(), Synced, &Target::default()).unwrap();
     }
@@ -117,10 +117,10 @@ fn commit_5_stand_ins_are_called_once_and_not_for_wakers() {
     let times = Cell::new(0);
     let write_and_call = || {
         while !queue.lock().groups.is_empty() {
-            queue.run(queue.take_token().unwrap(), &target, 1);
+            queue.run(queue.become_leader().unwrap(), &target, 1);
         }
-        queue.make_calls_as_log_thread(|| times.set(times.get() + 1));
-        assert!(!queue.is_log_thread_away());
+        queue.deliver_on_log_thread(|| times.set(times.get() + 1));
+        assert!(!queue.is_log_thread_busy());
         times.get()
     };
     let ticket = pin!(queue.submit(&batch(), Synced).unwrap());
@@ -140,11 +140,11 @@ fn calls_that_wait_end_a_turn_after_one_group() {
     let _hears = submit_with_call(&queue);
     submit(&queue, 4);
     let turn = || {
-        queue.run(queue.take_token().unwrap(), &target, u32::MAX);
+        queue.run(queue.become_leader().unwrap(), &target, u32::MAX);
         target.check_order()
     };
     assert_eq!([turn(), turn()], [1, 2]);
-    queue.make_calls();
+    queue.deliver_notifications();
     assert_eq!(turn(), 5);
 }
 
@@ -153,13 +153,13 @@ fn the_log_thread_sleeps_until_there_is_something_for_it() {
     let (queue, target) = (queue(true), Target::default());
     let wait = || queue.wait_for_work();
     let holding = woken_by(&queue, wait, || drop(submit(&queue, 1)));
-    let LogWork::Write(token) = woken_by(&queue, wait, || drop(holding)) else {
+    let LogWork::Write(leader) = woken_by(&queue, wait, || drop(holding)) else {
         panic!("a batch waits");
     };
     let _hears = submit_with_call(&queue);
-    let work = woken_by(&queue, wait, || queue.run(token, &target, u32::MAX));
-    assert!(matches!(work, LogWork::Calls));
-    queue.make_calls();
+    let work = woken_by(&queue, wait, || queue.run(leader, &target, u32::MAX));
+    assert!(matches!(work, LogWork::Notifications));
+    queue.deliver_notifications();
     assert!(!queue.is_closed());
     assert!(matches!(
         woken_by(&queue, wait, || queue.close()),
@@ -171,12 +171,12 @@ fn the_log_thread_sleeps_until_there_is_something_for_it() {
 #[test]
 fn a_token_that_is_put_back_wakes_only_who_wants_it() {
     let queue = queue(true);
-    let token = queue.take_token();
-    let token = woken_by(&queue, || queue.take_token(), || drop(token));
+    let leader = queue.become_leader();
+    let leader = woken_by(&queue, || queue.become_leader(), || drop(leader));
     // As the log thread leaves it when it lies down.
-    queue.lock().is_slept_on = true;
-    drop(token);
-    assert!(queue.lock().is_slept_on);
+    queue.lock().has_sleepers = true;
+    drop(leader);
+    assert!(queue.lock().has_sleepers);
 }
 
 #[test]
