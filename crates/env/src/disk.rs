@@ -13,7 +13,7 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 /// The alignment, in bytes, of the offsets, lengths and buffers of direct I/O.
@@ -124,12 +124,25 @@ pub trait Disk: Debug + Send + Sync + 'static {
     /// Returns the canonical form of an existing path, with symbolic links resolved.
     ///
     /// The default implementation suits a disk without symbolic links. It checks that the path
-    /// exists and removes `.` and `..` components, and it leaves a relative path relative. A
-    /// wrapper around another disk should forward this call.
+    /// exists, makes it absolute, and removes `.` and `..` components. A wrapper around another
+    /// disk should forward this call.
     ///
     /// # Errors
     /// The errors of `realpath(3)`, including `NotFound`.
-    fn resolve(&self, path: &Path) -> io::Result<PathBuf>;
+    fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
+        if self.read_dir(path).is_err() {
+            self.file_len(path)?;
+        }
+        let mut resolved = PathBuf::new();
+        for component in std::path::absolute(Path::new(".").join(path))?.components() {
+            if component == Component::ParentDir {
+                resolved.pop();
+            } else {
+                resolved.push(component);
+            }
+        }
+        Ok(resolved)
+    }
 
     /// Returns the process's limit on open files, if there is one. The default is `None`.
     fn open_files_max(&self) -> Option<u64> {

@@ -102,8 +102,14 @@ impl LatchedDisk {
 
     /// Trips the latch as if `operation` on `path` had failed with `why`. Use this for a failure
     /// that was detected by other means than a disk call.
-    pub fn give_up(&self, operation: &'static str, path: &Path, why: &io::Error) {
+    pub fn mark_failed(&self, operation: &'static str, path: &Path, why: &io::Error) {
         self.latch.trip(operation, path, why);
+    }
+
+    /// The former name of [`LatchedDisk::mark_failed`].
+    #[deprecated(since = "0.3.0", note = "renamed to `mark_failed`")]
+    pub fn give_up(&self, operation: &'static str, path: &Path, why: &io::Error) {
+        self.mark_failed(operation, path, why);
     }
 
     /// Returns the bytes that the file system reports as free but a quota withholds.

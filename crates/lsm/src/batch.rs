@@ -26,6 +26,9 @@ pub(crate) struct KeyspaceNumber(pub(crate) u32);
 pub(crate) struct StoreTag(u64);
 
 impl StoreTag {
+    /// A tag that no store has.
+    const NONE: Self = Self(u64::MAX);
+
     /// Returns a tag that has never been issued in this process.
     pub(crate) fn unused() -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
@@ -43,6 +46,12 @@ pub struct KeyspaceId {
     number: KeyspaceNumber,
 }
 
+impl Default for KeyspaceId {
+    fn default() -> Self {
+        Self::new(StoreTag::NONE, KeyspaceNumber::default())
+    }
+}
+
 impl KeyspaceId {
     pub(crate) fn new(store: StoreTag, number: KeyspaceNumber) -> Self {
         Self { store, number }
@@ -50,7 +59,7 @@ impl KeyspaceId {
 
     #[cfg(test)]
     pub(crate) fn for_tests(number: u32) -> Self {
-        Self::new(StoreTag(u64::MAX), KeyspaceNumber(number))
+        Self::new(StoreTag::NONE, KeyspaceNumber(number))
     }
 
     pub(crate) fn is_of(self, store: StoreTag) -> bool {
@@ -80,7 +89,7 @@ pub struct Batch {
     /// Total size of the keys and values of all puts, in bytes.
     put_len: usize,
     has_deletes: bool,
-    is_essential: bool,
+    allowed_on_full_disk: bool,
     soonest_deadline: Option<u64>,
     touched: Touched,
 }
@@ -127,9 +136,16 @@ impl Batch {
     /// Use this only for small records that are needed in order to free space, such as an
     /// application's own tombstones. [`Batch::clear`] resets the flag.
     #[must_use]
-    pub fn essential(mut self) -> Self {
-        self.is_essential = true;
+    pub fn allow_on_full_disk(mut self) -> Self {
+        self.allowed_on_full_disk = true;
         self
+    }
+
+    /// The former name of [`Batch::allow_on_full_disk`].
+    #[deprecated(since = "0.3.0", note = "renamed to `allow_on_full_disk`")]
+    #[must_use]
+    pub fn essential(self) -> Self {
+        self.allow_on_full_disk()
     }
 
     /// Sets `key` to `value`.
@@ -233,7 +249,7 @@ impl Batch {
         self.count = 0;
         self.put_len = 0;
         self.has_deletes = false;
-        self.is_essential = false;
+        self.allowed_on_full_disk = false;
         self.soonest_deadline = None;
         self.touched.clear();
     }
@@ -251,7 +267,9 @@ impl Batch {
     /// Whether the batch is accepted on a full disk: it only deletes, it deletes and puts a small
     /// marker, or the caller has flagged it.
     pub(crate) fn makes_room(&self) -> bool {
-        self.is_essential || self.put_len == 0 || self.has_deletes && self.put_len <= MARK_LEN_MAX
+        self.allowed_on_full_disk
+            || self.put_len == 0
+            || self.has_deletes && self.put_len <= MARK_LEN_MAX
     }
 
     pub(crate) fn count(&self) -> u32 {

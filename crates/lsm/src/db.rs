@@ -68,6 +68,7 @@ pub struct Db {
 ///
 /// Each keyspace has its own memtables, tables and [options](KeyspaceOptions). All keyspaces of a
 /// store share one write-ahead log, so a [`Batch`] is atomic across them. Clones are cheap.
+#[doc(alias = "ColumnFamily")]
 #[derive(Clone)]
 pub struct Keyspace {
     inner: Arc<Inner>,
@@ -220,8 +221,17 @@ impl Db {
     ///
     /// # Errors
     /// See [`Db::write`].
-    pub fn finish(&self, ticket: Ticket) -> Result<SeqNo> {
+    pub fn wait_for(&self, ticket: Ticket) -> Result<SeqNo> {
         self.inner.store.finish(ticket)
+    }
+
+    /// The former name of [`Db::wait_for`].
+    ///
+    /// # Errors
+    /// See [`Db::write`].
+    #[deprecated(since = "0.3.0", note = "renamed to `wait_for`")]
+    pub fn finish(&self, ticket: Ticket) -> Result<SeqNo> {
+        self.wait_for(ticket)
     }
 
     /// Returns how long a caller of [`Db::submit`] should pause before its next write, or `None` if
@@ -415,7 +425,7 @@ impl Db {
                    still readable will be lost when the store is closed";
         store
             .disk
-            .give_up("find", &store.options.path, &io::Error::other(why));
+            .mark_failed("find", &store.options.path, &io::Error::other(why));
     }
 
     /// Returns whether the store accepts only reads and deletes because disk space is low.

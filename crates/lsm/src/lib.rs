@@ -48,6 +48,7 @@
 //! |---|---|
 //! | `db`, `options`, `error`, `statistics` | The public interface |
 //! | `key`, `batch`, `files` | Internal keys, the batch encoding, file names |
+//! | `compat` | Items kept for programs written against earlier releases |
 //! | `store` | The shared state of an open store |
 //! | `write` | Group commit, tickets, backpressure |
 //! | `read`, `iter`, `cursor`, `snapshot`, `feed` | Lookups, scans, snapshots, the change feed |
@@ -65,6 +66,7 @@ mod background;
 mod batch;
 mod cache;
 mod compaction;
+mod compat;
 mod cursor;
 mod db;
 mod error;
@@ -98,6 +100,9 @@ pub use admin::repair::{DataLoss, KeyRange, RepairReport, repair};
 pub use admin::reset_clock::{CLOCK_LEAD_TOLERANCE, ClockReset, reset_clock};
 pub use admin::verify::{VerifyReport, verify};
 pub use batch::{Batch, KeyspaceId};
+pub use compat::Kind;
+#[allow(deprecated)]
+pub use compat::{USUALLY_AHEAD, give_back_memory};
 pub use cursor::ReadTier;
 pub use db::{Db, Keyspace, Update};
 pub use error::{Corruption, CorruptionKind, Error, Result, TargetProblem};
@@ -118,6 +123,10 @@ pub use statistics::{
 };
 pub use store::jobs::Job;
 pub use write::ticket::Ticket;
+
+// The names of these types before 0.3.0.
+pub use admin::repair::DataLoss as Loss;
+pub use read::ValueEntry as Found;
 
 /// Injected bugs, which check that the engine's tests detect real defects. For tests only.
 #[cfg(feature = "plant")]

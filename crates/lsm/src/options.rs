@@ -70,6 +70,7 @@ pub struct Options {
     /// operating system's page cache.
     ///
     /// Default: `None`, which lets the cache use all of the budget that is otherwise unused.
+    #[doc(alias = "block_cache_size")]
     pub cache_len_max: Option<usize>,
     /// Size, in bytes, at which a memtable is flushed. Larger memtables cause less compaction but a
     /// longer recovery.
@@ -79,6 +80,7 @@ pub struct Options {
     ///
     /// Default: `None`, which means an eighth of the memory budget, clamped to between 256 KiB and
     /// 64 MiB. Maximum: half of the budget.
+    #[doc(alias = "write_buffer_size")]
     pub memtable_len: Option<usize>,
     /// Maximum size of a write-ahead log segment, in bytes. The largest batch is 13 KiB smaller.
     ///
@@ -91,6 +93,7 @@ pub struct Options {
     /// changes are flushed. The engine raises it to at least two segments.
     ///
     /// Default: `None`, which means four times the memtable size.
+    #[doc(alias = "max_total_wal_size")]
     pub log_len_max: Option<u64>,
     /// Minimum amount of already flushed log to retain, in bytes, so that a lagging
     /// [`ChangeFeed`](crate::ChangeFeed) can catch up.
@@ -98,6 +101,7 @@ pub struct Options {
     /// Whole segments are retained, also across restarts. They are released if the disk is full.
     ///
     /// Default: 0.
+    #[doc(alias = "wal_size_limit_mb")]
     pub log_len_kept: u64,
     /// Number of worker threads for flushes and compactions. One more thread writes the log.
     ///
@@ -288,6 +292,7 @@ pub struct KeyspaceOptions {
     /// Larger blocks compress better and need a smaller index.
     ///
     /// Default: 4 KiB. Range: 1 KiB to 64 KiB.
+    #[doc(alias = "block_size")]
     pub block_len: usize,
     /// Compression for all levels except the bottom level. Default: [`Compression::Lz4`].
     pub compression: Compression,
@@ -305,6 +310,7 @@ pub struct KeyspaceOptions {
     /// flush writes a single table and ignores this limit. On a small disk the engine lowers it.
     ///
     /// Default: 64 MiB. Minimum: 4 KiB.
+    #[doc(alias = "target_file_size_base")]
     pub table_len: u64,
     /// Size ratio between a level and the level above it.
     ///

@@ -292,7 +292,7 @@ fn space_2_what_its_owner_calls_essential_ends_in_room() {
         .write(&grave(0, Batch::new()), Durability::Synced);
     assert!(refused.unwrap_err().is_disk_full());
     for number in std::mem::take(&mut store.stored) {
-        let batch = grave(number, Batch::new().essential());
+        let batch = grave(number, Batch::new().allow_on_full_disk());
         store.db().write(&batch, Durability::Synced).unwrap();
         store.work();
     }

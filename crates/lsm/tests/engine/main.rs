@@ -13,6 +13,7 @@ mod store_kit;
 mod budget;
 mod calls;
 mod collecting;
+mod compat;
 mod crash;
 mod damage;
 mod expiry;

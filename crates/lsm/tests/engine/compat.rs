@@ -1,0 +1,146 @@
+//! Programs written against earlier releases still compile and work.
+#![allow(deprecated)]
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use ringwood_env::{DirEntry, Disk, DiskFile, DiskLock, FaultyDisk, LatchedDisk, OpenMode};
+use ringwood_lsm::{
+    Batch, CLOCK_LEAD_TOLERANCE, DataLoss, Db, Durability, Error, Found, KeyspaceId,
+    KeyspaceOptions, Kind, Loss, Options, ReadOptions, TargetProblem, USUALLY_AHEAD,
+    give_back_memory,
+};
+
+/// A disk that implements only the methods that release 0.1.0 required.
+#[derive(Debug)]
+struct OldDisk(FaultyDisk);
+
+impl Disk for OldDisk {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        self.0.open(path, mode)
+    }
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.0.create_dir_all(path)
+    }
+    fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.0.read_dir(path)
+    }
+    fn file_len(&self, path: &Path) -> io::Result<u64> {
+        self.0.file_len(path)
+    }
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.rename(from, to)
+    }
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.hard_link(from, to)
+    }
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.0.remove_file(path)
+    }
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.remove_dir(path)
+    }
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.sync_dir(path)
+    }
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
+        self.0.lock(path)
+    }
+    fn available_space(&self, path: &Path) -> io::Result<u64> {
+        self.0.available_space(path)
+    }
+}
+
+fn open(disk: &FaultyDisk, path: &str) -> Db {
+    let mut options = Options::new(path);
+    options.disk = Arc::new(OldDisk(disk.clone()));
+    options.threads = 0;
+    Db::open(options).unwrap()
+}
+
+#[test]
+fn default_resolve_normalises_existing_paths() {
+    let disk = OldDisk(FaultyDisk::new(1));
+    disk.0.write_file("/a/b/file", []);
+    let resolve = |path| disk.resolve(Path::new(path));
+    assert_eq!(resolve("/a/./b/../b").unwrap(), Path::new("/a/b"));
+    assert_eq!(resolve("/a/b/file").unwrap(), Path::new("/a/b/file"));
+    assert!(resolve("a").unwrap().is_absolute());
+    assert_eq!(resolve("/c").unwrap_err().kind(), io::ErrorKind::NotFound);
+}
+
+#[test]
+fn checkpoints_work_on_a_disk_without_resolve() {
+    let disk = FaultyDisk::new(1);
+    let db = open(&disk, "/db");
+    let options = KeyspaceOptions {
+        table_len: 2 << 30,
+        ..KeyspaceOptions::default()
+    };
+    let data = db.create_keyspace("data", options).unwrap();
+    data.put(b"key", b"value", Durability::Synced).unwrap();
+
+    assert!(matches!(
+        db.checkpoint(Path::new("/db/../db/copy")),
+        Err(Error::CheckpointTarget {
+            problem: TargetProblem::InsideTheStore,
+            ..
+        })
+    ));
+    db.checkpoint(Path::new("/copy")).unwrap();
+    let copy = open(&disk, "/copy").keyspace("data").unwrap();
+    assert_eq!(copy.get(b"key").unwrap().unwrap(), b"value");
+}
+
+#[test]
+fn kind_has_the_variants_of_the_first_release() {
+    for kind in [
+        Kind::Delete,
+        Kind::Put,
+        Kind::PutExpiring,
+        Kind::RangeDelete,
+    ] {
+        let code = match kind {
+            Kind::Delete => 1,
+            Kind::Put => 2,
+            Kind::PutExpiring => 3,
+            Kind::RangeDelete => 4,
+        };
+        assert_eq!(kind as u8, code);
+    }
+}
+
+#[test]
+fn default_keyspace_id_is_rejected_by_a_store() {
+    let db = open(&FaultyDisk::new(1), "/db");
+    db.create_keyspace("data", KeyspaceOptions::default())
+        .unwrap();
+    let mut batch = Batch::new();
+    batch.put(KeyspaceId::default(), b"key", b"value").unwrap();
+    let written = db.write(&batch, Durability::Synced);
+    assert!(matches!(written, Err(Error::OfAnotherStore { .. })));
+}
+
+#[test]
+fn former_names_still_work() {
+    let db = open(&FaultyDisk::new(1), "/db");
+    let data = db
+        .create_keyspace("data", KeyspaceOptions::default())
+        .unwrap();
+    let mut batch = Batch::new().essential();
+    batch.put(data.id(), b"key", b"value").unwrap();
+    let ticket = db.submit(&batch, Durability::Synced).unwrap();
+    let written = db.finish(ticket).unwrap();
+    let found = data.get_with(b"key", &ReadOptions::default()).unwrap();
+    let Found { seq, .. } = found.unwrap();
+    assert_eq!(seq, written);
+
+    assert_eq!(Loss::default(), DataLoss::default());
+    assert_eq!(USUALLY_AHEAD, CLOCK_LEAD_TOLERANCE);
+    give_back_memory();
+
+    let disk = LatchedDisk::new(Arc::new(FaultyDisk::new(1)));
+    disk.give_up("find", Path::new("/db"), &io::Error::other("removed"));
+    assert!(disk.failure().is_some());
+}
