@@ -1,17 +1,15 @@
-//! The block cache: decoded blocks of tables by file and offset, within a bound in bytes.
+//! The block cache: a size-bounded map from file and offset to decoded blocks, with CLOCK eviction.
 //!
-//! A hit takes no lock and writes to no list: it counts itself in and out of the entry's slot
-//! and clones an `Arc`. Who inserts locks one shard of the table of slots. When room is needed, a hand goes round
-//! all shards and evicts what has not been read since its last rounds (CLOCK); how many rounds an
-//! entry may stay unread is a matter of its [`Priority`].
+//! A hit takes no lock and updates no list. It only increments and decrements a counter in the
+//! entry's slot and clones an `Arc`. An insert locks one shard. To free space, a clock hand sweeps
+//! the shards and evicts entries that were not read during their last rounds. An entry's
+//! [`Priority`] determines how many rounds it may stay unread.
 //!
-//! *Invariants*
-//! - `cache-1`: what is held, tables of slots included, is not more than the capacity whenever no insertion
-//!   is under way, and at all times while the capacity stays. An entry that finds no room is not
-//!   kept. (Tables of slots, one in 16 KiB at first, stay.)
-//! - `cache-2`: what `get` returns is what was inserted under that very key.
-//!
-//! *Not here*: what a block is, and when reading one should leave it in the cache (`sstable`).
+//! # Invariants
+//! - `cache-1`: the memory used, including the slot tables, is within the capacity whenever no
+//!   insert is in progress, and at all times while the capacity is unchanged. An entry that does
+//!   not fit is not cached. Slot tables (16 KiB each, initially one) are never freed.
+//! - `cache-2`: `get` returns only a value that was inserted under the same key.
 
 mod directory;
 mod shard;
@@ -33,7 +31,7 @@ use crate::memory::heap::ReleaseOnDrop;
 use crate::util::sync::Mutex;
 use crate::util::sync::atomic::{AtomicUsize, Ordering};
 
-/// Names a block.
+/// Identifies a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct CacheKey {
     pub(crate) file: FileNumber,
@@ -47,21 +45,21 @@ impl CacheKey {
     }
 }
 
-/// How long an entry is worth keeping unread.
+/// Determines how readily an entry is admitted and how long it may stay unread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
-    /// Index, filter, properties: every read of the table needs them.
+    /// Index and filter blocks, which every lookup in the table needs.
     Metadata,
-    /// A data block that a point read asked for.
+    /// A data block read by a point lookup.
     Data,
-    /// A data block that a scan came through.
+    /// A data block read by a scan.
     Scan,
 }
 
 impl Priority {
     pub(crate) const ALL: [Self; 3] = [Self::Metadata, Self::Data, Self::Scan];
 
-    /// A full cache takes one in so many that are offered.
+    /// A full cache admits one in this many offered blocks.
     const fn taken_one_in(self) -> usize {
         match self {
             Self::Metadata => 1,
@@ -70,7 +68,7 @@ impl Priority {
         }
     }
 
-    /// Rounds of the hand that a new entry stays.
+    /// The number of rounds that a new entry survives unread.
     const fn rounds_at_first(self) -> u64 {
         match self {
             Self::Metadata => 3,
@@ -79,7 +77,7 @@ impl Priority {
         }
     }
 
-    /// Rounds that it stays once it was read.
+    /// The number of rounds that an entry survives after a read.
     const fn rounds_when_used(self) -> u64 {
         match self {
             Self::Metadata => ROUNDS_MAX,
@@ -90,13 +88,13 @@ impl Priority {
 }
 
 const ROUNDS_MAX: u64 = 7;
-/// After so many rounds, whatever was not read meanwhile has gone.
+/// After this many laps, every entry that was not read meanwhile has been evicted.
 const LAPS_UNTIL_ALL: u64 = ROUNDS_MAX + 2;
-/// Shards that an insertion sweeps before it gives up.
+/// The number of shards that an insert sweeps before it gives up.
 const PATIENCE: usize = 16;
-/// A large entry sweeps one more for each of these.
+/// An insert sweeps one more shard per this many bytes of its entry.
 const BYTES_PER_SHARD_SWEPT: usize = 64 << 10;
-/// Removed files that the hand looks out for; blocks of older ones age like any other.
+/// The number of deleted files that the hand tracks. Blocks of older ones age out normally.
 const DEAD_FILES_MAX: usize = 1024;
 
 pub(crate) struct BlockCache<V> {
@@ -104,33 +102,34 @@ pub(crate) struct BlockCache<V> {
     capacity: AtomicUsize,
     capacity_max: usize,
     used: AtomicUsize,
-    /// By priority: blocks that were offered while it was full.
+    /// The number of blocks offered while the cache was full, by priority.
     offered: [AtomicUsize; Priority::ALL.len()],
     hand: Mutex<Hand>,
     counters: Counters,
-    /// Last, behind the blocks. Only slices outlive a store's cache: tables hold it, and memtables by way of the budget.
-    _give_back: Option<ReleaseOnDrop>,
+    /// Declared last, so that it is dropped after the blocks. Tables hold the cache, and so do
+    /// memtables through the budget, so only slices can outlive it.
+    _release: Option<ReleaseOnDrop>,
 }
 
-/// Where the next eviction goes on.
+/// The position of the clock hand.
 #[derive(Default)]
 struct Hand {
-    /// The first hash of a shard. Shards that split keep their place in this order.
+    /// The lowest hash of the current shard. Splitting a shard preserves this order.
     position: u64,
     lap: u64,
-    /// Removed files by number, and the lap in which each was removed.
+    /// Deleted files, sorted by number, each with the lap in which it was deleted.
     dead: Vec<(FileNumber, u64)>,
 }
 
 impl<V: Send + Sync> BlockCache<V> {
     const SHARD_LEN: usize = allocated_len(size_of::<Shard<V>>());
 
-    /// An empty cache that will hold at most `capacity` bytes.
+    /// Creates an empty cache of `capacity` bytes.
     pub(crate) fn new(capacity: usize) -> Arc<Self> {
         Self::capped(capacity, usize::MAX)
     }
 
-    /// The same, and whatever capacity it is given later, no more than `capacity_max`.
+    /// Like [`BlockCache::new`], but the capacity never exceeds `capacity_max`.
     pub(crate) fn capped(capacity: usize, capacity_max: usize) -> Arc<Self> {
         Arc::new(Self {
             directory: Directory::new(),
@@ -140,11 +139,11 @@ impl<V: Send + Sync> BlockCache<V> {
             hand: Mutex::default(),
             offered: Default::default(),
             counters: Counters::default(),
-            _give_back: (capacity > 0).then(|| ReleaseOnDrop),
+            _release: (capacity > 0).then(|| ReleaseOnDrop),
         })
     }
 
-    /// The block, if it is here. Takes no lock.
+    /// Looks up a block without taking a lock.
     pub(crate) fn get(&self, key: CacheKey) -> Option<Arc<V>> {
         let hash = key.hash();
         let Some((value, priority)) = self.directory.shard(hash).get(hash, key) else {
@@ -155,14 +154,17 @@ impl<V: Send + Sync> BlockCache<V> {
         Some(value)
     }
 
-    /// Says that `key` is likely to be asked for soon. A hint to the processor.
+    /// Prefetches the slots of `key` into the CPU cache.
     pub(crate) fn will_get(&self, key: CacheKey) {
         let hash = key.hash();
         self.directory.shard(hash).will_get(hash);
     }
 
-    /// Whether it is likely to pay to [insert](BlockCache::insert) a block. Evicting for one costs about half as much as reading it
-    /// again from the system's cache, and most are not asked for twice; what is read often gets in all the same.
+    /// The admission policy: whether [inserting](BlockCache::insert) a block is likely to pay off.
+    ///
+    /// An eviction costs about half as much as rereading a block from the page cache, and most
+    /// blocks are read only once. A full cache therefore admits only a sample. Hot blocks still get
+    /// in.
     pub(crate) fn wants(&self, charge: usize, priority: Priority) -> bool {
         self.used() + charge <= self.capacity()
             || self.offered[priority as usize]
@@ -170,8 +172,8 @@ impl<V: Send + Sync> BlockCache<V> {
                 .is_multiple_of(priority.taken_one_in())
     }
 
-    /// Keeps a block that takes `charge` bytes (see [`allocated_len`]), if there is room or room can be
-    /// made. What is there already under this key stays.
+    /// Inserts a block of `charge` bytes (see [`allocated_len`]) if space can be freed for it. An
+    /// existing entry with the same key is kept.
     pub(crate) fn insert(&self, key: CacheKey, value: Arc<V>, charge: usize, priority: Priority) {
         let entry = Entry::new(key, value, charge.min(CHARGE_MAX), priority);
         let taken = entry.charge();
@@ -185,7 +187,7 @@ impl<V: Send + Sync> BlockCache<V> {
         }
     }
 
-    /// Puts an entry whose bytes are taken into its shard, which is split first where it is crowded.
+    /// Puts an already charged entry into its shard, splitting the shard first if it is crowded.
     fn place(&self, hash: u64, entry: Entry<V>) -> bool {
         loop {
             let mut shard = self.directory.lock(hash);
@@ -203,7 +205,7 @@ impl<V: Send + Sync> BlockCache<V> {
             if !self.make_room(Self::SHARD_LEN) {
                 return false;
             }
-            // Making room may have emptied it, and somebody else may have split it.
+            // Eviction may have emptied the shard, or another thread may have split it.
             let shard = self.directory.lock(hash);
             if shard.is_crowded() && shard.depth() < DEPTH_MAX {
                 self.directory.split(shard, hash);
@@ -213,7 +215,7 @@ impl<V: Send + Sync> BlockCache<V> {
         }
     }
 
-    /// Drops one block at once.
+    /// Removes one block immediately.
     #[cfg(test)]
     pub(crate) fn remove(&self, key: CacheKey) {
         let hash = key.hash();
@@ -223,10 +225,10 @@ impl<V: Send + Sync> BlockCache<V> {
         }
     }
 
-    /// Says that a file is gone, so that its blocks, never asked for again, go first.
+    /// Marks a file as deleted, so that its blocks are evicted first.
     ///
-    /// Nobody knows which they are without reading its index, so the hand takes them when it comes by; until
-    /// then they occupy room that nobody needs.
+    /// Finding the blocks would require the file's index, so the hand evicts them as it passes.
+    /// Until then they waste space.
     pub(crate) fn remove_file(&self, file: FileNumber) {
         let mut hand = self.hand.lock().expect("sweeping does not panic");
         let lap = hand.lap;
@@ -237,7 +239,7 @@ impl<V: Send + Sync> BlockCache<V> {
         hand.dead.insert(place, (file, lap));
     }
 
-    /// Bytes held, tables of slots included.
+    /// The memory used, including the slot tables.
     pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::SeqCst)
     }
@@ -246,7 +248,7 @@ impl<V: Send + Sync> BlockCache<V> {
         self.capacity.load(Ordering::SeqCst)
     }
 
-    /// Tables of slots, of [`Self::SHARD_LEN`] bytes each.
+    /// The number of slot tables, each of [`Self::SHARD_LEN`] bytes.
     fn tables(&self) -> usize {
         self.directory.len()
     }
@@ -255,7 +257,7 @@ impl<V: Send + Sync> BlockCache<V> {
         self.counters.statistics(self.used(), self.capacity())
     }
 
-    /// Takes `bytes` of the capacity, evicting as needed.
+    /// Charges `bytes` to the capacity, evicting as needed. Returns whether that succeeded.
     fn make_room(&self, bytes: usize) -> bool {
         if self.try_take(bytes) {
             return true;
@@ -289,8 +291,8 @@ impl<V: Send + Sync> BlockCache<V> {
 
     /// Evicts until `cache-1` holds.
     ///
-    /// Called after the capacity was set, and after room was taken, which may have been under the capacity
-    /// before: in the one order of these sequentially consistent operations, whoever comes second sees both.
+    /// This runs after a capacity change and after a charge, which may have used the old capacity.
+    /// Both operations are sequentially consistent, so whichever comes second sees both.
     fn fit(&self) {
         if self.used() <= self.capacity() {
             return;
@@ -300,7 +302,7 @@ impl<V: Send + Sync> BlockCache<V> {
         loop {
             let excess = self.used().saturating_sub(self.capacity());
             let laps = hand.lap - first_lap;
-            // With everything gone, what is left are tables of slots.
+            // Once all entries are gone, only the slot tables remain.
             if excess == 0 || laps > LAPS_UNTIL_ALL + 1 {
                 return;
             }
@@ -308,7 +310,7 @@ impl<V: Send + Sync> BlockCache<V> {
         }
     }
 
-    /// Moves the hand through what is left of one shard, or less if `wanted` bytes are free before.
+    /// Sweeps the rest of the current shard, stopping early once `wanted` bytes are freed.
     fn advance(&self, hand: &mut Hand, wanted: usize, all: bool) {
         let mut evicted = Vec::new();
         let mut shard = self.directory.lock(hand.position);
@@ -340,7 +342,7 @@ impl Hand {
         self.position = position;
         if position == 0 {
             self.lap += 1;
-            // By now the hand has passed everything that was there when they were removed.
+            // After two laps the hand has passed every block of these files.
             let lap = self.lap;
             self.dead.retain(|(_, removed)| removed + 2 > lap);
         }

@@ -8,8 +8,8 @@
 //! internal key   user key | trailer u64 little-endian
 //! trailer        sequence number (56 bits) << 8 | kind
 //! expiring value deadline u64 little-endian, milliseconds since the epoch | value
-//! deleted value  empty; or the deadline u64, where a compaction deleted what had expired
-//! separated      as a value or an expiring one, with a pointer into a value log in the value's place
+//! deleted value  empty; or the deadline u64, if a compaction replaced an expired value
+//! separated      like a value or an expiring value, with a value log pointer instead of the value
 //! ```
 
 use std::cmp::Ordering;

@@ -1,16 +1,16 @@
-//! The changes that are not yet in a table, sorted, in memory.
+//! The memtable: a sorted, in-memory buffer of the changes that are not in a table yet.
 //!
-//! One thread inserts while any number read; no reader waits. Deciding which changes a reader may
-//! see is the sequence number's business: an entry is there for all as soon as `insert` returns, and
-//! whoever reads at an older number passes over it.
+//! Point entries are stored in a skiplist and range tombstones in a separate persistent structure.
+//! One thread inserts while any number of threads read without locks. An entry is present as soon
+//! as it is inserted, and readers skip entries that are newer than their read point. The commit
+//! pipeline orders the changes, and the store decides when to seal and flush a memtable.
 //!
-//! *Invariants*
-//! - `memtable-1`: an internal key is inserted once.
-//! - `memtable-2`: bytes handed out (slices, cursors) keep the whole memtable alive.
-//! - `memtable-3`: of the range deletes that cover a key, the newest is kept for every open snapshot, for
-//!   the moment that was published when the last range delete came, and for every later moment.
-//!
-//! *Not here*: the order of changes (`commit`), when a memtable is full and who writes it out (`db`, `jobs`).
+//! # Invariants
+//! - `memtable-1`: an internal key is inserted at most once.
+//! - `memtable-2`: slices and cursors keep the whole memtable alive.
+//! - `memtable-3`: of the range tombstones that cover a key, the newest visible one is kept for
+//!   every open snapshot, for the sequence number that was published when the last range delete
+//!   arrived, and for every later sequence number.
 
 mod arena;
 mod cursor;
@@ -37,33 +37,34 @@ use crate::util::sync::Mutex;
 /// A sorted buffer of changes to one keyspace.
 pub(crate) struct Memtable {
     list: SkipList,
-    /// Replaced as a whole, so that a reader never waits.
+    /// Replaced atomically, so that readers never wait.
     ranges: ArcSwap<Ranges>,
-    tally: Tally,
-    /// Lives as long as the bytes do, which readers may pin.
+    counts: Counts,
+    /// Lives as long as the memory, which readers may pin.
     reservation: Option<Mutex<Reservation>>,
-    /// Bytes reserved, to be read without the lock.
+    /// The reserved bytes, readable without the lock.
     reserved: AtomicUsize,
 }
 
-/// The range deletes up to some change.
+/// A memtable's range tombstones at one time.
 #[derive(Debug, Default)]
 pub(crate) struct Ranges {
     pub(crate) set: Arc<RangeTombstones>,
-    /// What came before this moment is kept for open snapshots only.
+    /// Below this sequence number, `set` is valid only for open snapshots.
     floor: SeqNo,
 }
 
 impl Ranges {
-    /// INVARIANT memtable-3: whether the set is true at a moment that no snapshot holds.
+    /// INVARIANT memtable-3: whether the set is valid for a read at `at` that has no snapshot.
     pub(crate) fn answers(&self, at: SeqNo) -> bool {
         at >= self.floor
     }
 }
 
-/// What was inserted so far. On cache lines of its own, as every insertion writes to it.
+/// Statistics of the inserted changes. They have their own cache lines, because every insert writes
+/// them.
 #[repr(align(128))]
-struct Tally {
+struct Counts {
     entries: AtomicUsize,
     deletes: AtomicUsize,
     range_deletes: AtomicUsize,
@@ -74,12 +75,12 @@ struct Tally {
 }
 
 impl Memtable {
-    /// A memtable that is in nobody's budget.
+    /// Creates a memtable that is not charged to a budget.
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self::with(None))
     }
 
-    /// A memtable that reserves what it holds, for as long as anybody holds it.
+    /// Creates a memtable whose memory is charged to `budget` until it is dropped.
     pub(crate) fn reserving(budget: &Arc<MemoryBudget>) -> Arc<Self> {
         let reservation = budget.reserve(Consumer::Memtables, 0);
         let memtable = Self::with(Some(Mutex::new(reservation)));
@@ -91,13 +92,13 @@ impl Memtable {
         Self {
             list: SkipList::new(),
             ranges: ArcSwap::default(),
-            tally: Tally::new(),
+            counts: Counts::new(),
             reservation,
             reserved: AtomicUsize::new(0),
         }
     }
 
-    /// Reserves what a new chunk or a range delete has added.
+    /// Updates the reservation after a new chunk or a range delete.
     fn reserve_used(&self) {
         let Some(reservation) = &self.reservation else {
             return;
@@ -109,11 +110,13 @@ impl Memtable {
         }
     }
 
-    /// Adds a change. A [`Kind::RangeDelete`]'s value is the end of its range; `readers` are asked for
-    /// then: the moments of open snapshots, and what is published, which comes last.
+    /// Inserts a change.
+    ///
+    /// For a [`Kind::RangeDelete`], `value` is the end of the range, and `readers` is called. It
+    /// must return the sequence numbers of the open snapshots, followed by the last published one.
     ///
     /// # Panics
-    /// In debug builds, when the same internal key was inserted before (`memtable-1`).
+    /// In debug builds, if the internal key is already present (`memtable-1`).
     pub(crate) fn insert_for<'r>(
         &self,
         key: InternalKey<'_>,
@@ -124,11 +127,11 @@ impl Memtable {
             Kind::RangeDelete => self.insert_range(key, value, readers()),
             _ => self.list.insert(key, value),
         }
-        self.tally.add(key, value);
+        self.counts.add(key, value);
         self.reserve_used();
     }
 
-    /// Adds a change, for readers at any moment.
+    /// Inserts a change, preserving range tombstones for all read points.
     #[cfg(test)]
     pub(crate) fn insert(&self, key: InternalKey<'_>, value: &[u8]) {
         self.insert_for(key, value, || Readers::Everywhere);
@@ -145,28 +148,28 @@ impl Memtable {
         });
     }
 
-    /// The newest change to `user` at or before `at`, of its sequence number, kind and value as stored.
+    /// The sequence number, kind and stored value of the newest change to `user` at or before `at`.
     ///
-    /// Range deletes are not looked at; see [`Memtable::range_tombstones`].
+    /// Ignores range tombstones; see [`Memtable::range_tombstones`].
     pub(crate) fn get(self: &Arc<Self>, user: &[u8], at: SeqNo) -> Option<(SeqNo, Kind, Slice)> {
         cursor::get(self, user, at)
     }
 
-    /// A cursor over the point entries; it stands nowhere yet.
+    /// Creates an unpositioned cursor over the point entries.
     pub(crate) fn cursor(self: &Arc<Self>) -> MemtableCursor {
         MemtableCursor::new(Arc::clone(self))
     }
 
-    /// The range deletes so far; `None` without any.
+    /// The current range tombstones, or `None` if there are none.
     ///
-    /// Asked for after the moment of a read is known, and while changes may still come, they are true at
-    /// it only if they [answer](Ranges::answers) it or a snapshot holds it.
+    /// While the memtable is active, they are valid for a read point chosen earlier only if they
+    /// [answer](Ranges::answers) it or it belongs to a snapshot.
     #[inline]
     pub(crate) fn ranges(&self) -> Option<Guard<Arc<Ranges>>> {
         (self.range_delete_count() > 0).then(|| self.ranges.load())
     }
 
-    /// The range deletes so far, to be held for longer.
+    /// The current range tombstones, for holding over a longer time.
     pub(crate) fn range_tombstones(&self) -> Arc<RangeTombstones> {
         Arc::clone(&self.ranges.load().set)
     }
@@ -177,27 +180,27 @@ impl Memtable {
         self.ranges()?.set.newest_covering(user, at)
     }
 
-    /// Changes of every kind.
+    /// The number of changes of all kinds.
     pub(crate) fn len(&self) -> usize {
-        self.tally.entries.load(Relaxed)
+        self.counts.entries.load(Relaxed)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Changes that delete one key.
+    /// The number of point deletes.
     #[cfg(test)]
     pub(crate) fn delete_count(&self) -> usize {
-        self.tally.deletes.load(Relaxed)
+        self.counts.deletes.load(Relaxed)
     }
 
-    /// Changes that delete a range.
+    /// The number of range deletes.
     pub(crate) fn range_delete_count(&self) -> usize {
-        self.tally.range_deletes.load(Relaxed)
+        self.counts.range_deletes.load(Relaxed)
     }
 
-    /// Bytes of memory held, whether filled with entries yet or not.
+    /// The allocated memory in bytes, including unused capacity.
     pub(crate) fn memory_used(&self) -> usize {
         size_of::<Self>() + self.list.allocated() + self.range_bytes()
     }
@@ -209,36 +212,37 @@ impl Memtable {
         }
     }
 
-    /// Bytes of memory that entries take: by this a memtable is full. Memory is taken ahead of them, so
-    /// that a small memtable would seem full while it is empty.
+    /// The bytes that entries occupy, which determines when the memtable is full. Memory is
+    /// allocated in advance, so a small memtable would look full by `memory_used` while it is
+    /// empty.
     pub(crate) fn filled(&self) -> usize {
         size_of::<Self>() + self.list.filled() + self.range_bytes()
     }
 
-    /// The oldest change; `None` while empty.
+    /// The oldest sequence number, or `None` if empty.
     pub(crate) fn first_seq(&self) -> Option<SeqNo> {
-        let first = self.tally.first_seq.load(Relaxed);
+        let first = self.counts.first_seq.load(Relaxed);
         (first != u64::MAX).then(|| SeqNo::new(first))
     }
 
-    /// The newest change; `None` while empty.
+    /// The newest sequence number, or `None` if empty.
     pub(crate) fn last_seq(&self) -> Option<SeqNo> {
         self.first_seq()?;
-        Some(SeqNo::new(self.tally.last_seq.load(Relaxed)))
+        Some(SeqNo::new(self.counts.last_seq.load(Relaxed)))
     }
 
     /// The earliest and the latest deadline of expiring values, if there are any.
     pub(crate) fn deadlines(&self) -> Option<(u64, u64)> {
-        let tally = &self.tally;
+        let counts = &self.counts;
         let (min, max) = (
-            tally.deadline_min.load(Relaxed),
-            tally.deadline_max.load(Relaxed),
+            counts.deadline_min.load(Relaxed),
+            counts.deadline_max.load(Relaxed),
         );
         (min <= max).then_some((min, max))
     }
 }
 
-impl Tally {
+impl Counts {
     fn new() -> Self {
         Self {
             entries: AtomicUsize::new(0),
@@ -254,7 +258,7 @@ impl Tally {
     fn add(&self, key: InternalKey<'_>, value: &[u8]) {
         let seq = key.seq().get();
         self.last_seq.fetch_max(seq, Relaxed);
-        // Mostly decided already: a load is cheaper than a read-modify-write that changes nothing.
+        // The value rarely changes, and a load is cheaper than a read-modify-write.
         if seq < self.first_seq.load(Relaxed) {
             self.first_seq.fetch_min(seq, Relaxed);
         }

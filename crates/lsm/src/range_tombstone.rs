@@ -1,16 +1,16 @@
-//! Range deletes, cut into fragments that do not overlap, so that "is this key deleted?" is one
-//! search in a tree.
+//! Range tombstones, split into non-overlapping fragments so that checking whether a key is deleted
+//! takes one tree search.
 //!
-//! Of the range deletes over a fragment only those are kept that some reader can tell apart
-//! ([`Readers`]): any number of them over the same keys is then as good as one, and a set is never
-//! larger than what was put into it, times the snapshots that are open.
+//! A fragment keeps only the tombstones that some reader can distinguish ([`Readers`]). Repeated
+//! deletes of the same range therefore cost no more than one, and the size of a set is bounded by
+//! its inputs times the number of open snapshots.
 //!
-//! *Invariants*
-//! - `range-1`: fragments are sorted, not empty, and do not overlap.
-//! - `range-2`: a fragment's sequence numbers are newest first, each once, at least one; for every reader
-//!   the newest range delete that he sees is among them.
-//! - `range-3`: fragments that touch differ in their sequence numbers. What a table boundary cut
-//!   apart grows together again when both halves meet.
+//! # Invariants
+//! - `range-1`: fragments are sorted, non-empty and non-overlapping.
+//! - `range-2`: a fragment has at least one sequence number, in strictly descending order. They
+//!   include the newest tombstone that each reader can see.
+//! - `range-3`: adjacent fragments have different sequence numbers. A tombstone that was split at a
+//!   table boundary is rejoined when both halves meet.
 
 mod sweep;
 mod tree;
@@ -22,29 +22,30 @@ pub(crate) use self::tree::Fragments;
 use self::tree::{Node, Run};
 use crate::key::SeqNo;
 
-/// Whoever reads, by the moments they read at: what they cannot tell apart need not be kept.
+/// The sequence numbers at which reads can happen. Tombstones that no read can distinguish are
+/// merged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Readers<'a> {
-    /// Somebody reads at every moment.
+    /// Reads can happen at every sequence number.
     Everywhere,
-    /// At these, in ascending order, and at any that is newer than every change.
+    /// Reads happen at these ascending sequence numbers, and at any that is newer than all changes.
     At(&'a [SeqNo]),
 }
 
 impl Readers<'_> {
-    /// The newest moment at which a change is not seen.
+    /// The newest read point that does not see the change `seq`.
     fn before(self, seq: SeqNo) -> Option<SeqNo> {
         match self {
             Self::Everywhere => seq.get().checked_sub(1).map(SeqNo::new),
             Self::At(read_points) => {
-                let older = read_points.partition_point(|&moment| moment < seq);
+                let older = read_points.partition_point(|&point| point < seq);
                 Some(read_points[older.checked_sub(1)?])
             }
         }
     }
 
-    /// Those of some sequence numbers, newest first, that are the newest for anybody.
-    fn told_apart(self, seqs: impl Iterator<Item = SeqNo>) -> Vec<SeqNo> {
+    /// Of `seqs`, in descending order, those that are the newest visible one for some reader.
+    fn distinguishable(self, seqs: impl Iterator<Item = SeqNo>) -> Vec<SeqNo> {
         let mut limit = Some(SeqNo::MAX);
         let mut kept = Vec::new();
         for seq in seqs {
@@ -57,7 +58,7 @@ impl Readers<'_> {
     }
 }
 
-/// Every key from `start` up to `end` (excluded) was deleted at `seq`.
+/// The deletion of the keys in `start..end` at sequence number `seq`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RangeTombstone {
     pub(crate) start: Vec<u8>,
@@ -65,18 +66,18 @@ pub(crate) struct RangeTombstone {
     pub(crate) seq: SeqNo,
 }
 
-/// A range over which the same range deletes hold.
+/// A key range that is covered by one set of range tombstones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fragment<'a> {
     pub(crate) start: &'a [u8],
-    /// Excluded.
+    /// Exclusive.
     pub(crate) end: &'a [u8],
     /// Newest first, never empty.
     pub(crate) seqs: &'a [SeqNo],
 }
 
 impl<'a> Fragment<'a> {
-    /// The newest range delete at or before `at`.
+    /// The newest tombstone at or before `at`.
     #[inline]
     pub(crate) fn newest(self, at: SeqNo) -> Option<SeqNo> {
         // Most readers are newer than every range delete.
@@ -88,7 +89,7 @@ impl<'a> Fragment<'a> {
         self.seqs.get(newer).copied()
     }
 
-    /// The fragment's range deletes one by one.
+    /// The fragment as one tombstone per sequence number.
     pub(crate) fn tombstones(self) -> impl Iterator<Item = RangeTombstone> + use<'a> {
         self.seqs.iter().map(move |&seq| RangeTombstone {
             start: self.start.to_vec(),
@@ -97,7 +98,7 @@ impl<'a> Fragment<'a> {
         })
     }
 
-    /// The part from `lower` up to `upper` (excluded; `None`: no limit), if there is any.
+    /// The part of the fragment in `lower..upper`, if any. An `upper` of `None` is unbounded.
     fn clip(self, lower: &'a [u8], upper: Option<&'a [u8]>) -> Option<Self> {
         let start = self.start.max(lower);
         let end = upper.map_or(self.end, |upper| self.end.min(upper));
@@ -105,21 +106,20 @@ impl<'a> Fragment<'a> {
     }
 }
 
-/// The range deletes of one source, or of several. A clone costs nothing, and is not changed by
-/// what is inserted afterwards.
+/// An immutable set of range tombstones. Clones are cheap and are unaffected by later additions.
 #[derive(Clone, Default)]
 pub(crate) struct RangeTombstones {
     root: Option<Arc<Node>>,
 }
 
 impl RangeTombstones {
-    /// Cuts range deletes, in any order and overlapping in any way, into fragments. Empty ranges vanish.
+    /// Fragments tombstones that may be unordered and overlapping. Empty ranges are dropped.
     pub(crate) fn from_tombstones(
         tombstones: impl IntoIterator<Item = RangeTombstone>,
         readers: Readers<'_>,
     ) -> Self {
         let tombstones: Vec<_> = tombstones.into_iter().collect();
-        let pieces = tombstones.iter().map(|tombstone| sweep::Allocation {
+        let pieces = tombstones.iter().map(|tombstone| sweep::Piece {
             start: &tombstone.start,
             end: &tombstone.end,
             seq: tombstone.seq,
@@ -133,13 +133,13 @@ impl RangeTombstones {
         }
     }
 
-    /// The set without range deletes.
+    /// The shared empty set.
     pub(crate) fn empty() -> Arc<Self> {
         static EMPTY: LazyLock<Arc<RangeTombstones>> = LazyLock::new(Arc::default);
         Arc::clone(&EMPTY)
     }
 
-    /// All range deletes of several sets. Nothing is copied where at most one has any.
+    /// The union of several sets. Nothing is copied if at most one is non-empty.
     pub(crate) fn merged(sets: &[Arc<Self>], readers: Readers<'_>) -> Arc<Self> {
         let mut filled = sets.iter().filter(|set| !set.is_empty());
         match (filled.next(), filled.next()) {
@@ -148,7 +148,7 @@ impl RangeTombstones {
             _ => {
                 let fragments = sets.iter().flat_map(|set| set.iter());
                 let pieces = fragments.flat_map(|fragment| {
-                    fragment.seqs.iter().map(move |&seq| sweep::Allocation {
+                    fragment.seqs.iter().map(move |&seq| sweep::Piece {
                         start: fragment.start,
                         end: fragment.end,
                         seq,
@@ -159,17 +159,17 @@ impl RangeTombstones {
         }
     }
 
-    /// The same, with every key from `start` up to `end` (excluded) deleted at `seq` as well. Takes time
-    /// for the fragments that this reaches, and for the logarithm of all.
+    /// A copy of the set that also deletes `start..end` at `seq`. The cost is linear in the
+    /// fragments touched and logarithmic in the total.
     pub(crate) fn with(&self, start: &[u8], end: &[u8], seq: SeqNo, readers: Readers<'_>) -> Self {
         if start >= end {
             return self.clone();
         }
         let mut new = Run::default();
         let mut first = start;
-        // Up to here the range is dealt with.
+        // The new range has been processed up to this key.
         let mut place = start;
-        // Those that only touch it too: they may grow together with what comes beside them.
+        // Include adjacent fragments, which may merge with the new ones.
         let near = Fragments::from(self.root.as_ref(), start).skip_while(|f| f.end < start);
         for fragment in near.take_while(|f| f.start <= end) {
             first = first.min(fragment.start);
@@ -180,7 +180,7 @@ impl RangeTombstones {
                 let newer = fragment.seqs.iter().take_while(|&&other| other > seq);
                 let older = fragment.seqs.iter().skip_while(|&&other| other >= seq);
                 let seqs = newer.chain([&seq]).chain(older).copied();
-                new.append(from, to, &readers.told_apart(seqs));
+                new.append(from, to, &readers.distinguishable(seqs));
             }
             new.append(fragment.start.max(end), fragment.end, fragment.seqs);
             place = place.max(to);
@@ -197,7 +197,7 @@ impl RangeTombstones {
         self.root.is_none()
     }
 
-    /// Bytes of memory held.
+    /// The memory used, in bytes.
     pub(crate) fn memory_used(&self) -> usize {
         self.root.as_ref().map_or(0, |root| root.memory_used())
     }
@@ -207,7 +207,7 @@ impl RangeTombstones {
         Fragments::from(self.root.as_ref(), &[])
     }
 
-    /// The range deletes one by one, cut as the fragments are.
+    /// All tombstones, split at the fragment boundaries.
     #[cfg(test)]
     pub(crate) fn tombstones(&self) -> impl Iterator<Item = RangeTombstone> {
         self.iter().flat_map(Fragment::tombstones)
@@ -220,7 +220,7 @@ impl RangeTombstones {
         covering(leaf.run, leaf.run.first_behind(key), key)?.newest(at)
     }
 
-    /// The parts of fragments from `lower` up to `upper` (excluded; `None`: no limit).
+    /// The fragments clipped to `lower..upper`. An `upper` of `None` is unbounded.
     pub(crate) fn clip<'a>(
         &'a self,
         lower: &'a [u8],
@@ -253,15 +253,15 @@ impl FromIterator<RangeTombstone> for RangeTombstones {
     }
 }
 
-/// The fragment that covers `key`, where `behind` is [`Run::first_behind`] of it.
+/// The fragment that covers `key`. `behind` must be [`Run::first_behind`] of `key`.
 #[inline]
 fn covering<'a>(run: &'a Run, behind: usize, key: &[u8]) -> Option<Fragment<'a>> {
     let fragment = run.get(behind.checked_sub(1)?);
     (key < fragment.end).then_some(fragment)
 }
 
-/// A place in the fragments, for keys that are asked for in order, forward or backward: as long as
-/// they stay near each other, a few comparisons find the fragment.
+/// A cached position in a set, for keys that are queried in either order. A nearby key takes only a
+/// few comparisons.
 #[derive(Clone, Debug)]
 pub(crate) struct RangeTombstoneCursor {
     set: Arc<RangeTombstones>,
@@ -272,9 +272,9 @@ pub(crate) struct RangeTombstoneCursor {
 struct LeafPlace {
     leaf: Arc<Node>,
     is_first: bool,
-    /// Where the next leaf begins.
+    /// The start of the next leaf.
     next: Option<Vec<u8>>,
-    /// [`Run::first_behind`] of the last key asked for.
+    /// [`Run::first_behind`] of the last key queried.
     behind: usize,
 }
 
@@ -283,7 +283,7 @@ impl RangeTombstoneCursor {
         Self { set, place: None }
     }
 
-    /// As [`RangeTombstones::newest_covering`].
+    /// See [`RangeTombstones::newest_covering`].
     #[inline]
     pub(crate) fn newest_covering(&mut self, key: &[u8], at: SeqNo) -> Option<SeqNo> {
         self.fragment_at(key)?.newest(at)
@@ -315,7 +315,7 @@ impl LeafPlace {
         }
     }
 
-    /// Whether this leaf is the one to look into.
+    /// Whether `key` belongs to this leaf.
     fn holds(&self, key: &[u8]) -> bool {
         (self.is_first || self.run().get(0).start <= key)
             && self.next.as_ref().is_none_or(|next| key < &next[..])

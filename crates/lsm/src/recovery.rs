@@ -126,7 +126,7 @@ pub(crate) fn open(
     let allowance = DiskAllowance::of(&disk, &options.path);
     let (mut manifest, created) = open_manifest(&disk, &options)?;
     let state = manifest.state().clone();
-    refuse_older_manifest(&*disk, &options, &state)?;
+    check_manifest_is_latest(&*disk, &options, &state)?;
     let clock = Arc::new(ForwardClock::new(
         Arc::clone(&options.clock),
         0,
@@ -306,7 +306,7 @@ impl Opening {
                     %error,
                     "no disk space for a log segment; the store rejects writes until space is free"
                 );
-                manifest.owe(self.edits);
+                manifest.defer(self.edits);
                 return Ok(None);
             }
         }
@@ -319,7 +319,7 @@ impl Opening {
     ) -> Result<Segment> {
         let number = self.number;
         let made = segments.begin(number, 0).run();
-        segments.gave_up(); // this segment is used immediately, so there is no spare yet
+        segments.end_preparation(); // this segment is used immediately, so there is no spare yet
         let segment = made?;
         let edits = [&self.edits[..], &[Edit::AddLog { number }], &self.releasing].concat();
         manifest.append(&edits)?;
@@ -522,7 +522,7 @@ pub(crate) fn sync_name(disk: &dyn Disk, path: &Path) -> Result<()> {
 
 /// Fails if a written log segment is missing from the manifest. Every segment is listed before it
 /// is written, so the manifest must be an older copy or truncated.
-pub(crate) fn refuse_older_manifest(
+pub(crate) fn check_manifest_is_latest(
     disk: &dyn Disk,
     options: &Options,
     state: &State,
@@ -660,7 +660,7 @@ fn replay_log(
     };
     let recovered = read(disk, &live, &mut |frame| {
         let batches = BatchReader::new(frame.payload);
-        refuse_unknown_keyspace(options, state, batches.clone())?;
+        check_keyspaces_known(options, state, batches.clone())?;
         let nobody = || Readers::At(&[]);
         let position = frame.position;
         apply(keyspaces, batches, frame.first_seq, position.log, &nobody).map_err(|_| {
@@ -676,7 +676,7 @@ fn replay_log(
     report.known_time = report.known_time.max(recovered.last_time_ms);
     // Every open lists a segment, and only a clean close releases the last one.
     report.clean = recovered.clean_close || state.logs.is_empty();
-    report.healed.extend(recovered.mended.iter().cloned());
+    report.healed.extend(recovered.corrected.iter().cloned());
     report.torn_tail = recovered.torn.clone().map(TornLog::from);
     if let Some(torn) = &report.torn_tail {
         tracing::warn!(
@@ -689,7 +689,7 @@ fn replay_log(
 
 /// Fails if the log refers to a keyspace that the manifest never had, which means that the manifest
 /// is truncated.
-pub(crate) fn refuse_unknown_keyspace(
+pub(crate) fn check_keyspaces_known(
     options: &Options,
     state: &State,
     batches: BatchReader<'_>,

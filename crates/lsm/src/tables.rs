@@ -110,7 +110,7 @@ impl TableCache {
             let path = table_path(&self.directory, table.number);
             let blocks = Arc::clone(&self.blocks);
             let mut reader = TableReader::open(&*self.disk, &path, table.number, blocks)?;
-            reader.refuse_foreign(table.meta())?;
+            reader.check_not_foreign(table.meta())?;
             // Pinned filters may use half of the limit. The rest is for the memory that every open
             // table needs, because reopening a table costs far more than a filter in the block
             // cache.

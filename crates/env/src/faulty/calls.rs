@@ -1,4 +1,4 @@
-//! The calls of [`Disk`] and [`DiskFile`] on a faulty disk.
+//! The implementations of [`Disk`] and [`DiskFile`] for the faulty disk.
 
 use std::fmt;
 use std::io;
@@ -13,7 +13,7 @@ use super::{FaultyDisk, Shared};
 use crate::disk::{DIRECT_ALIGNMENT, DirEntry, Disk, DiskFile, DiskLock, OpenMode};
 
 impl Shared {
-    /// Runs one call on the machine, and takes the time it takes without holding it up.
+    /// Runs one call, and then applies its delay without holding the lock.
     fn perform<T>(
         &self,
         call: Call<'_>,
@@ -211,7 +211,7 @@ impl Disk for FaultyDisk {
     }
 }
 
-/// The place of a new name.
+/// The key for a new name. Fails if the name exists.
 fn vacant(machine: &Machine, path: &str) -> io::Result<Key> {
     let key = machine.names.locate(path)?;
     match machine.names.get(&key) {
@@ -248,7 +248,7 @@ impl FaultyFile {
         fail: impl FnOnce(&mut Machine),
     ) -> io::Result<T> {
         let path = &self.handle.path;
-        // A program of a boot gone by does nothing to this one, not even count.
+        // A handle from before the last crash has no effect, and its calls are not counted.
         self.shared.machine().held(&self.handle)?;
         let call = Call {
             operation,
@@ -259,7 +259,7 @@ impl FaultyFile {
         self.shared.perform(call, act, fail)
     }
 
-    /// Direct I/O goes by whole blocks, of the file and of memory.
+    /// Direct I/O requires an aligned offset, length and buffer.
     fn check_alignment(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         let aligned = offset.is_multiple_of(DIRECT_ALIGNMENT as u64)
             && buf.len().is_multiple_of(DIRECT_ALIGNMENT)
@@ -270,7 +270,7 @@ impl FaultyFile {
         Ok(())
     }
 
-    /// As for a file opened to be read only.
+    /// Fails if the file was opened for reading only.
     fn check_writable(&self) -> io::Result<()> {
         if self.writable {
             Ok(())

@@ -1,10 +1,12 @@
-//! One file's bytes: what programs read, what a crash is sure to leave, and the changes between.
+//! The contents of one simulated file: its cached bytes, its durable bytes, and the pending changes
+//! between them.
 //!
-//! *Invariants*
-//! - `inode-1`: durable bytes with all pending changes applied, in order, are the cached bytes
-//!   (until a failed sync drops changes, or a bit is flipped).
-//! - `inode-2`: a crash leaves each sector as it was after some prefix of the changes to it; the
-//!   page cache has one version of a page, so a later write never reaches the disk alone.
+//! # Invariants
+//! - `inode-1`: applying all pending changes to the durable bytes yields the cached bytes, until a
+//!   failed sync drops changes or a bit is flipped.
+//! - `inode-2`: a crash leaves each sector in its state after some prefix of the changes to it. The
+//!   page cache holds one version of a page, so a later write never reaches the disk without the
+//!   earlier ones.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -13,7 +15,7 @@ use std::sync::Arc;
 use super::plan::{CrashMode, SECTOR};
 use crate::random::SeededRandom;
 
-/// Bytes are shared between the copies of an image until one of them changes.
+/// A file. Its bytes are shared between disk images and copied on write.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inode {
     cached: Arc<Vec<u8>>,
@@ -27,11 +29,11 @@ enum Change {
     SetLen(usize),
 }
 
-/// How much of one pending change a crash keeps.
+/// The part of one pending change that survives a crash.
 enum Kept {
     Nothing,
     All,
-    /// Pieces of a write, by sector.
+    /// For each sector of a write, whether it survives.
     Pieces(Vec<bool>),
 }
 
@@ -46,12 +48,12 @@ impl Inode {
         }
     }
 
-    /// What programs read.
+    /// The visible contents.
     pub(super) fn bytes(&self) -> &[u8] {
         &self.cached
     }
 
-    /// What every crash leaves at the least.
+    /// The contents if all pending changes are lost.
     pub(super) fn durable_bytes(&self) -> &[u8] {
         &self.durable
     }
@@ -73,8 +75,8 @@ impl Inode {
         self.pending.push(Change::SetLen(len));
     }
 
-    /// Writes so that these bytes, and the length they need, are durable at once. Other pending
-    /// writes stay pending, but for those to the same bytes: they cannot undo this one.
+    /// Writes bytes and makes them durable immediately, along with the file size. Other writes stay
+    /// pending, except where they overlap this one, so that they cannot undo it.
     pub(super) fn write_durably(&mut self, at: usize, bytes: &[u8]) {
         self.make_length_durable();
         let span = at..at + bytes.len();
@@ -86,7 +88,7 @@ impl Inode {
         put(Arc::make_mut(&mut self.durable), at, bytes);
     }
 
-    /// Applies pending changes of the length, and with each cut what it cuts off earlier writes.
+    /// Makes pending size changes durable. A truncation also trims the earlier pending writes.
     fn make_length_durable(&mut self) {
         let durable = Arc::make_mut(&mut self.durable);
         let mut writes: Vec<Change> = Vec::new();
@@ -105,7 +107,7 @@ impl Inode {
         self.pending = writes;
     }
 
-    /// Everything pending becomes durable.
+    /// Makes all pending changes durable.
     pub(super) fn sync(&mut self) {
         let durable = Arc::make_mut(&mut self.durable);
         for change in self.pending.drain(..) {
@@ -113,19 +115,19 @@ impl Inode {
         }
     }
 
-    /// What a failed sync does: some of the pending changes reach the disk, none is pending any
-    /// more, and programs go on reading them all from the cache.
+    /// Simulates a failed sync: a random subset of the pending changes becomes durable, none stays
+    /// pending, and reads still see all of them.
     pub(super) fn fail_sync(&mut self, random: &SeededRandom) {
         self.settle(CrashMode::Subset, random);
     }
 
-    /// The machine stops and starts: the cache is gone.
+    /// Simulates a power failure, which discards the cache.
     pub(super) fn crash(&mut self, mode: CrashMode, random: &SeededRandom) {
         self.settle(mode, random);
         self.cached = self.durable.clone();
     }
 
-    /// Inverts one bit below everything that could notice.
+    /// Flips one bit in both the cached and the durable bytes.
     pub(super) fn flip(&mut self, offset: usize, bit: u8) {
         for bytes in [&mut self.cached, &mut self.durable] {
             if let Some(byte) = Arc::make_mut(bytes).get_mut(offset) {
@@ -147,7 +149,7 @@ impl Inode {
                 Kept::All => change.apply(durable),
                 Kept::Pieces(pieces) => change.apply_pieces(durable, &pieces),
             }
-            // A length may reach the disk without the data it was extended for.
+            // The new size may reach the disk without the data.
             if let Change::Write { at, bytes } = &change
                 && at + bytes.len() > durable.len()
                 && mode != CrashMode::LoseAll
@@ -168,7 +170,8 @@ impl Inode {
     }
 
     fn draw_subset(&self, random: &SeededRandom) -> Vec<Kept> {
-        // Drawn once per file: else nearly every draw would keep about half of many changes.
+        // Draw one probability per file. With a fixed one, nearly every crash would keep the same
+        // share of the changes.
         let keep = *random.pick(&[0.0, 0.1, 0.5, 0.9, 1.0]);
         let mut later = Later::default();
         let mut kept: Vec<Kept> = self
@@ -189,11 +192,12 @@ impl Inode {
     }
 }
 
-/// What was kept of later changes, which pulls in the earlier ones it could not be without.
+/// The later changes that survive. They force the earlier changes that they depend on to survive
+/// too.
 #[derive(Default)]
 struct Later {
     sectors: BTreeSet<usize>,
-    /// Where the kept writes end.
+    /// The end of the surviving writes.
     end: usize,
     set_len: bool,
 }
@@ -201,8 +205,8 @@ struct Later {
 impl Later {
     fn pull(&mut self, change: &Change, drawn: Kept) -> Kept {
         match change {
-            // One field of the inode holds the length, and blocks behind a cut belong to the file
-            // again only once the cut is on the disk.
+            // The size is a single inode field, and blocks past a truncation can be reused only
+            // after the truncation is on disk.
             Change::SetLen(len) => {
                 self.set_len |= matches!(drawn, Kept::All) || self.end > *len;
                 if self.set_len {
@@ -252,7 +256,7 @@ impl Change {
         }
     }
 
-    /// Draws what is left of a change that did not make it as a whole.
+    /// Randomly chooses the surviving part of a change that does not survive whole.
     fn tear(&self, random: &SeededRandom) -> Kept {
         let Self::Write { at, bytes } = self else {
             return Kept::Nothing;
@@ -268,7 +272,7 @@ impl Change {
         }
     }
 
-    /// What is left of a write outside `span`: up to two writes.
+    /// The parts of a write that lie outside `span`: up to two writes.
     fn outside(self, span: &Range<usize>) -> Vec<Self> {
         let Self::Write { at, bytes } = &self else {
             return vec![self];
@@ -301,7 +305,7 @@ fn put(to: &mut Vec<u8>, at: usize, bytes: &[u8]) {
     to[at..end].copy_from_slice(bytes);
 }
 
-/// The range of a write, cut at the sectors' bounds.
+/// Splits the range of a write at sector boundaries.
 fn pieces(at: usize, len: usize) -> impl Iterator<Item = Range<usize>> {
     let end = at + len;
     let mut start = at;

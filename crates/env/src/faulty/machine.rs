@@ -1,6 +1,7 @@
-//! The state behind a faulty disk: one machine with a power switch.
+//! The state of a faulty disk: its files, fault plan and power state.
 //!
-//! Every call passes [`Machine::perform`], the one place that counts, judges, acts and records.
+//! Every call goes through [`Machine::perform`], which counts it, applies the plan, runs it and
+//! records it in the trace.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::error::Error;
@@ -15,16 +16,16 @@ use super::plan::{
 };
 use crate::random::SeededRandom;
 
-/// Calls the trace remembers.
+/// The number of calls kept in the trace.
 const TRACE_LEN: usize = 256;
 
-/// Where misdirected reads and writes land: multiples of this.
+/// The alignment of the offsets to which reads and writes are misdirected.
 const MISDIRECTION: usize = 4096;
 
-/// A file may not grow beyond this; a corrupt length must not exhaust the tester's memory.
+/// The maximum file size, so that a corrupt length cannot exhaust the test's memory.
 const FILE_LEN_MAX: u64 = 1 << 30;
 
-/// The error of every call while the power is off, and of files opened before it was.
+/// The error of every call while the power is off, and of files opened before a crash.
 #[derive(Debug)]
 struct PowerCut;
 
@@ -40,13 +41,13 @@ pub(super) fn power_cut() -> io::Error {
     io::Error::other(PowerCut)
 }
 
-/// Whether an error says that the faulty disk's machine crashed.
+/// Returns whether the error was caused by a simulated power failure.
 #[must_use]
 pub fn is_crash(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<PowerCut>())
 }
 
-/// One call, as the plan and the trace see it.
+/// The description of one call for the plan and the trace.
 #[derive(Clone, Copy)]
 pub(super) struct Call<'a> {
     pub(super) operation: Operation,
@@ -55,21 +56,22 @@ pub(super) struct Call<'a> {
     pub(super) len: u64,
 }
 
-/// An open file, as its holder names it.
+/// A handle of an open file.
 #[derive(Debug)]
 pub(super) struct Handle {
     pub(super) inode: InodeId,
-    /// As it was opened.
+    /// The path with which the file was opened.
     pub(super) path: String,
     pub(super) direct: bool,
-    /// The boot it belongs to.
+    /// The boot in which the file was opened.
     pub(super) boot: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Power {
     On,
-    /// During the call in which it fails: what reaches the cache may still reach the disk.
+    /// During the call in which the power fails. Its changes reach the cache and may reach the
+    /// disk.
     Failing,
     Off,
 }
@@ -82,15 +84,15 @@ pub(super) struct Machine {
     pub(super) inodes: BTreeMap<InodeId, Inode>,
     pub(super) locks: BTreeSet<InodeId>,
     pub(super) capacity: Option<u64>,
-    /// As `capacity`, but nobody is told before he meets it.
+    /// Like `capacity`, but not reflected in the reported free space.
     pub(super) quota: Option<u64>,
     pub(super) refuses_direct: bool,
     pub(super) operations: u64,
     pub(super) trace: VecDeque<TraceEntry>,
     pub(super) boot: u64,
-    /// Names the disk, and not its copies.
+    /// Identifies this disk as opposed to its file-by-file copies.
     pub(super) medium: u64,
-    /// How many handles of this boot hold each file.
+    /// The number of open handles of each file in this boot.
     holders: BTreeMap<InodeId, u32>,
     files_made: u64,
     power: Power,
@@ -117,8 +119,8 @@ impl Machine {
         }
     }
 
-    /// Another machine with the same contents, pending changes and power; nobody has opened
-    /// anything on it, and nothing is planned to go wrong.
+    /// A copy with the same contents, pending changes and power state, but no open files and no
+    /// fault plan.
     pub(super) fn image(&self, seed: u64) -> Self {
         Self {
             names: self.names.clone(),
@@ -133,8 +135,8 @@ impl Machine {
         }
     }
 
-    /// Runs one call: `act` where it may proceed, `fail` for what a failing one leaves behind.
-    /// Returns how long it took.
+    /// Runs one call: `act` if the plan lets it proceed, or `fail` for the side effects of an
+    /// injected failure. Also returns the call's delay.
     pub(super) fn perform<T>(
         &mut self,
         call: Call<'_>,
@@ -153,7 +155,7 @@ impl Machine {
             }
             Verdict::CutPower => {
                 self.power = Power::Failing;
-                // A sync cut short promised nothing: what it had to save stays pending.
+                // An interrupted sync has no effect, so its changes stay pending.
                 if !matches!(call.operation, Operation::Sync | Operation::SyncDir) {
                     let _ = act(self);
                 }
@@ -210,7 +212,7 @@ impl Machine {
         }
     }
 
-    /// The file of a handle, refused where the handle is of a boot gone by.
+    /// The file of a handle. Fails if the handle predates the last crash.
     pub(super) fn held(&mut self, handle: &Handle) -> io::Result<&mut Inode> {
         if handle.boot != self.boot {
             return Err(power_cut());
@@ -254,7 +256,7 @@ impl Machine {
         id
     }
 
-    /// Forgets files that no program and no crash can reach.
+    /// Frees the files that are unreachable now and after any possible crash.
     pub(super) fn free_dead_files(&mut self) {
         let alive = self.names.files_alive();
         let holders = &self.holders;
@@ -262,13 +264,13 @@ impl Machine {
             .retain(|id, _| alive.contains(id) || holders.contains_key(id));
     }
 
-    /// Bytes that are free, as the disk says.
+    /// The free space that the disk reports.
     pub(super) fn space(&self) -> u64 {
         self.left_of(self.capacity)
     }
 
-    /// Bytes left of a limit. A file counts until its last name and holder are gone, a hole in it as if it
-    /// were written.
+    /// The bytes left under `limit`. A file counts until its last name and handle are gone, and
+    /// holes count as written.
     fn left_of(&self, limit: Option<u64>) -> u64 {
         let Some(limit) = limit else {
             return u64::MAX;
@@ -279,7 +281,7 @@ impl Machine {
         limit.saturating_sub(used as u64)
     }
 
-    /// Refuses what no room is left for.
+    /// Fails if `bytes` more would exceed the quota or the capacity.
     fn check_room(&self, bytes: usize) -> Result<(), Fault> {
         let bytes = bytes as u64;
         if bytes > self.left_of(self.quota) {
@@ -343,7 +345,7 @@ impl Machine {
         Ok(())
     }
 
-    /// What a failed write leaves: its first sectors, or none, as far as there is space.
+    /// Applies the effect of a failed write: a random number of its leading sectors, if they fit.
     pub(super) fn write_part(&mut self, handle: &Handle, bytes: &[u8], offset: u64) {
         let (Ok(at), Ok(inode)) = (checked_len(offset), self.held(handle)) else {
             return;
@@ -368,7 +370,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Where an access goes: nearly always where it should.
+    /// The actual target of an access, which is misdirected with probability `chance`.
     fn misdirect(&self, chance: f64, id: InodeId, at: usize, len: usize) -> (InodeId, usize) {
         if !self.random.chance(chance) {
             return (id, at);

@@ -1,12 +1,13 @@
-//! The tree of names: what programs see, what a crash is sure to leave, and the changes between.
+//! The directory tree of a faulty disk: the visible names, the durable names, and the pending
+//! changes between them.
 //!
-//! A directory is a number; names are bound under it. So a renamed directory keeps what is in it,
-//! and what is durable in a directory whose own name is not is lost with it.
+//! Names are bound to a directory's id, not to its path. A renamed directory therefore keeps its
+//! contents, and durable entries are lost with a directory whose own name is not durable.
 //!
-//! *Invariants*
-//! - `names-1`: a change is durable only together with all earlier changes to the names it
-//!   touches, as any journal orders them. So a rename binds either name or both, never none,
-//!   also when the old name was used again.
+//! # Invariants
+//! - `names-1`: a change is durable only together with all earlier changes to the names that it
+//!   touches, as with a journal. A rename therefore leaves either name or both, never neither, even
+//!   if the old name was reused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,7 +21,7 @@ pub(super) struct InodeId(pub(super) u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct DirId(u64);
 
-/// The directory all paths start from; always there.
+/// The root directory, which always exists.
 const ROOT: DirId = DirId(0);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub(super) enum Node {
 pub(super) type Key = (DirId, String);
 type Bindings = BTreeMap<Key, Node>;
 
-/// Bindings that change together.
+/// A set of bindings that change atomically.
 #[derive(Clone, Debug)]
 struct Change(Vec<(Key, Option<Node>)>);
 
@@ -42,12 +43,12 @@ pub(super) struct Names {
     cached: Bindings,
     durable: Bindings,
     pending: Vec<Change>,
-    /// Directories made so far; numbers are not used twice.
+    /// The number of directories created. Ids are never reused.
     made: u64,
 }
 
 impl Names {
-    /// The directory and last name of a path; whether that name is bound remains open.
+    /// The parent directory and last component of a path. The name itself need not exist.
     pub(super) fn locate(&self, path: &str) -> io::Result<Key> {
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         if name.is_empty() {
@@ -80,7 +81,7 @@ impl Names {
         }
     }
 
-    /// What is in a directory, by name.
+    /// The entries of a directory, sorted by name.
     pub(super) fn list(&self, dir: DirId) -> impl Iterator<Item = (&str, Node)> {
         children(&self.cached, dir)
     }
@@ -142,12 +143,12 @@ impl Names {
         Ok(())
     }
 
-    /// Makes what changed in `dir` durable.
+    /// Makes the pending changes in `dir` durable.
     pub(super) fn sync(&mut self, dir: DirId) {
         self.settle(|change| change.touches(dir));
     }
 
-    /// Makes the binding of one path durable, and those of the directories on the way.
+    /// Makes one path durable, including its ancestors.
     pub(super) fn sync_path(&mut self, path: &str) {
         let ends = path.match_indices('/').map(|(end, _)| end);
         let prefixes = ends.chain([path.len()]).map(|end| &path[..end]);
@@ -157,7 +158,8 @@ impl Names {
         self.settle(|change| change.0.iter().any(|(key, _)| keys.contains(key)));
     }
 
-    /// What a failed sync does: some of the changes in `dir` reach the disk, none is pending.
+    /// Simulates a failed sync: a random subset of the changes in `dir` becomes durable, and none
+    /// stays pending.
     pub(super) fn fail_sync(&mut self, dir: DirId, random: &SeededRandom) {
         self.settle(|change| change.touches(dir) && random.chance(0.5));
         self.pending.retain(|change| !change.touches(dir));
@@ -184,7 +186,7 @@ impl Names {
         self.cached = self.durable.clone();
     }
 
-    /// Files with a name, now or after some crash.
+    /// The files that have a name now or could have one after a crash.
     pub(super) fn files_alive(&self) -> BTreeSet<InodeId> {
         let pending = self.pending.iter().flat_map(|change| &change.0);
         let pending = pending.filter_map(|(_, node)| node.as_ref());
@@ -192,17 +194,17 @@ impl Names {
         files_of(bound.chain(pending))
     }
 
-    /// Files that programs can name.
+    /// The files that have a visible name.
     pub(super) fn files_named(&self) -> BTreeSet<InodeId> {
         files_of(self.cached.values())
     }
 
-    /// Paths of all files that programs can name.
+    /// The paths of all visible files.
     pub(super) fn paths(&self) -> Vec<(String, InodeId)> {
         paths(&self.cached)
     }
 
-    /// Paths of all files that every crash leaves.
+    /// The paths of all files with a durable name.
     pub(super) fn durable_paths(&self) -> Vec<(String, InodeId)> {
         paths(&self.durable)
     }
@@ -213,7 +215,7 @@ impl Names {
         self.pending.push(change);
     }
 
-    /// Whether `dir` is `ancestor` or lies below it.
+    /// Whether `dir` is `ancestor` or one of its descendants.
     fn is_within(&self, dir: DirId, ancestor: DirId) -> bool {
         dir == ancestor
             || self.list(ancestor).any(|(_, node)| match node {
@@ -222,8 +224,8 @@ impl Names {
             })
     }
 
-    /// Makes durable the pending changes that are `wanted` (asked from the newest to the oldest)
-    /// and those they need; the others stay pending.
+    /// Makes the `wanted` changes durable, along with those that they depend on. `wanted` is called
+    /// from the newest change to the oldest.
     fn settle(&mut self, mut wanted: impl FnMut(&Change) -> bool) {
         let mut needed: BTreeSet<Key> = BTreeSet::new();
         let mut kept = vec![false; self.pending.len()];
@@ -276,7 +278,7 @@ fn files_of<'a>(nodes: impl Iterator<Item = &'a Node>) -> BTreeSet<InodeId> {
         .collect()
 }
 
-/// The directories that have a path, each with it.
+/// All reachable directories with their paths.
 fn directories(bindings: &Bindings) -> BTreeMap<DirId, String> {
     let mut found = BTreeMap::new();
     let mut open = vec![(ROOT, String::new())];
@@ -293,7 +295,7 @@ fn directories(bindings: &Bindings) -> BTreeMap<DirId, String> {
     found
 }
 
-/// Without what is bound in directories that have no path.
+/// The bindings, without those in unreachable directories.
 fn reachable(bindings: &Bindings) -> Bindings {
     let directories = directories(bindings);
     bindings

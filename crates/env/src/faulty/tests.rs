@@ -1,5 +1,5 @@
-//! The faulty disk as a whole: like a real disk while nothing fails (here), what crashes leave
-//! (`crash`), what plans do (`faults`).
+//! Tests that the faulty disk behaves like a real one without faults. The submodules test crashes
+//! and fault plans.
 
 mod crash;
 mod faults;

@@ -33,7 +33,7 @@ use ringwood_env::{Disk, LatchedDisk, UnixMillis};
 use crate::error::{Corruption, Error, Result};
 use crate::files::FileNumbers;
 use crate::key::SeqNo;
-use crate::manifest::{Edit, Manifest, State, behind_all};
+use crate::manifest::{Edit, Manifest, State, next_unused_number};
 use crate::options::Options;
 use crate::recovery::{SEQ_GAP, lock_store};
 use lost::Quarantined;
@@ -144,7 +144,7 @@ impl<'a> RepairContext<'a> {
         Ok(Self {
             disk,
             options,
-            numbers: Arc::new(FileNumbers::starting_at(behind_all(&names))),
+            numbers: Arc::new(FileNumbers::starting_at(next_unused_number(&names))),
             now: options.clock.wall(),
             report: RepairReport::default(),
             quarantine: Vec::new(),

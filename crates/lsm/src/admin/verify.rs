@@ -83,7 +83,7 @@ pub fn verify(options: &Options) -> Result<VerifyReport> {
         }
     };
     check.manifest(&reading);
-    match recovery::refuse_older_manifest(&*disk, options, &reading.state) {
+    match recovery::check_manifest_is_latest(&*disk, options, &reading.state) {
         Ok(()) => {}
         Err(error) => check.problem(error)?,
     }
@@ -145,7 +145,7 @@ pub(crate) fn check_table(
     meta: &TableMeta,
 ) -> Result<()> {
     let table = TableReader::open(disk, path, meta.number, BlockCache::<Block>::new(0))?;
-    table.refuse_foreign(meta)?;
+    table.check_not_foreign(meta)?;
     table.verify()?;
     table.verify_fingerprint()?;
     if table.properties().owner == *owner {
@@ -328,18 +328,18 @@ impl<'a> Check<'a> {
                 return Err(Corruption::new(frame.file, at, kind).into());
             }
             report.log_entries += u64::from(frame.count);
-            recovery::refuse_unknown_keyspace(options, state, batches)
+            recovery::check_keyspaces_known(options, state, batches)
         });
         match read {
             Ok(recovered) => {
                 self.report.torn_tail = recovered.torn.map(TornLog::from);
-                self.report.healed.extend(recovered.mended);
+                self.report.healed.extend(recovered.corrected);
                 Ok(())
             }
             Err(error) => {
                 self.problem(error)?;
                 let found = wal::salvage(self.disk, live, &mut |_| Ok(()))?;
-                self.report.healed.extend(found.mended);
+                self.report.healed.extend(found.corrected);
                 for lost in found.lost {
                     self.problem(lost.to_corruption().into())?;
                 }

@@ -114,10 +114,10 @@ impl Store {
                     let pressed = picker.clone().within(self.space_with_reserve() / 2);
                     picker
                         .within(space_left)
-                        .pick_for_room()
+                        .pick_for_space()
                         .or_else(|| pressed.pick_as_last_resort())
                 }
-                Some(space_left) => picker.without_rest().within(space_left).pick(),
+                Some(space_left) => picker.without_delay().within(space_left).pick(),
                 None => picker.while_written(view.has_unflushed()).pick(),
             };
             // Cache the empty result. Workers poll after every event in any keyspace, and writers

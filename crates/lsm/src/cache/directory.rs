@@ -1,15 +1,17 @@
-//! From a hash to its shard: extendible hashing, so that the cache starts with one shard and grows by one
-//! at a time, without a pause and without moving more than half a shard.
+//! The cache's shard directory, which maps a hash to a shard by extendible hashing.
 //!
-//! Fagin, Nievergelt, Pippenger and Strong, "Extendible Hashing" (1979). A map of 2^depth pointers is
-//! indexed by the hash's first bits; a shard that covers more than one index is split in place, and
-//! when a shard at full depth is split, a map of twice the size takes over. Readers follow pointers
-//! without asking anybody. So nothing is freed before the cache is: maps that were replaced sum up to less than
-//! the one in force, eight bytes for each shard of 16 KiB.
+//! The cache starts with one shard and grows by one shard at a time, without a pause and moving
+//! only half a shard. See Fagin, Nievergelt, Pippenger and Strong, "Extendible Hashing" (1979).
+//!
+//! A map of 2^depth pointers is indexed by the top bits of the hash. A shard that covers several
+//! indexes is split in place. Splitting a shard at full depth first doubles the map. Readers follow
+//! the pointers without synchronisation, so nothing is freed before the cache is dropped. All
+//! replaced maps together are smaller than the current one, which takes eight bytes per 16 KiB
+//! shard.
 //!
 //! # Invariants
 //! - directory-1: shards and maps live until the directory is dropped.
-//! - directory-2: a shard's lock is taken before the one of `owned`, never after it.
+//! - directory-2: a shard's lock is taken before the `owned` lock, never after it.
 #![allow(unsafe_code)]
 
 use std::ptr::{self, NonNull};
@@ -29,13 +31,13 @@ struct Map<V> {
     shards: Box<[AtomicPtr<Shard<V>>]>,
 }
 
-/// Everything there ever was, to be freed in the end. The last map is the one in force.
+/// All maps and shards ever allocated, to be freed on drop. The last map is the current one.
 struct Owned<V> {
     maps: Vec<NonNull<Map<V>>>,
     shards: Vec<NonNull<Shard<V>>>,
 }
 
-// SAFETY: the pointers are owned, and followed only to shared references.
+// SAFETY: the pointers are owned, and are only dereferenced to shared references.
 unsafe impl<V: Send + Sync> Send for Directory<V> {}
 // SAFETY: as above.
 unsafe impl<V: Send + Sync> Sync for Directory<V> {}
@@ -73,14 +75,14 @@ impl<V> Directory<V> {
     pub(super) fn lock(&self, hash: u64) -> Guard<'_, V> {
         loop {
             let guard = self.shard(hash).lock();
-            // It may have been split while we waited.
+            // The shard may have been split while we waited for the lock.
             if ptr::eq(guard.shard(), self.shard(hash)) {
                 return guard;
             }
         }
     }
 
-    /// How many shards there are.
+    /// The number of shards.
     pub(super) fn len(&self) -> usize {
         self.owned
             .lock()
@@ -89,7 +91,8 @@ impl<V> Directory<V> {
             .len()
     }
 
-    /// Splits the locked shard that holds `hash`. A reader of a moved entry may miss it meanwhile.
+    /// Splits the locked shard that holds `hash`. Concurrent readers may miss an entry that is
+    /// being moved.
     pub(super) fn split(&self, mut lower: Guard<'_, V>, hash: u64) {
         let mut owned = self.owned.lock().expect("splitting does not panic");
         if self.map().depth == lower.depth() {
@@ -99,7 +102,7 @@ impl<V> Directory<V> {
         owned.shards.push(upper);
         let (map, depth) = (self.map(), lower.depth());
         let covered = 1 << (map.depth - depth);
-        // The lower half's first index, then the upper half's.
+        // `first` is the first index of the lower half. The upper half follows it.
         let first = map.index(hash) & !(2 * covered - 1);
         for pointer in &map.shards[first + covered..first + 2 * covered] {
             pointer.store(upper.as_ptr(), Ordering::Release);
@@ -123,7 +126,7 @@ impl<V> Directory<V> {
 
 impl<V> Map<V> {
     fn index(&self, hash: u64) -> usize {
-        // In two steps, as a shift by 64 is none.
+        // Shift in two steps, because a shift by 64 would overflow.
         usize::try_from(hash >> 1 >> (63 - self.depth)).expect("maps are far shorter than memory")
     }
 }
@@ -131,7 +134,7 @@ impl<V> Map<V> {
 impl<V> Drop for Directory<V> {
     fn drop(&mut self) {
         let owned = self.owned.get_mut().expect("splitting does not panic");
-        // SAFETY: each came from `leak` and is freed once; `&mut self` says that nobody reads.
+        // SAFETY: each pointer came from `leak` and is freed once. `&mut self` excludes readers.
         unsafe {
             for map in owned.maps.drain(..) {
                 drop(Box::from_raw(map.as_ptr()));

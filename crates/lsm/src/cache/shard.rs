@@ -1,24 +1,26 @@
-//! A fixed number of cache slots: read without a lock, changed under one.
+//! A cache shard: a fixed-size hash table with lock-free reads and locked writes.
 //!
-//! Open addressing with linear probing. Everything about a slot that readers and the lock's holder
-//! both touch is one atomic word; the rest of the slot is written only while the word says that
-//! it is empty. The idea of such a word is that of RocksDB's hyper clock cache.
+//! It uses open addressing with linear probing. All state of a slot that both readers and the
+//! writer modify is in one atomic word. The rest of the slot is written only while that word marks
+//! it as empty. The design follows RocksDB's HyperClockCache.
 //!
 //! # Format
 //! ```text
-//! bits 0..16   readers inside (each stays for a few instructions)
-//! bits 16..32  entries whose probe passed over this slot: where it is 0, a search ends
+//! bits 0..16   active readers (each stays for a few instructions)
+//! bits 16..32  entries whose probe passed this slot; a search ends where this is 0
 //! bit  32      full
-//! bit  33      read since the hand came by
-//! bits 34..37  rounds the hand lets it stay
+//! bit  33      read since the hand last passed
+//! bits 34..37  rounds left before eviction
 //! bits 37..39  priority
 //! bits 39..64  charge in units of 16 bytes
 //! ```
 //!
 //! # Invariants
-//! - slot-1: key and value change only while the slot is not full and nobody who saw it full is inside.
-//! - slot-2: whoever saw *full* in the very operation that counted him in may read until he leaves.
-//! - slot-3: the slot owns one strong count of its value while it is full.
+//! - slot-1: a slot's key and value change only while it is not full and no reader that saw it full
+//!   is inside.
+//! - slot-2: a reader whose increment of the reader count observed *full* may read until it
+//!   decrements the count.
+//! - slot-3: a full slot owns one strong reference to its value.
 #![allow(unsafe_code)]
 
 use std::sync::Arc;
@@ -29,11 +31,11 @@ use crate::util::prefetch::prefetch;
 use crate::util::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::util::sync::{Mutex, MutexGuard, hint};
 
-/// Few for those who explore every schedule or interpret every step.
+/// Slots per shard. Miri and Shuttle use few, because they are slow.
 pub(super) const SLOTS: usize = if cfg!(any(miri, shuttle)) { 16 } else { 512 };
-/// Beyond it probes grow long.
+/// Beyond this many entries, probe sequences get long.
 const CROWDED: usize = SLOTS / 4 * 3;
-/// A shard covers the hashes that begin with its first `depth` bits.
+/// A shard covers the hashes that share their top `depth` bits.
 pub(super) const DEPTH_MAX: u32 = 32;
 
 const READER: u64 = 1;
@@ -48,16 +50,16 @@ const ROUNDS_MASK: u64 = 0b111 << ROUNDS_SHIFT;
 const PRIORITY_SHIFT: u32 = 37;
 const CHARGE_SHIFT: u32 = 39;
 const CHARGE_UNIT: usize = 16;
-/// Larger entries are not kept.
+/// Larger entries are not cached.
 pub(super) const CHARGE_MAX: usize = ((1 << 25) - 1) * CHARGE_UNIT;
 
 const _: () = assert!(SLOTS.is_power_of_two() && SLOTS < 1 << 16);
 
-/// An entry on its way into a shard or out of it.
+/// An entry that is being inserted or has been removed.
 pub(super) struct Entry<V> {
     pub(super) key: CacheKey,
     pub(super) value: Arc<V>,
-    /// The slot's word without the parts that belong to the slot: priority, rounds, charge.
+    /// The entry's part of the slot word: priority, rounds and charge.
     state: u64,
 }
 
@@ -72,7 +74,7 @@ struct State {
     hand: usize,
 }
 
-/// Two to a cache line.
+/// Two slots fit in a cache line.
 #[repr(align(32))]
 struct Slot<V> {
     word: AtomicU64,
@@ -87,17 +89,17 @@ pub(super) struct Guard<'a, V> {
     state: MutexGuard<'a, State>,
 }
 
-/// What the hand must know to sweep.
+/// The parameters of a sweep.
 pub(super) struct Sweep<'a> {
-    /// Stop when this many bytes are free.
+    /// Stop after freeing this many bytes.
     pub(super) wanted: usize,
-    /// Entries of these files go whatever their rounds.
+    /// Entries of these files are evicted regardless of their rounds.
     pub(super) is_dead: &'a dyn Fn(FileNumber) -> bool,
-    /// Every entry goes.
+    /// Whether to evict every entry.
     pub(super) all: bool,
 }
 
-// SAFETY: values are handed out as `Arc<V>` to any thread, which asks for both.
+// SAFETY: values are handed to any thread as `Arc<V>`, which requires `V: Send + Sync`.
 unsafe impl<V: Send + Sync> Send for Shard<V> {}
 // SAFETY: as above; the slots are guarded by their words (slot-1, slot-2).
 unsafe impl<V: Send + Sync> Sync for Shard<V> {}
@@ -129,7 +131,7 @@ fn priority(word: u64) -> Priority {
     Priority::ALL[(word >> PRIORITY_SHIFT & 0b11) as usize]
 }
 
-/// The slots to look at for a hash, in order. The shard was found by the hash's upper bits.
+/// The probe sequence for a hash. It uses the low bits, because the top bits chose the shard.
 fn probe(hash: u64) -> impl Iterator<Item = usize> {
     let [low, high, ..] = hash.to_le_bytes();
     let home = usize::from(u16::from_le_bytes([low, high]));
@@ -153,7 +155,7 @@ impl<V> Shard<V> {
         })
     }
 
-    /// The value of `key`, without waiting for anybody. May miss an entry that is just being moved.
+    /// Looks up `key` without blocking. May miss an entry that is being moved.
     pub(super) fn get(&self, hash: u64, key: CacheKey) -> Option<(Arc<V>, Priority)> {
         for slot in probe(hash).map(|index| &self.slots[index]) {
             let word = slot.word.load(Ordering::Acquire);
@@ -194,12 +196,12 @@ impl<V> Slot<V> {
     /// The value, if the slot still holds `key`.
     fn read(&self, key: CacheKey) -> Option<(Arc<V>, Priority)> {
         let word = self.word.fetch_add(READER, Ordering::Acquire);
-        // INVARIANT slot-2: only what this very operation saw counts.
+        // INVARIANT slot-2: rely only on the word that this increment observed.
         let found = (word & FULL != 0 && self.key() == key).then(|| {
             let value = self.value.load(Ordering::Relaxed);
             debug_assert!(!value.is_null(), "slot-1: emptied while we are inside");
-            // SAFETY: slot-1 and slot-2: `value` came from `Arc::into_raw`, and the strong count that
-            // the slot owns (slot-3) is not given away before we leave.
+            // SAFETY: by slot-1 and slot-2, `value` came from `Arc::into_raw`, and the slot's
+            // strong reference (slot-3) is not released until we leave.
             let value = unsafe {
                 Arc::increment_strong_count(value);
                 Arc::from_raw(value)
@@ -213,7 +215,7 @@ impl<V> Slot<V> {
         found
     }
 
-    /// Fills the slot, which is not full; the lock is held.
+    /// Fills an empty slot. The caller holds the shard's lock.
     fn fill(&self, entry: Entry<V>) {
         self.file.store(entry.key.file.get(), Ordering::Relaxed);
         self.offset.store(entry.key.offset, Ordering::Relaxed);
@@ -222,17 +224,18 @@ impl<V> Slot<V> {
         self.word.fetch_or(FULL | entry.state, Ordering::Release);
     }
 
-    /// Empties the slot, which is full; the lock is held.
+    /// Empties a full slot. The caller holds the shard's lock.
     fn empty(&self) -> Entry<V> {
         self.word.fetch_and(!FULL, Ordering::Relaxed);
-        // Those inside saw it full and leave after a few instructions; nobody else gets that far.
+        // Readers that saw the slot full leave after a few instructions, and new readers see it
+        // empty.
         while self.word.load(Ordering::Acquire) & READERS != 0 {
             hint::spin_loop();
         }
         let own = READERS | PASSED_MASK;
         let word = self.word.fetch_and(own, Ordering::Relaxed);
         let value = self.value.swap(std::ptr::null_mut(), Ordering::Relaxed);
-        // SAFETY: slot-3: this count is the slot's, and it is not full any more.
+        // SAFETY: this is the slot's own reference (slot-3), and the slot has been marked empty.
         let value = unsafe { Arc::from_raw(value) };
         Entry {
             key: self.key(),
@@ -241,14 +244,15 @@ impl<V> Slot<V> {
         }
     }
 
-    /// What the hand does when it comes by: whether the entry has to go. The lock is held.
+    /// Ages the entry as the hand passes, and returns whether to evict it. The caller holds the
+    /// shard's lock.
     fn is_due(&self, word: u64) -> bool {
         if word & READERS != 0 {
             return false;
         }
         if word & USED != 0 {
             let rounds = priority(word).rounds_when_used() << ROUNDS_SHIFT;
-            // Only we change rounds; only readers set `USED`.
+            // Only the lock holder changes the rounds, and only readers set `USED`.
             self.word
                 .fetch_and(!(USED | ROUNDS_MASK), Ordering::Relaxed);
             self.word.fetch_or(rounds, Ordering::Relaxed);
@@ -270,7 +274,7 @@ impl<'a, V> Guard<'a, V> {
         self.state.depth
     }
 
-    /// Whether another entry should find more room first.
+    /// Whether the shard should be split before another insert.
     pub(super) fn is_crowded(&self) -> bool {
         self.state.entries >= CROWDED
     }
@@ -293,10 +297,10 @@ impl<'a, V> Guard<'a, V> {
         None
     }
 
-    /// Adds an entry that is not there.
+    /// Inserts an entry whose key is absent.
     ///
     /// # Panics
-    /// When every slot is full.
+    /// If every slot is full.
     pub(super) fn insert(&mut self, hash: u64, entry: Entry<V>) {
         assert!(self.state.entries < SLOTS, "a full shard takes no entry");
         for slot in probe(hash).map(|index| &self.shard.slots[index]) {
@@ -324,7 +328,8 @@ impl<'a, V> Guard<'a, V> {
         entry
     }
 
-    /// Moves the hand on until enough is free or it has come to the end. Returns whether it has.
+    /// Advances the hand until enough is freed or the shard ends. Returns whether it reached the
+    /// end.
     pub(super) fn sweep(&mut self, sweep: &Sweep<'_>, evicted: &mut Vec<Entry<V>>) -> bool {
         let mut freed = 0;
         while freed < sweep.wanted && self.state.hand < SLOTS {

@@ -1,5 +1,4 @@
-//! Counts of what happens in the cache, kept apart by thread so that counting does not make threads wait
-//! for each other's cache lines.
+//! The cache's event counters, striped by thread to avoid contention on cache lines.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -8,18 +7,18 @@ use super::Priority;
 
 const STRIPES: usize = 16;
 
-/// What the cache did since it was made. Arrays are indexed by [`Priority`].
+/// The cache's counters since its creation. Arrays are indexed by [`Priority`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Statistics {
     pub(crate) hits: [u64; Priority::ALL.len()],
     pub(crate) misses: u64,
     pub(crate) inserts: [u64; Priority::ALL.len()],
-    /// Entries that found no room.
+    /// Entries for which no space could be freed.
     pub(crate) rejected: u64,
     pub(crate) evictions: [u64; Priority::ALL.len()],
-    /// Bytes held, tables of slots included.
+    /// The memory used, including the slot tables.
     pub(crate) used: usize,
-    /// Bytes that may be held.
+    /// The capacity in bytes.
     pub(crate) capacity: usize,
 }
 
@@ -47,7 +46,7 @@ impl Event {
     }
 }
 
-/// Counts on cache lines that mostly one thread writes to.
+/// Counters on cache lines that mostly a single thread writes.
 #[derive(Default)]
 #[repr(align(128))]
 struct Stripe([AtomicU64; Event::COUNT]);
@@ -65,7 +64,7 @@ impl Counters {
         counts.map(|count| count.load(Relaxed)).sum()
     }
 
-    /// The sums; events of this moment may be in some and not in others.
+    /// Sums the stripes. Concurrent events may appear in some totals and not in others.
     pub(super) fn statistics(&self, used: usize, capacity: usize) -> Statistics {
         Statistics {
             hits: Priority::ALL.map(|priority| self.sum(Event::Hit(priority))),

@@ -1,4 +1,4 @@
-//! The cache against a map that forgets nothing, and threads against each other.
+//! Model tests and concurrency tests of the block cache.
 
 use super::*;
 

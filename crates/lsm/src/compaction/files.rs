@@ -1,4 +1,4 @@
-//! Output tables as files of the store.
+//! Creates the output files of a flush or compaction, and removes them if it fails.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use crate::key::InternalKey;
 use crate::range_tombstone::RangeTombstone;
 use crate::sstable::{TableMeta, TableOptions, TableWriter, ValueLogWriter};
 
-/// Makes files, each under the next number.
+/// Creates tables and value logs with consecutive calls to `next_number`.
 pub(crate) struct TableFiles<N> {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
@@ -46,7 +46,7 @@ impl<N: FnMut() -> FileNumber> TableFiles<N> {
         ValueLogWriter::create(&*self.disk, &path, number, self.options.compression)
     }
 
-    /// Makes the names of the files durable that were made so far.
+    /// Makes the directory entries of the files created so far durable.
     pub(super) fn sync_names(&self) -> Result<()> {
         let synced = self.disk.sync_dir(&self.directory);
         synced.map_err(|error| Error::io("sync", &self.directory, error))
@@ -73,7 +73,7 @@ impl<N: FnMut() -> FileNumber> NewTables for TableFiles<N> {
             let path = file.path(&self.directory);
             match self.disk.remove_file(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    // No manifest names it, so the next open removes it.
+                    // No manifest lists the file, so the next open removes it.
                     tracing::warn!(path = %path.display(), %error, "cannot remove an abandoned file");
                 }
                 _ => {}

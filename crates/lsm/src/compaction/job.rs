@@ -1,21 +1,19 @@
-//! Runs a compaction: entries in, tables out.
+//! The merge loop of a compaction: reads the input entries, filters them with the [retention
+//! rules](super::retain), and writes the [output tables](super::output).
 //!
-//! *Invariants*
-//! - `job-1`: it makes all of its tables or none: on any failure, and when cancelled, it removes them.
-//!   Its inputs stay as they are.
+//! # Invariants
+//! - `job-1`: a compaction produces all of its tables or none. It removes them on failure or
+//!   cancellation, and never changes its inputs.
 //!
-//! *Durability on return*: the tables' bytes are synced; syncing the directory and the manifest edit
-//! that puts them in place of the inputs are the caller's.
-//!
-//! *Not here*: what to compact (`policy`), what to keep ([`retain`](super::retain)), and where tables
-//! end ([`output`](super::output)).
+//! *Durability on return*: the tables' contents are synced. The caller must sync the directory and
+//! write the manifest edit that installs them.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use ringwood_env::UnixMillis;
 
-use super::output::{Cuts, NewTables, Outputs, Part, Paying};
+use super::output::{Cuts, IoLimit, NewTables, Outputs, Part};
 use super::retain::{Dropped, Fate, Retention, RetentionFilter};
 use crate::cursor::Cursor;
 use crate::error::Result;
@@ -25,14 +23,14 @@ use crate::range_tombstone::RangeTombstones;
 use crate::sstable::{TableMeta, ValueLogMeta};
 use crate::util::rate_limiter::{IoPriority, RateLimiter};
 
-/// Bytes read or moved between two looks at the rate limit and the cancel flag.
-const BREATH_LEN: u64 = 256 << 10;
+/// Bytes processed between two checks of the rate limit and the cancellation flag.
+const CHECK_INTERVAL_LEN: u64 = 256 << 10;
 
-/// A compaction, ready to run.
+/// The inputs and settings of one compaction.
 pub(crate) struct Compaction<'a, C, T> {
-    /// Entries of all inputs; read so that they do not fill the cache.
+    /// The merged entries of all inputs, read without filling the cache.
     pub(crate) inputs: C,
-    /// Range deletes of all inputs.
+    /// The range tombstones of all inputs.
     pub(crate) tombstones: Arc<RangeTombstones>,
     pub(crate) retention: Retention<'a>,
     pub(crate) cuts: Cuts,
@@ -42,7 +40,7 @@ pub(crate) struct Compaction<'a, C, T> {
     pub(crate) cancelled: &'a AtomicBool,
 }
 
-/// What a compaction made.
+/// The outputs of a compaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Compacted {
     /// In key order.
@@ -67,33 +65,33 @@ impl Compacted {
     }
 }
 
-/// What a compaction did.
+/// The counters of a compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CompactionStatistics {
     pub(crate) entries_read: u64,
     pub(crate) entries_written: u64,
-    /// Keys and values, before compression.
+    /// The uncompressed size of the keys and values.
     pub(crate) bytes_read: u64,
-    /// Of all files.
+    /// The total size of the output files.
     pub(crate) bytes_written: u64,
     pub(crate) dropped: Dropped,
 }
 
 impl<C: Cursor, T: NewTables> Compaction<'_, C, T> {
-    /// Does it; `None` when it was cancelled.
+    /// Runs the compaction. Returns `None` if cancelled.
     ///
     /// # Errors
-    /// Those of the inputs, and of writing tables. Inputs stay as they are.
+    /// If an input cannot be read or an output cannot be written. The inputs are unchanged.
     pub(crate) fn run(mut self) -> Result<Option<Compacted>> {
         let kept = self.retention.kept_ranges(&self.tombstones);
-        let paying = Paying {
+        let io_limit = IoLimit {
             rate: self.rate,
             io_priority: self.io_priority,
             cancelled: self.cancelled,
         };
-        let outputs = Outputs::new(&mut self.tables, &self.cuts, kept, paying);
+        let outputs = Outputs::new(&mut self.tables, &self.cuts, kept, io_limit);
         let retention_filter = RetentionFilter::new(&self.retention, self.tombstones);
-        let outcome = sift(&mut self.inputs, &self.cuts.part, retention_filter, outputs);
+        let outcome = merge_entries(&mut self.inputs, &self.cuts.part, retention_filter, outputs);
         if !matches!(outcome, Ok(Some(_))) {
             self.tables.abandon();
         }
@@ -101,23 +99,23 @@ impl<C: Cursor, T: NewTables> Compaction<'_, C, T> {
     }
 }
 
-/// Passes every input entry that is kept on to the outputs; `None` when it was cancelled.
-fn sift<T: NewTables>(
+/// Copies the retained entries from the inputs to the outputs. Returns `None` if cancelled.
+fn merge_entries<T: NewTables>(
     inputs: &mut impl Cursor,
     part: &Part,
     mut retention_filter: RetentionFilter<'_>,
     mut outputs: Outputs<'_, T>,
 ) -> Result<Option<Compacted>> {
     let mut read = CompactionStatistics::default();
-    let mut next_breath = 0;
+    let mut next_check = 0;
     inputs.seek(InternalKey::seek_to(&part.start, SeqNo::MAX))?;
     while inputs.valid() && part.reaches(inputs.key().user) {
         let done = read.bytes_read + outputs.values_len();
-        if done >= next_breath {
+        if done >= next_check {
             if outputs.pay().is_break() {
                 return Ok(None);
             }
-            next_breath = done + BREATH_LEN;
+            next_check = done + CHECK_INTERVAL_LEN;
         }
         let (key, value) = (inputs.key(), inputs.value());
         read.entries_read += 1;

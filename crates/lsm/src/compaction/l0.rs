@@ -1,8 +1,8 @@
-//! Picks among the tables of L0, which overlap.
+//! Picks compactions for L0, whose tables can overlap.
 //!
-//! A table may leave L0 only together with every older table it overlaps, or an old change would
-//! hide a newer one. So a pick begins with a table of a high sublevel and takes in, sublevel by
-//! sublevel, what lies below it.
+//! A table may leave L0 only together with every older table that it overlaps. Otherwise an older
+//! change would hide a newer one. A pick therefore starts from a table in a high sublevel and adds
+//! the overlapping tables of each lower sublevel.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,14 +13,14 @@ use crate::compaction::policy::Picker;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::manifest::Table;
 
-/// Compacting L0 within itself pays from this many sublevels on.
+/// The minimum number of sublevels that an intra-L0 compaction must merge.
 const INTRA_DEPTH_MIN: usize = 3;
-/// L0 is compacted within itself when this many more sublevels have piled up than ask for a compaction.
+/// An intra-L0 compaction runs when L0 has this many more sublevels than the compaction trigger.
 const INTRA_EXCESS: usize = 2;
 
 impl<'a> Picker<'a> {
-    /// From L0 to the base level: the deepest part whose tables are free, and of those the one with
-    /// least to rewrite in the base level for each byte.
+    /// Picks a compaction from L0 into the base level: the deepest stack of idle tables, and among
+    /// those the one with the lowest write amplification.
     pub(super) fn pick_l0(&self) -> Option<CompactionPlan> {
         let sublevels = self.version.sublevels();
         (0..sublevels.len()).rev().find_map(|top| {
@@ -31,7 +31,7 @@ impl<'a> Picker<'a> {
         })
     }
 
-    /// A plan that takes a table of L0, which is in sublevel `top`, to the base level.
+    /// Plans to compact `seed`, a table in sublevel `top`, into the base level.
     fn down_from_l0(
         &self,
         seed: &'a Arc<Table>,
@@ -58,11 +58,11 @@ impl<'a> Picker<'a> {
                 base,
             )
         };
-        // Where deletes are among them, less comes of all tables than of some.
-        plan(u64::MAX).or_else(|| plan(self.room?.saturating_sub(below_len)))
+        // Try all tables first: with tombstones, their output can be smaller than that of a subset.
+        plan(u64::MAX).or_else(|| plan(self.space_left?.saturating_sub(below_len)))
     }
 
-    /// A plan that takes down the newest table that is `wanted` and can go.
+    /// Plans to compact the newest L0 table that is `wanted` and available.
     pub(super) fn first_from_l0(
         &self,
         kind: CompactionKind,
@@ -75,7 +75,7 @@ impl<'a> Picker<'a> {
             .find_map(|(top, table)| self.down_from_l0(table, top, kind))
     }
 
-    /// A table with every older one that must go with it; `None` where one is busy.
+    /// `seed` with all older tables that must accompany it, or `None` if one of them is busy.
     fn with_all_below(&self, seed: &'a Arc<Table>, top: usize) -> Option<Vec<&'a Arc<Table>>> {
         let mut taken = vec![seed];
         let mut span = Span::of(seed);
@@ -90,7 +90,7 @@ impl<'a> Picker<'a> {
         free.then_some(taken)
     }
 
-    /// Adds tables of L0 that fit into the range which is rewritten anyway, until they have `len_max` bytes together.
+    /// Adds L0 tables that lie within the range being rewritten, up to a total of `len_max` bytes.
     fn take_along(&self, taken: &mut Vec<&'a Arc<Table>>, rewritten: Span<'_>, len_max: u64) {
         let sublevels = self.version.sublevels();
         let mut len = taken.iter().map(|table| table.len).sum::<u64>();
@@ -114,17 +114,18 @@ impl<'a> Picker<'a> {
         }
     }
 
-    /// Bytes rewritten for each byte that leaves L0.
+    /// Bytes rewritten per byte that leaves L0.
     fn cost(&self, plan: &CompactionPlan) -> f64 {
         let leaving: u64 = plan.inputs[0].1.iter().map(|table| table.weight()).sum();
         let all: u64 = plan.tables().map(|table| table.weight()).sum();
         all as f64 / leaving.max(1) as f64
     }
 
-    /// Makes one sublevel of many, where tables pile up and the base level is busy, or there is no room to rewrite it.
+    /// Picks an intra-L0 compaction, which merges several sublevels into one. It is used when L0 is
+    /// deep and the base level is busy or too large for the free space.
     ///
-    /// The tables are all those of a stretch of time: whatever is not among them is older than them
-    /// all or newer than them all, and so stays below or above the outcome.
+    /// The inputs are all tables of one range of sequence numbers. Every other table is entirely
+    /// older or entirely newer, and so stays below or above the output.
     pub(super) fn pick_intra_l0(&self) -> Option<CompactionPlan> {
         if self.version.sublevels().len() < self.options.l0_trigger.saturating_add(INTRA_EXCESS) {
             return None;
@@ -137,7 +138,7 @@ impl<'a> Picker<'a> {
         let is_free = |at: &usize| !self.running.is_busy(tables[*at].1);
         let cuts = cuts(tables.iter().map(|(_, table)| *table));
         let begin = (0..tables.len()).find(|at| cuts[*at] && is_free(at))?;
-        // Bytes written for each sublevel less, where the stretch ends here.
+        // Choose the end of the range that writes the fewest bytes per sublevel removed.
         let (mut len, mut depth) = (0, BTreeSet::new());
         let mut best = None;
         for at in (begin..tables.len()).take_while(is_free) {
@@ -161,8 +162,8 @@ impl<'a> Picker<'a> {
     }
 }
 
-/// Where the tables of L0, newest first, can be parted into older and newer ones, the ends included:
-/// tables that were flushed together share their time.
+/// For L0 tables in newest-first order, the positions (including both ends) that separate newer
+/// from older tables. Tables with overlapping sequence numbers cannot be separated.
 fn cuts<'a>(tables: impl Iterator<Item = &'a Arc<Table>>) -> Vec<bool> {
     let mut oldest_so_far = None;
     let mut cuts: Vec<_> = tables

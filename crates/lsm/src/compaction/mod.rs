@@ -1,13 +1,14 @@
-//! Keeping levels in shape: which tables are rewritten, and the rewriting.
+//! Leveled compaction: choosing the tables to merge, and merging them.
 //!
-//! [`shape`] says how large each level should be, how far behind it is and how far writes must be
-//! held back for it; [`policy`] picks what to do next ([`l0`] where L0 is concerned). Both are pure:
-//! they look at a version and say what they would do, as a [`CompactionPlan`].
+//! The policy is pure. It inspects a version and returns a [`CompactionPlan`].
 //!
-//! [`job`] rewrites tables, [`retain`] says which entries are kept, and [`output`] where the new
-//! tables end.
+//! - [`shape`] computes the target size of each level, the compaction debt and the backpressure.
+//! - [`policy`] picks the next compaction, with [`l0`] for L0 and [`value_log_gc`] for value logs.
 //!
-//! Long values stand apart: [`separate`] puts them into value logs, and [`collect`] says which of them move on.
+//! The other modules execute a plan.
+//!
+//! - [`job`] runs the merge, and [`retain`] decides which entries it keeps.
+//! - [`output`] splits the result into tables, and [`separate`] moves large values to value logs.
 
 pub(crate) mod files;
 pub(crate) mod job;

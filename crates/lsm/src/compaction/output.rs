@@ -1,9 +1,12 @@
-//! The tables that a flush or compaction makes, and where each ends.
+//! Splits the output of a flush or compaction into tables.
 //!
-//! *Invariants*
-//! - `output-1`: tables do not overlap. Each covers the user keys from where the one before ended, so
-//!   all changes of a user key lie in one table, and range deletes are clipped to it.
-//! - `output-2`: a table has an entry or a range delete.
+//! A table ends when it reaches the target size, or earlier at a table boundary of the level below,
+//! which keeps later compactions cheap.
+//!
+//! # Invariants
+//! - `output-1`: the tables do not overlap. Each covers the user keys from the end of the previous
+//!   one, so all changes to a user key are in one table, and range tombstones are clipped to it.
+//! - `output-2`: every table has an entry or a range tombstone.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,24 +17,24 @@ use crate::range_tombstone::{Fragment, RangeTombstone, RangeTombstones};
 use crate::sstable::{TableMeta, ValueLogMeta};
 use crate::util::rate_limiter::{IoPriority, RateLimiter};
 
-/// Where output tables end.
+/// The rules for where output tables end.
 #[derive(Clone, Debug)]
 pub(crate) struct Cuts {
-    /// Bytes at which a table is full.
+    /// The target size of a table, in bytes.
     pub(crate) target_len: u64,
-    /// Where tables of the level below the output begin, in order.
+    /// The start keys of the tables in the level below the output, in order.
     pub(crate) boundaries: Vec<Boundary>,
-    /// Bytes of that level that one table may overlap, so that moving it on stays cheap.
+    /// The most bytes of that level that one output table may overlap.
     pub(crate) overlap_max: u64,
-    /// Where the first begins and the last ends.
+    /// The key range of all output tables.
     pub(crate) part: Part,
 }
 
-/// The user keys that one of several workers takes of a compaction; by default all.
+/// The key range of one subcompaction. The default covers all keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Part {
     pub(crate) start: Vec<u8>,
-    /// Excluded.
+    /// The exclusive end, or `None` if unbounded.
     pub(crate) end: Option<Vec<u8>>,
 }
 
@@ -41,20 +44,20 @@ impl Part {
     }
 }
 
-/// A user key at which it is good to end a table.
+/// A user key at which it is advantageous to end a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Boundary {
     pub(crate) key: Vec<u8>,
-    /// Bytes that lie between the boundary before and this one.
+    /// The bytes of the lower level between the previous boundary and this one.
     pub(crate) len: u64,
 }
 
-/// How many tables' worth of the level below one table may overlap.
+/// The most that one output table may overlap in the level below, as a multiple of the target size.
 const OVERLAP_RATIO: u64 = 10;
 
 impl Cuts {
-    /// Tables of `target_len` that end where those of the level below do, if they are half full, and
-    /// that overlap few of them.
+    /// Rules for tables of `target_len` bytes that align with the tables `below` once they are half
+    /// full, and that overlap few of them.
     pub(crate) fn beside<'t>(
         target_len: u64,
         below: impl IntoIterator<Item = &'t TableMeta>,
@@ -72,7 +75,7 @@ impl Cuts {
         }
     }
 
-    /// The same, for a part of the keys.
+    /// Restricts the rules to the key range `part`.
     pub(crate) fn within(mut self, part: Part) -> Self {
         self.boundaries
             .retain(|one| one.key > part.start && part.reaches(&one.key));
@@ -80,98 +83,98 @@ impl Cuts {
     }
 }
 
-/// A table being written; `sstable::TableWriter`, but for tests.
+/// A table being written. Tests substitute an in-memory table for `sstable::TableWriter`.
 pub(crate) trait NewTable {
     fn add(&mut self, key: InternalKey<'_>, value: &[u8]) -> Result<()>;
 
     fn add_range_tombstone(&mut self, tombstone: &RangeTombstone) -> Result<()>;
 
-    /// Bytes the file would have if it was finished now, about.
+    /// The approximate size of the file if it were finished now.
     fn estimated_len(&self) -> u64;
 
-    /// The same with the values that it points to.
+    /// The estimated size plus the values that the table points to.
     fn weight(&self) -> u64 {
         self.estimated_len()
     }
 
-    /// Writes the rest and syncs.
+    /// Writes the remaining blocks and syncs the file.
     fn finish(self) -> Result<TableMeta>;
 }
 
-/// Makes tables, and unmakes them.
+/// A factory for output tables that can also remove them.
 pub(crate) trait NewTables {
     type Table: NewTable;
 
     fn create(&mut self) -> Result<Self::Table>;
 
-    /// Adds an entry to one of its tables; the value may go elsewhere.
+    /// Adds an entry to `table`. The value may be written to a value log instead.
     fn add(&mut self, table: &mut Self::Table, key: InternalKey<'_>, value: &[u8]) -> Result<()> {
         table.add(key, value)
     }
 
-    /// Bytes that went into value logs so far.
+    /// Bytes written to value logs so far.
     fn values_len(&self) -> u64 {
         0
     }
 
-    /// Writes the rest of the value logs, and syncs them and their names.
+    /// Finishes the value logs, and syncs them and their directory entries.
     fn finish_values(&mut self) -> Result<Vec<ValueLogMeta>> {
         Ok(Vec::new())
     }
 
-    /// Removes every file made so far.
+    /// Removes all files created so far.
     fn abandon(&mut self);
 }
 
-/// On whose account bytes are written.
+/// The rate limit that applies to the outputs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Paying<'a> {
+pub(crate) struct IoLimit<'a> {
     pub(crate) rate: &'a RateLimiter,
     pub(crate) io_priority: IoPriority,
     pub(crate) cancelled: &'a AtomicBool,
 }
 
-impl Paying<'_> {
+impl IoLimit<'_> {
     fn take(&self, bytes: u64) {
         self.rate.take(bytes, self.io_priority, self.cancelled);
     }
 }
 
-/// The tables being made, one at a time.
+/// Writes the output tables, one at a time.
 pub(crate) struct Outputs<'a, T: NewTables> {
     tables: &'a mut T,
     cuts: &'a Cuts,
-    /// Range deletes, for the outputs to share.
+    /// The range tombstones to distribute over the tables.
     kept: RangeTombstones,
-    paying: Paying<'a>,
-    /// How many boundaries lie behind.
+    io_limit: IoLimit<'a>,
+    /// The number of boundaries passed.
     passed: usize,
-    /// Bytes of the level below that lie beside the present table.
+    /// Bytes of the level below that the current table overlaps.
     overlapped: u64,
-    /// Where the present table begins.
+    /// The lower bound of the current table.
     lower: Vec<u8>,
-    /// `None`: it has no entries yet.
+    /// `None` until the current table has an entry.
     table: Option<T::Table>,
-    /// Bytes of the tables that are finished.
+    /// The total size of the finished tables.
     finished_len: u64,
-    /// Bytes of all files that the rate limiter has allowed.
+    /// Bytes already charged to the rate limiter.
     paid: u64,
     made: Vec<TableMeta>,
 }
 
 impl<'a, T: NewTables> Outputs<'a, T> {
-    /// `kept` are the range deletes to be shared out.
+    /// `kept` are the range tombstones to distribute over the tables.
     pub(crate) fn new(
         tables: &'a mut T,
         cuts: &'a Cuts,
         kept: RangeTombstones,
-        paying: Paying<'a>,
+        io_limit: IoLimit<'a>,
     ) -> Self {
         Self {
             tables,
             cuts,
             kept,
-            paying,
+            io_limit,
             passed: 0,
             overlapped: 0,
             lower: cuts.part.start.clone(),
@@ -182,7 +185,7 @@ impl<'a, T: NewTables> Outputs<'a, T> {
         }
     }
 
-    /// Adds an entry behind all others.
+    /// Appends an entry.
     pub(crate) fn add(&mut self, key: InternalKey<'_>, value: &[u8]) -> Result<()> {
         let table = match &mut self.table {
             Some(table) => table,
@@ -191,7 +194,7 @@ impl<'a, T: NewTables> Outputs<'a, T> {
         self.tables.add(table, key, value)
     }
 
-    /// Before the first change of a user key: ends the present table where it is good to.
+    /// Ends the current table if appropriate. Call this before the first change to each user key.
     pub(crate) fn cut_before(&mut self, user: &[u8]) -> Result<()> {
         self.pass_boundaries(Some(user))?;
         if self.present_len() >= self.cuts.target_len {
@@ -200,8 +203,8 @@ impl<'a, T: NewTables> Outputs<'a, T> {
         Ok(())
     }
 
-    /// Passes the boundaries up to `user`, cutting at some. Any key will do that lies behind the last
-    /// entry; so a range delete is shared out even where there are no entries.
+    /// Passes the boundaries up to `user` and ends tables at some of them. A table can end at any
+    /// key after its last entry, so range tombstones are also split in ranges without entries.
     fn pass_boundaries(&mut self, user: Option<&[u8]>) -> Result<()> {
         let cuts = self.cuts;
         while let Some(boundary) = cuts.boundaries.get(self.passed)
@@ -209,8 +212,8 @@ impl<'a, T: NewTables> Outputs<'a, T> {
         {
             self.passed += 1;
             self.overlapped += boundary.len;
-            // A table half full that ends with one of the level below saves moving that one for
-            // the sake of a few keys.
+            // Ending a half-full table at a boundary avoids rewriting the next lower table for a
+            // few keys.
             if self.overlapped > cuts.overlap_max || self.present_len() >= cuts.target_len / 2 {
                 self.cut(&boundary.key)?;
             }
@@ -230,7 +233,7 @@ impl<'a, T: NewTables> Outputs<'a, T> {
         Ok(())
     }
 
-    /// Finishes the present table, which ends before `upper`, if there is anything in it.
+    /// Finishes the current table with the exclusive bound `upper`, unless it is empty.
     fn finish_table(&mut self, upper: Option<&[u8]>) -> Result<()> {
         let mut ranges = self.kept.clip(&self.lower, upper).peekable();
         let mut table = match self.table.take() {
@@ -248,10 +251,10 @@ impl<'a, T: NewTables> Outputs<'a, T> {
         Ok(())
     }
 
-    /// Waits until what was written since the last time may be; breaks off when cancelled.
+    /// Charges the newly written bytes to the rate limiter, which may sleep. Breaks if cancelled.
     pub(crate) fn pay(&mut self) -> ControlFlow<()> {
         self.pay_for_written();
-        match self.paying.cancelled.load(Ordering::Relaxed) {
+        match self.io_limit.cancelled.load(Ordering::Relaxed) {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),
         }
@@ -260,18 +263,19 @@ impl<'a, T: NewTables> Outputs<'a, T> {
     fn pay_for_written(&mut self) {
         let present = self.table.as_ref().map_or(0, NewTable::estimated_len);
         let len = self.finished_len + present + self.values_len();
-        self.paying.take(len.saturating_sub(self.paid));
+        self.io_limit.take(len.saturating_sub(self.paid));
         self.paid = self.paid.max(len);
     }
 
-    /// Bytes that went into value logs so far.
+    /// Bytes written to value logs so far.
     pub(crate) fn values_len(&self) -> u64 {
         self.tables.values_len()
     }
 
-    /// Finishes the last files; all tables, in key order, and all value logs.
+    /// Finishes the last files. Returns all tables in key order, and all value logs.
     pub(crate) fn finish(mut self) -> Result<(Vec<TableMeta>, Vec<ValueLogMeta>)> {
-        // ORDER: a repair without a manifest takes a flush whose table is whole for done.
+        // ORDER: value logs first. A repair without a manifest treats an intact table as a
+        // completed flush.
         let value_logs = self.tables.finish_values()?;
         self.pass_boundaries(None)?;
         self.finish_table(self.cuts.part.end.as_deref())?;

@@ -1,8 +1,8 @@
-//! What a compaction is to do, and which are being done.
+//! Compaction plans, and the set of running compactions that new plans must not conflict with.
 //!
 //! # Invariants
-//! - `plan-1`: no table is an input of two compactions at once.
-//! - `plan-2`: two compactions at once never write overlapping key ranges to one level.
+//! - `plan-1`: no table is an input of two concurrent compactions.
+//! - `plan-2`: two concurrent compactions never write overlapping key ranges to the same level.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -15,50 +15,51 @@ use crate::files::{FileKind, FileNumber};
 use crate::manifest::{LEVELS, Table, Version, end_of};
 use crate::sstable::References;
 
-/// After so long a compaction for which there was too little room is tried again with as little: what held
-/// changes back, say a snapshot, may be gone. Sooner where more deletes have come to it.
+/// The delay before a compaction that ran out of space is retried without more space. A snapshot
+/// that kept its data alive may be gone by then. The delay is shorter if new tombstones have
+/// arrived.
 const TOO_LARGE_FOR_MS: u64 = 60_000;
 const TOO_LARGE_WITH_MORE_DELETES_FOR_MS: u64 = 5_000;
 
-/// Why tables are compacted.
+/// The reason for a compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum CompactionKind {
-    /// A level is larger than it should be.
+    /// A level exceeds its target size.
     Leveled,
-    /// The table goes one level down as it is: nothing is read or written.
+    /// The table moves down one level without being read or written.
     TrivialMove,
-    /// Many deletes hide data below them.
+    /// Many tombstones hide data in lower levels.
     Tombstones,
-    /// Much of the table has expired, or all that does.
+    /// Much of the table has expired, or all of its expiring entries have.
     Expired,
-    /// A table of the lowest level is rewritten in place, to drop deletes that nothing needs any more.
+    /// A bottom-level table is rewritten in place to drop obsolete tombstones.
     Bottom,
-    /// Tables of L0 become one sublevel, since the level below is busy.
+    /// L0 tables are merged into one sublevel, because the base level is busy.
     IntraL0,
-    /// Much of this value log is garbage: the rest moves out.
+    /// Value log GC moves the live values out of this log.
     Collect(FileNumber),
-    /// Somebody asked for it.
+    /// The user requested it.
     Manual,
 }
 
-/// What a compaction is to do.
+/// The description of one compaction.
 #[derive(Clone, Debug)]
 pub(crate) struct CompactionPlan {
     pub(crate) kind: CompactionKind,
-    /// Tables by level. Those of L0 may overlap each other.
+    /// The input tables by level. L0 tables may overlap each other.
     pub(crate) inputs: Vec<(usize, Vec<Arc<Table>>)>,
     pub(crate) output_level: usize,
-    /// Bytes at which an output table is full.
+    /// The target size of an output table, in bytes.
     pub(crate) table_len: u64,
-    /// Tables of the level below the output, in key order: an output that overlaps many of them is
-    /// expensive to compact further.
+    /// The overlapping tables in the level below the output, in key order. An output table that
+    /// overlaps many of them is expensive to compact later.
     pub(crate) grandparents: Vec<Arc<Table>>,
-    /// No level below the output holds any key of the range, so deletes that no snapshot needs end
-    /// here. Where it does not hold, the levels below may still say so of a single key.
+    /// Whether no lower level overlaps the range, so that tombstones that no snapshot needs can be
+    /// dropped. Otherwise this is still checked for each key.
     pub(crate) is_bottom: bool,
     /// The values that move into new value logs.
     pub(crate) drained: References,
-    /// Where the inputs' keys begin, and end.
+    /// The bounds of the inputs' keys.
     pub(crate) start: Vec<u8>,
     pub(crate) end: Bound<Vec<u8>>,
 }
@@ -69,18 +70,20 @@ impl CompactionPlan {
         self.inputs.iter().flat_map(|(_, tables)| tables)
     }
 
-    /// The input tables for whose sake it is: those of the highest level.
+    /// The inputs from the highest level, which triggered the compaction.
     fn going_down(&self) -> impl Iterator<Item = &Arc<Table>> {
         self.inputs.iter().take(1).flat_map(|(_, tables)| tables)
     }
 
-    /// Bytes of all input tables, and of the values that move.
+    /// The total size of the input tables and of the values that move.
     pub(crate) fn input_len(&self) -> u64 {
         self.tables().map(|table| table.len).sum::<u64>() + self.drained.len()
     }
 
-    /// At most `count` ranges of about as much work, in order. Only what leaves L0 is split, where tables below begin:
-    /// other levels have many compactions at once as it is.
+    /// Splits the plan into at most `count` ordered key ranges of similar size (subcompactions).
+    ///
+    /// Only compactions out of L0 are split, at the table boundaries of the output level. Other
+    /// levels already run several compactions concurrently.
     pub(crate) fn parts(&self, count: usize) -> Vec<Part> {
         let mut parts = vec![Part::default()];
         if let [(0, _), (_, below)] = &self.inputs[..] {
@@ -98,12 +101,12 @@ impl CompactionPlan {
         self.leaving().next().is_none()
     }
 
-    /// About how many bytes come of it, where each delete meets what it deletes.
+    /// The estimated output size, assuming that each tombstone removes one input entry.
     pub(crate) fn expected_len(&self) -> u64 {
         if self.kind == CompactionKind::TrivialMove {
             return 0;
         }
-        // What a range delete meets nobody knows before it is read.
+        // The effect of a range tombstone is unknown in advance, so be optimistic.
         if self.tables().any(|table| table.range_deletes > 0) {
             return 0;
         }
@@ -115,7 +118,7 @@ impl CompactionPlan {
         u64::try_from(left).unwrap_or(u64::MAX)
     }
 
-    /// Bytes that leave each level for another.
+    /// The bytes that leave each input level.
     fn leaving(&self) -> impl Iterator<Item = (usize, u64)> {
         let leaving = self
             .inputs
@@ -146,13 +149,13 @@ impl<'a> Span<'a> {
         }
     }
 
-    /// From the first table's beginning to where any of them ends.
+    /// The smallest range that covers all the tables.
     pub(super) fn of_all(tables: impl IntoIterator<Item = &'a Arc<Table>>) -> Option<Self> {
         let spans = tables.into_iter().map(|table| Self::of(table));
         spans.reduce(Self::union)
     }
 
-    /// The least range that holds both.
+    /// The smallest range that covers both.
     pub(super) fn union(self, other: Self) -> Self {
         let end = if other.ends_within(self) {
             self.end
@@ -191,31 +194,32 @@ impl<'a> Span<'a> {
     }
 }
 
-/// Names a running compaction.
+/// Identifies a running compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct JobId(u64);
 
-/// The compactions of one keyspace that are running.
+/// The running compactions of one keyspace, and the picker's memory of past ones.
 #[derive(Debug, Default)]
 pub(crate) struct InProgress {
     jobs: Vec<(JobId, CompactionPlan)>,
     busy: BTreeSet<FileNumber>,
-    /// Tables and value logs found damaged: set aside until the store is opened again.
+    /// Corrupt tables and value logs, excluded from compactions until the store is reopened.
     damaged: BTreeMap<FileNumber, Corruption>,
-    /// Tables for which there was less room than expected to be enough, and when that was.
+    /// Tables whose compaction unexpectedly ran out of space, with the time of the failure.
     too_large: BTreeMap<FileNumber, u64>,
     issued: u64,
-    /// A version in which nothing was to be done, and until when that is believed, on the monotonic clock.
+    /// A version that needed no compaction, and the monotonic time until which that result is
+    /// cached.
     quiet: (Weak<Version>, Duration),
-    /// Where the last compaction of each level ended: the next one begins there, all else equal.
+    /// The key at which each level's last compaction ended, for round-robin picking.
     resume: [Vec<u8>; LEVELS],
 }
 
 impl InProgress {
-    /// Notes that a plan, which was picked with this in view, is being carried out.
+    /// Registers a plan as running. It must have been picked against the current state.
     ///
     /// # Panics
-    /// When it is in the way of another: plans are picked one at a time.
+    /// If it conflicts with a running compaction. Plans must be picked one at a time.
     pub(crate) fn begin(&mut self, plan: CompactionPlan) -> JobId {
         assert!(self.admits(&plan), "two compactions in each other's way");
         self.busy.extend(plan.tables().map(|table| table.number));
@@ -230,7 +234,8 @@ impl InProgress {
         id
     }
 
-    /// Notes that a compaction has ended, and its outcome is in the current version if it went well.
+    /// Unregisters a compaction. If it succeeded, its result must already be in the current
+    /// version.
     pub(crate) fn end(&mut self, id: JobId) {
         self.quiet = Default::default();
         let at = self.jobs.iter().position(|(other, _)| *other == id);
@@ -240,18 +245,18 @@ impl InProgress {
         }
     }
 
-    /// Notes that nothing more is to be done in `version`, but for what comes with time.
+    /// Caches the result that `version` needs no compaction, except for time-based triggers.
     pub(crate) fn note_quiet(&mut self, version: &Arc<Version>, until: Duration) {
         self.quiet = (Arc::downgrade(version), until);
     }
 
-    /// Whether looking through its tables again would be for nothing.
+    /// Whether the cached result says that `version` needs no compaction.
     pub(crate) fn is_quiet(&self, version: &Arc<Version>, now: Duration) -> bool {
         let (quiet, until) = &self.quiet;
         now < *until && std::ptr::eq(quiet.as_ptr(), &**version)
     }
 
-    /// The plans that are being carried out.
+    /// The running plans.
     pub(crate) fn plans(&self) -> impl Iterator<Item = &CompactionPlan> {
         self.jobs.iter().map(|(_, plan)| plan)
     }
@@ -265,13 +270,14 @@ impl InProgress {
         self.damaged.contains_key(&file)
     }
 
-    /// Keeps a damaged file out of compactions to come: each would fail.
+    /// Excludes a corrupt file from future compactions, which would all fail.
     pub(crate) fn set_aside(&mut self, table: FileNumber, damage: Corruption) {
         self.damaged.insert(table, damage);
     }
 
-    /// Notes that a plan took more room than there was: what was expected of it was too little. For a while
-    /// its tables go down only where there is room for all, so that others have their turn.
+    /// Records that a plan ran out of space because its output was underestimated. For a while its
+    /// tables are compacted only if there is space for the whole input, so that other compactions
+    /// get a turn.
     pub(crate) fn note_too_large(&mut self, plan: &CompactionPlan, now_ms: u64) {
         self.too_large
             .retain(|_, then| now_ms.saturating_sub(*then) < TOO_LARGE_FOR_MS);
@@ -279,7 +285,7 @@ impl InProgress {
         self.too_large.extend(tables);
     }
 
-    /// Bytes that may come of a plan, as far as it is known.
+    /// A plan's estimated output size, taking recent failures into account.
     pub(super) fn expected_len(&self, plan: &CompactionPlan, now_ms: u64) -> u64 {
         let failed_at = |table: &Arc<Table>| self.too_large.get(&table.number);
         let is_news = |table: &Arc<Table>| failed_at(table).is_none() && table.removes();
@@ -295,18 +301,19 @@ impl InProgress {
         }
     }
 
-    /// Damage of the files that are set aside.
+    /// The corruption in the excluded files.
     pub(crate) fn damaged(&self) -> impl Iterator<Item = &Corruption> {
         self.damaged.values()
     }
 
-    /// Damage that keeps compactions from being done: that of a table. They pass a value log by.
+    /// The corruption that blocks compactions, if any. Only tables block them; a corrupt value log
+    /// is skipped.
     pub(crate) fn obstacle(&self) -> Option<&Corruption> {
         self.damaged()
             .find(|damage| matches!(FileKind::of(&damage.file), Some(FileKind::Table(_))))
     }
 
-    /// Bytes of a level that running compactions take elsewhere.
+    /// The bytes that running compactions are moving out of `level`.
     pub(super) fn leaving(&self, level: usize) -> u64 {
         let leaving = self.plans().flat_map(CompactionPlan::leaving);
         leaving
@@ -319,7 +326,7 @@ impl InProgress {
         &self.resume[level]
     }
 
-    /// Whether a plan obeys the invariants beside those running.
+    /// Whether a plan can run alongside the running ones.
     pub(super) fn admits(&self, plan: &CompactionPlan) -> bool {
         // INVARIANT plan-1, plan-2
         let inputs_are_free = plan.tables().all(|table| !self.is_busy(table));
@@ -330,7 +337,7 @@ impl InProgress {
     }
 }
 
-/// Completes a plan with what follows from its inputs.
+/// Builds a plan, deriving its key range and grandparents from the inputs.
 pub(super) fn plan(
     version: &Version,
     table_len: u64,

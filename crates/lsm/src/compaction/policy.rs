@@ -1,9 +1,16 @@
-//! Which compaction comes next. Pure: nothing is read, written or remembered here.
+//! The compaction picker: chooses the next compaction of a keyspace. It performs no I/O and keeps
+//! no state.
 //!
-//! In this order: the level that is furthest beyond its size; tables whose deletes hide much; tables
-//! of which much has expired; garbage of value logs, which comes first once there is twice too much.
-//! Within a level, the table that overlaps least below it for its size;
-//! all else equal, the levels are walked in key order.
+//! The priorities are, in order:
+//!
+//! 1. Value log GC, if the garbage is about twice its limit.
+//! 2. The level that most exceeds its target size.
+//! 3. Tables whose tombstones hide much data.
+//! 4. Tables with much expired data.
+//! 5. Value log GC, if the garbage exceeds its limit.
+//!
+//! Within a level, the picker takes the table with the least overlap in the next level relative to
+//! its own size. It breaks ties round-robin in key order.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -16,53 +23,56 @@ use crate::key::SeqNo;
 use crate::manifest::{BOTTOM, Table, Version};
 use crate::options::KeyspaceOptions;
 
-/// Most bytes that one compaction takes on where it has the choice, in tables.
+/// The preferred maximum input size of a compaction, as a multiple of the table size.
 const TABLES_MAX: u64 = 25;
-/// A table that overlaps more than this many tables two levels down is not moved as it is: it would
-/// be dear to compact from there.
+/// A table that overlaps more than this many tables two levels down is not moved trivially, because
+/// its next compaction would be expensive.
 const GRANDPARENTS_MAX: u64 = 10;
-/// While writes go on, and the last flush is no older than this, L0 gathers twice as much before it goes down: the base
-/// level is rewritten half as often. Gets hardly notice, as filters answer for them; scans do, until writes ebb.
+/// While writes continue and the last flush is at most this old, L0 accumulates twice as much
+/// before it is compacted, so the base level is rewritten half as often. Filters keep lookups fast;
+/// scans are slower until the writes subside.
 const GATHERS_MS: u64 = 5_000;
-/// A table with this many deletes among a hundred entries is compacted for their sake.
+/// The percentage of tombstones among a table's entries that triggers a compaction.
 const DELETES_PERCENT: u64 = 50;
-/// A table is compacted for the sake of what has expired in it when that is so much of a hundred bytes which
-/// the compaction reads. So for each byte given back at most 2.3 are written, and what has expired takes
-/// at most 0.43 of what has not, but for tables that lie over much more below.
+/// The percentage of expired bytes among a compaction's inputs that triggers it.
+///
+/// At most 2.3 bytes are then written per byte reclaimed, and expired data takes at most 0.43 times
+/// the space of live data, except in tables that overlap much more data below.
 const EXPIRED_PERCENT: u64 = 30;
-/// Before a table's deletes or expired entries are driven down by themselves it rests this long: what
-/// comes meanwhile goes along, and a table is not rewritten again and again.
-const REST_MS: u64 = 60_000;
-/// But for a table with so many deletes, and one for so many entries below it: every scan there has to pass them,
-/// and waiting for more would save little.
+/// The minimum age of a table before tombstones or expiry trigger its compaction. The delay batches
+/// later changes and prevents repeated rewrites.
+const MIN_AGE_MS: u64 = 60_000;
+/// A table skips that delay if it has this many tombstones, and at least one per `CLEARING_ONE_IN`
+/// entries below it. Every scan of the range must skip them, and waiting would save little.
 const CLEARING_DELETES: u64 = 10_000;
 const CLEARING_ONE_IN: u64 = 8;
-/// After this long an expiry filter is asked again for the deletes it may have held back.
+/// The interval after which an expiry filter is asked again about the tombstones that it kept.
 const ASK_AGAIN_MS: u64 = 3_600_000;
 
-/// What a pick is made from.
+/// The inputs to the choice of a compaction.
 #[derive(Clone, Debug)]
 pub(crate) struct Picker<'a> {
     pub(super) version: &'a Version,
     pub(super) options: &'a KeyspaceOptions,
     pub(super) running: &'a InProgress,
     now_ms: u64,
-    /// Changes up to this one are the same for every snapshot.
+    /// Changes up to this one are visible to every snapshot.
     oldest_snapshot: SeqNo,
     pub(super) shape: Shape,
-    /// Bytes that what comes of a compaction may take. `None`: there is room for all.
-    pub(super) room: Option<u64>,
-    /// Before a table's deletes are driven down by themselves it rests this long.
-    rest_ms: u64,
-    /// Whether values move on the way of other work. That takes room long before it gives any.
+    /// The disk space available for a compaction's output, or `None` if space is not limited.
+    pub(super) space_left: Option<u64>,
+    /// The minimum age of a table before its tombstones trigger a compaction.
+    min_age_ms: u64,
+    /// Whether compactions also move values opportunistically. That uses space long before it frees
+    /// any.
     tidies: bool,
-    /// Whether a memtable has changes.
+    /// Whether a memtable has unflushed changes.
     is_written: bool,
 }
 
 impl<'a> Picker<'a> {
-    /// `oldest_snapshot`: nobody reads as of an earlier sequence number; the newest visible one
-    /// where no snapshot is open.
+    /// `oldest_snapshot` is the lowest sequence number at which any read can happen. Without
+    /// snapshots, it is the last published change.
     pub(crate) fn new(
         version: &'a Version,
         options: &'a KeyspaceOptions,
@@ -77,47 +87,54 @@ impl<'a> Picker<'a> {
             now_ms,
             oldest_snapshot,
             shape: Shape::of(version, options),
-            room: None,
-            rest_ms: REST_MS,
+            space_left: None,
+            min_age_ms: MIN_AGE_MS,
             tidies: true,
             is_written: false,
         }
     }
 
-    /// The next compaction, if any is worth it. To be asked again after every change of the version
-    /// or of what is running, and about once a minute, for what comes with time.
+    /// The next worthwhile compaction, if any. Call this after every change to the version or to
+    /// the running compactions, and about once a minute for time-based triggers.
     pub(crate) fn pick(&self) -> Option<CompactionPlan> {
-        // Else writers who keep the levels busy would never let it come to the garbage.
+        // Without this priority, a steady write load would starve value log GC.
         self.pick_garbage_first(f64::min(
             2.0 * self.garbage_max(),
             self.garbage_max().midpoint(1.0),
         ))
         .or_else(|| self.pick_by_size())
-        .or_else(|| self.pick_where(CompactionKind::Tombstones, |l, t| self.deletes_weigh(l, t)))
+        .or_else(|| {
+            self.pick_where(CompactionKind::Tombstones, |l, t| {
+                self.has_many_tombstones(l, t)
+            })
+        })
         .or_else(|| self.pick_where(CompactionKind::Expired, |l, t| self.has_expired(l, t)))
         .or_else(|| self.pick_garbage(self.garbage_max()))
     }
 
-    /// Deletes are driven down at once: where room will soon be short.
-    pub(crate) fn without_rest(self) -> Self {
-        Self { rest_ms: 0, ..self }
+    /// Compacts tombstones without the usual delay. Used when disk space is low.
+    pub(crate) fn without_delay(self) -> Self {
+        Self {
+            min_age_ms: 0,
+            ..self
+        }
     }
 
-    /// More is on its way to L0.
+    /// Records whether more flushes are coming.
     pub(crate) fn while_written(self, is_written: bool) -> Self {
         Self { is_written, ..self }
     }
 
-    /// What comes of a compaction fits into `room` bytes.
-    pub(crate) fn within(self, room: u64) -> Self {
-        let room = Some(room);
-        Self { room, ..self }
+    /// Limits a compaction's output to `space_left` bytes.
+    pub(crate) fn within(self, space_left: u64) -> Self {
+        let space_left = Some(space_left);
+        Self { space_left, ..self }
     }
 
-    /// The next compaction that ends in more room: on a disk that is full. Deletes go down at once, and then
-    /// all that lies above the lowest level, where it may hide something. To be asked again as
-    /// [`pick`](Self::pick) is.
-    pub(crate) fn pick_for_room(&self) -> Option<CompactionPlan> {
+    /// The next compaction that frees space on a full disk. Tombstones are compacted first, and
+    /// then any data above the bottom level, which may hide older data. Call it as often as
+    /// [`pick`](Self::pick).
+    pub(crate) fn pick_for_space(&self) -> Option<CompactionPlan> {
         Self {
             tidies: false,
             ..self.clone()
@@ -125,18 +142,18 @@ impl<'a> Picker<'a> {
         .pick_what_frees()
     }
 
-    /// The next compaction that is worth a part of the room which is kept for deletes: one that leaves little of what it
-    /// reads, or that keeps L0 from stopping them.
+    /// The next compaction that justifies using the space reserved for deletes: one that drops at
+    /// least half of its input, or that keeps L0 from stalling deletes.
     pub(crate) fn pick_as_last_resort(&self) -> Option<CompactionPlan> {
         let frees_much = |plan: &CompactionPlan| plan.expected_len() <= plan.input_len() / 2;
-        self.pick_for_room()
+        self.pick_for_space()
             .filter(frees_much)
             .or_else(|| self.pick_intra_l0())
     }
 
     fn pick_what_frees(&self) -> Option<CompactionPlan> {
         self.pick_where(CompactionKind::Tombstones, |level, table| {
-            (level < BOTTOM && table.removes()) || self.deletes_weigh(level, table)
+            (level < BOTTOM && table.removes()) || self.has_many_tombstones(level, table)
         })
         .or_else(|| self.pick_where(CompactionKind::Expired, |l, t| self.has_expired(l, t)))
         .or_else(|| self.pick_garbage_first(0.0))
@@ -169,7 +186,7 @@ impl<'a> Picker<'a> {
         }
     }
 
-    /// Whether more will be there soon, and no writer is held back for waiting for it.
+    /// Whether to let L0 accumulate: more flushes are coming, and the wait causes no backpressure.
     fn l0_gathers(&self) -> bool {
         let mut tables = self.version.sublevels().iter().flat_map(|run| run.tables());
         self.is_written
@@ -177,12 +194,12 @@ impl<'a> Picker<'a> {
             && tables.any(|table| !self.is_older_than(table, GATHERS_MS))
     }
 
-    /// From a level below L0 to the next.
+    /// Picks a compaction from `level`, which is below L0, into the next level.
     fn pick_level(&self, level: usize) -> Option<CompactionPlan> {
         let mut candidates = self.overlap_ratios(level);
         candidates.sort_unstable_by(|(_, a), (_, b)| a.total_cmp(b));
         let tables = self.version.level(level).tables();
-        // Equal ratios are the rule where keys come in order: go on where the last pick ended.
+        // Sequential keys usually give equal ratios. Continue where the previous pick ended.
         let resume = self.running.resume(level);
         let is_ahead = |at: usize| tables[at].largest().user > resume;
         for equal in candidates.chunk_by(|(_, a), (_, b)| a.total_cmp(b).is_eq()) {
@@ -196,7 +213,8 @@ impl<'a> Picker<'a> {
         None
     }
 
-    /// For each free table of a level, by index: bytes it overlaps below for each byte of its own.
+    /// For each idle table of a level: its index, and its overlap in the next level relative to its
+    /// size.
     fn overlap_ratios(&self, level: usize) -> Vec<(usize, f64)> {
         let below = self.version.level(level + 1).tables();
         let mut first = 0;
@@ -213,7 +231,7 @@ impl<'a> Picker<'a> {
                 .iter()
                 .take_while(|t| Span::of(t).overlaps(span));
             let overlap: u64 = overlap.map(|t| t.weight()).sum();
-            // Deletes make room below: a table full of them counts for twice its size.
+            // Tombstones free space below, so a table full of them counts as twice its size.
             let deletes = table.deletes as f64 / table.entries.max(1) as f64;
             let len = table.weight() as f64 * (1.0 + deletes.min(1.0));
             ratios.push((at, overlap as f64 / len.max(1.0)));
@@ -221,7 +239,7 @@ impl<'a> Picker<'a> {
         ratios
     }
 
-    /// A plan that takes a table of a level from L1 to L5 one level down.
+    /// Plans to compact a table of L1 to L5 into the next level.
     fn down(&self, level: usize, at: usize, kind: CompactionKind) -> Option<CompactionPlan> {
         let run = self.version.level(level);
         let table = &run.tables()[at];
@@ -230,14 +248,15 @@ impl<'a> Picker<'a> {
             let inputs = vec![(level, vec![Arc::clone(table)])];
             return self.admitted(CompactionKind::TrivialMove, inputs, level + 1);
         }
-        let neighbours = self.free_ride(level, at, &below);
+        let neighbours = self.with_neighbours(level, at, &below);
         let below = below.into_iter().map(Arc::clone).collect();
         let inputs = vec![(level, neighbours), (level + 1, below)];
         self.admitted(kind, inputs, level + 1)
     }
 
-    /// A table with those beside it that go down without more being rewritten below.
-    fn free_ride(&self, level: usize, at: usize, below: &[&Arc<Table>]) -> Vec<Arc<Table>> {
+    /// The table at `at`, plus the neighbours that can join it without adding inputs from the next
+    /// level.
+    fn with_neighbours(&self, level: usize, at: usize, below: &[&Arc<Table>]) -> Vec<Arc<Table>> {
         let tables = self.version.level(level).tables();
         let mut len: u64 = tables[at].weight() + below.iter().map(|t| t.weight()).sum::<u64>();
         let (mut begin, mut end) = (at, at + 1);
@@ -257,7 +276,7 @@ impl<'a> Picker<'a> {
         tables[begin..end].to_vec()
     }
 
-    /// Whether a table that overlaps nothing in `level` may go there as it is.
+    /// Whether a table that overlaps nothing in `level` may be moved there without rewriting.
     pub(super) fn may_move(&self, table: &Arc<Table>, level: usize) -> bool {
         let span = Span::of(table);
         let same_compression = self.options.compression == self.options.bottom_compression;
@@ -270,12 +289,13 @@ impl<'a> Picker<'a> {
             let tables = self.overlapping(level + 1, span);
             tables.map(|table| table.weight()).sum()
         };
-        let dear = || grandparents() > GRANDPARENTS_MAX.saturating_mul(self.options.table_len);
-        !(is_bottom && droppable) && (is_bottom || !dear())
+        let is_expensive =
+            || grandparents() > GRANDPARENTS_MAX.saturating_mul(self.options.table_len);
+        !(is_bottom && droppable) && (is_bottom || !is_expensive())
     }
 
-    /// The first table of any level that `wanted` holds for and that can be taken down, or rewritten
-    /// where there is no further down.
+    /// Plans to compact the first table, from the bottom up, that `wanted` selects. A bottom-level
+    /// table is rewritten in place.
     fn pick_where(
         &self,
         kind: CompactionKind,
@@ -304,17 +324,18 @@ impl<'a> Picker<'a> {
         self.admitted(kind, vec![(BOTTOM, vec![Arc::clone(table)])], BOTTOM)
     }
 
-    /// Whether a table's deletes hide so much that it is compacted for their sake.
-    fn deletes_weigh(&self, level: usize, table: &Table) -> bool {
+    /// Whether a table's tombstones justify a compaction.
+    fn has_many_tombstones(&self, level: usize, table: &Table) -> bool {
         let many =
             table.deletes.saturating_mul(100) >= table.entries.saturating_mul(DELETES_PERCENT);
         let is_older_than = |ms| self.is_older_than(table, ms);
         if level < BOTTOM {
-            let has_rested = is_older_than(self.rest_ms);
-            return many && (has_rested || self.is_clearing(level, table))
-                || table.range_deletes > 0 && has_rested;
+            let is_old_enough = is_older_than(self.min_age_ms);
+            return many && (is_old_enough || self.is_clearing(level, table))
+                || table.range_deletes > 0 && is_old_enough;
         }
-        // Here they go at once, where neither a snapshot nor an expiry filter holds them.
+        // In the bottom level they are dropped immediately, unless a snapshot or an expiry filter
+        // needs them.
         let filter = self.options.expiry_filter.as_ref();
         let holds_deletes = filter.is_some_and(|filter| !filter.keeps_values());
         let is_held = holds_deletes && !is_older_than(ASK_AGAIN_MS);
@@ -322,7 +343,7 @@ impl<'a> Picker<'a> {
         can_go && table.last_seq <= self.oldest_snapshot
     }
 
-    /// Whether a table's deletes clear a stretch of keys, for all who read.
+    /// Whether a table's tombstones clear much of a key range for all readers.
     fn is_clearing(&self, level: usize, table: &Table) -> bool {
         let below = (level + 1..=BOTTOM).flat_map(|level| self.overlapping(level, Span::of(table)));
         table.deletes >= CLEARING_DELETES
@@ -330,21 +351,21 @@ impl<'a> Picker<'a> {
             && below.map(|table| table.entries).sum::<u64>() / CLEARING_ONE_IN <= table.deletes
     }
 
-    /// Whether a table was made so long ago, or by a clock that was ahead.
+    /// Whether a table is at least `ms` old, or was created by a clock that was ahead.
     fn is_older_than(&self, table: &Table, ms: u64) -> bool {
         let made = table.created_at_ms;
         self.now_ms >= made.saturating_add(ms) || self.now_ms < made
     }
 
     fn has_expired(&self, level: usize, table: &Table) -> bool {
-        self.all_has_expired(table) || self.expired_weighs(level, table)
+        self.all_has_expired(table) || self.has_much_expired(level, table)
     }
 
-    /// Whether so much of what a compaction of the table reads has expired that it is worth it. Afterwards
-    /// nothing of that is left, as a delete at most is kept of each entry.
-    fn expired_weighs(&self, level: usize, table: &Table) -> bool {
+    /// Whether enough of the inputs of the table's compaction has expired to justify it. The
+    /// trigger does not repeat, because at most a tombstone remains of each expired entry.
+    fn has_much_expired(&self, level: usize, table: &Table) -> bool {
         let own = self.expired_len(table);
-        if own == 0 || !self.is_older_than(table, self.rest_ms) {
+        if own == 0 || !self.is_older_than(table, self.min_age_ms) {
             return false;
         }
         let below = match level {
@@ -361,8 +382,8 @@ impl<'a> Picker<'a> {
         expired.saturating_mul(100) >= all.saturating_mul(EXPIRED_PERCENT)
     }
 
-    /// Bytes of a table that have expired. What had when it was made was held back by an expiry filter, which
-    /// would do so again.
+    /// A table's expired bytes. Entries that had already expired at its creation were kept by an
+    /// expiry filter and would be kept again, so they do not count.
     fn expired_len(&self, table: &Table) -> u64 {
         let expired = table.expiry_histogram.expired_len(self.now_ms);
         let held = match self.options.expiry_filter {
@@ -378,13 +399,13 @@ impl<'a> Picker<'a> {
             .is_some_and(|(least, _)| least < self.now_ms)
     }
 
-    /// Whether all that expires in a table has expired, and rewriting it has not just been tried: an
-    /// expiry filter may hold entries back, and is asked again after as long as they have waited.
+    /// Whether all expiring entries of a table have expired and a rewrite is due. An expiry filter
+    /// may keep entries, so retries back off by the time that those have already waited.
     fn all_has_expired(&self, table: &Table) -> bool {
         table.deadlines.is_some_and(|(_, greatest)| {
             let tried_after = table.created_at_ms.checked_sub(greatest);
             let due = match tried_after {
-                Some(waited) => table.created_at_ms.saturating_add(waited.max(REST_MS)),
+                Some(waited) => table.created_at_ms.saturating_add(waited.max(MIN_AGE_MS)),
                 None => greatest,
             };
             self.now_ms > due
@@ -399,13 +420,14 @@ impl<'a> Picker<'a> {
         self.version.overlapping(level, span.start, span.end)
     }
 
-    /// Most bytes that one compaction takes on where it has the choice.
+    /// The preferred maximum input size of a compaction, in bytes.
     pub(super) fn len_max(&self) -> u64 {
         let len = self.options.table_len.saturating_mul(TABLES_MAX);
-        self.room.map_or(len, |room| len.min(room))
+        self.space_left
+            .map_or(len, |space_left| len.min(space_left))
     }
 
-    /// The plan, unless it is in the way of one that runs.
+    /// Builds the plan, unless it conflicts with a running compaction or does not fit on disk.
     pub(super) fn admitted(
         &self,
         kind: CompactionKind,
@@ -419,11 +441,15 @@ impl<'a> Picker<'a> {
             return None;
         }
         plan.drained = self.should_drain(&plan);
-        if !self.tidies || self.room.is_some_and(|room| plan.input_len() > room) {
+        if !self.tidies
+            || self
+                .space_left
+                .is_some_and(|space_left| plan.input_len() > space_left)
+        {
             plan.drained = self.must_drain(&plan);
         }
-        let fits = |room| self.running.expected_len(&plan, self.now_ms) <= room;
-        self.room.is_none_or(fits).then_some(plan)
+        let fits = |space_left| self.running.expected_len(&plan, self.now_ms) <= space_left;
+        self.space_left.is_none_or(fits).then_some(plan)
     }
 }
 
@@ -431,25 +457,25 @@ fn raw_len(table: &Table) -> u64 {
     table.raw_key_len.saturating_add(table.raw_value_len)
 }
 
-/// A wish that everything written so far between two keys be compacted to the lowest level.
+/// A request to compact all existing data in a key range into the bottom level.
 #[derive(Clone, Debug)]
 pub(crate) struct ManualCompaction {
     pub(crate) start: Vec<u8>,
     pub(crate) end: Bound<Vec<u8>>,
-    /// Newer changes need not be.
+    /// Later changes need not be compacted.
     pub(crate) upto: SeqNo,
-    /// Tables with this number or a higher one were made since.
+    /// Tables with this number or higher were created after the request.
     pub(crate) since: FileNumber,
-    /// Tables with several changes of one key, as far as they are known: only reading a table tells.
+    /// The tables known to hold several versions of a key. Finding them requires reading them.
     pub(crate) with_history: BTreeSet<FileNumber>,
 }
 
-/// What is next for a [`ManualCompaction`].
+/// The next step of a [`ManualCompaction`].
 #[derive(Debug)]
 pub(crate) enum ManualStep {
-    /// This compaction, and then to ask again.
+    /// Run this compaction, then ask again.
     Run(CompactionPlan),
-    /// To ask again when a compaction that runs has ended.
+    /// Ask again after a running compaction has ended.
     Wait,
     Done,
 }

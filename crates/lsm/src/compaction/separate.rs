@@ -1,9 +1,10 @@
-//! Key-value separation: on their way into a table, long values go to a value log and leave a pointer.
+//! Key-value separation: while a table is written, large values go to a value log and the table
+//! stores pointers to them.
 //!
 //! # Invariants
-//! - `values-2`: where its value stands changes nothing else of an entry: key, sequence number and deadline stay.
-//!   What is kept was decided before, as for any entry, so moving values needs no rules of its own for
-//!   snapshots, deletes or writers.
+//! - `values-2`: moving a value does not change its entry's key, sequence number or expiry time.
+//!   The retention rules have already been applied, so moves need no special handling of snapshots,
+//!   tombstones or concurrent writes.
 
 use super::files::TableFiles;
 use super::output::NewTables;
@@ -15,19 +16,19 @@ use crate::options::KeyspaceOptions;
 use crate::sstable::{Pointer, References, TableWriter, ValueLogMeta, ValueLogWriter};
 use crate::tables::values::{self, ValueScan};
 
-/// Makes tables, and value logs beside them.
+/// Creates output tables together with their value logs.
 pub(crate) struct Separating<N> {
     files: TableFiles<N>,
     value_len_min: usize,
-    /// Bytes at which a log is full.
+    /// The target size of a value log, in bytes.
     log_len: u64,
-    /// Logs whose values move into the new ones, and what reads them.
+    /// The logs whose values move to the new logs. `values` reads them.
     drained: References,
     values: ValueScan,
     log: Option<ValueLogWriter>,
     full: Vec<ValueLogMeta>,
     written: u64,
-    /// What is stored of the present entry.
+    /// A buffer for the stored form of the current entry.
     entry: Vec<u8>,
 }
 
@@ -53,7 +54,8 @@ impl<N: FnMut() -> FileNumber> Separating<N> {
         }
     }
 
-    /// Puts a value, or the one that a pointer leads to, into a new log, if it belongs there.
+    /// Writes a large value, or a value from a drained log, to the new log. Returns `None` if the
+    /// entry stays as it is.
     fn place(&mut self, kind: Kind, value: &[u8]) -> Result<Option<Pointer>> {
         let old = kind
             .is_separated()

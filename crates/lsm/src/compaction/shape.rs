@@ -1,28 +1,29 @@
-//! How large each level should be, and what it costs that it is not.
+//! Level target sizes, compaction debt, and the write backpressure derived from them.
 //!
-//! Level sizes are *dynamic* (RocksDB's `level_compaction_dynamic_level_bytes`): the lowest level is
-//! as large as it is, each level above it is smaller by the ratio, and L0 is compacted straight into
-//! the *base level*, the highest that is worth having. So a small store has L0 and L6, and about a
-//! ninth of the space is taken by data that is overwritten further up, whatever the store's size.
+//! Level sizes are *dynamic*, as with RocksDB's `level_compaction_dynamic_level_bytes`. The targets
+//! derive from the size of the bottom level: each higher level is smaller by the level ratio. L0 is
+//! compacted directly into the *base level*, the highest level that is worth having. A small store
+//! therefore has only L0 and L6, and overwritten data takes about a ninth of the space at any size.
 
 use crate::compaction::plan::InProgress;
 use crate::manifest::{BOTTOM, LEVELS, Version};
 use crate::options::KeyspaceOptions;
 
-/// Debt at which writes begin to be held back, in base levels, and at which they are held back most.
+/// The debt, in multiples of the base level's size, at which throttling starts and at which it is
+/// strongest.
 const DEBT_SLOW: u64 = 64;
 const DEBT_SLOWEST: u64 = 256;
-/// The base level gets another above it when it is so many times what comes from L0 in one go. Until then a
-/// further level would write as much as it saves, and hold as much again as there is.
+/// A level is added above the base level when that exceeds this multiple of one L0 compaction's
+/// input. Any earlier, the new level would write as much as it saves and double the space used.
 const BASE_STRETCH: u64 = 3;
-/// Bytes a second that writes are held to when they are held back least, and most.
+/// The write rates, in bytes per second, of the weakest and the strongest throttling.
 const FASTEST: f64 = (512 << 20) as f64;
 const SLOWEST: f64 = (1 << 20) as f64;
 
-/// The sizes levels should have.
+/// The target and actual sizes of the levels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Shape {
-    /// The level that L0 is compacted into. Those between are empty.
+    /// The level into which L0 is compacted. The levels between them are empty.
     pub(super) base: usize,
     targets: [u64; LEVELS],
     lens: [u64; LEVELS],
@@ -36,7 +37,7 @@ impl Shape {
         let highest_used = (1..=BOTTOM).find(|&level| lens[level] > 0);
         let mut base = BOTTOM;
         let mut len = lens[1..].iter().copied().max().unwrap_or_default();
-        // Levels that are in use cannot be passed by, as small as they may have become.
+        // A level that has tables cannot be skipped, however small it is.
         while base > highest_used.unwrap_or(BOTTOM) {
             base -= 1;
             len /= ratio;
@@ -58,7 +59,8 @@ impl Shape {
         }
     }
 
-    /// How full a level is, that is not already being emptied: above 1 it wants a compaction.
+    /// A level's size relative to its target, excluding tables that are being compacted. A score of
+    /// 1 or more calls for a compaction.
     pub(super) fn score(
         &self,
         level: usize,
@@ -79,7 +81,7 @@ impl Shape {
         depth.max(len / base_len(options) as f64)
     }
 
-    /// Bytes that must be rewritten until no level is larger than it should be.
+    /// The bytes that must be rewritten to bring every level within its target.
     fn debt(&self, version: &Version, options: &KeyspaceOptions) -> u64 {
         let l0_is_due =
             version.sublevels().len() >= options.l0_trigger || self.lens[0] > base_len(options);
@@ -91,7 +93,7 @@ impl Shape {
         for level in self.base..BOTTOM {
             let len = self.lens[level] + arriving;
             let excess = len.saturating_sub(self.targets[level]);
-            // Each byte that goes down is written with as many as it overlaps.
+            // Each byte that moves down is rewritten together with the bytes that it overlaps.
             let at_most = excess.saturating_mul(options.level_ratio.into());
             let overlap = u128::from(excess) * u128::from(self.lens[level + 1]);
             let overlap = u64::try_from(overlap / u128::from(len.max(1)));
@@ -102,33 +104,33 @@ impl Shape {
     }
 }
 
-/// Bytes that the base level may hold in any case: as many as come in one go
-/// from L0, so that rewriting them costs no more than writing what comes.
+/// The minimum target size of the base level. It equals the input of one L0 compaction, so
+/// rewriting the level costs no more than writing the new data.
 fn base_len(options: &KeyspaceOptions) -> u64 {
     options.table_len.saturating_mul(options.l0_trigger as u64)
 }
 
-/// Bytes that must be rewritten until no level is larger than it should be.
+/// The bytes that must be rewritten to bring every level within its target.
 pub(crate) fn debt(version: &Version, options: &KeyspaceOptions) -> u64 {
     Shape::of(version, options).debt(version, options)
 }
 
-/// How far writes must be held back so that compaction keeps up.
+/// The backpressure that a keyspace needs for compaction to keep up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WritePressure {
-    /// Not at all.
+    /// No limit.
     None,
-    /// To this rate, for all writers of the keyspace together.
+    /// Limit all writers together to this rate.
     Delay { bytes_per_second: u64 },
-    /// Until compaction has caught up.
+    /// Stall writes until compaction has caught up.
     Stop,
 }
 
-/// How far writes must be held back so that compaction keeps up.
+/// Computes the backpressure for a version.
 ///
-/// The rate falls by the same factor with each sublevel, and with each part of the debt, from far
-/// more than a disk takes to almost nothing. Somewhere between lies what the disk keeps up with, and
-/// there the writes settle, instead of stopping and going.
+/// The rate falls exponentially with the number of sublevels and with the debt, from far above any
+/// disk's throughput to almost zero. Writes settle at the rate that the disk can sustain instead of
+/// alternating between full speed and a stall.
 pub(crate) fn pressure(version: &Version, options: &KeyspaceOptions) -> WritePressure {
     let sublevels = version.sublevels().len();
     if sublevels >= options.l0_stop {
@@ -152,7 +154,7 @@ pub(crate) fn pressure(version: &Version, options: &KeyspaceOptions) -> WritePre
     WritePressure::Delay { bytes_per_second }
 }
 
-/// How far `at` is on the way from `from` to `to`, 0 to 1.
+/// The position of `at` between `from` and `to`, clamped to the range 0 to 1.
 fn part_of_way(at: u64, from: u64, to: u64) -> f64 {
     let way = (to - from).max(1) as f64;
     (at.saturating_sub(from) as f64 / way).min(1.0)

@@ -1,4 +1,4 @@
-//! Tables in memory for compactions to make.
+//! In-memory output tables for compaction tests.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -39,7 +39,7 @@ impl Picker<'_> {
     /// The fraction of the keyspace's files that may be garbage, from 0 to 1.
     pub(super) fn garbage_max(&self) -> f64 {
         let share = f64::from(self.options.value_log.unwrap_or_default().garbage_percent) / 100.0;
-        self.room.map_or(share, |_| share * LOW_SPACE_FACTOR)
+        self.space_left.map_or(share, |_| share * LOW_SPACE_FACTOR)
     }
 
     /// Plans a step towards emptying the cheapest log, if the keyspace's garbage exceeds `share`.
@@ -51,7 +51,10 @@ impl Picker<'_> {
         let mut due: Vec<_> = logs
             .filter(|log| log.garbage() > share && !self.running.is_damaged(log.number))
             // A log that is only partly emptied would take more space, not less.
-            .filter(|log| self.room.is_none_or(|room| log.live_len < room))
+            .filter(|log| {
+                self.space_left
+                    .is_none_or(|space_left| log.live_len < space_left)
+            })
             .filter(|log| log.tables_len / TABLES_PER_GARBAGE_MAX <= log.garbage_len())
             .collect();
         due.sort_by(|a, b| a.cost().total_cmp(&b.cost()));

@@ -1,4 +1,4 @@
-//! A sorted run of tables as one cursor, which opens only the tables it touches.
+//! A cursor over a sorted run of tables, which opens each table only when it reaches it.
 
 use crate::cursor::Cursor;
 use crate::error::Result;
@@ -6,8 +6,8 @@ use crate::key::{InternalKey, SeqNo};
 use crate::memory::slice::Slice;
 use crate::sstable::TableMeta;
 
-/// Tables in key order that do not overlap: a level, a sublevel of L0, or a part of one. A bounded
-/// scan passes only the tables its bounds overlap, and so never opens the one behind.
+/// Non-overlapping tables in key order: a level, an L0 sublevel, or a part of one. A bounded scan
+/// includes only the tables that overlap its bounds, so it never opens any other.
 pub(crate) trait Run: Send {
     /// A table, open or not.
     type Table;
@@ -24,9 +24,9 @@ pub(crate) trait Run: Send {
 /// The entries of a run.
 pub(crate) struct LevelCursor<R: Run> {
     run: R,
-    /// Which table `table` is.
+    /// The index of the open table.
     index: usize,
-    /// `None`: not valid.
+    /// `None` if the cursor is invalid.
     table: Option<R::Cursor>,
 }
 
@@ -43,7 +43,7 @@ impl<R: Run> LevelCursor<R> {
         R::meta(&self.run.tables()[index])
     }
 
-    /// Opens table `index`, unless it is open, and goes to a place in it.
+    /// Opens table `index` if necessary, and positions its cursor with `place`.
     fn enter(
         &mut self,
         index: usize,
@@ -71,7 +71,7 @@ impl<R: Run> LevelCursor<R> {
         moved
     }
 
-    /// Goes on to the first table from `index` that has entries, since the one before is exhausted.
+    /// Moves to the first entry of the first table at or after `index` that has entries.
     fn enter_first_from(&mut self, index: usize) -> Result<()> {
         match (index..self.run.tables().len()).find(|&index| self.has_entries(index)) {
             Some(index) => self.enter(index, Cursor::seek_to_first),
@@ -82,7 +82,7 @@ impl<R: Run> LevelCursor<R> {
         }
     }
 
-    /// Goes back to the last table before `end` that has entries.
+    /// Moves to the last entry of the last table before `end` that has entries.
     fn enter_last_before(&mut self, end: usize) -> Result<()> {
         match (0..end).rev().find(|&index| self.has_entries(index)) {
             Some(index) => self.enter(index, Cursor::seek_to_last),
@@ -116,7 +116,7 @@ impl<R: Run> LevelCursor<R> {
             .expect("a cursor asked for its entry is valid")
     }
 
-    /// A table may hold nothing but range deletes.
+    /// Whether the table has point entries. It may hold only range tombstones.
     fn has_entries(&self, index: usize) -> bool {
         self.meta(index).entries > 0
     }

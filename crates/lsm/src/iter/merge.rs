@@ -1,9 +1,9 @@
-//! Many sorted sources as one.
+//! A merging cursor over several sorted sources (k-way merge).
 //!
-//! The valid children are kept sorted by their next entry. A child that moved is compared with the
-//! runner-up first: in a leveled tree most entries come from one level, so it mostly stays ahead,
-//! which costs one comparison. Otherwise a binary search finds its new place: fewer comparisons than
-//! a heap needs, and with some tens of children shifting their indices is nothing.
+//! The valid children are kept sorted by their current entry. After a child moves, it is first
+//! compared with the runner-up. In a leveled tree most entries come from one level, so that single
+//! comparison usually suffices. Otherwise a binary search finds the child's new position. This
+//! takes fewer comparisons than a heap, and shifting a few dozen indexes is cheap.
 
 use std::cmp::Ordering;
 
@@ -18,16 +18,18 @@ enum Direction {
     Backward,
 }
 
-/// The entries of several cursors in one order.
+/// Merges several cursors into one order.
 ///
-/// The same entry in two children appears twice, the earlier child's first.
+/// An entry that is in two children appears twice, first from the earlier child.
 pub(crate) struct MergeCursor<C: Cursor = Box<dyn Cursor>> {
     children: Vec<C>,
-    /// Valid children in the order in which `direction` meets their entries. Empty: not valid.
+    /// The valid children, sorted by entry in the current direction. Empty if the cursor is
+    /// invalid.
     order: Vec<usize>,
-    /// Forward: every other child stands behind the first one's entry. Backward: before it.
+    /// Going forward, all other children are after the current entry. Going backward, they are
+    /// before it.
     direction: Direction,
-    /// Where the children are sent when the direction turns, kept for its memory.
+    /// A reusable buffer for the seek key when the direction changes.
     turning_key: Vec<u8>,
 }
 
@@ -41,8 +43,8 @@ impl<C: Cursor> MergeCursor<C> {
         }
     }
 
-    /// Moves every child, then sorts them for `direction`. One failure is everyone's: a merge that
-    /// went on without a child would silently miss its entries.
+    /// Repositions every child and sorts them for `direction`. Any error invalidates the whole
+    /// cursor, because a merge without one child would silently miss its entries.
     fn place_all(
         &mut self,
         direction: Direction,
@@ -60,7 +62,7 @@ impl<C: Cursor> MergeCursor<C> {
         Ok(())
     }
 
-    /// Moves the first child one entry in the present direction.
+    /// Steps the first child in the current direction.
     #[inline]
     fn advance(&mut self) -> Result<()> {
         let first = self.order[0];
@@ -86,7 +88,7 @@ impl<C: Cursor> MergeCursor<C> {
         Ok(())
     }
 
-    /// Makes every child stand on the other side of the present entry.
+    /// Reverses the direction by moving all other children to the other side of the current entry.
     #[cold]
     fn turn(&mut self, direction: Direction) -> Result<()> {
         let first = self.order[0];
@@ -99,7 +101,8 @@ impl<C: Cursor> MergeCursor<C> {
             .expect("the key of an entry is not a search key");
 
         let turned = self.place_all(direction, |index, child| {
-            // The same entry in another child lies ahead if that child comes later in `direction`.
+            // An equal entry in another child is still to come if that child is later in
+            // `direction`.
             let lies_ahead = match direction {
                 Direction::Forward => index > first,
                 Direction::Backward => index < first,
@@ -120,7 +123,7 @@ impl<C: Cursor> MergeCursor<C> {
     }
 }
 
-/// Which of two valid children comes first.
+/// Orders two valid children for `direction`.
 #[inline]
 fn compare<C: Cursor>(children: &[C], direction: Direction, a: usize, b: usize) -> Ordering {
     let forward = children[a].key().cmp(&children[b].key());

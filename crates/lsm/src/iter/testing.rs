@@ -1,4 +1,4 @@
-//! Sources in memory, and a walk that compares any two cursors step by step.
+//! In-memory sources, and a helper that compares two cursors step by step.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,14 +1,15 @@
-//! What a user sees of a sorted source of changes at one moment.
+//! Turns a sorted stream of changes into the key-value pairs that are visible at one read point
+//! (MVCC).
 //!
-//! *Invariants*
-//! - `visible-1`: of each user key exactly the newest change at or before the moment counts. It is
-//!   shown unless it is a delete, is expired, or a newer range delete of that time covers it. Nothing
-//!   older ever shows in its place.
-//! - `visible-2`: going forward, the source stands on the entry that is shown; going backward, it
-//!   stands before every change of the key that is shown, as only then the newest is known.
+//! Long runs of hidden entries are skipped: many versions of one key by a seek, and keys under a
+//! range tombstone by [`Cursor::skip_older`].
 //!
-//! Long runs of what is not shown are cut short: many changes of one key by a new search, keys under
-//! a range delete by [`Cursor::skip_older`].
+//! # Invariants
+//! - `visible-1`: for each user key, only the newest change at or before the read point counts. It
+//!   is shown unless it is a tombstone, has expired, or is covered by a newer visible range
+//!   tombstone. An older change is never shown in its place.
+//! - `visible-2`: going forward, the source is positioned at the shown entry. Going backward, it is
+//!   before all changes to the shown key, because only then is the newest one known.
 
 use std::ops::Bound;
 use std::path::Path;
@@ -24,42 +25,42 @@ use crate::range_tombstone::{RangeTombstoneCursor, RangeTombstones};
 use crate::time::clock::Deadlines;
 use crate::util::bytes::{compare, equal};
 
-/// Entries passed one by one before something faster is tried: about what a search costs.
+/// The number of entries to step over before seeking instead. A seek costs about that many steps.
 const PATIENCE: u32 = 16;
 const DEADLINE_LEN: usize = 8;
 
-/// What part of a source is seen, and as of when.
+/// The read point and key range of a scan.
 pub(crate) struct View {
-    /// The newest change that counts.
+    /// The newest visible sequence number.
     pub(crate) at: SeqNo,
     pub(crate) lower: Bound<Vec<u8>>,
     pub(crate) upper: Bound<Vec<u8>>,
-    /// Range deletes of every source.
+    /// The range tombstones of all sources.
     pub(crate) tombstones: Vec<Arc<RangeTombstones>>,
-    /// Asked for the time once, and only if something may be expired.
+    /// Asked for the time at most once, and only if an expiring value is met.
     pub(crate) deadlines: Arc<dyn Deadlines>,
     pub(crate) tier: ReadTier,
 }
 
-/// The user keys of a source that a [`View`] shows.
+/// A cursor over the user keys that a [`View`] can see.
 pub(crate) struct VisibleCursor<C> {
     entries: C,
     visibility: Visibility,
     lower: Bound<Vec<u8>>,
     upper: Bound<Vec<u8>>,
     place: Place,
-    /// `Backward`: the key shown. Otherwise scratch.
+    /// The current key when going backward. Otherwise a scratch buffer.
     key: Vec<u8>,
-    /// `Backward`: the value shown, as stored.
+    /// The current stored value when going backward.
     value: Slice,
-    /// Of the entry shown.
+    /// The expiry time of the current entry.
     deadline: Option<UnixMillis>,
     kind: Kind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
-    /// Nothing is shown.
+    /// The cursor is not positioned.
     Nowhere,
     Forward,
     Backward,
@@ -80,7 +81,7 @@ impl<C: Cursor> VisibleCursor<C> {
         }
     }
 
-    /// Whether a key is shown.
+    /// Whether the cursor is positioned at a key.
     #[inline]
     pub(crate) fn valid(&self) -> bool {
         self.place != Place::Nowhere
@@ -106,7 +107,7 @@ impl<C: Cursor> VisibleCursor<C> {
         self.find_backward()
     }
 
-    /// Goes to the first key at or behind `target`.
+    /// Moves to the first key at or after `target`.
     pub(crate) fn seek(&mut self, target: &[u8]) -> Result<()> {
         if is_below(&self.lower, target) {
             return self.seek_to_first();
@@ -116,7 +117,7 @@ impl<C: Cursor> VisibleCursor<C> {
         self.find_forward(false)
     }
 
-    /// Goes to the last key at or before `target`.
+    /// Moves to the last key at or before `target`.
     pub(crate) fn seek_back(&mut self, target: &[u8]) -> Result<()> {
         if is_above(&self.upper, target) {
             return self.seek_to_last();
@@ -126,7 +127,7 @@ impl<C: Cursor> VisibleCursor<C> {
         self.find_backward()
     }
 
-    /// Goes one key on; does nothing where none is shown.
+    /// Moves to the next key. Does nothing if the cursor is not positioned.
     pub(crate) fn next(&mut self) -> Result<()> {
         match std::mem::replace(&mut self.place, Place::Nowhere) {
             Place::Nowhere => Ok(()),
@@ -143,7 +144,7 @@ impl<C: Cursor> VisibleCursor<C> {
         }
     }
 
-    /// Goes one key back; does nothing where none is shown.
+    /// Moves to the previous key. Does nothing if the cursor is not positioned.
     pub(crate) fn prev(&mut self) -> Result<()> {
         match std::mem::replace(&mut self.place, Place::Nowhere) {
             Place::Nowhere => Ok(()),
@@ -165,7 +166,7 @@ impl<C: Cursor> VisibleCursor<C> {
         }
     }
 
-    /// The value without its deadline.
+    /// The current value, without its expiry prefix.
     #[inline]
     pub(crate) fn value(&self) -> &[u8] {
         let stored = match self.place {
@@ -183,18 +184,18 @@ impl<C: Cursor> VisibleCursor<C> {
         stored.skip(self.prefix_len())
     }
 
-    /// When the value expires, if ever.
+    /// The current value's expiry time, if any.
     pub(crate) fn deadline(&self) -> Option<UnixMillis> {
         self.deadline
     }
 
-    /// Whether a key is shown whose value is a pointer to the true one.
+    /// Whether the cursor is positioned at a value log pointer.
     #[inline]
     pub(crate) fn shows_pointer(&self) -> bool {
         self.kind.is_separated() && self.valid()
     }
 
-    /// Shows nothing any more.
+    /// Invalidates the cursor.
     pub(crate) fn leave(&mut self) {
         self.place = Place::Nowhere;
     }
@@ -203,10 +204,11 @@ impl<C: Cursor> VisibleCursor<C> {
         self.deadline.map_or(0, |_| DEADLINE_LEN)
     }
 
-    /// Goes on from where the source stands to the first entry that is shown. `passing`: the changes
-    /// of `self.key` are done with.
+    /// Advances the source to the next visible entry. If `passing`, skips the remaining changes to
+    /// `self.key`.
     fn find_forward(&mut self, mut passing: bool) -> Result<()> {
-        // `passed` begins anew with each key that is gone: most have few changes, and no search would pay.
+        // Reset `passed` at each deleted key: most keys have few changes, so a seek would not pay
+        // off.
         let (mut passed, mut covered, mut newer) = (0, 0, None);
         while self.entries.valid() {
             let key = self.entries.key();
@@ -235,7 +237,7 @@ impl<C: Cursor> VisibleCursor<C> {
                     self.key.extend_from_slice(key.user);
                     self.entries.next()?;
                 }
-                // Whatever else the key has at this moment is older, hence covered too.
+                // All other visible changes to this key are older, so they are covered too.
                 Verdict::Covered(cover) => {
                     covered += 1;
                     let end =
@@ -250,8 +252,9 @@ impl<C: Cursor> VisibleCursor<C> {
         Ok(())
     }
 
-    /// Passes over a change newer than the moment. `met`: the key at which patience last ran out; only
-    /// where that is this one has it many changes, and a search gets further than a step.
+    /// Skips a change that is newer than the read point. `met` is the key at which the step limit
+    /// was last reached. A seek helps only if that is the current key, which then has many
+    /// versions.
     fn pass_newer(&mut self, passed: u32, met: &mut Option<Vec<u8>>) -> Result<()> {
         if !passed.is_multiple_of(PATIENCE) {
             return self.entries.next();
@@ -266,7 +269,7 @@ impl<C: Cursor> VisibleCursor<C> {
         }
     }
 
-    /// Passes over a change of `self.key`.
+    /// Skips an older change to `self.key`.
     fn pass_changes(&mut self, passed: u32) -> Result<()> {
         if !passed.is_multiple_of(PATIENCE) {
             return self.entries.next();
@@ -275,9 +278,9 @@ impl<C: Cursor> VisibleCursor<C> {
     }
 }
 
-/// The parts that go back.
+/// Backward iteration.
 impl<C: Cursor> VisibleCursor<C> {
-    /// Goes back from where the source stands to the last key that is shown.
+    /// Moves the source back to the previous visible key.
     fn find_backward(&mut self) -> Result<()> {
         let mut keys = 0;
         while self.entries.valid() {
@@ -310,7 +313,8 @@ impl<C: Cursor> VisibleCursor<C> {
         Ok(())
     }
 
-    /// Goes back over every change of `self.key` and returns the newest at or before the moment.
+    /// Moves back over all changes to `self.key`, and returns the newest at or before the read
+    /// point.
     fn pass_key_back(&mut self) -> Result<Option<Change>> {
         let mut newest = None;
         for _ in 0..PATIENCE {
@@ -327,7 +331,7 @@ impl<C: Cursor> VisibleCursor<C> {
         Ok(newest)
     }
 
-    /// The entry on which the source stands, if it is of `self.key`.
+    /// The source's current entry, if it belongs to `self.key`.
     fn change_of_key(&self) -> Option<Change> {
         if !self.entries.valid() {
             return None;
@@ -341,19 +345,19 @@ impl<C: Cursor> VisibleCursor<C> {
     }
 }
 
-/// A change kept while the source moves on.
+/// A copy of a change that stays valid after the source moves.
 struct Change {
     seq: SeqNo,
     kind: Kind,
     value: Slice,
 }
 
-/// Decides what is shown.
+/// Decides whether an entry is visible.
 struct Visibility {
     at: SeqNo,
-    /// Only sets that are not empty.
+    /// Only the non-empty sets.
     tombstones: Vec<RangeTombstoneCursor>,
-    /// Which of them gave the last [`Verdict::Covered`].
+    /// The index of the set that caused the last [`Verdict::Covered`].
     covering: usize,
     deadlines: Arc<dyn Deadlines>,
     tier: ReadTier,
@@ -367,7 +371,7 @@ enum Verdict {
     },
     /// Deleted or expired.
     Gone,
-    /// Under a newer range delete, of this sequence number.
+    /// Covered by a newer range tombstone with this sequence number.
     Covered(SeqNo),
 }
 
@@ -386,12 +390,12 @@ impl Visibility {
         }
     }
 
-    /// Where the newest change to `user` that counts stands.
+    /// The seek key for the newest visible change to `user`.
     fn newest_of<'k>(&self, user: &'k [u8]) -> InternalKey<'k> {
         InternalKey::seek_to(user, self.at)
     }
 
-    /// On the newest change of a key that counts; asks for its stored value only if needed.
+    /// Judges the newest visible change to a key. Reads its stored value only if necessary.
     #[inline]
     fn verdict<'v>(
         &mut self,
@@ -419,7 +423,8 @@ impl Visibility {
             if self.deadlines.has_passed(deadline, self.tier)? {
                 return Ok(Verdict::Gone);
             }
-            // So that all is shown as of one time. What was called past before this is older.
+            // Lower the scan's time, so that all entries are judged at one time. Deadlines reported
+            // as passed earlier in the scan are lower still.
             self.now = deadline.checked_sub(1);
         }
         Ok(Verdict::Shown {
@@ -427,7 +432,7 @@ impl Visibility {
         })
     }
 
-    /// The newest range delete that counts, if it is newer than `key`.
+    /// The newest visible range tombstone that covers `key`, if it is newer than `key`.
     fn cover(&mut self, key: InternalKey<'_>) -> Option<SeqNo> {
         let mut newest = None;
         for (index, set) in self.tombstones.iter_mut().enumerate() {
@@ -440,7 +445,7 @@ impl Visibility {
         newest.filter(|&cover| cover > key.seq())
     }
 
-    /// Excluded end of the fragment that covers `user`, after [`Verdict::Covered`] on it.
+    /// The exclusive end of the fragment that covers `user`. Valid only after [`Verdict::Covered`].
     fn cover_end(&mut self, user: &[u8]) -> &[u8] {
         let fragment = self.tombstones[self.covering].fragment_at(user);
         fragment.expect("the verdict was that it is covered").end
@@ -452,7 +457,7 @@ impl Visibility {
     }
 }
 
-/// Where a search that wants no change of `user` or any later key ends, or one that wants all begins.
+/// The seek key that sorts before all changes to `user`.
 fn before_all(user: &[u8]) -> InternalKey<'_> {
     InternalKey::seek_to(user, SeqNo::MAX)
 }

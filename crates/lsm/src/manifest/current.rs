@@ -1,15 +1,15 @@
-//! `CURRENT`: which manifest is in force.
+//! The `CURRENT` file, which names the current manifest.
 //!
 //! # Format
-//! One line of text, twice, so that a flipped byte neither loses the store nor names another
-//! manifest:
+//! One line of text, written twice so that a flipped byte neither loses the store nor selects
+//! another manifest:
 //! ```text
 //! ringwood format 1 manifest 000001 crc32c 0a1b2c3d
 //! ```
-//! The checksum is over the line's bytes before ` crc32c`. This layout is the same in all versions.
+//! The checksum covers the line up to ` crc32c`. This layout is the same in all format versions.
 //!
 //! # Durability on return
-//! [`switch`] returns when the new name is durable. Where it fails, either manifest may be in force.
+//! [`switch`] returns once the change is durable. If it fails, either manifest may be current.
 
 use std::io;
 use std::path::Path;
@@ -23,11 +23,11 @@ use crate::manifest::{FORMAT_VERSION, FORMATS_READ};
 
 const TEMPORARY: &str = "CURRENT.tmp";
 
-/// What `CURRENT` says.
+/// The decoded contents of `CURRENT`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Current {
     pub(super) manifest: FileNumber,
-    /// One of its two lines is damaged.
+    /// Whether one of the two lines is corrupt.
     pub(super) damaged: bool,
 }
 
@@ -42,11 +42,11 @@ fn parse_line(bytes: &[u8]) -> Option<(u32, FileNumber)> {
     let mut words = text.strip_prefix("ringwood format ")?.split(' ');
     let format = words.next()?.parse().ok()?;
     let manifest = words.nth(1)?.parse().ok().map(FileNumber::new)?;
-    // Only the one way to write it is accepted, checksum included.
+    // Accept only the canonical encoding, which also verifies the checksum.
     (text == line(format, manifest)).then_some((format, manifest))
 }
 
-/// Reads the content of `CURRENT`, which is at `path`.
+/// Decodes the contents of `CURRENT`. `path` is used in errors.
 pub(super) fn decode(path: &Path, bytes: &[u8]) -> Result<Current> {
     let (first, second) = bytes.split_at(bytes.len() / 2);
     let (format, manifest) = match (parse_line(first), parse_line(second)) {
@@ -67,7 +67,7 @@ pub(super) fn decode(path: &Path, bytes: &[u8]) -> Result<Current> {
     Ok(Current { manifest, damaged })
 }
 
-/// Writes what will put `manifest` in force. Nothing has changed when this fails.
+/// Writes the temporary file that will make `manifest` current. A failure changes nothing.
 pub(super) fn prepare(disk: &dyn Disk, directory: &Path, manifest: FileNumber) -> Result<()> {
     let temporary = directory.join(TEMPORARY);
     match disk.remove_file(&temporary) {
@@ -82,18 +82,18 @@ pub(super) fn prepare(disk: &dyn Disk, directory: &Path, manifest: FileNumber) -
         .map_err(|error| Error::io("create", &temporary, error))?;
     file.write_at(content.as_bytes(), 0)
         .map_err(|error| Error::io("write", &temporary, error))?;
-    // ORDER: the content is durable before the name leads to it.
+    // ORDER: the contents are durable before the rename.
     file.sync()
         .map_err(|error| Error::io("sync", &temporary, error))
 }
 
-/// Puts in force what was [prepared](prepare). When this fails, either may be in force.
+/// Makes the [prepared](prepare) manifest current. After a failure, either manifest may be current.
 pub(super) fn switch(disk: &dyn Disk, directory: &Path) -> Result<()> {
     let temporary = directory.join(TEMPORARY);
     let current = directory.join(CURRENT);
     disk.rename(&temporary, &current)
         .map_err(|error| Error::io("replace", &current, error))?;
-    // ORDER: the name is durable before anybody relies on it.
+    // ORDER: the rename is durable before the caller relies on it.
     disk.sync_dir(directory)
         .map_err(|error| Error::io("sync", directory, error))
 }

@@ -1,12 +1,13 @@
-//! One change to what the store consists of, and its encoding.
+//! Manifest edits (version edits) and their encoding.
 //!
 //! # Format
-//! Edits that happen together stand one after another, each
+//! The edits of one record are concatenated, each encoded as:
 //! ```text
 //! tag u8 | length of the body, varint | body
 //! ```
-//! Numbers in a body are varints (LEB128), byte strings a varint length and the bytes. An unknown tag
-//! is an error: the format version says which tags there are. `docs/format.md` lists the bodies.
+//! Integers in a body are LEB128 varints, and byte strings have a varint length prefix. An unknown
+//! tag is an error, because the format version determines the set of tags.
+//! `docs/internals/file-formats.md` lists the bodies.
 
 use std::sync::Arc;
 
@@ -18,20 +19,20 @@ use crate::options::{Compression, KeyspaceOptions, ValueLogOptions};
 use crate::sstable::{ExpiryBucket, ExpiryHistogram, References, TableMeta};
 use crate::util::varint::{self, put};
 
-/// One change to what the store consists of.
+/// One change to the manifest's state.
 #[derive(Clone, Debug)]
 pub(crate) enum Edit {
-    /// Names the store; drawn at random when it is made, copied or repaired.
+    /// Sets the store's random identity. Creation, a checkpoint and a repair each assign a new one.
     Identity(u128),
     CreateKeyspace {
         id: KeyspaceNumber,
         name: String,
-        /// All but the expiry filter, which is code.
+        /// The expiry filter is not stored.
         options: KeyspaceOptions,
     },
-    /// The keyspace is gone, with its tables.
+    /// Removes a keyspace and its tables.
     DropKeyspace { id: KeyspaceNumber },
-    /// Ids below this one were used.
+    /// Keyspace numbers below this one have been used.
     NextKeyspace(KeyspaceNumber),
     AddTable {
         keyspace: KeyspaceNumber,
@@ -43,16 +44,16 @@ pub(crate) enum Edit {
         level: u8,
         number: FileNumber,
     },
-    /// A log segment that recovery must read.
+    /// Adds a log segment that recovery must read.
     AddLog { number: FileNumber },
-    /// Logs below this one hold nothing that is not in tables.
+    /// All changes in the segments below this one are in tables.
     MinLog { number: FileNumber },
-    /// An obsolete log stays for feeds; its frames end at byte `end`.
+    /// Retains an obsolete segment for change feeds. Its frames end at byte `end`.
     KeepLog { number: FileNumber, end: u64 },
-    /// Logs below this one stay no longer.
+    /// Releases the retained segments below this one.
     MinKeptLog { number: FileNumber },
-    /// Recovery ended here: of the logs below `next`, those behind `last` count for nothing, and
-    /// `last` itself counts up to byte `end`.
+    /// Records the end of the log at byte `end` of segment `last`. Segments between `last` and
+    /// `next` are ignored.
     SealLogs {
         last: FileNumber,
         end: u64,
@@ -62,16 +63,18 @@ pub(crate) enum Edit {
     NextFile(FileNumber),
     /// Sequence numbers up to this one were used.
     LastSeq(SeqNo),
-    /// The latest wall clock seen, in milliseconds: a clock set back never revives what expired.
+    /// A lower bound for the store's clock, in milliseconds, so that setting the clock back cannot
+    /// revive expired values.
     ClockHigh(u64),
-    /// Every change of the keyspace up to this one is in tables: replay passes over it.
+    /// All changes of the keyspace up to `upto` are in tables, so replay skips them.
     Flushed {
         keyspace: KeyspaceNumber,
         upto: SeqNo,
     },
 }
 
-/// Bytes that are no edits. Whoever knows the file turns it into a [`Corruption`](crate::Corruption).
+/// The bytes are not valid edits. The caller, which knows the file, converts this to a
+/// [`Corruption`](crate::Corruption).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MalformedEdit;
 
@@ -186,7 +189,7 @@ impl Edit {
         }
     }
 
-    /// Reads edits that stand one after another.
+    /// Decodes concatenated edits.
     pub(crate) fn decode_all(encoded: &[u8]) -> Result<Vec<Self>, MalformedEdit> {
         let mut reader = Reader(encoded);
         let mut edits = Vec::new();
@@ -317,7 +320,7 @@ fn put_meta(out: &mut Vec<u8>, meta: &TableMeta) {
     out.extend(meta.references.encode());
 }
 
-/// Takes fields off the front of a body.
+/// Decodes the fields of an edit's body in order.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -339,7 +342,7 @@ impl<'a> Reader<'a> {
         varint::take(&mut self.0).ok_or(MalformedEdit)
     }
 
-    /// A number that fits a narrower type.
+    /// Reads a varint that must fit in `T`.
     fn narrow<T: TryFrom<u64>>(&mut self) -> Result<T, MalformedEdit> {
         T::try_from(self.number()?).map_err(|_| MalformedEdit)
     }
@@ -371,7 +374,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Deadlines, and how bytes spread over them.
+    /// Reads a table's range of expiry times and its expiry histogram.
     fn deadlines(&mut self) -> Result<(Option<(u64, u64)>, ExpiryHistogram), MalformedEdit> {
         let kind = self.byte()?;
         if kind == 0 {
@@ -451,7 +454,7 @@ impl<'a> Reader<'a> {
             references: References::decode(std::mem::take(&mut self.0)).ok_or(MalformedEdit)?,
             ..meta
         };
-        // The rest of the engine relies on bounds that can be decoded and are in order.
+        // The rest of the engine relies on decodable, ordered bounds.
         let smallest = InternalKey::decode(&meta.smallest).ok_or(MalformedEdit)?;
         let largest = InternalKey::decode(&meta.largest).ok_or(MalformedEdit)?;
         let in_order = smallest <= largest && meta.first_seq <= meta.last_seq;

@@ -1,7 +1,7 @@
-//! How records stand in a manifest: each twice, one copy behind the other.
+//! The record framing of a manifest file. Every record is written twice in a row.
 //!
-//! A flipped byte in the last record would otherwise look like a record that was being written when
-//! the machine stopped, and an acknowledged change would be lost without a word.
+//! With a single copy, a flipped byte in the last record would look like a torn write, and an
+//! acknowledged change would be lost silently.
 //!
 //! # Format
 //! ```text
@@ -9,13 +9,13 @@
 //! header   magic 8 bytes | format version u32 | key id u32 | file number u64 | 0 u32 | crc32c u32
 //! record   magic u32 | payload length u32 | index u64 | chain u32 | crc32c u32 | payload
 //! ```
-//! `index` counts records from 0, `chain` is the checksum of the record before (of the header, for
-//! the first). The checksum covers everything else in the record.
+//! `index` counts records from 0. `chain` is the checksum of the previous record, or of the header
+//! for the first record. The checksum covers the rest of the record.
 //!
 //! # Invariants
-//! - `frame-1`: a damaged byte, wherever it is, loses no record.
-//! - `frame-2`: a record neither copy of which is whole is the unacknowledged tail only where nothing
-//!   whole stands behind it; else the file is corrupt.
+//! - `frame-1`: a single corrupt byte never loses a record.
+//! - `frame-2`: a record without an intact copy is treated as an unacknowledged tail only if no
+//!   intact record follows. Otherwise the file is corrupt.
 
 use crate::error::CorruptionKind;
 use crate::files::FileNumber;
@@ -44,11 +44,11 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
     Some(u64::from_le_bytes(*field))
 }
 
-/// What a manifest begins with.
+/// The header of a manifest file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) format: u32,
-    /// The key that records are encrypted with; 0: they are not.
+    /// The id of the encryption key, or 0 if the records are not encrypted.
     pub(super) key_id: u32,
     pub(super) number: FileNumber,
 }
@@ -66,7 +66,7 @@ impl Header {
         (bytes, checksum)
     }
 
-    /// Reads one copy, with its checksum.
+    /// Decodes one copy and returns it with its checksum.
     fn decode(copy: &[u8]) -> Option<(Self, u32)> {
         let checksum = u32_at(copy, 28)?;
         if !copy.starts_with(&MAGIC) || crc32c(&[&copy[..28]]) != checksum {
@@ -81,7 +81,7 @@ impl Header {
     }
 }
 
-/// Appends a record, both copies, and returns its checksum: the next record's `chain`.
+/// Appends both copies of a record. Returns its checksum, which is the next record's `chain`.
 pub(super) fn encode_record(out: &mut Vec<u8>, index: u64, chain: u32, payload: &[u8]) -> u32 {
     let len = u32::try_from(payload.len()).expect("a manifest record is shorter than 4 GiB");
     let mut head = [0; RECORD_HEAD];
@@ -98,7 +98,7 @@ pub(super) fn encode_record(out: &mut Vec<u8>, index: u64, chain: u32, payload: 
     checksum
 }
 
-/// One whole copy of a record.
+/// One intact copy of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Copy<'a> {
     index: u64,
@@ -108,7 +108,7 @@ struct Copy<'a> {
 }
 
 impl<'a> Copy<'a> {
-    /// The copy at `at`, where there is a whole one.
+    /// Reads the copy at offset `at`, if it is intact.
     fn read(bytes: &'a [u8], at: usize) -> Option<Self> {
         let copy = bytes.get(at..)?;
         let head = copy.first_chunk::<RECORD_HEAD>()?;
@@ -134,26 +134,26 @@ impl<'a> Copy<'a> {
     }
 }
 
-/// Where copies of records may begin from `at` on.
+/// The offsets, from `at` on, at which a record copy may start.
 fn magics(bytes: &[u8], at: usize) -> impl Iterator<Item = usize> {
     let windows = bytes.get(at..).unwrap_or_default();
     let windows = windows.windows(RECORD_MAGIC.len()).enumerate();
     windows.filter_map(move |(i, window)| (window == RECORD_MAGIC).then_some(at + i))
 }
 
-/// A record, and where it stands.
+/// A record and its location.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Record<'a> {
     pub(super) payload: &'a [u8],
     pub(super) offset: usize,
-    /// Behind its second copy.
+    /// The offset of the end of the second copy.
     pub(super) end: usize,
 }
 
-/// Damage: at which offset, and in what way.
+/// The offset and kind of a corruption.
 pub(super) type Damage = (usize, CorruptionKind);
 
-/// Reads a manifest's records one after another.
+/// Reads a manifest's records in order.
 #[derive(Debug)]
 pub(super) struct Records<'a> {
     bytes: &'a [u8],
@@ -164,7 +164,7 @@ pub(super) struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// Reads the header of the file that holds `bytes`.
+    /// Decodes the file header in `bytes` and returns a reader of the records.
     pub(super) fn begin(bytes: &'a [u8]) -> Result<(Header, Self), Damage> {
         let copies = [0, HEADER_LEN].map(|at| {
             let copy = bytes.get(at..at + HEADER_LEN);
@@ -199,7 +199,7 @@ impl<'a> Records<'a> {
         Ok((header, records))
     }
 
-    /// The next record; `None` at the end of what was written whole.
+    /// The next record, or `None` after the last intact one.
     pub(super) fn next(&mut self) -> Result<Option<Record<'a>>, Damage> {
         let Some(copy) = self.either_copy() else {
             return self.tail();
@@ -215,12 +215,12 @@ impl<'a> Records<'a> {
         }))
     }
 
-    /// Where the next record goes, with its index and chain.
+    /// The offset, index and chain value of the next record.
     pub(super) fn position(&self) -> (usize, u64, u32) {
         (self.at, self.index, self.chain)
     }
 
-    /// Copies passed by that were not whole, though the record was.
+    /// The corrupt copies of records whose other copy was intact.
     pub(super) fn into_damage(self) -> Vec<Damage> {
         self.damage
     }
@@ -239,7 +239,8 @@ impl<'a> Records<'a> {
             return Some(first);
         }
         let second = magics(self.bytes, self.at).find_map(|at| {
-            // Whatever the first copy's length field says: the second one's tells where it begins.
+            // The first copy's length may be corrupt, so use the second copy's own length to check
+            // its position.
             let len = usize::try_from(u32_at(self.bytes, at + 4)?).ok()?;
             let is_second = at - self.at == RECORD_HEAD.checked_add(len)?;
             let copy = Copy::read(self.bytes, at).filter(|_| is_second)?;
@@ -251,7 +252,7 @@ impl<'a> Records<'a> {
         second
     }
 
-    /// INVARIANT frame-2: what stands here is no record; is it only the last thing being written?
+    /// INVARIANT frame-2: there is no record here. Decides between a torn tail and corruption.
     fn tail(&self) -> Result<Option<Record<'a>>, Damage> {
         if Copy::read(self.bytes, self.at).is_some() {
             return Err((self.at, CorruptionKind::MissingRecord));

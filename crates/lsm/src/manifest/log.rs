@@ -1,18 +1,20 @@
-//! The manifest on disk: an append-only file of edits, replaced by a checkpoint when it grows long.
+//! The manifest file: an append-only log of edits.
+//!
+//! The file starts with a *checkpoint*, a record that describes the whole state. When the appended
+//! edits grow too large, a new file with a new checkpoint replaces it. The encodings are in
+//! `frame.rs` (records), `edit.rs` (edits) and `current.rs` (`CURRENT`).
 //!
 //! # Invariants
-//! - `manifest-1`: the edits of one [`Manifest::append`] are recovered all together or not at all.
-//! - `manifest-2`: what [`Manifest::open`] returns is durable, also where the process before ended
-//!   between writing and syncing: files it no longer names may be removed at once.
-//! - `manifest-3`: opening changes nothing. Damage that was passed by is healed by the checkpoint that
-//!   the next append makes, so a file with a torn tail is never appended to.
+//! - `manifest-1`: the edits of one [`Manifest::append`] are recovered atomically.
+//! - `manifest-2`: the state that [`Manifest::open`] returns is durable, even if the previous
+//!   process ended between a write and its sync. Files that it does not list may be deleted
+//!   immediately.
+//! - `manifest-3`: opening does not change the contents. If it finds recoverable damage, the next
+//!   append writes a new checkpoint, so nothing is ever appended after a torn tail.
 //!
 //! # Durability on return
-//! [`Manifest::create`] and [`Manifest::append`] return when the change is durable. See
-//! [`Manifest::append`] on failures.
-//!
-//! # Not here
-//! The bytes of records (`frame.rs`), of edits (`edit.rs`) and of `CURRENT` (`current.rs`).
+//! [`Manifest::create`] and [`Manifest::append`] return once the change is durable. See
+//! [`Manifest::append`] for failures.
 
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
@@ -31,13 +33,14 @@ use crate::manifest::frame::{self, Damage, Header, Records};
 use crate::manifest::state::State;
 use crate::manifest::{FORMAT_VERSION, FORMATS_READ, current};
 
-/// Edits behind a checkpoint that are worth a new one, in bytes; more where the checkpoint is long.
+/// Bytes of appended edits that trigger a new checkpoint. The threshold grows with the checkpoint's
+/// size.
 const CHECKPOINT_AFTER: u64 = 1 << 20;
 const CHECKPOINT_RATIO: u64 = 4;
-/// No manifest of a store that was used is this short, and none that was only just made is longer.
+/// A newly created manifest is at most this large, and the manifest of a used store is larger.
 const UNUSED_LEN: u64 = 256;
 
-/// The manifest in force, open for changes.
+/// The current manifest, open for appending.
 #[derive(Debug)]
 pub(crate) struct Manifest {
     disk: Arc<dyn Disk>,
@@ -48,18 +51,18 @@ pub(crate) struct Manifest {
     path: PathBuf,
     position: Position,
     format: u32,
-    /// Bytes up to the end of the checkpoint that the file begins with.
+    /// The offset of the end of the file's checkpoint.
     checkpoint_end: u64,
-    /// One that failed is tried again when the file has grown to this.
+    /// After a failed checkpoint, the file size at which to try again.
     no_checkpoint_before: u64,
-    /// What was found damaged when the file was opened: it is not appended to.
+    /// Damage found at open. If there is any, the file must not be appended to.
     damage: Vec<Corruption>,
-    /// To be made before all others.
-    owed: Vec<Edit>,
+    /// Deferred edits, which precede those of the next append.
+    deferred: Vec<Edit>,
     failed: Option<Arc<Error>>,
 }
 
-/// Where the next record goes.
+/// The position of the next record.
 #[derive(Clone, Copy, Debug)]
 struct Position {
     end: u64,
@@ -68,13 +71,13 @@ struct Position {
 }
 
 impl Manifest {
-    /// Makes a store in `directory`, which exists and holds none.
+    /// Creates the manifest of a new store in the existing `directory`.
     ///
     /// # Errors
-    /// [`Error::Io`]; there may be a store or none, but not half of one.
+    /// [`Error::Io`]. The store then either exists completely or not at all.
     pub(crate) fn create(disk: Arc<dyn Disk>, directory: &Path, identity: u128) -> Result<Self> {
         let names = list(&*disk, directory)?;
-        let numbers = Arc::new(FileNumbers::starting_at(behind_all(&names)));
+        let numbers = Arc::new(FileNumbers::starting_at(next_unused_number(&names)));
         let mut state = State::default();
         state
             .apply(&Edit::Identity(identity))
@@ -82,30 +85,30 @@ impl Manifest {
         Self::begin(disk, directory, numbers, state)
     }
 
-    /// Opens the store in `directory`; [`Manifest::state`] then says what it consists of.
+    /// Opens the manifest in `directory` and replays it into [`Manifest::state`].
     ///
     /// # Errors
-    /// [`Error::NotFound`] where there is none; [`Error::Corruption`] where its files are damaged or
-    /// only part of them is there; [`Error::UnsupportedFormat`]; [`Error::Io`].
+    /// [`Error::NotFound`] if there is no store; [`Error::Corruption`] if its files are corrupt or
+    /// incomplete; [`Error::UnsupportedFormat`]; [`Error::Io`].
     pub(crate) fn open(disk: Arc<dyn Disk>, directory: &Path) -> Result<Self> {
         Self::open_as(disk, directory, OpenMode::Write)
     }
 
-    /// As [`Manifest::open`]; in [`OpenMode::Read`] nothing is made durable, and nothing can be appended.
+    /// Like [`Manifest::open`]. With [`OpenMode::Read`], nothing is synced and appends fail.
     pub(crate) fn open_as(disk: Arc<dyn Disk>, directory: &Path, mode: OpenMode) -> Result<Self> {
         let names = list(&*disk, directory)?;
-        let InForce {
+        let CurrentFile {
             path,
             bytes,
             replayed,
-        } = InForce::read(&*disk, directory, &names)?;
+        } = CurrentFile::read(&*disk, directory, &names)?;
         let file = disk
             .open(&path, mode)
             .map_err(|error| Error::io("open", &path, error))?;
         if mode == OpenMode::Write {
-            // INVARIANT manifest-2: what was read may so far only be in the system's memory. Where the
-            // sync of the last record failed, the system even believes that it is on disk: only bytes
-            // written again are. The records before were durable before the last was written.
+            // INVARIANT manifest-2: the last record may exist only in the page cache. If its sync
+            // failed, the kernel considers it clean, so it must be rewritten. All earlier records
+            // were durable before it was written.
             if let Some(last) = replayed.appended {
                 file.write_at(&bytes[last.clone()], last.start as u64)
                     .map_err(|error| Error::io("write", &path, error))?;
@@ -115,7 +118,7 @@ impl Manifest {
             disk.sync_dir(directory)
                 .map_err(|error| Error::io("sync", directory, error))?;
         }
-        let next = replayed.state.next_file.max(behind_all(&names));
+        let next = replayed.state.next_file.max(next_unused_number(&names));
         Ok(Self {
             disk,
             directory: directory.to_owned(),
@@ -128,18 +131,18 @@ impl Manifest {
             checkpoint_end: replayed.checkpoint_end,
             no_checkpoint_before: 0,
             damage: replayed.damage,
-            owed: Vec::new(),
+            deferred: Vec::new(),
             failed: (mode == OpenMode::Read).then(|| Arc::new(Error::ReadOnly)),
         })
     }
 
-    /// Reads what [`Manifest::open`] would, and changes nothing.
+    /// Reads the current manifest without modifying anything.
     ///
     /// # Errors
-    /// As [`Manifest::open`].
+    /// See [`Manifest::open`].
     pub(crate) fn read(disk: &dyn Disk, directory: &Path) -> Result<Reading> {
         let names = list(disk, directory)?;
-        let InForce { path, replayed, .. } = InForce::read(disk, directory, &names)?;
+        let CurrentFile { path, replayed, .. } = CurrentFile::read(disk, directory, &names)?;
         Ok(Reading {
             path,
             len: replayed.position.end,
@@ -148,11 +151,11 @@ impl Manifest {
         })
     }
 
-    /// Reads the manifest at `path`, in force or not, as far as it can be: the state it had come to,
-    /// and what is wrong with the rest.
+    /// Reads as much as possible of any manifest file. Returns the state reached and the corruption
+    /// that stopped the read, if any.
     ///
     /// # Errors
-    /// [`Error::Io`], [`Error::UnsupportedFormat`].
+    /// [`Error::Io`] or [`Error::UnsupportedFormat`].
     pub(crate) fn salvage(disk: &dyn Disk, path: &Path) -> Result<(State, Option<Corruption>)> {
         let Some(bytes) = read_file(disk, path)? else {
             let missing = Corruption::new(path, 0, CorruptionKind::MissingFile);
@@ -166,71 +169,71 @@ impl Manifest {
         }
     }
 
-    /// Makes a store in `directory`, which holds the tables and logs of `state`; a manifest that was
-    /// in force there is not any more.
+    /// Creates a manifest with `state` in `directory`, replacing the current one if there is one.
     ///
     /// # Errors
-    /// As [`Manifest::create`].
+    /// See [`Manifest::create`].
     pub(crate) fn create_with(disk: Arc<dyn Disk>, directory: &Path, state: State) -> Result<Self> {
         let numbers = Arc::new(FileNumbers::starting_at(state.next_file));
         Self::begin(disk, directory, numbers, state)
     }
 
-    /// What the store consists of.
+    /// The store's current state.
     pub(crate) fn state(&self) -> &State {
         &self.state
     }
 
-    /// The file that is in force.
+    /// The path of the current manifest file.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The store's one source of file numbers.
+    /// The store's file number counter.
     pub(crate) fn numbers(&self) -> &Arc<FileNumbers> {
         &self.numbers
     }
 
-    /// Damage that opening passed by without losing anything: a copy of a record, or a tail that was
-    /// being written when the machine stopped. The next append heals it.
+    /// Damage that caused no loss at open: one copy of a record, or a torn tail. The next append
+    /// removes it.
     pub(crate) fn damage(&self) -> &[Corruption] {
         &self.damage
     }
 
-    /// Has `edits` made together with the next that are appended, before them. For what must be known
-    /// before anything else is, and has no room yet.
-    pub(crate) fn owe(&mut self, edits: Vec<Edit>) {
-        self.owed.extend(edits);
+    /// Defers `edits` to the start of the next append. Use this for edits that must precede all
+    /// others but cannot be written yet for lack of space.
+    pub(crate) fn defer(&mut self, edits: Vec<Edit>) {
+        self.deferred.extend(edits);
     }
 
-    /// Makes all of `edits`, or none, and returns when they are durable.
+    /// Applies `edits` atomically and returns once they are durable.
     ///
     /// # Errors
-    /// [`Error::Io`]. Nothing was changed, and trying again may help, unless
-    /// [`Manifest::has_failed`]: then the edits may or may not be there after the next open, so that
-    /// files named by either outcome must stay, and every further append is [`Error::Failed`].
+    /// [`Error::Io`]. Normally nothing has changed and a retry may succeed. If
+    /// [`Manifest::has_failed`], the edits may or may not be present after the next open. The files
+    /// of both outcomes must then be kept, and every further append returns [`Error::Failed`].
     ///
     /// # Panics
-    /// When an edit contradicts the state: that is a mistake of the caller, and nothing was written.
+    /// If an edit contradicts the state, which is a bug in the caller. Nothing has been written.
     pub(crate) fn append(&mut self, edits: &[Edit]) -> Result<()> {
         if let Some(cause) = &self.failed {
             let cause = Arc::clone(cause);
             return Err(Error::Failed { cause });
         }
         let mut state = self.state.clone();
-        for edit in self.owed.iter().chain(edits) {
+        for edit in self.deferred.iter().chain(edits) {
             if let Err(invalid) = state.apply(edit) {
                 panic!("{invalid}: {edit:?}");
             }
         }
-        // A build of the older format would take a new table for damage, and lose its values in a repair.
+        // Upgrade the format first. An older build would take the new table for corrupt and lose
+        // its values in a repair.
         let adds_table = |edit| matches!(edit, &Edit::AddTable { .. });
-        if self.format < FORMAT_VERSION && self.owed.iter().chain(edits).any(adds_table) {
+        if self.format < FORMAT_VERSION && self.deferred.iter().chain(edits).any(adds_table) {
             return self.checkpoint(state);
         }
         if self.wants_checkpoint() {
             match self.checkpoint(state.clone()) {
-                Err(error) if self.may_go_on_without(&error) => self.put_checkpoint_off(&error),
+                Err(error) if self.can_continue_after(&error) => self.postpone_checkpoint(&error),
                 done => return done,
             }
         }
@@ -239,21 +242,22 @@ impl Manifest {
             .apply(&next_file)
             .expect("a number contradicts nothing");
         let mut payload = Vec::new();
-        for edit in self.owed.iter().chain(edits).chain([&next_file]) {
+        for edit in self.deferred.iter().chain(edits).chain([&next_file]) {
             edit.encode_to(&mut payload);
         }
         self.write(&payload)?;
-        self.owed.clear();
+        self.deferred.clear();
         self.state = state;
         Ok(())
     }
 
-    /// Ends all changes: whoever comes later with one hears [`Error::Closed`].
+    /// Rejects all further appends, with [`Error::Closed`] as the cause.
     pub(crate) fn close(&mut self) {
         self.failed.get_or_insert_with(|| Arc::new(Error::Closed));
     }
 
-    /// Whether an append failed in such a way that its outcome is known only after the next open.
+    /// Whether appends are rejected, for example because the outcome of one is unknown until the
+    /// next open.
     pub(crate) fn has_failed(&self) -> bool {
         self.failed.is_some()
     }
@@ -266,13 +270,13 @@ impl Manifest {
         !self.damage.is_empty() || due
     }
 
-    /// Whether the file in force will do for longer. What makes room on a full disk is a small record, and
-    /// must not wait for a large one; but behind damage nothing is appended.
-    fn may_go_on_without(&self, error: &Error) -> bool {
+    /// Whether appending can continue after a failed checkpoint. On a full disk, the small record
+    /// that frees space must not depend on a large checkpoint. A damaged file is never appended to.
+    fn can_continue_after(&self, error: &Error) -> bool {
         self.failed.is_none() && self.damage.is_empty() && matches!(error, Error::Io { .. })
     }
 
-    fn put_checkpoint_off(&mut self, error: &Error) {
+    fn postpone_checkpoint(&mut self, error: &Error) {
         self.no_checkpoint_before = self.position.end + CHECKPOINT_AFTER;
         tracing::warn!(%error, "cannot rewrite the manifest; continuing with the current one");
     }
@@ -283,7 +287,8 @@ impl Manifest {
         let chain = frame::encode_record(&mut record, index, chain, payload);
         if let Err(error) = self.file.write_at(&record, end) {
             let error = Error::io("write", &self.path, error);
-            // The record may be there in part, or as a whole copy: it must not come back.
+            // Part of the record, or one whole copy, may have been written. It must not be
+            // recovered.
             let undone = self.file.set_len(end).and_then(|()| self.file.sync());
             return Err(match undone {
                 Ok(()) => error,
@@ -307,14 +312,14 @@ impl Manifest {
         error
     }
 
-    /// Goes over to a new file that begins with `state`.
+    /// Switches to a new file that starts with `state`.
     fn checkpoint(&mut self, state: State) -> Result<()> {
         let disk = Arc::clone(&self.disk);
         let numbers = Arc::clone(&self.numbers);
         let fresh = Fresh::write(&*disk, &self.directory, &numbers, state)?;
         let ready = current::prepare(&*disk, &self.directory, fresh.number);
         if let Err(error) = ready {
-            // Nothing has changed yet: a full disk, say. The file that is in force goes on.
+            // Nothing has changed yet, so the current file remains usable.
             let _ = self.disk.remove_file(&fresh.path);
             return Err(error);
         }
@@ -340,7 +345,7 @@ impl Manifest {
     }
 }
 
-/// A manifest that holds a checkpoint, is durable, and is not yet in force.
+/// A durable manifest file with a checkpoint, which is not current yet.
 struct Fresh {
     number: FileNumber,
     path: PathBuf,
@@ -365,11 +370,11 @@ impl Fresh {
             .map_err(|error| Error::io("create", &path, error))?;
         let written = file.write_at(&bytes, 0).and_then(|()| file.sync());
         if let Err(error) = written {
-            // Best effort: it is not in force, and the next checkpoint removes what was left.
+            // Best effort: the file is not current, and the next checkpoint removes it.
             let _ = disk.remove_file(&path);
             return Err(Error::io("write", &path, error));
         }
-        // ORDER: the file's name is durable before CURRENT names it.
+        // ORDER: the directory entry is durable before CURRENT refers to it.
         disk.sync_dir(directory)
             .map_err(|error| Error::io("sync", directory, error))?;
         let position = Position {
@@ -404,13 +409,13 @@ impl Fresh {
             format: FORMAT_VERSION,
             no_checkpoint_before: 0,
             damage: Vec::new(),
-            owed: Vec::new(),
+            deferred: Vec::new(),
             failed: None,
         }
     }
 }
 
-/// A whole file that says `state`, and the checksum its next record chains to.
+/// Encodes a whole file for `state`. Also returns the checksum that the next record chains to.
 fn encode_checkpoint(number: FileNumber, state: &State) -> (Vec<u8>, u32) {
     let header = Header {
         format: FORMAT_VERSION,
@@ -427,38 +432,38 @@ fn encode_checkpoint(number: FileNumber, state: &State) -> (Vec<u8>, u32) {
     (bytes, chain)
 }
 
-/// What the manifest in force says.
+/// The result of [`Manifest::read`].
 #[derive(Debug)]
 pub(crate) struct Reading {
     pub(crate) path: PathBuf,
-    /// Bytes of it that count.
+    /// The size of the valid part of the file.
     pub(crate) len: u64,
     pub(crate) state: State,
-    /// As [`Manifest::damage`].
+    /// See [`Manifest::damage`].
     pub(crate) damage: Vec<Corruption>,
 }
 
-/// What a manifest's bytes add up to.
+/// The result of replaying a manifest's bytes.
 struct Replayed {
     format: u32,
     number: FileNumber,
     state: State,
     position: Position,
     checkpoint_end: u64,
-    /// The last record, if it is not the checkpoint.
+    /// The byte range of the last record, unless that is the checkpoint.
     appended: Option<Range<usize>>,
     damage: Vec<Corruption>,
 }
 
-/// The manifest in force, read.
-struct InForce {
+/// The current manifest file with its replayed contents.
+struct CurrentFile {
     path: PathBuf,
     bytes: Vec<u8>,
     replayed: Replayed,
 }
 
-impl InForce {
-    /// `names` are those of the directory.
+impl CurrentFile {
+    /// `names` is the listing of `directory`.
     fn read(disk: &dyn Disk, directory: &Path, names: &[DirEntry]) -> Result<Self> {
         let current_path = directory.join(CURRENT);
         let Some(bytes) = read_file(disk, &current_path)? else {
@@ -485,15 +490,15 @@ impl InForce {
     }
 }
 
-/// Reads what the bytes of a manifest say. `path` is for the error.
+/// Replays a manifest's bytes. `path` is used in errors.
 fn replay(path: &Path, bytes: &[u8]) -> Result<Replayed> {
     let mut state = State::default();
     let replayed = replay_into(&mut state, path, bytes)?;
     Ok(Replayed { state, ..replayed })
 }
 
-/// The same, into `state`, which after an error is what was read until then. The result's own state
-/// is empty.
+/// Like [`replay`], but applies the edits to `state`, which keeps the partial result after an
+/// error. The state in the returned value is empty.
 fn replay_into(state: &mut State, path: &Path, bytes: &[u8]) -> Result<Replayed> {
     let corruption = |(offset, kind): Damage| Corruption::new(path, offset as u64, kind);
     let (header, mut records) = Records::begin(bytes).map_err(corruption)?;
@@ -520,7 +525,7 @@ fn replay_into(state: &mut State, path: &Path, bytes: &[u8]) -> Result<Replayed>
         checkpoint_end.get_or_insert(record.end as u64);
     }
     let (end, index, chain) = records.position();
-    // CURRENT names a manifest only when its checkpoint is durable.
+    // CURRENT refers to a manifest only after its checkpoint is durable.
     let checkpoint_end =
         checkpoint_end.ok_or_else(|| corruption((end, CorruptionKind::Truncated)))?;
     let mut damage: Vec<_> = records.into_damage().into_iter().map(corruption).collect();
@@ -542,13 +547,13 @@ fn replay_into(state: &mut State, path: &Path, bytes: &[u8]) -> Result<Replayed>
     })
 }
 
-/// Why a directory without `CURRENT` cannot be opened.
+/// The error for a directory without `CURRENT`.
 fn without_current(directory: &Path, names: &[DirEntry]) -> Error {
     let belongs_to_a_store = names
         .iter()
         .any(|entry| match FileKind::parse(&entry.name) {
             Some(FileKind::Log(_) | FileKind::Table(_) | FileKind::ValueLog(_)) => true,
-            // One that is no longer than at its birth was left by a crash before CURRENT was there.
+            // A manifest of its initial size was left by a crash before CURRENT was written.
             Some(FileKind::Manifest(_)) => entry.len > UNUSED_LEN,
             _ => false,
         });
@@ -561,7 +566,7 @@ fn without_current(directory: &Path, names: &[DirEntry]) -> Error {
     }
 }
 
-/// Removes manifests that are not in force. Best effort: they do no harm.
+/// Removes all manifests except the current one. Failures are harmless and ignored.
 fn remove_others(disk: &dyn Disk, directory: &Path, in_force: FileNumber) {
     for entry in disk.read_dir(directory).unwrap_or_default() {
         if let Some(FileKind::Manifest(number)) = FileKind::parse(&entry.name)
@@ -572,8 +577,8 @@ fn remove_others(disk: &dyn Disk, directory: &Path, in_force: FileNumber) {
     }
 }
 
-/// A file number behind every one in use.
-pub(crate) fn behind_all(names: &[DirEntry]) -> FileNumber {
+/// A file number greater than all numbers in use.
+pub(crate) fn next_unused_number(names: &[DirEntry]) -> FileNumber {
     let numbers = names
         .iter()
         .filter_map(|entry| match FileKind::parse(&entry.name)? {
@@ -598,7 +603,7 @@ fn list(disk: &dyn Disk, directory: &Path) -> Result<Vec<DirEntry>> {
     })
 }
 
-/// A whole file's bytes; `None` where there is none.
+/// Reads a whole file. Returns `None` if it does not exist.
 fn read_file(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>> {
     let read = || -> io::Result<Vec<u8>> {
         let file = disk.open(path, OpenMode::Read)?;

@@ -1,8 +1,8 @@
-//! Which tables and logs exist: the one truth about a store's files.
+//! The manifest: the authoritative record of a store's keyspaces, tables and log segments.
 //!
-//! An [`Edit`] is one change to that truth and [`State`] what a sequence of them adds up to.
-//! [`Manifest`] keeps them on disk. A [`Version`] is the immutable picture of one keyspace's tables
-//! that readers hold; a [`Table`] knows its bounds and opens its file when first needed.
+//! An [`Edit`] is one change, and a [`State`] is the result of a sequence of edits. [`Manifest`]
+//! stores the edits on disk. A [`Version`] is an immutable set of one keyspace's tables that
+//! readers hold. A [`Table`] holds one table's metadata and, while the file is open, its reader.
 
 mod current;
 mod edit;
@@ -19,21 +19,21 @@ mod version;
 pub(crate) use edit::Edit;
 #[cfg(fuzzing)]
 pub(crate) use log::fuzz;
-pub(crate) use log::{Manifest, Reading, behind_all};
+pub(crate) use log::{Manifest, Reading, next_unused_number};
 pub(crate) use run::SortedRun;
 pub(crate) use state::{KeyspaceState, LogPart, State};
 pub(crate) use table::{FileMeta, LiveFile, ObsoleteFiles, Table, ValueLog};
 pub(crate) use value_logs::{Usage, ValueLogs};
 pub(crate) use version::{Version, end_of};
 
-/// Levels of a keyspace: L0, where flushes go, to L6, the lowest.
+/// The number of levels, from L0, which receives flushes, to L6.
 pub(crate) const LEVELS: usize = 7;
-/// The lowest level.
+/// The bottom level.
 pub(crate) const BOTTOM: usize = LEVELS - 1;
 
-/// Format of the manifest, and with it of the whole directory. 2 has added value logs; 3 what tells them, and tables,
-/// from those of other stores.
+/// The format version of the manifest, and so of the whole directory. Version 2 added value logs.
+/// Version 3 added the checks that detect tables and value logs from another store.
 pub(crate) const FORMAT_VERSION: u32 = 3;
 
-/// Formats that are read. An older directory takes the newest one with its first change.
+/// The readable format versions. An older directory is upgraded by its first change.
 const FORMATS_READ: std::ops::RangeInclusive<u32> = 1..=FORMAT_VERSION;

@@ -1,4 +1,4 @@
-//! Tables in key order that do not overlap: a level, or a sublevel of L0.
+//! Sorted runs: non-overlapping tables in key order, which form a level or an L0 sublevel.
 
 use std::cmp::Ordering;
 use std::ops::{Bound, Range};
@@ -12,17 +12,17 @@ use crate::util::bytes::{common_prefix, head, starts_with};
 pub(crate) struct SortedRun {
     tables: Vec<Arc<Table>>,
     fences: Fences,
-    /// Those with range deletes, in the same order: mostly none.
+    /// The tables with range tombstones, in the same order. Usually empty.
     range_deletes: Vec<Arc<Table>>,
     len: u64,
 }
 
-/// Tables that overlap where they must not.
+/// The error for tables that overlap within a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Overlap;
 
 impl SortedRun {
-    /// A run of tables in any order.
+    /// Creates a run from tables in any order.
     pub(crate) fn new(mut tables: Vec<Arc<Table>>) -> Result<Self, Overlap> {
         tables.sort_unstable_by(|a, b| a.smallest().cmp(&b.smallest()));
         Self::of_sorted(tables)
@@ -45,7 +45,8 @@ impl SortedRun {
         })
     }
 
-    /// This run without the tables for which `goes` holds and with `added`, which are sorted.
+    /// A copy of this run without the tables selected by `goes`, and with the sorted tables
+    /// `added`.
     pub(crate) fn with(
         &self,
         added: Vec<Arc<Table>>,
@@ -63,7 +64,7 @@ impl SortedRun {
         Self::of_sorted(tables)
     }
 
-    /// Puts a table in its place, where it overlaps no other.
+    /// Inserts a table. Fails if it overlaps another.
     pub(crate) fn insert(&mut self, table: Arc<Table>) -> Result<(), Overlap> {
         *self = self.with(vec![table], |_| false)?;
         Ok(())
@@ -73,12 +74,12 @@ impl SortedRun {
         &self.tables
     }
 
-    /// Weight of all tables.
+    /// The total weight of the tables.
     pub(crate) fn len(&self) -> u64 {
         self.len
     }
 
-    /// The table that `user` would be in.
+    /// The table whose key range contains `user`.
     #[inline]
     pub(crate) fn table_for(&self, user: &[u8]) -> Option<&Arc<Table>> {
         let index = self.fences.first_reaching(user, &self.tables);
@@ -91,13 +92,13 @@ impl SortedRun {
         &self.tables[self.positions(start, end)]
     }
 
-    /// Where they stand among all tables.
+    /// The indexes of the [overlapping](SortedRun::overlapping) tables.
     pub(crate) fn positions(&self, start: &[u8], end: Bound<&[u8]>) -> Range<usize> {
         let first = self.fences.first_reaching(start, &self.tables);
         first..first + overlapping_from(&self.tables[first..], end).len()
     }
 
-    /// As [`SortedRun::overlapping`], only those with range deletes.
+    /// Like [`SortedRun::overlapping`], but only the tables with range tombstones.
     pub(crate) fn range_deletes(&self, start: &[u8], end: Bound<&[u8]>) -> &[Arc<Table>] {
         let tables = &self.range_deletes;
         let first = tables.partition_point(|table| !table.reaches(start));
@@ -117,10 +118,10 @@ fn overlapping_from<'a>(tables: &'a [Arc<Table>], end: Bound<&[u8]>) -> &'a [Arc
     &tables[..len]
 }
 
-/// Eight bytes of each table's first and last key, side by side, so that a search among thousands of
-/// tables touches few cache lines: whole keys lie three pointers away, each.
+/// Fence keys: eight bytes of each table's first and last key, stored contiguously.
 ///
-/// The eight bytes are those behind what all keys of the run have in common.
+/// A search among thousands of tables then touches few cache lines, whereas each full key is three
+/// pointers away. The eight bytes are those after the run's common prefix.
 #[derive(Debug, Default)]
 struct Fences {
     common: Vec<u8>,
@@ -148,7 +149,8 @@ impl Fences {
         }
     }
 
-    /// Index of the first table whose keys go as far as `user`; the number of tables where none does.
+    /// The index of the first table that ends at or after `user`, or the number of tables if there
+    /// is none.
     #[inline]
     fn first_reaching(&self, user: &[u8], tables: &[Arc<Table>]) -> usize {
         if !starts_with(user, &self.common) {
@@ -162,7 +164,7 @@ impl Fences {
         begin + undecided.partition_point(|table| !table.reaches(user))
     }
 
-    /// Whether `table`, which is number `index`, has its first key at or before `user`.
+    /// Whether `table`, at position `index`, starts at or before `user`.
     #[inline]
     fn begins_by(&self, index: usize, user: &[u8], table: &Table) -> bool {
         if starts_with(user, &self.common) {

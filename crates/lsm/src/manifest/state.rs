@@ -1,4 +1,5 @@
-//! What a store consists of: the sum of all edits.
+//! The manifest's state: the keyspaces, tables and log segments that result from applying all
+//! edits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,26 +13,28 @@ use crate::manifest::edit::Edit;
 use crate::options::KeyspaceOptions;
 use crate::sstable::TableMeta;
 
-/// What a store consists of. Cheap to clone but for the tables of keyspaces that change afterwards.
+/// The contents of a store according to its manifest. Clones are cheap, because keyspaces are
+/// copied on write.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
     pub(crate) identity: u128,
     pub(crate) keyspaces: BTreeMap<KeyspaceNumber, Arc<KeyspaceState>>,
-    /// The id the next keyspace takes; ids are never used again.
+    /// The number of the next keyspace. Numbers are never reused.
     pub(crate) next_keyspace: KeyspaceNumber,
-    /// Log segments that recovery reads, none below `min_log`.
+    /// The segments that recovery reads. None is below `min_log`.
     pub(crate) logs: BTreeSet<FileNumber>,
-    /// Logs below this one are obsolete.
+    /// Segments below this one are obsolete.
     pub(crate) min_log: FileNumber,
-    /// Obsolete logs that stay for feeds, and where the frames of each end. Recovery does not read them.
+    /// Obsolete segments retained for change feeds, with the end of their frames. Recovery ignores
+    /// them.
     pub(crate) kept_logs: BTreeMap<FileNumber, u64>,
-    /// Where earlier recoveries ended, while logs they speak of may still be there; oldest first.
+    /// The seals that may still apply to live segments, oldest first.
     seals: Vec<Seal>,
     /// File numbers below this one were issued.
     pub(crate) next_file: FileNumber,
-    /// A bound that every sequence number of the tables obeys.
+    /// An upper bound on the sequence numbers in tables.
     pub(crate) last_seq: SeqNo,
-    /// The latest wall clock seen, in milliseconds.
+    /// The lower bound for the store's clock, in milliseconds.
     pub(crate) clock_high: u64,
 }
 
@@ -39,7 +42,7 @@ pub(crate) struct State {
 #[derive(Clone, Debug)]
 pub(crate) struct KeyspaceState {
     pub(crate) name: String,
-    /// As persisted: without an expiry filter.
+    /// The stored options, which have no expiry filter.
     pub(crate) options: KeyspaceOptions,
     /// Every change up to this one is in tables.
     pub(crate) flushed: SeqNo,
@@ -55,36 +58,36 @@ struct Seal {
     next: FileNumber,
 }
 
-/// How much of a log segment counts.
+/// The part of a log segment that is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LogPart {
-    /// Everything that can be read.
+    /// Every readable frame.
     Whole,
     /// The bytes before this offset, all of which must be readable.
     Until(u64),
-    /// Nothing: its changes are in tables, or an earlier recovery ended before it.
+    /// Nothing: its changes are in tables, or it lies after a sealed end.
     Nothing,
 }
 
-/// An edit that contradicts the state it meets.
+/// The way in which an edit contradicts the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidEdit {
-    #[error("the keyspace is not there")]
+    #[error("the keyspace does not exist")]
     UnknownKeyspace,
     #[error("the keyspace's id or name was used before")]
     KeyspaceTwice,
-    #[error("the table is there already")]
+    #[error("the table already exists")]
     TableTwice,
     #[error("the table to remove is not at that level")]
     UnknownTable,
-    #[error("the log is listed already or obsolete")]
+    #[error("the log segment is already listed or is obsolete")]
     LogTwice,
-    #[error("a seal does not lie between its neighbours")]
+    #[error("the seal is out of order")]
     Seal,
 }
 
 impl State {
-    /// Makes one change. After an error the state is as it was.
+    /// Applies an edit. After an error the state is unchanged.
     pub(crate) fn apply(&mut self, edit: &Edit) -> Result<(), InvalidEdit> {
         match edit {
             Edit::Identity(identity) => self.identity = *identity,
@@ -138,7 +141,7 @@ impl State {
         Ok(())
     }
 
-    /// Edits that make this state out of an empty one.
+    /// The edits that rebuild this state from an empty one.
     pub(crate) fn to_edits(&self) -> Vec<Edit> {
         let mut edits = vec![Edit::Identity(self.identity)];
         for (id, keyspace) in &self.keyspaces {
@@ -185,7 +188,7 @@ impl State {
         edits
     }
 
-    /// Every table, and every value log that one points into, with the bytes that each has at least.
+    /// All tables and referenced value logs, each with its minimum size in bytes.
     pub(crate) fn data_files(&self) -> BTreeMap<DataFile, u64> {
         let mut files = BTreeMap::new();
         for (_, table) in self.keyspaces.values().flat_map(|one| one.tables.values()) {
@@ -198,8 +201,9 @@ impl State {
         files
     }
 
-    /// Edits that make the logs below `needed` obsolete, and keep the last of all that are, until they hold `kept_len` bytes. `end_of`
-    /// says where the frames of a log end, if it has any.
+    /// The edits that make the segments below `needed` obsolete, while retaining the newest
+    /// obsolete segments until they total `kept_len` bytes. `end_of` returns the end of a segment's
+    /// frames, if it has any.
     pub(crate) fn releasing_logs(
         &self,
         needed: FileNumber,
@@ -228,19 +232,20 @@ impl State {
         edits
     }
 
-    /// Every log that has a file: those that are kept, and those that are live.
+    /// All retained and live segments.
     pub(crate) fn all_logs(&self) -> Vec<FileNumber> {
         self.kept_logs.keys().chain(&self.logs).copied().collect()
     }
 
-    /// Makes it another store, whose sequence numbers mean other changes from here on.
+    /// Gives the store a new identity, because its sequence numbers will diverge from the
+    /// original's.
     pub(crate) fn fork(&mut self, random: &dyn Random) {
         self.identity = self
             .identity
             .wrapping_add(u128::from(random.next_u64()) + 1);
     }
 
-    /// The same store when everything in its logs is in tables.
+    /// This state without any log, for use after everything has been flushed.
     pub(crate) fn without_logs(&self) -> Self {
         let state = self.clone();
         Self {
@@ -252,12 +257,12 @@ impl State {
         }
     }
 
-    /// How much of a log segment counts.
+    /// The valid part of segment `number`.
     pub(crate) fn log_part(&self, number: FileNumber) -> LogPart {
         if number < self.min_log {
             return LogPart::Nothing;
         }
-        // Seals are disjoint and ascending: the first that speaks of the log decides.
+        // Seals are disjoint and ascending, so the first one that covers the segment decides.
         match self.seals.iter().find(|seal| number < seal.next) {
             Some(seal) if number == seal.last => LogPart::Until(seal.end),
             Some(seal) if number > seal.last => LogPart::Nothing,
@@ -331,7 +336,7 @@ impl State {
     }
 
     fn seal(&mut self, seal: Seal) -> Result<(), InvalidEdit> {
-        // Nothing was written since the former seal: the same end, and a later log goes on from it.
+        // Nothing was written since the previous seal, so extend that seal to the new next segment.
         if let Some(former) = self.seals.last_mut()
             && (former.last, former.end) == (seal.last, seal.end)
             && former.next < seal.next
@@ -352,7 +357,7 @@ impl State {
         Ok(())
     }
 
-    /// Notes that a file number is in use.
+    /// Records that a file number is in use.
     fn issued(&mut self, number: FileNumber) {
         let following = FileNumber::new(number.get().saturating_add(1));
         self.next_file = self.next_file.max(following);

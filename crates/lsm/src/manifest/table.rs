@@ -1,4 +1,5 @@
-//! A table or value log that exists, and its file's end.
+//! Reference-counted handles of live tables and value logs, and the queue that deletes a file after
+//! its last use.
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +13,7 @@ use crate::sstable::{TableMeta, TableReader, ValueLogMeta, ValueLogReader};
 pub(crate) type Table = LiveFile<TableMeta>;
 pub(crate) type ValueLog = LiveFile<ValueLogMeta>;
 
-/// What is known of a file that is not open.
+/// The metadata of a file, available without opening it.
 pub(crate) trait FileMeta: Send + Sync + 'static {
     type Reader: Send + Sync;
 
@@ -35,16 +36,16 @@ impl FileMeta for ValueLogMeta {
     }
 }
 
-/// A file that some version names.
+/// A file that belongs to at least one version.
 ///
-/// Versions share files; one may go when the manifest no longer names it and the last version that does is
-/// dropped.
+/// Versions share files. A file is deleted once the manifest has released it and the last version
+/// that contains it is dropped.
 #[derive(Debug)]
 pub(crate) struct LiveFile<M: FileMeta> {
     meta: Arc<M>,
-    /// `None`: not open. Opened and closed by [`TableCache`](crate::tables::TableCache).
+    /// `None` while the file is closed. Managed by [`TableCache`](crate::tables::TableCache).
     reader: ArcSwapOption<M::Reader>,
-    /// Whether the reader was asked for since the cache last looked.
+    /// The CLOCK reference bit: whether the reader was used since the cache last checked.
     used: AtomicBool,
     obsolete: AtomicBool,
     obsolete_files: Arc<ObsoleteFiles>,
@@ -61,18 +62,19 @@ impl<M: FileMeta> LiveFile<M> {
         })
     }
 
-    /// The reader, if the file is open. Its count is not touched: many read the same table at once.
+    /// The reader, if the file is open. Does not touch its reference count, which concurrent
+    /// readers would contend on.
     #[inline]
     pub(crate) fn reader(&self) -> Guard<Option<Arc<M::Reader>>> {
         let reader = self.reader.load();
-        // Written only when it changes: the line stays shared between cores.
+        // Write only on change, so that the cache line stays shared between cores.
         if reader.is_some() && !self.used.load(Ordering::Relaxed) {
             self.used.store(true, Ordering::Relaxed);
         }
         reader
     }
 
-    /// Opens the file with `reader`, unless it is open: then its present reader is returned.
+    /// Installs `reader`. If the file is already open, returns the existing reader instead.
     pub(crate) fn set_reader(&self, reader: &Arc<M::Reader>) -> Option<Arc<M::Reader>> {
         let none: Option<Arc<M::Reader>> = None;
         let before = self
@@ -81,8 +83,8 @@ impl<M: FileMeta> LiveFile<M> {
         before.clone()
     }
 
-    /// Closes the file, unless it was used since the last time this was asked; says whether it did.
-    /// Who reads it at the moment goes on.
+    /// Closes the file unless it was used since the last call. Returns whether it was closed. Reads
+    /// in progress continue.
     pub(crate) fn close_if_unused(&self) -> bool {
         let unused = !self.used.swap(false, Ordering::Relaxed);
         if unused {
@@ -91,12 +93,12 @@ impl<M: FileMeta> LiveFile<M> {
         unused
     }
 
-    /// What the manifest knows of it.
+    /// The file's metadata.
     pub(crate) fn meta(&self) -> &Arc<M> {
         &self.meta
     }
 
-    /// Says that the manifest durably no longer names the file: it goes with the last user.
+    /// Records that the manifest has durably released the file. It is deleted after its last use.
     pub(crate) fn mark_obsolete(&self) {
         self.obsolete.store(true, Ordering::Release);
     }
@@ -118,13 +120,13 @@ impl<M: FileMeta> Drop for LiveFile<M> {
     }
 }
 
-/// Files that nobody uses any more, waiting for a background job to remove them.
+/// Unused files that are waiting for a background job to delete them.
 #[derive(Debug, Default)]
 pub(crate) struct ObsoleteFiles(Mutex<Vec<DataFile>>);
 
 impl ObsoleteFiles {
-    /// Takes the first few that wait. To remove a long file takes tens of milliseconds, and whoever does it may be
-    /// wanted for a flush meanwhile.
+    /// Takes a few files. Deleting a large file takes tens of milliseconds, and the worker may be
+    /// needed for a flush.
     pub(crate) fn take(&self) -> Vec<DataFile> {
         const AT_ONCE: usize = 4;
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);

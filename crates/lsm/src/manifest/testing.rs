@@ -1,4 +1,4 @@
-//! Tables without files, for tests of what looks only at their bounds and ages.
+//! Table metadata without files, for tests that need only bounds and sequence numbers.
 
 use std::sync::Arc;
 

@@ -1,10 +1,11 @@
-//! The value logs of one keyspace at one time, and how much of each is pointed to.
+//! The value logs of one version, with the live bytes of each.
 //!
-//! The manifest does not list them: they follow from what its tables point into.
+//! The manifest does not list value logs. They are derived from the references of its tables.
 //!
 //! # Invariants
-//! - `values-1`: a version has exactly the value logs that its tables point into. So whoever holds a version
-//!   can read every value of it, and a log goes with the last version that needs it.
+//! - `values-1`: a version has exactly the value logs that its tables point into. The holder of a
+//!   version can therefore read all its values, and a log is deleted with the last version that
+//!   needs it.
 
 use std::sync::Arc;
 
@@ -14,46 +15,46 @@ use crate::manifest::table::{Table, ValueLog};
 /// The value logs of a version.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ValueLogs {
-    /// By number.
+    /// Sorted by file number.
     logs: Vec<Usage>,
     len: u64,
     garbage_len: u64,
 }
 
-/// A value log, and how much of it is needed.
+/// A value log with its usage statistics.
 #[derive(Clone, Debug)]
 pub(crate) struct Usage {
     pub(crate) number: FileNumber,
     pub(crate) log: Arc<ValueLog>,
     /// Bytes that tables point to.
     pub(crate) live_len: u64,
-    /// Bytes of the tables that point into it: they are rewritten when it is emptied.
+    /// The total size of the tables that point into the log. Emptying the log rewrites them.
     pub(crate) tables_len: u64,
 }
 
 impl Usage {
-    /// Bytes that nothing points to.
+    /// Bytes that no table points to.
     pub(crate) fn garbage_len(&self) -> u64 {
         self.log.len.saturating_sub(self.live_len)
     }
 
-    /// Bytes that are written to empty it, for each that is gained.
+    /// Bytes written per byte reclaimed when the log is emptied.
     pub(crate) fn cost(&self) -> f64 {
         (self.live_len as f64 + self.tables_len as f64) / self.garbage_len() as f64
     }
 
-    /// The garbage's share of the log, 0 to 1.
+    /// The fraction of the log that is garbage, from 0 to 1.
     pub(crate) fn garbage(&self) -> f64 {
         self.garbage_len() as f64 / self.log.len.max(1) as f64
     }
 }
 
 impl ValueLogs {
-    /// INVARIANT values-1: what there is once tables have come, with the logs that are `new`, and gone; and the logs
-    /// that nothing points into any more.
+    /// INVARIANT values-1: the value logs after adding and removing tables and adding the logs
+    /// `new`. Also returns the logs that lost their last reference.
     ///
     /// # Panics
-    /// When a table points into a log that is neither here nor new.
+    /// If a table points into a log that is neither present nor new.
     pub(crate) fn with(
         &self,
         new: impl IntoIterator<Item = Arc<ValueLog>>,
@@ -88,12 +89,12 @@ impl ValueLogs {
         self.logs.iter()
     }
 
-    /// Bytes of all files.
+    /// The total size of the value logs.
     pub(crate) fn len(&self) -> u64 {
         self.len
     }
 
-    /// Bytes of them that nothing points to.
+    /// The total bytes that no table points to.
     pub(crate) fn garbage_len(&self) -> u64 {
         self.garbage_len
     }

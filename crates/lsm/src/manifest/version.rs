@@ -1,11 +1,12 @@
-//! The tables of one keyspace at one time: what a reader holds while it reads.
+//! Versions: immutable sets of one keyspace's tables, arranged in levels. A reader holds a version
+//! for the duration of its read.
 //!
 //! # Invariants
-//! - `version-1`: the tables of a level below L0, and of a sublevel, are in key order and share no
-//!   user key.
-//! - `version-2`: of two tables in L0 that overlap, the one with the newer changes is in the higher
-//!   sublevel. So the newest change to a key is in the first table of [`Version::tables_for`] that
-//!   has one.
+//! - `version-1`: the tables of a level below L0, and of an L0 sublevel, are in key order and share
+//!   no user key.
+//! - `version-2`: of two overlapping L0 tables, the one with the newer changes is in the higher
+//!   sublevel. The newest change to a key is therefore in the first table of
+//!   [`Version::tables_for`] that contains the key.
 
 use std::array;
 use std::ops::Bound;
@@ -17,8 +18,8 @@ use crate::manifest::table::Table;
 use crate::manifest::value_logs::ValueLogs;
 use crate::manifest::{BOTTOM, LEVELS};
 
-/// The tables of one keyspace at one time. Never changes; a change makes another version, which
-/// shares the levels it did not touch.
+/// An immutable set of one keyspace's tables. A change creates a new version that shares the
+/// unchanged levels.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Version {
     /// L0 from its oldest sublevel to its newest.
@@ -29,10 +30,10 @@ pub(crate) struct Version {
 }
 
 impl Version {
-    /// The version that consists of these tables, each with its level.
+    /// Builds a version from tables and their levels.
     ///
     /// # Errors
-    /// [`Overlap`] where tables break an invariant.
+    /// [`Overlap`] if the tables violate an invariant.
     pub(crate) fn load(
         tables: impl IntoIterator<Item = (usize, Arc<Table>)>,
     ) -> Result<Self, Overlap> {
@@ -55,7 +56,7 @@ impl Version {
     /// This version with tables added and removed, each with its level.
     ///
     /// # Panics
-    /// When that breaks an invariant: compactions are planned so that it does not.
+    /// If the result violates an invariant. Compactions are planned so that it cannot.
     #[must_use]
     pub(crate) fn with(
         &self,
@@ -112,23 +113,22 @@ impl Version {
     /// A level below L0.
     ///
     /// # Panics
-    /// For L0, which is many runs.
+    /// For L0, which consists of several runs.
     pub(crate) fn level(&self, level: usize) -> &Arc<SortedRun> {
         &self.levels[level - 1]
     }
 
-    /// Every run from the newest changes to the oldest: L0 from above, then L1 to L6.
+    /// All runs from newest to oldest: the L0 sublevels from the top, then L1 to L6.
     pub(crate) fn runs(&self) -> impl DoubleEndedIterator<Item = &Arc<SortedRun>> {
         self.sublevels.iter().rev().chain(&self.levels)
     }
 
-    /// Every table that may hold a change to `user`, its newest first.
+    /// The tables that may hold a change to `user`, newest first.
     pub(crate) fn tables_for<'a>(&'a self, user: &[u8]) -> impl Iterator<Item = &'a Arc<Table>> {
         self.runs().filter_map(move |run| run.table_for(user))
     }
 
-    /// Tables with range deletes that may reach between `start` and `end`: the only ones a scan has
-    /// to ask for them.
+    /// The tables whose range tombstones may overlap the range from `start` to `end`.
     pub(crate) fn range_delete_tables<'a>(
         &'a self,
         start: &'a [u8],
@@ -166,7 +166,7 @@ impl Version {
         })
     }
 
-    /// The tables of L0, those of one sublevel together.
+    /// The tables of L0, grouped by sublevel.
     pub(crate) fn l0(&self) -> impl Iterator<Item = &Arc<Table>> {
         self.sublevels.iter().flat_map(|run| run.tables())
     }
@@ -191,7 +191,7 @@ fn at_level<T>(items: &[(usize, T)], level: usize) -> impl Iterator<Item = &T> {
         .map(|(_, item)| item)
 }
 
-/// INVARIANT version-2: puts every table just above the highest older one that it overlaps.
+/// INVARIANT version-2: places each table just above the highest older table that it overlaps.
 fn sublevels(mut tables: Vec<Arc<Table>>) -> Result<Vec<Arc<SortedRun>>, Overlap> {
     tables.sort_unstable_by_key(|table| (table.last_seq, table.number));
     let mut runs: Vec<SortedRun> = Vec::new();
@@ -201,7 +201,7 @@ fn sublevels(mut tables: Vec<Arc<Table>>) -> Result<Vec<Arc<SortedRun>>, Overlap
         let mut above = 0;
         for (i, run) in runs.iter().enumerate() {
             let older = run.overlapping(start, end);
-            // What overlaps must be older as a whole, or no order would be right.
+            // An overlapping table must be entirely older, or there is no valid order.
             if older.iter().any(|older| older.last_seq >= table.first_seq) {
                 return Err(Overlap);
             }
@@ -217,7 +217,7 @@ fn sublevels(mut tables: Vec<Arc<Table>>) -> Result<Vec<Arc<SortedRun>>, Overlap
     Ok(runs.into_iter().map(Arc::new).collect())
 }
 
-/// Where a table's keys end.
+/// The upper bound of a table's keys.
 pub(crate) fn end_of(table: &Table) -> Bound<&[u8]> {
     let user = table.largest().user;
     if table.largest_is_excluded() {

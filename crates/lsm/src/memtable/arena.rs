@@ -1,32 +1,34 @@
-//! Memory that is handed out piece by piece, and given back all at once when the arena is dropped.
+//! A bump allocator for a memtable. All of its memory is freed when the arena is dropped.
 //!
-//! Short pieces are cut from chunks; a long one is a chunk of its own. A cache that gives way to a memtable leaves gaps as long as
-//! its blocks, all over the [heap](crate::memory::heap); so chunks are no longer than those.
+//! Small pieces are cut from shared chunks, and a large piece gets its own chunk. Chunks are no
+//! larger than cached blocks, so that they fit in the gaps that the block cache leaves in the
+//! [heap](crate::memory::heap) when it shrinks.
 //!
 //! # Invariants
 //! - arena-1: no byte belongs to two pieces.
-//! - arena-2: a piece stays in place, writable through its pointer, until the arena is dropped.
+//! - arena-2: a piece does not move, and is writable through its pointer, until the arena is
+//!   dropped.
 
 use std::alloc::Layout;
 use std::ptr::{self, NonNull};
 
 use crate::memory::heap::Allocation;
 
-/// What every piece's address and length is a multiple of.
+/// The alignment of every piece's address and size.
 pub(super) const ALIGN: usize = size_of::<u64>();
 
 const CHUNK_LEN_MAX: usize = 4096;
-/// No more than this is left unused at the end of a chunk.
+/// Larger pieces get their own chunk, so at most this much of a chunk is wasted.
 const SHORT_LEN_MAX: usize = CHUNK_LEN_MAX / 4;
-/// What the heap and the list of chunks take for each.
+/// The memory per chunk that the heap and the chunk list use.
 const CHUNK_OVERHEAD: usize = 16 + size_of::<Allocation>();
-/// So that an idle keyspace costs little.
+/// The first reservation is small, so that an idle keyspace costs little.
 const FIRST_STEP: usize = 8 << 10;
 const LAST_STEP: usize = 1 << 20;
 
 pub(super) struct Arena {
     chunks: Vec<Allocation>,
-    /// Where the next piece begins, and how many bytes are left there.
+    /// The start of the next piece. `unused` bytes remain there.
     next: *mut u8,
     unused: usize,
     taken: usize,
@@ -42,14 +44,15 @@ impl Arena {
         }
     }
 
-    /// A piece of `len` bytes, at least one; not initialised.
+    /// Allocates `len` uninitialised bytes. `len` must not be 0.
     pub(super) fn allocate(&mut self, len: usize) -> NonNull<u8> {
         let len = len.next_multiple_of(ALIGN);
         if len > self.unused {
             if len > SHORT_LEN_MAX {
                 return self.add_chunk(len);
             }
-            // The next pieces are likely to be as long as this one.
+            // Size the chunk as a multiple of `len`, because the next pieces probably have the same
+            // size.
             self.unused = CHUNK_LEN_MAX - CHUNK_LEN_MAX % len;
             self.next = self.add_chunk(self.unused).as_ptr();
         }
@@ -59,7 +62,8 @@ impl Arena {
         NonNull::new(piece).expect("it lies in a chunk")
     }
 
-    /// Bytes to be reserved for it. They grow in steps, ahead of the chunks, so that the cache is seldom asked to give way.
+    /// The bytes to reserve in the budget. This grows in steps ahead of the chunks, so that the
+    /// cache is rarely resized.
     pub(super) fn allocated(&self) -> usize {
         match self.taken {
             0 => 0,
@@ -68,7 +72,7 @@ impl Arena {
         }
     }
 
-    /// Bytes of them that no piece will be cut from any more.
+    /// The bytes that are used or wasted.
     pub(super) fn filled(&self) -> usize {
         self.taken - self.unused
     }

@@ -1,4 +1,4 @@
-//! A cursor over a memtable, which it keeps alive.
+//! Lookups and cursors over a memtable. They keep the memtable alive, so that values need no copy.
 #![allow(unsafe_code)]
 
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use crate::error::Result;
 use crate::key::{InternalKey, Kind, SeqNo};
 use crate::memory::slice::Slice;
 
-/// Walks the point entries of a memtable, including those that are inserted ahead of it meanwhile.
+/// A cursor over a memtable's point entries. It also sees entries that are inserted ahead of it.
 pub(crate) struct MemtableCursor {
     memtable: Arc<Memtable>,
-    /// Always one of `memtable`'s list.
+    /// Always a position in `memtable`'s list.
     position: Option<Position>,
 }
 
@@ -27,7 +27,7 @@ impl MemtableCursor {
 
     fn entry(&self) -> Entry<'_> {
         let position = self.position.expect("the cursor stands on an entry");
-        // SAFETY: `position` is only ever set to one of this list's.
+        // SAFETY: `position` is only ever set to a position in this list.
         unsafe { position.entry(&self.memtable.list) }
     }
 }
@@ -46,10 +46,10 @@ pub(super) fn get(
 }
 
 /// # Safety
-/// `position` is one of `memtable`'s list.
+/// `position` must belong to `memtable`'s list.
 unsafe fn pin_value(memtable: &Arc<Memtable>, position: Position) -> Slice {
     Slice::of(Arc::clone(memtable), |memtable| {
-        // SAFETY: as the caller says; the clone is of the same memtable.
+        // SAFETY: guaranteed by the caller; the clone refers to the same memtable.
         unsafe { position.entry(&memtable.list) }.value()
     })
 }
@@ -70,7 +70,7 @@ impl Cursor for MemtableCursor {
     }
 
     fn seek(&mut self, target: InternalKey<'_>) -> Result<()> {
-        let found = self.memtable.list.at_or_behind(target);
+        let found = self.memtable.list.at_or_after(target);
         self.position = found.map(Entry::position);
         Ok(())
     }
@@ -102,7 +102,7 @@ impl Cursor for MemtableCursor {
     }
 
     fn pin_value(&self) -> Slice {
-        // SAFETY: the entry is of this list.
+        // SAFETY: the entry belongs to this list.
         unsafe { pin_value(&self.memtable, self.entry().position()) }
     }
 }

@@ -1,5 +1,8 @@
-//! What spares the gets of a large memtable its search, which misses the processor's caches a dozen times: a Bloom
-//! filter for keys that it does not have, and a shortcut to most of those that it has.
+//! A hash index that lets most point lookups in a large memtable skip the skiplist search, with its
+//! dozen cache misses.
+//!
+//! A Bloom filter rejects absent keys, and a table of shortcuts points directly to most present
+//! keys.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicPtr, AtomicU64};
@@ -8,15 +11,16 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::util::prefetch::prefetch;
 
-/// 32 bits for each of 64 MiB of 1 KB values, and 5 where they have 100 B. A key sets three bits of one word.
+/// The size of the filter. For a 64 MiB memtable it has 32 bits per key with 1 KB values, and 5
+/// with 100 B values. Each key sets three bits in one word.
 const WORDS: usize = 1 << 15;
-/// One for each of 64 MiB of 1 KB values. Of the keys that share one, it leads to the last that was written.
+/// One slot per key of a 64 MiB memtable with 1 KB values. On a collision, the last insert wins.
 const SHORTCUTS: usize = 1 << 16;
 
-/// Bytes that an index takes.
+/// The memory of an index, in bytes.
 pub(super) const LEN: usize = WORDS * size_of::<u64>() + SHORTCUTS * size_of::<usize>();
 
-/// One thread notes at a time; a reader is sure to see what was noted of the changes that were published to it.
+/// Has a single writer. A reader is guaranteed to see the entries of all changes published to it.
 pub(super) struct KeyIndex<T> {
     filter: Box<[AtomicU64]>,
     shortcuts: Box<[AtomicPtr<T>]>,
@@ -30,7 +34,7 @@ impl<T> KeyIndex<T> {
         }
     }
 
-    /// Says that the key is noted soon. A hint to the processor.
+    /// Prefetches the slots of a key that is about to be recorded.
     pub(super) fn will_note(&self, key: &[u8]) {
         let (word, _, shortcut) = self.place(key);
         prefetch(word);
@@ -43,7 +47,8 @@ impl<T> KeyIndex<T> {
         shortcut.store(entry, Release);
     }
 
-    /// What was last noted for the key, or for another, or null. `None`: nothing ever was for this one.
+    /// The key's shortcut, which may be null or belong to another key. `None` if the key is
+    /// certainly absent.
     pub(super) fn guess(&self, key: &[u8]) -> Option<*mut T> {
         let (word, bits, shortcut) = self.place(key);
         (word.load(Relaxed) & bits == bits).then(|| shortcut.load(Acquire))

@@ -1,24 +1,25 @@
-//! A sorted list of entries that many threads read without waiting, while one at a time extends it.
+//! A skiplist with a single writer and lock-free readers.
 //!
-//! Nothing is ever removed or changed: an entry, once linked, stays until the whole list is dropped.
-//! That is why readers need no lock. See Pugh, "Skip lists" (1990).
+//! Entries are never changed or removed until the whole list is dropped, so readers need no lock.
+//! See Pugh, "Skip lists" (1990).
 //!
 //! # Format
-//! A node in the arena; its address is that of `Node`:
+//! The layout of a node in the arena. Pointers refer to the `Node` part:
 //! ```text
 //! link h-1 | … | link 1 | link 0 | Node: prefix, trailer, value, lengths | user key | value if short
 //! ```
-//! A search mostly touches one cache line of each node it passes: the link it follows, the first eight bytes
-//! of the key as a number, and, where these are equal, the beginning of the key. Longer values
-//! lie in an arena of their own: among the nodes they would spread a search over twenty times as many
-//! pages, and misses of the address translation then cost as much as those of the cache.
+//! A search usually touches one cache line per node. It contains the link, the first eight bytes of
+//! the key as an integer, and the start of the key for breaking ties. Larger values are stored in a
+//! separate arena. Between the nodes they would spread a search over twenty times as many pages,
+//! and TLB misses would cost as much as the cache misses.
 //!
 //! # Invariants
-//! - list-1: a node is initialised before a link to it is stored (with release), and not written later
-//!   except for its links.
-//! - list-2: whoever is linked on one level is linked on all levels below.
-//! - list-3: on every level, keys strictly ascend.
-//! - list-4: the index knows every user key, and of each at most its newest entry.
+//! - list-1: a node is initialised before a link to it is stored with release ordering. Only its
+//!   links are written afterwards.
+//! - list-2: a node that is linked on one level is linked on all lower levels.
+//! - list-3: keys are strictly ascending on every level.
+//! - list-4: the index's filter contains every user key, and a shortcut points only to a key's
+//!   newest entry.
 #![allow(unsafe_code)]
 
 use std::cmp::Ordering::{Equal, Less};
@@ -38,15 +39,16 @@ use crate::util::prefetch::{prefetch, prefetch_all};
 use crate::util::sync::Mutex;
 use crate::util::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 
-/// Enough for 4^12 entries at one in four.
+/// Enough for 4^12 entries with a branching factor of 4.
 const HEIGHT_MAX: usize = 12;
-/// Values up to this length lie behind their key: about what is left of its last cache line.
+/// Values up to this size are stored after their key, roughly in the rest of its cache line.
 const SHORT_VALUE_LEN: usize = 64;
 
-/// A list of so many bytes gets an index: a smaller one is searched quickly, and is not worth its memory.
+/// The list size at which the index is built. A smaller list is fast to search and not worth the
+/// memory.
 const INDEXED_FROM: usize = 5 * index::LEN;
 
-/// The fixed part of an entry. Links lie before it, the key and a short value behind.
+/// The fixed part of an entry. The links precede it, and the key and a short value follow it.
 #[repr(C)]
 struct Node {
     prefix: u64,
@@ -63,13 +65,14 @@ const _: () = assert!(size_of::<Link>().is_multiple_of(ALIGN));
 const _: () = assert!(offset_of!(Node, value_len) + size_of::<u32>() == size_of::<Node>());
 
 pub(super) struct SkipList {
-    /// Nobody waits for it (`commit-3`): it is what makes one writer a fact, and not a promise of the caller's.
+    /// Never contended (`commit-3`). The lock makes the single writer a guarantee instead of a
+    /// caller's promise.
     writer: Mutex<Writer>,
-    /// What the arenas last said, to be read without it.
+    /// The arenas' sizes, readable without the lock.
     allocated: AtomicUsize,
     filled: AtomicUsize,
     index: OnceLock<KeyIndex<Node>>,
-    /// Before every entry, of full height.
+    /// The sentinel before all entries, with the maximum height.
     head: NonNull<Node>,
     /// Levels in use, at least one.
     height: AtomicUsize,
@@ -81,7 +84,8 @@ struct Writer {
     insert_index: InsertIndex<NonNull<Node>>,
 }
 
-// SAFETY: nodes are shared under list-1; the arenas own what they point to, and are behind the lock.
+// SAFETY: nodes are shared according to list-1. The arenas own their memory and are behind the
+// lock.
 unsafe impl Send for SkipList {}
 // SAFETY: as above.
 unsafe impl Sync for SkipList {}
@@ -93,21 +97,21 @@ pub(super) struct Entry<'a> {
     list: PhantomData<&'a SkipList>,
 }
 
-/// Remembers an entry without borrowing its list.
+/// The address of an entry, without a borrow of its list.
 #[derive(Clone, Copy)]
 pub(super) struct Position(NonNull<Node>);
 
-// SAFETY: it is an address; following it is what needs care, in `Position::entry`.
+// SAFETY: it is only an address. Dereferencing it requires the unsafe `Position::entry`.
 unsafe impl Send for Position {}
 
-/// A place on one level: the last node before a key, and the one behind that, or null.
+/// An insert position on one level: the last node before a key, and its successor or null.
 #[derive(Clone, Copy)]
 struct Gap {
     before: NonNull<Node>,
     behind: *mut Node,
 }
 
-/// A key that nodes are compared with.
+/// A search key with its precomputed prefix.
 struct Probe<'a> {
     prefix: u64,
     key: InternalKey<'a>,
@@ -132,12 +136,12 @@ impl SkipList {
         }
     }
 
-    /// Bytes to be reserved for it.
+    /// The bytes to reserve in the budget.
     pub(super) fn allocated(&self) -> usize {
         self.allocated.load(Ordering::Relaxed) + self.index.get().map_or(0, |_| index::LEN)
     }
 
-    /// Bytes of them that entries take.
+    /// The bytes that entries occupy.
     pub(super) fn filled(&self) -> usize {
         self.filled.load(Ordering::Relaxed)
     }
@@ -150,17 +154,17 @@ impl SkipList {
             Some(index) => self.entry(index.guess(user)?),
             None => None,
         };
-        let search = || self.at_or_behind(InternalKey::seek_to(user, at));
+        let search = || self.at_or_after(InternalKey::seek_to(user, at));
         // INVARIANT list-4
         guessed
             .filter(is_wanted)
             .or_else(|| search().filter(is_wanted))
     }
 
-    /// Adds an entry; other threads see it whole or not yet.
+    /// Inserts an entry. Other threads see it completely or not at all.
     ///
     /// # Panics
-    /// In debug builds, when the same internal key is there.
+    /// In debug builds, if the internal key is already present.
     pub(super) fn insert(&self, key: InternalKey<'_>, value: &[u8]) {
         let Writer {
             nodes,
@@ -179,7 +183,7 @@ impl SkipList {
         let gaps = self
             .gaps_behind(near, height)
             .unwrap_or_else(|| self.gaps(&probe, height));
-        // In steps: the budget hears of each change.
+        // Round up, because every change of this value updates the budget.
         let allocated =
             nodes.allocated() + values.allocated() + insert_index.len().next_multiple_of(16 << 10);
         self.allocated.store(allocated, Ordering::Relaxed);
@@ -216,7 +220,8 @@ impl SkipList {
         index
     }
 
-    /// Gives the node behind `before`, and notes it where it is the first of its user key. INVARIANT list-4.
+    /// Returns the node after `before`, and indexes it if it is the newest of its user key.
+    /// INVARIANT list-4.
     fn note_next(&self, index: &KeyIndex<Node>, before: NonNull<Node>) -> Option<NonNull<Node>> {
         let entry = self.entry(self.next(before, 0))?;
         let user = entry.key().user;
@@ -235,8 +240,8 @@ impl SkipList {
         self.entry_before(|_| true)
     }
 
-    /// The first entry at or behind `key`.
-    pub(super) fn at_or_behind(&self, key: InternalKey<'_>) -> Option<Entry<'_>> {
+    /// The first entry at or after `key`.
+    pub(super) fn at_or_after(&self, key: InternalKey<'_>) -> Option<Entry<'_>> {
         let probe = Probe::new(key);
         self.entry(self.gap(|node| self.is_before(node, &probe)).behind)
     }
@@ -256,7 +261,8 @@ impl SkipList {
     /// The entry that follows `entry`.
     pub(super) fn after(&self, entry: Entry<'_>) -> Option<Entry<'_>> {
         let next = self.entry(self.next(entry.node, 0))?;
-        // Neighbours in the list lie anywhere in memory: who goes on finds the next value, and the node behind it.
+        // Neighbours are scattered in memory, so prefetch the following value and the node after
+        // it.
         if let Some(ahead) = self.entry(self.next(next.node, 0)) {
             prefetch_all(ahead.value());
             Node::prefetch(self.next(ahead.node, 0));
@@ -279,7 +285,7 @@ impl SkipList {
         })
     }
 
-    /// The gap on the lowest level between the nodes that are before and those that are not.
+    /// The gap on the lowest level after the last node for which `is_before` holds.
     fn gap(&self, is_before: impl Fn(NonNull<Node>) -> bool) -> Gap {
         let mut gap = Gap {
             before: self.head,
@@ -306,8 +312,8 @@ impl SkipList {
         gaps
     }
 
-    /// The gaps on `height` levels behind the nodes that are right before a key, with their heights and the nearest first;
-    /// if one of them is high enough.
+    /// The gaps on `height` levels, derived from the key's predecessors `near` (nearest first, with
+    /// their heights). Returns `None` if none of them is high enough.
     fn gaps_behind(
         &self,
         near: impl Iterator<Item = (NonNull<Node>, u8)>,
@@ -335,7 +341,7 @@ impl SkipList {
         let Gap { mut before, behind } = gap;
         loop {
             let next = self.next(before, level);
-            // Whichever way the comparison goes, the node after it is on its way meanwhile.
+            // Prefetch the next node for both outcomes of the comparison.
             Node::prefetch(next);
             if level > 0 {
                 Node::prefetch(self.next(before, level - 1));
@@ -353,19 +359,19 @@ impl SkipList {
         }
     }
 
-    /// What follows `node` on `level`, on which `node` must be linked (or the head).
+    /// The successor of `node` on `level`. `node` must be linked on that level or be the head.
     fn next(&self, node: NonNull<Node>, level: usize) -> *mut Node {
         // SAFETY: nodes live as long as `self`; one linked on `level` has that link.
         unsafe { Node::link(node, level) }.load(Ordering::Acquire)
     }
 
-    /// Whether `node`, which is of this list and not the head, sorts before the probe.
+    /// Whether `node`, an entry of this list, sorts before the probe.
     fn is_before(&self, node: NonNull<Node>, probe: &Probe<'_>) -> bool {
         // SAFETY: nodes live as long as `self`, and are initialised (list-1).
         unsafe { Node::compare(node, probe) == Less }
     }
 
-    /// Whether `node`, which is of this list and not the head, sorts behind the probe.
+    /// Whether `node`, an entry of this list, sorts after the probe.
     fn is_behind(&self, node: NonNull<Node>, probe: &Probe<'_>) -> bool {
         // SAFETY: as in `is_before`.
         unsafe { Node::compare(node, probe).is_gt() }
@@ -374,7 +380,8 @@ impl SkipList {
 
 impl Keys<NonNull<Node>> for (&SkipList, &Probe<'_>) {
     fn user(&self, node: NonNull<Node>) -> &[u8] {
-        // SAFETY: the guide has nodes of this list only, which live as long and are initialised (list-1).
+        // SAFETY: the insert index holds only nodes of this list, which are initialised (list-1)
+        // and live as long as the list.
         unsafe { Node::user(node) }
     }
 
@@ -396,17 +403,17 @@ impl<'a> Entry<'a> {
         unsafe { Node::value(self.node) }
     }
 
-    /// This place, to come back to it later.
+    /// The entry's position, for returning to it later.
     pub(super) fn position(self) -> Position {
         Position(self.node)
     }
 }
 
 impl Position {
-    /// The entry at this place.
+    /// The entry at this position.
     ///
     /// # Safety
-    /// The position is one of `list`'s, and of no other list.
+    /// The position must belong to `list`.
     pub(super) unsafe fn entry(self, list: &SkipList) -> Entry<'_> {
         let _ = list;
         Entry {
@@ -426,7 +433,7 @@ impl<'a> Probe<'a> {
 }
 
 impl Node {
-    /// A node that nobody else knows of, its links null.
+    /// Allocates an unlinked node with null links.
     fn allocate(
         nodes: &mut Arena,
         values: &mut Arena,
@@ -441,8 +448,8 @@ impl Node {
             0
         };
         let piece = nodes.allocate(links_len + size_of::<Self>() + user.len() + short_len);
-        // SAFETY: the pieces are aligned for what is written, as long, and ours alone (arena-1); `user`
-        // and `value` lie elsewhere, or they would not be.
+        // SAFETY: the pieces have the required size and alignment and are exclusively ours
+        // (arena-1), so they cannot overlap `user` or `value`.
         unsafe {
             for level in 0..height {
                 let link = piece.cast::<Link>().add(level);
@@ -468,7 +475,7 @@ impl Node {
         }
     }
 
-    /// Asks for what a search reads of `node`, which may be null: its lowest link, and the beginning of its key.
+    /// Prefetches the lowest link and the start of the key. `node` may be null.
     #[inline]
     fn prefetch(node: *const Self) {
         prefetch(node.cast::<Link>().wrapping_sub(1));
@@ -485,7 +492,7 @@ impl Node {
     /// # Safety
     /// `node` is initialised, no longer written to, and lives for `'a`.
     unsafe fn user<'a>(node: NonNull<Self>) -> &'a [u8] {
-        // SAFETY: the key lies right behind the node.
+        // SAFETY: the key directly follows the node.
         unsafe {
             let len = node.as_ref().key_len as usize;
             NonNull::slice_from_raw_parts(node.add(1).cast(), len).as_ref()
@@ -495,7 +502,8 @@ impl Node {
     /// # Safety
     /// As for [`Node::user`].
     unsafe fn value<'a>(node: NonNull<Self>) -> &'a [u8] {
-        // SAFETY: `value` points at as many bytes in one of the list's arenas, as old as the node.
+        // SAFETY: `value` points to `value_len` bytes in one of the list's arenas, which live as
+        // long as the node.
         unsafe {
             let Self {
                 value, value_len, ..
@@ -508,16 +516,16 @@ impl Node {
     /// As for [`Node::user`].
     #[inline]
     unsafe fn compare(node: NonNull<Self>, probe: &Probe<'_>) -> std::cmp::Ordering {
-        // SAFETY: passed on.
+        // SAFETY: guaranteed by the caller.
         let header = unsafe { node.as_ref() };
         let order = header.prefix.cmp(&probe.prefix);
         if order != Equal {
             return order;
         }
-        // SAFETY: passed on.
+        // SAFETY: guaranteed by the caller.
         let (user, other) = (unsafe { Self::user(node) }, probe.key.user);
         compare(behind_prefix(user), behind_prefix(other))
-            // Where a prefix was filled up with zeros, only the length tells "a" from "a\0".
+            // Prefixes are zero-padded, so only the length distinguishes "a" from "a\0".
             .then_with(|| user.len().cmp(&other.len()))
             .then_with(|| probe.key.trailer().cmp(&header.trailer))
     }
@@ -527,8 +535,10 @@ fn behind_prefix(user: &[u8]) -> &[u8] {
     user.get(8..).unwrap_or_default()
 }
 
-/// One in four reaches the next level. Drawn from the key, so that a replay builds the same list, and
-/// with the sequence number, so that nobody chooses keys that all stand low.
+/// The height of a node: one node in four reaches each next level.
+///
+/// It is a hash of the key, so that a replay builds the same list. The hash includes the sequence
+/// number, so that a client cannot choose keys that all get low heights.
 fn tower_height(key: InternalKey<'_>) -> usize {
     let drawn = xxh3_64_with_seed(key.user, key.trailer());
     (1 + drawn.trailing_zeros() as usize / 2).min(HEIGHT_MAX)

@@ -1,4 +1,4 @@
-//! The memtable against a sorted map, and many threads against each other.
+//! Model tests and concurrency tests of the memtable.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

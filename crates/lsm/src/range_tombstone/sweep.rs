@@ -1,4 +1,4 @@
-//! Cutting range deletes that overlap in any way, in one pass.
+//! Fragments arbitrarily overlapping range tombstones with a single sweep over their bounds.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -6,24 +6,24 @@ use std::collections::{BTreeMap, BinaryHeap};
 use super::tree::Run;
 use super::{Readers, SeqNo};
 
-/// A range delete.
+/// A borrowed range tombstone.
 #[derive(Clone, Copy)]
-pub(super) struct Allocation<'a> {
+pub(super) struct Piece<'a> {
     pub(super) start: &'a [u8],
     pub(super) end: &'a [u8],
     pub(super) seq: SeqNo,
 }
 
-/// The pieces that hold at a place.
+/// The tombstones that cover the sweep's current key.
 #[derive(Default)]
-struct Holding<'a> {
-    /// How many there are of each sequence number.
+struct Active<'a> {
+    /// The number of tombstones with each sequence number.
     seqs: BTreeMap<SeqNo, usize>,
     ends: BinaryHeap<Reverse<(&'a [u8], SeqNo)>>,
 }
 
-impl<'a> Holding<'a> {
-    fn begin(&mut self, piece: Allocation<'a>) {
+impl<'a> Active<'a> {
+    fn begin(&mut self, piece: Piece<'a>) {
         *self.seqs.entry(piece.seq).or_default() += 1;
         self.ends.push(Reverse((piece.end, piece.seq)));
     }
@@ -46,8 +46,9 @@ impl<'a> Holding<'a> {
         }
     }
 
-    /// The sequence numbers to keep, newest first. Those that nobody tells apart are not even looked at.
-    fn told_apart(&self, readers: Readers<'_>, kept: &mut Vec<SeqNo>) {
+    /// Collects the sequence numbers to keep, newest first. Skips those that no reader can
+    /// distinguish without visiting them.
+    fn distinguishable(&self, readers: Readers<'_>, kept: &mut Vec<SeqNo>) {
         kept.clear();
         let mut limit = Some(SeqNo::MAX);
         while let Some((&seq, _)) = limit.and_then(|limit| self.seqs.range(..=limit).next_back()) {
@@ -57,28 +58,28 @@ impl<'a> Holding<'a> {
     }
 }
 
-/// The fragments of range deletes. Empty ones vanish.
-pub(super) fn sweep(mut pieces: Vec<Allocation<'_>>, readers: Readers<'_>) -> Run {
+/// Fragments the tombstones. Empty ranges are dropped.
+pub(super) fn sweep(mut pieces: Vec<Piece<'_>>, readers: Readers<'_>) -> Run {
     pieces.retain(|piece| piece.start < piece.end);
     pieces.sort_by(|a, b| a.start.cmp(b.start)); // stable: quick where they are sorted already
     let mut starting = pieces.into_iter().peekable();
-    let mut holding = Holding::default();
+    let mut active = Active::default();
     let mut seqs = Vec::new();
     let mut run = Run::default();
     let mut place: &[u8] = &[];
     loop {
         let next_start = starting.peek().map(|piece| piece.start);
-        let Some(next) = next_start.into_iter().chain(holding.next_end()).min() else {
+        let Some(next) = next_start.into_iter().chain(active.next_end()).min() else {
             return run;
         };
-        holding.told_apart(readers, &mut seqs);
+        active.distinguishable(readers, &mut seqs);
         if !seqs.is_empty() {
             run.append(place, next, &seqs);
         }
         place = next;
-        holding.end_at(place);
+        active.end_at(place);
         while let Some(piece) = starting.next_if(|piece| piece.start == place) {
-            holding.begin(piece);
+            active.begin(piece);
         }
     }
 }

@@ -1,9 +1,11 @@
-//! Fragments in a tree whose nodes never change: a changed tree shares with the one before it all but
-//! the nodes on the way to the change, so that readers keep what they hold and the writer copies little.
+//! A persistent (copy-on-write) B-tree of range tombstone fragments.
 //!
-//! *Invariants*
-//! - `tree-1`: all leaves lie equally deep, none is empty, and an inner node names the first start below
-//!   each of its children.
+//! An update copies only the path to the changed leaves. Readers keep their version of the tree,
+//! and the writer copies little.
+//!
+//! # Invariants
+//! - `tree-1`: all leaves have the same depth and are non-empty, and an inner node stores the first
+//!   start key of each child.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,12 +14,12 @@ use super::Fragment;
 use crate::key::SeqNo;
 use crate::util::bytes::compare;
 
-/// Fragments of a leaf, or children of an inner node, at most.
+/// The maximum number of fragments in a leaf, or of children in an inner node.
 const WIDTH_MAX: usize = 32;
-/// A node with this many bytes of keys is full as well: a change copies it.
+/// A node is also full at this many key bytes, because an update copies it.
 const KEYS_LEN_MAX: usize = 16 << 10;
 
-/// Fragments in order, in few allocations.
+/// Ordered fragments, packed into three allocations.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Run {
     keys: Vec<u8>,
@@ -25,7 +27,7 @@ pub(super) struct Run {
     ends: Vec<Ends>,
 }
 
-/// Where a fragment's parts end: its start and its end in `keys`, its numbers in `seqs`.
+/// The end offsets of a fragment's parts: its two keys in `keys`, and its numbers in `seqs`.
 #[derive(Clone, Copy, Debug)]
 struct Ends {
     start: usize,
@@ -55,7 +57,7 @@ impl Run {
         range.map(|at| self.get(at))
     }
 
-    /// How many fragments begin at or before `key`.
+    /// The number of fragments that start at or before `key`.
     #[inline]
     pub(super) fn first_behind(&self, key: &[u8]) -> usize {
         partition(self.len(), |at| compare(self.get(at).start, key).is_le())
@@ -73,7 +75,8 @@ impl Run {
         });
     }
 
-    /// Adds a fragment behind all others, if there is anything in it. INVARIANT range-3.
+    /// Appends a fragment unless it is empty, merging it with the previous one if possible.
+    /// INVARIANT range-3.
     pub(super) fn append(&mut self, start: &[u8], end: &[u8], seqs: &[SeqNo]) {
         if start >= end {
             return;
@@ -104,7 +107,7 @@ impl Run {
     }
 }
 
-/// How many of `0..len` come before the first that `is_before` does not hold for.
+/// Binary search: the first index in `0..len` for which `is_before` is false.
 #[inline]
 fn partition(len: usize, is_before: impl Fn(usize) -> bool) -> usize {
     let (mut begin, mut end) = (0, len);
@@ -127,12 +130,12 @@ pub(super) enum Node {
 
 #[derive(Debug)]
 pub(super) struct Inner {
-    /// The first start below each child, one after another.
+    /// The first start key of each child, concatenated.
     keys: Vec<u8>,
-    /// Where each of them ends.
+    /// The end offset of each key in `keys`.
     ends: Vec<usize>,
     children: Vec<Arc<Node>>,
-    /// Bytes held by the node and everything below.
+    /// The memory of this subtree, in bytes.
     memory_used: usize,
 }
 
@@ -168,7 +171,7 @@ impl Inner {
     }
 }
 
-/// A node with the counts of its [`Arc`].
+/// The size of a node, including the counters of its [`Arc`].
 const NODE_LEN: usize = size_of::<Node>() + 2 * size_of::<usize>();
 
 impl Node {
@@ -179,7 +182,7 @@ impl Node {
         }
     }
 
-    /// Bytes of memory held by the node and everything below it.
+    /// The memory of this subtree, in bytes.
     pub(super) fn memory_used(&self) -> usize {
         match self {
             Self::Leaf(run) => NODE_LEN + run.memory_used(),
@@ -201,7 +204,7 @@ impl Node {
         }
     }
 
-    /// The leaf in which `key` would be.
+    /// The leaf that would contain `key`.
     pub(super) fn locate<'a>(self: &'a Arc<Self>, key: &[u8]) -> Leaf<'a> {
         let mut node = self;
         let mut is_first = true;
@@ -228,8 +231,8 @@ impl Node {
         }
     }
 
-    /// The nodes, as deep as this one, that there are when the fragments with starts from `first` to
-    /// `last` (both included) are replaced by `new`.
+    /// Replaces the fragments that start in `first..=last` with `new`. Returns the nodes, of this
+    /// node's depth, that replace this one.
     pub(super) fn splice(&self, first: &[u8], last: &[u8], new: &Run) -> Vec<Arc<Self>> {
         match self {
             Self::Leaf(run) => {
@@ -255,21 +258,21 @@ impl Node {
     }
 }
 
-/// A leaf on the way to a key.
+/// The result of locating a key.
 pub(super) struct Leaf<'a> {
     pub(super) node: &'a Arc<Node>,
     pub(super) run: &'a Run,
     pub(super) is_first: bool,
-    /// Where the next leaf begins.
+    /// The start of the next leaf.
     pub(super) next: Option<&'a [u8]>,
 }
 
-/// A tree over fragments in order.
+/// Builds a tree from ordered fragments.
 pub(super) fn tree(run: &Run) -> Option<Arc<Node>> {
     root_over(leaves(run.iter(0..run.len()), run.len()))
 }
 
-/// The root over nodes that are equally deep.
+/// Builds a root above nodes of equal depth.
 pub(super) fn root_over(mut nodes: Vec<Arc<Node>>) -> Option<Arc<Node>> {
     while nodes.len() > 1 {
         nodes = parents(nodes);
@@ -283,7 +286,7 @@ pub(super) fn root_over(mut nodes: Vec<Arc<Node>>) -> Option<Arc<Node>> {
     Some(root)
 }
 
-/// Shares `count` things out evenly.
+/// The node width that distributes `count` items evenly.
 fn width_of_each(count: usize) -> usize {
     count.div_ceil(count.div_ceil(WIDTH_MAX).max(1))
 }
@@ -313,7 +316,7 @@ fn parents(children: Vec<Arc<Node>>) -> Vec<Arc<Node>> {
     let mut below: Vec<Arc<Node>> = Vec::new();
     let mut keys_len = 0;
     for child in children {
-        // With one child alone, a tree would grow for ever.
+        // A parent needs at least two children, or the tree would grow forever.
         if below.len() >= width.max(2) || (below.len() >= 2 && keys_len >= KEYS_LEN_MAX) {
             made.push(Arc::new(Node::Inner(Inner::of(std::mem::take(&mut below)))));
             keys_len = 0;
@@ -327,7 +330,7 @@ fn parents(children: Vec<Arc<Node>>) -> Vec<Arc<Node>> {
     made
 }
 
-/// Makes one of neighbours that have little.
+/// Merges small neighbouring nodes.
 fn join_small(nodes: Vec<Arc<Node>>) -> Vec<Arc<Node>> {
     let mut joined: Vec<Arc<Node>> = Vec::with_capacity(nodes.len());
     for node in nodes {
@@ -361,14 +364,14 @@ fn concat(left: &Node, right: &Node) -> Node {
 /// The fragments of a tree, in order.
 #[derive(Debug, Default)]
 pub(crate) struct Fragments<'a> {
-    /// What follows on each inner node of the way.
+    /// The remaining children of each inner node on the current path.
     above: Vec<std::slice::Iter<'a, Arc<Node>>>,
     /// The leaf, and the next fragment in it.
     leaf: Option<(&'a Run, usize)>,
 }
 
 impl<'a> Fragments<'a> {
-    /// From the last one that begins at or before `key`, or else the first.
+    /// Starts at the last fragment that begins at or before `key`, or at the first fragment.
     pub(super) fn from(root: Option<&'a Arc<Node>>, key: &[u8]) -> Self {
         let mut way = Self::default();
         let mut next = root;
@@ -381,7 +384,7 @@ impl<'a> Fragments<'a> {
         way
     }
 
-    /// Notes a node of the way; the child to go on with.
+    /// Descends into `node`. Returns the child to continue with, if it is an inner node.
     fn enter(&mut self, node: &'a Node, choose: impl Fn(&Inner) -> usize) -> Option<&'a Arc<Node>> {
         match node {
             Node::Leaf(run) => {
@@ -434,7 +437,7 @@ impl<'a> Iterator for Fragments<'a> {
 
 #[cfg(test)]
 impl Node {
-    /// Asserts `tree-1`; the depth.
+    /// Asserts `tree-1` and returns the depth.
     pub(super) fn check(&self) -> usize {
         match self {
             Self::Leaf(run) => {

@@ -6,13 +6,14 @@
 //! entry       shared varint | unshared varint | value length varint
 //!             | last `unshared` bytes of the user key | trailer u64 | value
 //! ```
-//! `shared` bytes are those of the entry before. A restart point is the offset of an entry that
-//! shares none; there is one every `restart_interval` entries, and sooner where entries are large,
-//! so that a search touches few cache lines.
+//! The first `shared` bytes of a key equal those of the previous key. A restart point is the offset
+//! of an entry that shares no bytes. There is one every `restart_interval` entries, or sooner for
+//! large entries, so that a search touches few cache lines.
 //!
-//! A bucket holds the number of the only restart point whose entries hash into it (the low half of
-//! [`filter_hash`](super::filter_hash), scaled to `b`), or says that there are none or several. There are
-//! buckets (`b` > 0) only for 2 to 253 restart points: with one there is nothing to choose from.
+//! The hash index maps a key to a bucket, using the low half of its
+//! [`filter_hash`](super::filter_hash) scaled to `b`. A bucket holds the number of the only restart
+//! interval with keys in that bucket, or a marker for none or several. Only blocks with 2 to 253
+//! restart points have buckets.
 
 mod builder;
 mod cursor;
@@ -37,7 +38,7 @@ const BUCKET_SEVERAL: u8 = 0xfe;
 const INDEXED_RESTARTS_MAX: usize = 253;
 const TAIL_LEN: usize = 8;
 
-/// What the block cache holds.
+/// A decoded block, as stored in the block cache.
 pub(crate) enum Block {
     Data(DataBlock),
     Index(IndexBlock),
@@ -46,7 +47,7 @@ pub(crate) enum Block {
 }
 
 impl Block {
-    /// Shares it with the cache, if that wants it.
+    /// Wraps the block in an `Arc`, and inserts it into the cache if the cache admits it.
     pub(crate) fn offer(
         mut self,
         cache: &BlockCache<Self>,
@@ -67,7 +68,7 @@ impl Block {
         block
     }
 
-    /// Bytes of memory that it takes behind an `Arc`, all told.
+    /// The block's total memory in bytes, including its `Arc`.
     pub(crate) fn memory_used(&self) -> usize {
         let heap = match self {
             Self::Data(block) => block.payload.memory_used(),
@@ -95,7 +96,7 @@ impl Block {
     }
 }
 
-/// A data block, as it is searched.
+/// A parsed data block.
 pub(crate) struct DataBlock {
     payload: Payload,
     entries_len: usize,
@@ -103,7 +104,7 @@ pub(crate) struct DataBlock {
     buckets: usize,
 }
 
-/// One entry's parts, by their place in the payload.
+/// The locations of one entry's parts in the payload.
 #[derive(Clone, Debug, Default)]
 struct Entry {
     shared: usize,
@@ -112,14 +113,14 @@ struct Entry {
     value: Range<usize>,
 }
 
-/// Where in a block a search found what it looked for.
+/// The result of a successful search in a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Found {
     pub(super) trailer: u64,
     pub(super) value: Range<usize>,
 }
 
-/// What the hash index says of a key.
+/// The hash index's answer for a key.
 enum Bucket {
     Nowhere,
     Interval(usize),
@@ -154,8 +155,8 @@ impl DataBlock {
         self.payload.bytes()
     }
 
-    /// The first entry at or behind `target`, if it is a change to the same key. `hash` is the
-    /// [`filter_hash`](super::filter_hash) of that key.
+    /// The first entry at or after `target`, if it has the same user key. `hash` is that key's
+    /// [`filter_hash`](super::filter_hash).
     #[inline]
     pub(super) fn get(
         &self,
@@ -176,8 +177,8 @@ impl DataBlock {
         }
     }
 
-    /// Walks entries, comparing without putting keys together: of the last key, which sorts before
-    /// the target, we know how many bytes it has in common with it.
+    /// Scans entries without reconstructing their keys. It tracks the length of the prefix that the
+    /// previous key, which sorts before the target, shares with the target.
     fn find(
         &self,
         entries: Range<usize>,
@@ -190,7 +191,7 @@ impl DataBlock {
             let entry = self.entry(at)?;
             at = entry.value.end;
             if entry.shared > common {
-                continue; // as the last one, it differs from the target at `common`
+                continue; // like the previous key, it differs from the target at `common`
             }
             let rest = &target.user[entry.shared..];
             let suffix = &bytes[entry.suffix];
@@ -223,7 +224,7 @@ impl DataBlock {
         }
     }
 
-    /// Offset of the last restart point before `target`; of the first where there is none.
+    /// The offset of the last restart point before `target`, or of the first if there is none.
     fn interval_of(&self, target: InternalKey<'_>) -> Result<usize, Malformed> {
         let (mut low, mut high) = (0, self.restarts);
         while high - low > 1 {
@@ -292,7 +293,7 @@ impl DataBlock {
     }
 }
 
-/// The three lengths an entry begins with, and how many bytes they take.
+/// Decodes the three lengths at the start of an entry. Also returns their encoded size.
 #[inline]
 fn read_header(bytes: &[u8]) -> Result<([usize; 3], usize), Malformed> {
     if let Some(&[a, b, c]) = bytes.first_chunk::<3>()

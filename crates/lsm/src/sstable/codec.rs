@@ -1,6 +1,7 @@
 //! Compression of block payloads.
 //!
-//! LZ4 is written by one library and read by another, each the quicker at it (decision 42).
+//! LZ4 is compressed with one library and decompressed with another, because each is faster at that
+//! direction (decision 42).
 
 use std::cell::RefCell;
 
@@ -10,7 +11,7 @@ use lz4_flex::block::{CompressTable, compress_into_with_table, get_maximum_outpu
 use super::format::{COMPRESSED_RAW_LEN_MAX, Encoding, Malformed};
 use crate::options::Compression;
 
-/// Compresses one payload after another with one set of buffers.
+/// Compresses successive payloads, reusing its buffers.
 pub(super) struct Compressor {
     method: Method,
     compressed: Vec<u8>,
@@ -38,7 +39,7 @@ impl Compressor {
         }
     }
 
-    /// What it makes of payloads that are worth it.
+    /// The encoding of payloads that compress well.
     pub(super) fn encoding(&self) -> Encoding {
         match self.method {
             Method::None => Encoding::Raw,
@@ -47,8 +48,8 @@ impl Compressor {
         }
     }
 
-    /// How to store `raw`: compressed, or as it is where that saves less than an eighth, so that a
-    /// read does not pay for nothing.
+    /// Returns the stored form of `raw`. It stays uncompressed if compression saves less than an
+    /// eighth, which would not be worth the cost to readers.
     pub(super) fn compress<'a>(&'a mut self, raw: &'a [u8]) -> (Encoding, &'a [u8]) {
         if raw.len() > COMPRESSED_RAW_LEN_MAX {
             return (Encoding::Raw, raw);
@@ -84,7 +85,7 @@ impl Compressor {
     }
 }
 
-/// Decompresses `stored` to exactly `raw_len` bytes, which the caller has limited.
+/// Decompresses `stored` to exactly `raw_len` bytes. The caller must have bounded `raw_len`.
 pub(super) fn decompress(
     encoding: Encoding,
     stored: &[u8],

@@ -1,4 +1,4 @@
-//! A cursor over a table's entries, reading ahead where it is moved in order.
+//! A cursor over a table's entries, with adaptive read-ahead for sequential scans.
 
 use std::sync::Arc;
 
@@ -12,19 +12,21 @@ use crate::error::{Error, Result};
 use crate::key::{InternalKey, SeqNo};
 use crate::memory::slice::Slice;
 
-/// Blocks read one after another before reading ahead begins.
+/// The number of sequential blocks after which read-ahead starts.
 const IN_ORDER_MIN: u32 = 2;
 const READ_AHEAD_MIN: usize = 12 << 10;
 const READ_AHEAD_MAX: usize = 256 << 10;
 
 impl TableReader {
-    /// A cursor over the entries, standing on none.
+    /// Creates an unpositioned cursor.
     pub(crate) fn cursor(self: &Arc<Self>, read: BlockRead) -> TableCursor {
         TableCursor::new(Arc::clone(self), read)
     }
 
-    /// Bytes of the blocks from `start` up to `end`, and of the values that the keys between them point to. These
-    /// are counted one by one: a block of pointers may stand for gigabytes, which belong to the neighbours.
+    /// The size of the blocks in `start..end`, plus the values that its keys point to.
+    ///
+    /// Values are counted per key, because one block of pointers may refer to gigabytes that lie
+    /// outside the range.
     pub(crate) fn weight_between(self: &Arc<Self>, start: &[u8], end: &[u8]) -> Result<u64> {
         let mut weight = self.offset_of(end)?.saturating_sub(self.offset_of(start)?);
         if self.properties().meta.references.len() == 0 {
@@ -44,16 +46,16 @@ impl TableReader {
     }
 }
 
-/// See [`Cursor`].
+/// A [`Cursor`] over one table.
 pub(crate) struct TableCursor {
     table: Arc<TableReader>,
     read: BlockRead,
-    /// The partition that names the current block, and its number in the top index.
+    /// The current index partition, with its position in the top index.
     partition: Option<(usize, Arc<Block>)>,
-    /// The current block's number in the partition.
+    /// The current block's position in the partition.
     entry: usize,
     block: BlockCursor,
-    /// Where the current block lies, for errors and for what comes next.
+    /// The location of the current block.
     handle: BlockHandle,
     ahead: ReadAhead,
 }
@@ -71,7 +73,7 @@ impl TableCursor {
         }
     }
 
-    /// Makes partition `number` the current one; returns how many blocks it names, at least one.
+    /// Loads index partition `number`. Returns its number of blocks, which is at least one.
     fn load_partition(&mut self, number: usize) -> Result<usize> {
         let block = match self.partition.take() {
             Some((current, block)) if current == number => block,
@@ -82,7 +84,7 @@ impl TableCursor {
         Ok(len)
     }
 
-    /// Makes block `entry` of the current partition the current block.
+    /// Loads block `entry` of the current partition.
     fn load_block(&mut self, entry: usize) -> Result<()> {
         let Some((number, partition)) = &self.partition else {
             return Ok(());
@@ -103,7 +105,7 @@ impl TableCursor {
         Ok(())
     }
 
-    /// Goes to the next block that has entries, onto its first.
+    /// If the current block is exhausted, moves to the first entry of the next non-empty block.
     fn next_block(&mut self) -> Result<()> {
         while !self.block.valid() {
             let Some((number, partition)) = &self.partition else {
@@ -124,7 +126,7 @@ impl TableCursor {
         Ok(())
     }
 
-    /// Goes to the block before that has entries, onto its last.
+    /// If the current block is exhausted, moves to the last entry of the previous non-empty block.
     fn prev_block(&mut self) -> Result<()> {
         while !self.block.valid() {
             let Some((number, _)) = &self.partition else {
@@ -145,7 +147,8 @@ impl TableCursor {
         Ok(())
     }
 
-    /// Goes to the block that would hold the first entry at or behind `target`. False: all are before.
+    /// Loads the block that may hold the first entry at or after `target`. Returns `false` if all
+    /// entries are before it.
     fn seek_block(&mut self, target: InternalKey<'_>) -> Result<bool> {
         let number = self.table.top.search(target);
         if number == self.table.top.len() {
@@ -211,7 +214,7 @@ impl Cursor for TableCursor {
         }
         let moved = self.block.seek(target);
         self.check(moved)?;
-        // Nothing at or behind the target where it lies between the block's last key and its separator.
+        // The target may lie between the block's last key and its separator.
         self.next_block()
     }
 
@@ -261,7 +264,7 @@ impl Cursor for TableCursor {
     }
 }
 
-/// Bytes around the current block that were read with it.
+/// A buffer of the bytes around the current block.
 #[derive(Default)]
 struct ReadAhead {
     bytes: Vec<u8>,
@@ -272,7 +275,7 @@ struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// The data block at `handle`: from the cache, from what was read ahead, or from the disk.
+    /// The data block at `handle`, from the cache, the read-ahead buffer or the disk.
     fn block(
         &mut self,
         table: &TableReader,
@@ -287,7 +290,7 @@ impl ReadAhead {
             self.window = 0;
         }
         self.last = handle;
-        // Who reads all anyway would wait as long for the cache's answer as it takes to unpack the block.
+        // A full scan skips the cache, because a lookup would take as long as decoding the block.
         if read.read_ahead == 0 {
             table.will_ask_for(handle.end());
             if let Some(block) = table.cached(handle) {
@@ -319,8 +322,8 @@ impl ReadAhead {
         self.bytes.get(start..)?.get(..handle.len as usize)
     }
 
-    /// Reads the block and its neighbours on the side the cursor moves to; the further, the longer
-    /// the cursor keeps its direction.
+    /// Reads the block and its neighbours in the scan direction. The window grows while the
+    /// direction stays the same.
     fn fill(
         &mut self,
         table: &TableReader,

@@ -1,4 +1,4 @@
-//! Checked access to the blocks of one file: a table or a value log.
+//! Checksum-verified reads of the blocks of a table or value log.
 
 use std::borrow::Cow;
 use std::io;
@@ -17,10 +17,11 @@ use crate::cursor::ReadTier;
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileNumber;
 
-/// Longer blocks are left to threads that may wait: copying and decompressing them takes a while, too.
+/// The largest block that a memory-only read takes from the page cache. Copying and decompressing a
+/// larger one is too slow for a thread that must not block.
 const CACHED_READ_LEN_MAX: u32 = 64 << 10;
 
-/// The file of a table. Whatever it returns has passed its checksum.
+/// An open table or value log file.
 #[derive(Debug)]
 pub(super) struct TableFile {
     pub(super) file: Arc<dyn DiskFile>,
@@ -52,19 +53,19 @@ impl TableFile {
         Corruption::new(&self.path, offset, kind).into()
     }
 
-    /// Bytes that match their checksum and cannot be understood.
+    /// The error for bytes that match their checksum but cannot be decoded.
     pub(super) fn malformed(&self, offset: u64) -> Error {
         self.corrupt(offset, CorruptionKind::Encoding)
     }
 
-    /// Reads `len` bytes from `offset`, which must be there.
+    /// Reads exactly `len` bytes at `offset`.
     pub(super) fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         self.read_into(&mut bytes, offset, len)?;
         Ok(bytes)
     }
 
-    /// As [`TableFile::read`], into a buffer that is used again and again. After a failure it is empty.
+    /// Like [`TableFile::read`], into a reusable buffer. The buffer is empty after a failure.
     pub(super) fn read_into(&self, bytes: &mut Vec<u8>, offset: u64, len: usize) -> Result<()> {
         if offset
             .checked_add(len as u64)
@@ -85,7 +86,7 @@ impl TableFile {
         }
     }
 
-    /// The bytes of a block, if they are to be had in this tier.
+    /// Reads a block's bytes, if they are available in `tier`.
     pub(super) fn read_in(&self, tier: ReadTier, at: BlockHandle) -> Result<Vec<u8>> {
         match tier {
             ReadTier::Disk => self.read(at.offset, at.len as usize),
@@ -100,12 +101,12 @@ impl TableFile {
         }
     }
 
-    /// Reads and checks the block at `handle`, which must be of this kind.
+    /// Reads and verifies the block at `handle`, which must be of the given kind.
     pub(super) fn block(&self, handle: BlockHandle, kind: BlockKind) -> Result<Payload> {
         self.block_in(ReadTier::Disk, handle, kind)
     }
 
-    /// The same, if it is to be had in this tier.
+    /// Like [`TableFile::block`], if the block is available in `tier`.
     pub(super) fn block_in(
         &self,
         tier: ReadTier,
@@ -116,7 +117,7 @@ impl TableFile {
         self.unpack(bytes.into(), handle.offset, kind)
     }
 
-    /// Checks and decompresses the bytes of a whole block that was read from `offset`.
+    /// Verifies and decompresses a block that was read from `offset`.
     pub(super) fn unpack(
         &self,
         block: Cow<'_, [u8]>,
@@ -132,7 +133,7 @@ impl TableFile {
         }
     }
 
-    /// Checks the bytes of a whole block that was read from `offset`; returns its header, and its payload as stored.
+    /// Verifies a block that was read from `offset`. Returns its header and its stored payload.
     pub(super) fn check<'b>(
         &self,
         block: &'b [u8],
@@ -161,7 +162,7 @@ impl TableFile {
         }
     }
 
-    /// The footer, which are the last of these bytes.
+    /// Parses the footer from the last bytes of `tail`.
     pub(super) fn footer(&self, tail: &[u8]) -> Result<Footer> {
         let offset = self.len.saturating_sub(FOOTER_LEN as u64);
         let footer = tail

@@ -1,12 +1,14 @@
-//! A blocked Bloom filter: all bits of a key lie in one cache line, so a probe costs one miss.
+//! A blocked Bloom filter. All bits of a key are in one cache line, so a probe costs one cache
+//! miss.
 //!
 //! # Format
 //! ```text
 //! filter     partitions, each a block, all of one length
 //! partition  lines (64 bytes each) | probes u8
 //! ```
-//! The upper half of a key's hash chooses the line, of those of all partitions; multiples of the lower half by
-//! the golden ratio choose its bits, nine upper bits each (as in RocksDB's `FastLocalBloom`).
+//! The upper half of a key's hash selects a line among all partitions. The lower half is repeatedly
+//! multiplied by the golden ratio, and the top nine bits of each product select a bit, as in
+//! RocksDB's `FastLocalBloom`.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -18,13 +20,13 @@ use crate::memory::heap::Buffer;
 const LINE_LEN: usize = 64;
 const PROBES_MAX: u8 = 16;
 
-/// The hash of a user key that filters and hash indexes work with.
+/// The hash of a user key, as used by filters and hash indexes.
 #[inline]
 pub(crate) fn filter_hash(user: &[u8]) -> u64 {
     xxh3_64(user)
 }
 
-/// The filter of a table, or one partition of it, as it is probed.
+/// A parsed filter, or one partition of it.
 pub(crate) struct Filter {
     lines: Buffer<Line>,
     probes: u8,
@@ -50,7 +52,7 @@ impl Filter {
         Ok(Self { lines, probes })
     }
 
-    /// The whole filter.
+    /// Concatenates all partitions into one filter.
     pub(super) fn join(partitions: &[Self]) -> Result<Self, Malformed> {
         let first = partitions.first().ok_or(Malformed)?;
         let is_alike =
@@ -75,13 +77,13 @@ impl Filter {
         self.lines.keep();
     }
 
-    /// False: no key with this hash is in the table.
+    /// Returns `false` if no key with this hash is in the table.
     #[inline]
     pub(super) fn may_contain(&self, hash: u64) -> bool {
         self.line_has(line_of(hash, self.lines.len()), hash)
     }
 
-    /// The same, asked of the one of so many partitions that [`partition_of`] names.
+    /// Like `may_contain`, for the partition that [`partition_of`] selects.
     pub(super) fn partition_may_contain(&self, hash: u64, partitions: usize) -> bool {
         let lines = self.lines.len();
         self.line_has(line_of(hash, lines * partitions) % lines, hash)
@@ -94,12 +96,13 @@ impl Filter {
     }
 }
 
-/// Which of so many partitions knows of a key.
+/// The partition that holds a key's bits.
 pub(super) fn partition_of(hash: u64, partitions: usize) -> usize {
     (line_of(hash, partitions) + usize::from(is_planted(Plant::NeighbouringFilter))) % partitions
 }
 
-/// The payloads of a filter over keys with these hashes, in partitions of about `partition_len` bytes at most.
+/// Builds a filter for `hashes`. Returns the payloads of its partitions, each of about
+/// `partition_len` bytes at most.
 pub(super) fn build_filter(hashes: &[u64], bits_per_key: u8, partition_len: usize) -> Vec<Vec<u8>> {
     let probes = probes_for(bits_per_key);
     let needed = filter_len(hashes.len(), bits_per_key) / LINE_LEN;
@@ -123,7 +126,7 @@ pub(super) fn build_filter(hashes: &[u64], bits_per_key: u8, partition_len: usiz
         .collect()
 }
 
-/// Length of the payload of a filter over `keys` keys.
+/// The payload size of a filter for `keys` keys.
 pub(super) fn filter_len(keys: usize, bits_per_key: u8) -> usize {
     let lines = (keys * usize::from(bits_per_key))
         .div_ceil(8 * LINE_LEN)
@@ -131,8 +134,8 @@ pub(super) fn filter_len(keys: usize, bits_per_key: u8) -> usize {
     lines * LINE_LEN + 1
 }
 
-/// The number of bits per key with the fewest false positives. Fewer than for an ordinary Bloom
-/// filter, as some lines are fuller than others.
+/// The number of probes that minimises false positives. It is lower than for a standard Bloom
+/// filter, because some lines are fuller than others.
 fn probes_for(bits_per_key: u8) -> u8 {
     const FIRST_WITH_MORE: [u8; 12] = [3, 4, 6, 7, 9, 11, 12, 15, 17, 19, 23, 26];
     let more = FIRST_WITH_MORE

@@ -1,4 +1,4 @@
-//! The frame of a table: file header, block headers and footer, and how each byte of them is checked.
+//! The layout of a table file: the file header, block headers, the footer and their checksums.
 //!
 //! # Format
 //! ```text
@@ -10,27 +10,27 @@
 //! footer   partitions, filter, tombstones, top index, properties: 5 × (offset u64 | length u32)
 //!          | format version u32 | XXH3-64 of bytes 0..64 u64 | magic 8
 //! ```
-//! Little-endian. A block's *place* (file number and offset) seeds the hash H of its header's first
-//! twelve bytes; the header check is H's low half, and H seeds the checksum of the payload as stored.
-//! So a block that was read from the wrong place is found out, and so is a header put before the
-//! payload of another. The footer's checksum is seeded with the file number.
+//! Integers are little-endian. A block's location (file number and offset) seeds the hash H of the
+//! first twelve bytes of its header. The header check is the low half of H, and H seeds the
+//! checksum of the stored payload. This detects a block read from the wrong location, and a header
+//! paired with another block's payload. The footer's checksum is seeded with the file number.
 //!
-//! The header before the payload lets a salvage walk from block to block without an index, and
-//! find the next one behind damage by trying each offset.
+//! Because each header precedes its payload, a salvage can walk the blocks without an index, and
+//! can find the next block after corruption by trying each offset.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::error::CorruptionKind;
 use crate::files::FileNumber;
 
-/// The format this build writes, and the newest it reads.
+/// The format version that is written, and the newest that can be read.
 pub(crate) const FORMAT_VERSION: u32 = 1;
 pub(super) const MAGIC: [u8; 8] = *b"RWtable\0";
 pub(super) const HEADER_LEN: usize = 32;
 pub(super) const BLOCK_HEADER_LEN: usize = 24;
 pub(super) const FOOTER_LEN: usize = 80;
-/// Most bytes a compressed block may hold, checked before memory is taken for them. Above the
-/// longest entry and below what would hurt.
+/// The maximum decompressed size of a block, checked before allocating. It exceeds the largest
+/// entry but keeps a corrupt length from exhausting memory.
 pub(super) const COMPRESSED_RAW_LEN_MAX: usize = 32 << 20;
 
 const CHECKED_LEN: usize = 12;
@@ -38,17 +38,17 @@ const _: () = assert!(
     COMPRESSED_RAW_LEN_MAX > crate::key::MAX_KEY_LEN + crate::key::MAX_VALUE_LEN + 64 * 1024
 );
 
-/// What is in a block.
+/// The type of a block's contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum BlockKind {
     Data = 1,
-    /// A part of the index, and the index of those parts.
+    /// An index partition or the top index.
     Index = 2,
     Filter = 3,
     RangeTombstones = 4,
     Properties = 5,
-    /// One value, in a value log.
+    /// One value in a value log.
     Value = 6,
 }
 
@@ -67,7 +67,7 @@ impl BlockKind {
     }
 }
 
-/// How a payload is stored.
+/// The compression of a stored payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Encoding {
@@ -84,7 +84,7 @@ impl Encoding {
     }
 }
 
-/// Where a block lies, its header included.
+/// The location of a block, including its header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BlockHandle {
     pub(crate) offset: u64,
@@ -101,7 +101,7 @@ impl BlockHandle {
     }
 }
 
-/// What a block's header says, once its own check has passed.
+/// A block header that has passed its own check.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BlockHeader {
     pub(super) stored_len: usize,
@@ -143,7 +143,7 @@ impl BlockHeader {
         Ok(header)
     }
 
-    /// Whether `payload` is what was stored.
+    /// Whether `payload` matches the header's length and checksum.
     pub(super) fn matches(&self, payload: &[u8]) -> bool {
         payload.len() == self.stored_len && xxh3_64_with_seed(payload, self.hash) == self.checksum
     }
@@ -153,7 +153,7 @@ impl BlockHeader {
     }
 }
 
-/// Appends the block that holds `payload` at `offset` of table `number`; returns its [check](check_of).
+/// Encodes a block for `offset` of table `number` into `out`. Returns its [check](check_of).
 pub(super) fn append_block(
     out: &mut Vec<u8>,
     number: FileNumber,
@@ -176,12 +176,12 @@ pub(super) fn append_block(
     check_of(&header)
 }
 
-/// What a [pointer](super::Pointer) keeps of its block: the lower half of the checksum.
+/// The lower half of a block's checksum, which a [pointer](super::Pointer) stores.
 pub(super) fn check_of(header: &[u8; BLOCK_HEADER_LEN]) -> u32 {
     u32_at(header, 16)
 }
 
-/// Different for any two places below a tebibyte.
+/// A seed that is unique for each file and each offset below 1 TiB.
 fn seed(number: FileNumber, offset: u64) -> u64 {
     number.get().rotate_left(40) ^ offset
 }
@@ -202,20 +202,20 @@ pub(super) fn file_header(number: FileNumber) -> [u8; HEADER_LEN] {
     header
 }
 
-/// Where everything but data is.
+/// The locations of all blocks other than data blocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Footer {
-    /// All index partitions, one after another.
+    /// The contiguous range of all index partitions.
     pub(super) partitions: BlockHandle,
-    /// Empty: there is none.
+    /// Empty if the table has no filter.
     pub(super) filter: BlockHandle,
-    /// Empty: there is none.
+    /// Empty if the table has no range tombstones.
     pub(super) tombstones: BlockHandle,
     pub(super) top_index: BlockHandle,
     pub(super) properties: BlockHandle,
 }
 
-/// Why a footer cannot be used.
+/// The reason why a footer is unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BadFooter {
     Corrupt(CorruptionKind),
@@ -279,7 +279,8 @@ impl Footer {
             .ok_or(BadFooter::Corrupt(CorruptionKind::Encoding))
     }
 
-    /// Whether the parts follow each other up to the footer: a file cut or grown is found out.
+    /// Whether the sections are contiguous up to the footer. This detects a truncated or extended
+    /// file.
     fn is_gapless(&self, file_len: u64) -> bool {
         let handles = self.handles();
         let body_end = file_len.saturating_sub(FOOTER_LEN as u64);
@@ -291,7 +292,7 @@ impl Footer {
     }
 }
 
-/// A length that the format gives four bytes.
+/// Converts a length to the format's four-byte field.
 pub(super) fn len_u32(len: usize) -> u32 {
     u32::try_from(len).expect("lengths are limited far below 4 GiB when they come in")
 }
@@ -304,7 +305,7 @@ pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from(u32_at(bytes, at)) | u64::from(u32_at(bytes, at + 4)) << 32
 }
 
-/// Bytes that match their checksum and make no sense: written wrongly, or forged.
+/// The bytes match their checksum but are invalid, because of a bug or forgery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed;
 

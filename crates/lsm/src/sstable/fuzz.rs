@@ -1,4 +1,4 @@
-//! Entry points for fuzzers: whatever the bytes, tables and blocks may only answer or refuse.
+//! Fuzz entry points for tables and blocks. Any input must yield a result or an error, not a panic.
 
 use std::io;
 use std::path::{Path, PathBuf};

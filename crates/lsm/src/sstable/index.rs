@@ -1,16 +1,17 @@
-//! Index blocks: which block a key would be in. An index partition names data blocks, the top index
-//! names partitions; both look alike.
+//! The two-level index of a table, which maps a key to its data block. Index partitions list data
+//! blocks, and the top index lists the partitions. Both use the same format.
 //!
 //! # Format
 //! ```text
 //! index block  base u64 | count u32 | prefix length u32 | prefix | entries | suffixes
 //! entry        end of its suffix u32 | end of its block u32 | trailer u64
 //! ```
-//! The blocks an index block names lie side by side from file offset `base`; ends are counted from
-//! there, and a suffix's end from the first suffix. A separator is `prefix`, then the entry's suffix,
-//! then its trailer: at or behind every key of its block and before every key of the next one.
-//! Its trailer is 0 (behind every change to its user key) unless a user key's changes go on in the next
-//! block.
+//! The listed blocks are contiguous from file offset `base`. Block ends are relative to `base`, and
+//! suffix ends are relative to the first suffix.
+//!
+//! A separator consists of `prefix`, the entry's suffix and its trailer. It is at or after every
+//! key of its block and before every key of the next block. Its trailer is 0, which sorts after
+//! every change to the user key, unless that user key continues in the next block.
 
 use super::format::{BlockHandle, Malformed, len_u32, u32_at, u64_at};
 use super::payload::Payload;
@@ -23,12 +24,13 @@ use crate::util::prefetch::prefetch_all;
 const FIXED_LEN: usize = 16;
 const ENTRY_LEN: usize = 16;
 
-/// An index block, as it is searched.
+/// A parsed index block.
 pub(crate) struct IndexBlock {
     payload: Payload,
     base: u64,
     prefix_len: usize,
-    /// First eight bytes of each suffix as a number that sorts as they do: most searches need no more.
+    /// The first eight bytes of each suffix as an order-preserving integer. Most searches need no
+    /// more.
     heads: Buffer<u64>,
     suffixes: usize,
 }
@@ -61,7 +63,8 @@ impl IndexBlock {
         Ok(block)
     }
 
-    /// Whether suffixes and blocks lie behind each other, so that nothing else need be checked.
+    /// Checks that the suffix and block ends ascend and are in range, so that later accesses need
+    /// no checks.
     fn check_ends(&self, count: usize) -> Result<(), Malformed> {
         let limit = self.payload.bytes().len() - self.suffixes;
         let (mut suffix_end, mut block_end) = (0, 0);
@@ -78,7 +81,7 @@ impl IndexBlock {
             .ok_or(Malformed)
     }
 
-    /// How many blocks it names.
+    /// The number of listed blocks.
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.heads.len()
@@ -93,8 +96,9 @@ impl IndexBlock {
         self.heads.keep();
     }
 
-    /// The first block with a separator at or behind `target`: the only one that may hold the first
-    /// change at or behind `target`, where that is of the same user key. [`IndexBlock::len`]: none.
+    /// The first block whose separator is at or after `target`, or [`IndexBlock::len`] if there is
+    /// none. Only this block can hold the first change to the target's user key at or after
+    /// `target`.
     #[inline]
     pub(super) fn search(&self, target: InternalKey<'_>) -> usize {
         prefetch_all(&self.heads);
@@ -125,7 +129,7 @@ impl IndexBlock {
         low
     }
 
-    /// Where block `i` lies.
+    /// The location of block `i`.
     #[inline]
     pub(super) fn handle(&self, i: usize) -> BlockHandle {
         let start = if i == 0 { 0 } else { self.ends(i - 1).1 };
@@ -135,12 +139,12 @@ impl IndexBlock {
         }
     }
 
-    /// Where the first block begins.
+    /// The file offset of the first block.
     pub(super) fn base(&self) -> u64 {
         self.base
     }
 
-    /// Where the last block ends.
+    /// The file offset of the end of the last block.
     pub(super) fn end(&self) -> u64 {
         self.len()
             .checked_sub(1)
@@ -176,7 +180,7 @@ impl IndexBlock {
     }
 }
 
-/// Puts an index block together from blocks that lie side by side.
+/// Builds an index block for contiguous blocks.
 pub(super) struct IndexBuilder {
     base: u64,
     users: Vec<u8>,
@@ -190,7 +194,7 @@ struct IndexEntry {
 }
 
 impl IndexBuilder {
-    /// For blocks from file offset `base` on.
+    /// Creates a builder for blocks that start at file offset `base`.
     pub(super) fn new(base: u64) -> Self {
         Self {
             base,
@@ -210,7 +214,7 @@ impl IndexBuilder {
         });
     }
 
-    /// Bytes of the payload, and of the blocks it names.
+    /// The size of the payload, and the total size of the listed blocks.
     pub(super) fn lens(&self) -> (usize, u64) {
         let named = self
             .entries
@@ -234,14 +238,14 @@ impl IndexBuilder {
     /// The last separator.
     ///
     /// # Panics
-    /// When there is none.
+    /// If the builder is empty.
     pub(super) fn last(&self) -> (&[u8], u64) {
         let last = self.entries.len() - 1;
         (self.user(last), self.entries[last].trailer)
     }
 
     pub(super) fn finish(&self) -> Vec<u8> {
-        // In order, so that what the first and last have in common all have.
+        // The keys are sorted, so all of them share the common prefix of the first and the last.
         let prefix = match self.entries.len() {
             0 => &[][..],
             count => {
@@ -267,7 +271,8 @@ impl IndexBuilder {
     }
 }
 
-/// A short separator, user key and trailer, at or behind `last` and before `next`.
+/// Computes a short separator at or after `last` and before `next`. Writes its user key to `out`
+/// and returns its trailer.
 pub(super) fn separator(last: InternalKey<'_>, next: InternalKey<'_>, out: &mut Vec<u8>) -> u64 {
     out.clear();
     if last.user == next.user {
@@ -286,9 +291,9 @@ pub(super) fn separator(last: InternalKey<'_>, next: InternalKey<'_>, out: &mut 
 }
 
 enum Shortened {
-    /// The last key up to this byte, which is one more.
+    /// `last` up to this byte, with that byte incremented.
     Increment(usize),
-    /// The next key up to this byte.
+    /// `next` up to this byte.
     Next(usize),
 }
 
@@ -303,7 +308,7 @@ fn shortened_len(last: &[u8], next: &[u8]) -> Option<Shortened> {
             return Some(Shortened::Next(differ));
         }
     }
-    // A byte further on can grow without reaching the next key.
+    // Incrementing a later byte keeps the separator below `next`.
     let further = last[differ + 1..].iter().position(|&byte| byte < 0xff)?;
     let at = differ + 1 + further;
     (at + 1 < last.len()).then_some(Shortened::Increment(at))

@@ -1,4 +1,5 @@
-//! What the manifest knows of a table, so that a table need not be opened to be passed over.
+//! The table metadata that the manifest stores, which lets reads and the compaction picker skip a
+//! table without opening it.
 
 use std::sync::Arc;
 
@@ -8,45 +9,47 @@ use crate::key::{InternalKey, SeqNo};
 use crate::sstable::expiry_histogram::ExpiryHistogram;
 use crate::sstable::pointer::References;
 
-/// Whose entries a table holds: what a repair goes by where the manifest is lost.
+/// The keyspace of a table. A repair uses it if the manifest is lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TableOwner {
     pub(crate) id: KeyspaceNumber,
     pub(crate) name: Arc<str>,
 }
 
-/// A table, as the manifest describes it.
+/// A table's manifest entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TableMeta {
     pub(crate) number: FileNumber,
     /// Length of the file in bytes.
     pub(crate) len: u64,
-    /// First encoded internal key, range tombstones' starts included.
+    /// The first encoded internal key, including the starts of range tombstones.
     pub(crate) smallest: Vec<u8>,
-    /// Last encoded internal key. Where a range tombstone reaches furthest, it is the tombstone's
-    /// excluded end with [`SeqNo::MAX`], which sorts before every change of that key.
+    /// The last encoded internal key. If a range tombstone extends furthest, this is its exclusive
+    /// end with [`SeqNo::MAX`], which sorts before every change to that key.
     pub(crate) largest: Vec<u8>,
     pub(crate) first_seq: SeqNo,
     pub(crate) last_seq: SeqNo,
-    /// Entries of all kinds but range tombstones.
+    /// The number of entries, excluding range tombstones.
     pub(crate) entries: u64,
     pub(crate) deletes: u64,
     pub(crate) range_deletes: u64,
-    /// Least and greatest deadline of expiring entries, if there are any.
+    /// The earliest and latest expiry time, if any entry expires.
     pub(crate) deadlines: Option<(u64, u64)>,
-    /// How their bytes spread over these.
+    /// The distribution of bytes over those times.
     pub(crate) expiry_histogram: ExpiryHistogram,
-    /// Bytes of keys and values before compression; of those in value logs, as stored there.
+    /// The uncompressed size of the keys and values. Values in value logs count with their stored
+    /// size.
     pub(crate) raw_key_len: u64,
     pub(crate) raw_value_len: u64,
     pub(crate) created_at_ms: u64,
     pub(crate) references: References,
-    /// The sum of its blocks' checks: tells it from another store's table of the same shape. `None`: of an earlier build.
+    /// The sum of the blocks' checks, which distinguishes the table from a similar one of another
+    /// store. `None` for tables written before format 3.
     pub(crate) fingerprint: Option<u64>,
 }
 
 impl TableMeta {
-    /// Whether it has deletes of any kind.
+    /// Whether the table has tombstones or range tombstones.
     pub(crate) fn removes(&self) -> bool {
         self.deletes > 0 || self.range_deletes > 0
     }
@@ -73,8 +76,8 @@ impl TableMeta {
         }
     }
 
-    /// Bytes of the file and of the values it points to. Levels are measured by it, so that a tree has the same
-    /// shape wherever its values are.
+    /// The size of the file plus the values that it points to. Levels are measured by weight, so
+    /// that key-value separation does not change the shape of the tree.
     pub(crate) fn weight(&self) -> u64 {
         self.len.saturating_add(self.references.len())
     }
@@ -87,7 +90,7 @@ impl TableMeta {
         InternalKey::decode(&self.largest).expect("bounds are checked when they are read")
     }
 
-    /// Whether `largest` is the excluded end of a range tombstone.
+    /// Whether `largest` is the exclusive end of a range tombstone.
     pub(crate) fn largest_is_excluded(&self) -> bool {
         self.largest().seq() == SeqNo::MAX
     }
@@ -98,7 +101,7 @@ impl TableMeta {
         self.smallest().user <= end && self.reaches(start)
     }
 
-    /// Whether the table's keys go as far as `user`.
+    /// Whether the table's key range extends to `user` or beyond.
     pub(crate) fn reaches(&self, user: &[u8]) -> bool {
         let largest = self.largest();
         if self.largest_is_excluded() {

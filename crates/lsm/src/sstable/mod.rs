@@ -1,16 +1,19 @@
-//! Sorted string tables: immutable files of entries in order.
+//! Sorted string tables (SSTables): immutable, checksummed files of entries in key order.
 //!
-//! [`mod@format`] frames and checks every block; [`block`], [`index`], [`filter`], [`properties`] and
-//! [`tombstones`] say what is in them. [`writer`] puts them together, [`reader`] and [`cursor`] find
-//! entries, [`verify`] walks everything, and [`mod@salvage`] saves what a damaged file still has.
-//! Long values stand in a [`value_log`], a file of the same blocks, and the table has a [`mod@pointer`] to each.
+//! - [`mod@format`] defines the file layout and the block checksums.
+//! - [`block`], [`index`], [`filter`], [`properties`] and [`tombstones`] define the block contents.
+//! - [`writer`] builds a table, and [`reader`] and [`cursor`] read it.
+//! - [`verify`] checks a whole table, and [`mod@salvage`] recovers the intact parts of a corrupt
+//!   one.
+//! - A [`value_log`] stores large values in the same block format, and the table stores a
+//!   [`mod@pointer`] to each.
 //!
-//! *Invariants*
-//! - `table-1`: entries are in the order of their internal keys, none twice.
-//! - `table-2`: a separator is at or behind every key of its block and before every key of the
-//!   next, so a point read needs one data block.
-//! - `table-3`: the filter and the hash indexes know every user key.
-//! - `table-4`: blocks lie side by side from the header to the footer.
+//! # Invariants
+//! - `table-1`: entries are in strictly ascending internal key order.
+//! - `table-2`: a separator is at or after every key of its block and before every key of the next
+//!   block, so a lookup reads one data block.
+//! - `table-3`: the filter and the hash indexes contain every user key.
+//! - `table-4`: the blocks are contiguous from the header to the footer.
 
 mod block;
 mod codec;

@@ -1,4 +1,4 @@
-//! A new file of blocks, written in large pieces.
+//! A buffered writer of blocks, shared by tables and value logs. It syncs periodically.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use super::format::{BlockHandle, BlockKind, Encoding, append_block, len_u32};
 use crate::error::{Error, Result};
 use crate::files::{FileNumber, SYNCED_EVERY};
 
-/// Bytes gathered before they are written.
+/// Bytes buffered before a write.
 const BUFFER_LEN: usize = 256 << 10;
 
 pub(super) struct Output {
@@ -40,17 +40,17 @@ impl Output {
         })
     }
 
-    /// Appends bytes that are no block.
+    /// Appends bytes that are not a block, such as the file header.
     pub(super) fn append_plain(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Where the next block goes.
+    /// The offset of the next block.
     pub(super) fn offset(&self) -> u64 {
         self.written + self.buffer.len() as u64
     }
 
-    /// The handle of a block that is not there.
+    /// An empty handle at the current offset, for an absent block.
     pub(super) fn nothing(&self) -> BlockHandle {
         BlockHandle {
             offset: self.offset(),
@@ -68,7 +68,7 @@ impl Output {
         Ok(self.append_checked(kind, encoding, raw_len, stored)?.0)
     }
 
-    /// The same, with the block's [check](super::format::check_of).
+    /// Like `append`, but also returns the block's [check](super::format::check_of).
     pub(super) fn append_checked(
         &mut self,
         kind: BlockKind,
@@ -113,7 +113,7 @@ impl Output {
         self.file.sync().map_err(|error| self.failed("sync", error))
     }
 
-    /// Writes the rest and syncs; returns the file's length.
+    /// Flushes and syncs the file. Returns its size.
     pub(super) fn finish(mut self) -> Result<u64> {
         self.flush()?;
         self.sync()?;

@@ -1,10 +1,11 @@
-//! What a block's bytes are before anybody knows its kind.
+//! The decompressed bytes of a block, before they are parsed as a particular kind.
 
 use super::format::BLOCK_HEADER_LEN;
 use crate::memory::budget::allocated_len;
 use crate::memory::heap::Buffer;
 
-/// A decompressed payload. One that was stored raw keeps its header before it, which saves a copy.
+/// A decompressed payload. An uncompressed block keeps its header in the buffer, which saves a
+/// copy.
 pub(crate) struct Payload {
     bytes: Buffer<u8>,
     start: usize,

@@ -1,4 +1,4 @@
-//! What a table knows of values that stand in value logs.
+//! Value log pointers, and a table's summary of the value logs that it references.
 //!
 //! # Format
 //! ```text
@@ -12,12 +12,12 @@ use crate::files::FileNumber;
 use crate::key::Kind;
 use crate::util::varint;
 
-/// Where a value is.
+/// The location of a value in a value log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pointer {
     pub(crate) log: FileNumber,
     pub(crate) block: BlockHandle,
-    /// Tells its block from a sound one in the same place of another store's log.
+    /// Distinguishes the block from a valid block at the same location in another store's log.
     pub(crate) check: Option<u32>,
 }
 
@@ -35,7 +35,7 @@ impl Pointer {
             .then(|| Self::decode(kind.split(stored).1))?
     }
 
-    /// `None`: these bytes are not one pointer.
+    /// Decodes a pointer. Returns `None` unless `bytes` is exactly one pointer.
     #[inline]
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let log = FileNumber::new(varint::take(&mut bytes)?);
@@ -50,10 +50,10 @@ impl Pointer {
     }
 }
 
-/// How many bytes of each value log are pointed to.
+/// The referenced bytes of each value log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct References {
-    /// Ascending, and none with 0 bytes.
+    /// Sorted by file number. No entry has 0 bytes.
     logs: Vec<(FileNumber, u64)>,
     len: u64,
 }
@@ -67,7 +67,7 @@ impl References {
         self.len += len;
     }
 
-    /// Bytes of all logs.
+    /// The total referenced bytes.
     pub(crate) fn len(&self) -> u64 {
         self.len
     }
@@ -93,7 +93,7 @@ impl References {
         out
     }
 
-    /// `None`: these bytes are no references.
+    /// Decodes references. Returns `None` if the bytes are invalid.
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut references = Self::default();
         while !bytes.is_empty() {

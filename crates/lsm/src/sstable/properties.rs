@@ -1,10 +1,10 @@
-//! What a table says of itself.
+//! The properties block, in which a table stores its own metadata.
 //!
 //! # Format
 //! ```text
 //! properties  one after another: tag u8 | length u32 | bytes
 //! ```
-//! Numbers are u64. A tag this build does not know is passed over, so that later builds may add some.
+//! Integers are u64. Unknown tags are skipped, so that later versions can add properties.
 
 use super::expiry_histogram::{ExpiryBucket, ExpiryHistogram};
 use super::format::{Malformed, len_u32};
@@ -24,17 +24,18 @@ pub(crate) struct TableProperties {
     /// Bytes of data blocks as stored, headers included.
     pub(crate) data_len: u64,
     pub(crate) index_partitions: u64,
-    /// What the table was written with.
+    /// The options with which the table was written.
     pub(crate) block_len: u64,
     pub(crate) restart_interval: u64,
     pub(crate) filter_bits_per_key: u64,
     /// User keys in the filter.
     pub(crate) filter_keys: u64,
-    /// Blocks of the filter, if there is one; at least 1.
+    /// The number of filter blocks, if there is a filter. At least 1.
     pub(crate) filter_partitions: u32,
 }
 
-/// Numbers have the tags from 1 on, in the order of [`TableProperties::numbers`]: add at its end.
+/// Integer properties have the tags from 1 up, in the order of [`TableProperties::numbers`]. Add
+/// new ones only at the end.
 const NUMBERS: usize = 17;
 const TAG_KEYSPACE_NAME: u8 = 0x43;
 const TAG_SMALLEST: u8 = 0x40;
@@ -46,10 +47,11 @@ const TAG_FILTER_PARTITIONS: u8 = 0x46;
 const TAG_FINGERPRINT: u8 = 0x47;
 
 impl TableProperties {
-    /// Counts the next entry in order.
+    /// Accounts for the next entry.
     ///
     /// # Errors
-    /// [`Malformed`] where no table may hold it: a range delete, an expiring value without deadline, a pointer that is none.
+    /// [`Malformed`] for a range delete, an expiring value without an expiry time, or an invalid
+    /// pointer.
     pub(super) fn count(&mut self, key: InternalKey<'_>, value: &[u8]) -> Result<(), Malformed> {
         let meta = &mut self.meta;
         let mut value_len = value.len() as u64;
@@ -81,7 +83,7 @@ impl TableProperties {
         Ok(())
     }
 
-    /// Ends the counting: `last` is the last entry's key, and range deletes widen the bounds.
+    /// Sets the table's bounds from its `last` key and its range tombstones.
     pub(super) fn finish(&mut self, last: Option<InternalKey<'_>>, tombstones: &[RangeTombstone]) {
         let meta = &mut self.meta;
         meta.largest = last.map_or(Vec::new(), InternalKey::to_vec);
@@ -100,7 +102,7 @@ impl TableProperties {
         }
     }
 
-    /// The same table before its first entry was counted.
+    /// A copy with all entry statistics reset.
     pub(super) fn emptied(&self) -> Self {
         Self {
             meta: TableMeta {

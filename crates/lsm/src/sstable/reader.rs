@@ -1,8 +1,8 @@
-//! Reading a table: opening, point reads, and the blocks behind both.
+//! The table reader: opens a table and serves point lookups.
 //!
-//! What a reader holds while it is open: properties, range tombstones, the top index and, from the
-//! first point read on, the filter. Index partitions and data blocks come through the block cache; so do
-//! the partitions of a filter for which there is no room as a whole.
+//! An open reader holds the properties, the range tombstones, the top index and, after the first
+//! lookup, the filter. Index partitions and data blocks go through the block cache. So do the
+//! filter's partitions if there is not enough memory to pin the whole filter.
 
 use std::ops::Range;
 use std::path::Path;
@@ -27,7 +27,7 @@ use crate::key::{InternalKey, Kind, SeqNo};
 use crate::memory::slice::Slice;
 use crate::range_tombstone::{RangeTombstones, Readers};
 
-/// Bytes read from the end of the file at once when it is opened: most often all that opening needs.
+/// Bytes read from the end of the file at open. This usually covers all the metadata.
 const TAIL_LEN: u64 = 16 << 10;
 
 /// An open table.
@@ -38,9 +38,10 @@ pub(crate) struct TableReader {
     pub(super) top: IndexBlock,
     properties: TableProperties,
     range_tombstones: Arc<RangeTombstones>,
-    /// Read when first asked for: compactions never do. `None`: left to the cache.
+    /// Loaded on first use, because compactions never need it. `None` if its partitions go through
+    /// the block cache.
     filter: Option<OnceLock<Filter>>,
-    /// Whether the disk was asked for the whole index.
+    /// Prefetches the whole index once.
     index_is_asked_for: Once,
 }
 
@@ -53,8 +54,8 @@ impl std::fmt::Debug for TableReader {
 }
 
 impl TableReader {
-    /// Opens a table, which takes one or two reads. It fails where range tombstones cannot be read:
-    /// without them, answers would be wrong.
+    /// Opens a table, which takes one or two reads. Fails if the range tombstones are unreadable,
+    /// because lookups would be wrong without them.
     pub(crate) fn open(
         disk: &dyn Disk,
         path: &Path,
@@ -110,19 +111,20 @@ impl TableReader {
         }))
     }
 
-    /// Fails unless it is the table that the manifest lists: one of another store has sound checksums too.
-    pub(crate) fn refuse_foreign(&self, listed: &TableMeta) -> Result<()> {
+    /// Fails unless this is the table that the manifest lists. A table of another store has valid
+    /// checksums too.
+    pub(crate) fn check_not_foreign(&self, listed: &TableMeta) -> Result<()> {
         match self.properties.meta == *listed {
             true => Ok(()),
             false => Err(self.file.corrupt(0, CorruptionKind::Foreign)),
         }
     }
 
-    /// The newest change to `user` at or before `at`; range tombstones are not looked at. `hash` is
+    /// The newest change to `user` at or before `at`, ignoring range tombstones. `hash` is the
     /// [`filter_hash`](super::filter_hash) of `user`.
     ///
     /// # Errors
-    /// [`Error::WouldBlock`] where the answer is not in memory and `read.tier` is.
+    /// [`Error::WouldBlock`] if `read.tier` is memory and the lookup needs the disk.
     pub(crate) fn get(
         &self,
         user: &[u8],
@@ -151,10 +153,10 @@ impl TableReader {
         Ok(Some((seq, kind, pin(block, found.value))))
     }
 
-    /// Whether a key with this hash may be in the table. False is certain.
+    /// Whether a key with this hash may be in the table. There are no false negatives.
     ///
     /// # Errors
-    /// As [`TableReader::get`].
+    /// See [`TableReader::get`].
     #[inline]
     pub(crate) fn may_contain(&self, hash: u64, tier: ReadTier) -> Result<bool> {
         if self.footer.filter.is_empty() {
@@ -170,8 +172,8 @@ impl TableReader {
         Ok(filter.may_contain(hash))
     }
 
-    /// Asks the disk for the data block that a [`TableReader::get`] of `user` will want, so that the
-    /// reads of several keys overlap. A hint: what fails here will show in the read.
+    /// Prefetches the data block that a [`TableReader::get`] of `user` needs, so that several reads
+    /// overlap. Errors surface in the lookup itself.
     pub(crate) fn prefetch(&self, user: &[u8], hash: u64) {
         let read = BlockRead::default();
         if !self.may_contain(hash, read.tier).is_ok_and(|may| may) {
@@ -187,7 +189,7 @@ impl TableReader {
         }
     }
 
-    /// Leaves reading ahead to cursors, which know when it pays.
+    /// Disables the kernel's read-ahead. Cursors read ahead themselves when it helps.
     pub(crate) fn will_read_at_random(&self) {
         self.file.file.will_read_at_random();
     }
@@ -200,8 +202,8 @@ impl TableReader {
         &self.properties
     }
 
-    /// Bytes of memory held while the table is open, with its filter even before that is read:
-    /// what to charge the budget with.
+    /// The memory to charge to the budget while the table is open. It includes the filter even
+    /// before that is loaded.
     pub(crate) fn memory_used(&self) -> usize {
         let meta = &self.properties.meta;
         size_of::<Self>()
@@ -215,7 +217,7 @@ impl TableReader {
             + meta.largest.len()
     }
 
-    /// Where the data block begins that `user` would be in, or the data ends.
+    /// The offset of the data block that would hold `user`, or the end of the data blocks.
     ///
     /// # Errors
     /// [`Error::Corruption`], [`Error::Io`].
@@ -225,7 +227,7 @@ impl TableReader {
         Ok(block.map_or(self.footer.partitions.offset, |block| block.offset))
     }
 
-    /// The data block that would hold the first entry at or behind `target`, if one would.
+    /// The data block that would hold the first entry at or after `target`, if any.
     fn locate(&self, target: InternalKey<'_>, read: BlockRead) -> Result<Option<BlockHandle>> {
         let number = self.top.search(target);
         if number == self.top.len() {
@@ -245,7 +247,8 @@ impl TableReader {
         }
         let block = Block::Index(self.read_partition(read.tier, handle)?);
         let block = self.offer(handle, block, read, Priority::Metadata);
-        // Where there is room for the filter there is for the index: one long read spares the next hundred gets a short one each.
+        // If the filter fits in memory, so does the index. One large read saves the next hundred
+        // lookups a small read each.
         if read.tier == ReadTier::Disk && read.fill_cache && self.filter.is_some() {
             let all = self.footer.partitions;
             (self.index_is_asked_for)
@@ -254,7 +257,7 @@ impl TableReader {
         Ok(block)
     }
 
-    /// An index partition, from the disk.
+    /// Reads an index partition from the file.
     pub(super) fn read_partition(&self, tier: ReadTier, handle: BlockHandle) -> Result<IndexBlock> {
         let payload = self.file.block_in(tier, handle, BlockKind::Index)?;
         let partition =
@@ -280,13 +283,13 @@ impl TableReader {
         self.cache.get(self.cache_key(handle))
     }
 
-    /// Says that the cache is likely to be asked for the block at `offset` next.
+    /// Prefetches the cache slot of the block at `offset`.
     pub(super) fn will_ask_for(&self, offset: u64) {
         let file = self.file.number;
         self.cache.will_get(CacheKey { file, offset });
     }
 
-    /// Makes a data block of its payload, and gives it to the cache where `read` says so.
+    /// Parses a data block, and offers it to the cache if `read` allows that.
     pub(super) fn keep(
         &self,
         handle: BlockHandle,
@@ -312,7 +315,7 @@ impl TableReader {
         }
     }
 
-    /// `block` as the data block at `handle`, which only damaged handles can keep it from being.
+    /// `block` as a data block. This fails only if `handle` is corrupt.
     fn data<'b>(&self, block: &'b Block, handle: BlockHandle) -> Result<&'b DataBlock> {
         block
             .data()
@@ -343,7 +346,7 @@ impl TableReader {
         Ok(whole.get_or_init(|| filter))
     }
 
-    /// The filter, from the disk.
+    /// Reads the whole filter from the file.
     pub(super) fn read_filter(&self) -> Result<Filter> {
         let all = self.footer.filter;
         let bytes = self.file.read_in(ReadTier::Disk, all)?;
@@ -356,7 +359,7 @@ impl TableReader {
             .map_err(|_| self.file.malformed(all.offset))
     }
 
-    /// Has the filter read a partition at a time, and kept by the cache as long as that is used.
+    /// Reads the filter one partition at a time through the block cache, instead of pinning it.
     pub(crate) fn leave_filter_to_cache(&mut self) {
         self.filter = None;
     }
@@ -394,7 +397,7 @@ impl TableReader {
     }
 }
 
-/// Part of a data block, kept alive.
+/// A slice of a data block that keeps the block alive.
 pub(super) fn pin(block: Arc<Block>, part: Range<usize>) -> Slice {
     Slice::of(block, |block| {
         block.data().map_or(&[][..], |data| &data.bytes()[part])
@@ -415,7 +418,7 @@ impl Tail {
         Ok(Self { offset, bytes })
     }
 
-    /// The block at `handle`, from these bytes if they have all of it.
+    /// The block at `handle`, from the tail if it lies within it and otherwise from the file.
     fn block(&self, file: &TableFile, handle: BlockHandle, kind: BlockKind) -> Result<Payload> {
         let start = handle
             .offset

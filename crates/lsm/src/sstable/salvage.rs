@@ -1,9 +1,9 @@
-//! Saving what a damaged table still has.
+//! Salvages the intact entries of a corrupt table.
 //!
-//! Neither footer nor index is needed: blocks lie side by side and begin with a header that has a
-//! check of its own. Where one does not check, the bytes behind it are searched for the next header
-//! that does, which no others do by chance: the check is seeded with the place, and the payload has
-//! its checksum too. What lies between is lost.
+//! This needs neither the footer nor the index, because blocks are contiguous and each header has
+//! its own check. After an invalid header, the scan tries each following offset until it finds a
+//! valid one. False matches are negligible: the check is seeded with the location, and the payload
+//! has its own checksum. The bytes in between are lost.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -23,37 +23,37 @@ use crate::key::InternalKey;
 use crate::range_tombstone::RangeTombstone;
 
 const WINDOW_LEN: usize = 1 << 20;
-/// What is read at a time where a longer read fails, so that one bad sector costs no more.
+/// The read size after a larger read has failed, which limits the loss from one bad sector.
 const PIECE_LEN: usize = 4 << 10;
 
-/// What was found in a damaged table, beside its entries.
+/// The results of a salvage, apart from the entries.
 #[derive(Debug, Default)]
 pub(crate) struct Salvaged {
     pub(crate) entries: u64,
     pub(crate) range_tombstones: Vec<RangeTombstone>,
-    /// What the table said of itself, where that was intact.
+    /// The table's properties, if they were intact.
     pub(crate) properties: Option<TableProperties>,
-    /// In the order of the file.
+    /// In file order.
     pub(crate) lost: Vec<LostBytes>,
 }
 
-/// Bytes of which nothing could be saved.
+/// A byte range that could not be salvaged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LostBytes {
     pub(crate) bytes: Range<u64>,
-    /// What they were, if at least the header is sound. Nothing but entries and range tombstones
-    /// is missed; the rest is made anew with the table.
+    /// The block's kind, if its header is intact. Only entries and range tombstones are real
+    /// losses; other blocks are rebuilt with the table.
     pub(crate) kind: Option<BlockKind>,
-    /// User keys of the entries next to them. Lost entries lie between (both included); `None`: there is
-    /// no entry on that side.
+    /// The user keys of the neighbouring entries, which bound the lost keys inclusively. `None` if
+    /// there is no entry on that side.
     pub(crate) after: Option<Vec<u8>>,
     pub(crate) before: Option<Vec<u8>>,
 }
 
-/// Reads the file of table `number`, however damaged, and gives each intact entry to `entry`, in order.
+/// Passes each intact entry of table `number` to `entry`, in order. Unreadable parts count as lost.
 ///
 /// # Errors
-/// Where the file cannot be opened, and what `entry` returns. Parts that cannot be read are lost.
+/// If the file cannot be opened, or `entry` fails.
 pub(crate) fn salvage(
     disk: &dyn Disk,
     path: &Path,
@@ -109,7 +109,7 @@ impl Salvage<'_> {
         Ok(())
     }
 
-    /// Saves the block at `at`, whose header is sound; returns where the next one begins.
+    /// Salvages the block at `at`, whose header is valid. Returns the offset of the next block.
     fn block(&mut self, at: u64, header: BlockHeader) -> Result<u64> {
         let end = at + header.block_len() as u64;
         let block = self.window.bytes(at, header.block_len());
@@ -148,7 +148,7 @@ impl Salvage<'_> {
         Ok(end)
     }
 
-    /// Gives the block's entries away; false where it breaks off.
+    /// Passes the block's entries to the callback. Returns `false` if the block is malformed.
     fn entries(&mut self, block: DataBlock) -> Result<bool> {
         let mut cursor = BlockCursor::default();
         cursor.set_block(Arc::new(Block::Data(block)));
@@ -191,7 +191,7 @@ impl Salvage<'_> {
                 .is_some_and(|bytes| self.window.file.footer(&bytes).is_ok())
     }
 
-    /// The next offset behind `at` where a block or the footer begins; the file's end if none does.
+    /// The next offset after `at` at which a block or the footer starts, or the end of the file.
     fn next_header(&mut self, at: u64) -> u64 {
         let len = self.window.file.len;
         (at + 1..len)
@@ -200,7 +200,7 @@ impl Salvage<'_> {
     }
 }
 
-/// The part of the file that is being walked through.
+/// A sliding window over the file.
 struct Window<'a> {
     file: &'a TableFile,
     offset: u64,
@@ -208,7 +208,7 @@ struct Window<'a> {
 }
 
 impl Window<'_> {
-    /// A sound header at `at`, of a block that ends within the file.
+    /// The header at `at`, if it is valid and its block ends within the file.
     fn header(&mut self, at: u64) -> Option<BlockHeader> {
         let (file, number) = (self.file.len, self.file.number);
         let bytes = self.part(at, BLOCK_HEADER_LEN)?;
@@ -240,8 +240,8 @@ impl Window<'_> {
         self.bytes.get(start..start + len)
     }
 
-    /// Reads at least `len` bytes from `at`. What the disk does not give reads as zeros, which no
-    /// checksum takes for anything.
+    /// Reads at least `len` bytes at `at`. Unreadable parts become zeros, which fail every
+    /// checksum.
     fn fill(&mut self, at: u64, len: usize) {
         let rest = usize::try_from(self.file.len - at).unwrap_or(usize::MAX);
         let len = len.max(WINDOW_LEN).min(rest);

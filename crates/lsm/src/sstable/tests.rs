@@ -1,4 +1,4 @@
-//! Whole tables against a sorted map, and against damage.
+//! Model tests and corruption tests of whole tables.
 
 mod damage;
 mod model;

@@ -1,4 +1,4 @@
-//! The block of range tombstones.
+//! The encoding of a table's range tombstone block.
 //!
 //! # Format
 //! ```text

@@ -1,10 +1,12 @@
-//! Value logs: files of long values, in the order of their keys (Lu et al., "WiscKey", 2016).
+//! Value logs: files that store large values in key order (Lu et al., "WiscKey", 2016).
+//!
+//! The manifest module tracks which value logs exist, and `compaction::value_log_gc` decides when
+//! values move.
 //!
 //! # Format
-//! One block of kind [`BlockKind::Value`] after another, and nothing else. A block's checksum is seeded with
-//! its place, and a pointer has half of it: so that finds the value it was made for, or an error.
-//!
-//! *Not here*: which of them exist (`manifest`), and when values move to another (`compaction::collect`).
+//! A sequence of blocks of kind [`BlockKind::Value`], with no header or footer. A block's checksum
+//! is seeded with its location, and a pointer stores half of that checksum. A pointer therefore
+//! yields either its own value or an error.
 
 use std::borrow::Cow;
 use std::path::Path;
@@ -25,11 +27,11 @@ use crate::files::FileNumber;
 use crate::memory::slice::Slice;
 use crate::options::Compression;
 
-/// A scan reads so much at once of a log: at first, and when it has gone on in it for a while.
+/// The initial and the maximum read-ahead of a scan in one value log.
 const WINDOW_LEN_MIN: u64 = 4 << 10;
 const WINDOW_LEN_MAX: u64 = 64 << 10;
 
-/// A value log, as the directory lists it.
+/// The metadata of a value log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ValueLogMeta {
     pub(crate) number: FileNumber,
@@ -63,9 +65,10 @@ impl ValueLogWriter {
         append(&mut self.out, self.number, encoding, value.len(), stored)
     }
 
-    /// Adds a value of another log: checked, but not decompressed where it would be compressed alike.
+    /// Copies a value from another log. It is verified, and recompressed only if the compression
+    /// differs.
     pub(crate) fn add_stored(&mut self, value: StoredValue<'_>) -> Result<Pointer> {
-        value.refuse_foreign()?;
+        value.check_not_foreign()?;
         let offset = value.pointer.block.offset;
         let (header, stored) = value.file.check(&value.block, offset, BlockKind::Value)?;
         if header.encoding != self.compressor.encoding() {
@@ -80,12 +83,12 @@ impl ValueLogWriter {
         )
     }
 
-    /// Bytes so far.
+    /// The current size in bytes.
     pub(crate) fn len(&self) -> u64 {
         self.out.offset()
     }
 
-    /// Completes and syncs the file; its name is durable when the caller has synced the directory.
+    /// Finishes and syncs the file. The caller must sync the directory.
     pub(crate) fn finish(self) -> Result<ValueLogMeta> {
         Ok(ValueLogMeta {
             number: self.number,
@@ -113,20 +116,20 @@ pub(crate) struct ValueLogReader {
 }
 
 impl ValueLogReader {
-    /// Reads nothing yet.
+    /// Opens the file without reading from it.
     pub(crate) fn open(disk: &dyn Disk, path: &Path, number: FileNumber) -> Result<Self> {
         let file = TableFile::open(disk, path, number)?;
         file.file.will_read_at_random();
         Ok(Self { file })
     }
 
-    /// Reads one value, and no byte more.
+    /// Reads one value, without read-ahead.
     pub(crate) fn read(&self, tier: ReadTier, pointer: Pointer) -> Result<StoredValue<'_>> {
         let block = self.file.read_in(tier, pointer.block)?;
         Ok(self.stored(block.into(), pointer))
     }
 
-    /// Reads one value of many that are read in order, either way.
+    /// Reads a value of a forward or backward scan, with read-ahead in `window`.
     pub(crate) fn read_through<'a>(
         &'a self,
         window: &'a mut Window,
@@ -155,7 +158,7 @@ impl ValueLogReader {
     }
 }
 
-/// A value's block as it was read: not checked yet.
+/// A value's block as read from the file, not yet verified.
 pub(crate) struct StoredValue<'a> {
     file: &'a TableFile,
     block: Cow<'a, [u8]>,
@@ -163,32 +166,32 @@ pub(crate) struct StoredValue<'a> {
 }
 
 impl StoredValue<'_> {
-    /// Checks and decompresses it.
+    /// Verifies and decompresses the value.
     pub(crate) fn unpack(self) -> Result<Block> {
         self.payload().map(Block::Value)
     }
 
     fn payload(self) -> Result<Payload> {
-        self.refuse_foreign()?;
+        self.check_not_foreign()?;
         let offset = self.pointer.block.offset;
         self.file.unpack(self.block, offset, BlockKind::Value)
     }
 
-    /// Fails unless it is the block that the pointer was made for.
-    fn refuse_foreign(&self) -> Result<()> {
+    /// Fails unless this is the block for which the pointer was created.
+    fn check_not_foreign(&self) -> Result<()> {
         let offset = self.pointer.block.offset;
         let found = self.block.first_chunk().map(check_of);
         if self.pointer.check.is_none_or(|check| Some(check) == found) {
             return Ok(());
         }
-        // More likely it is damaged, and is called so.
+        // Report a checksum error in preference, because corruption is more likely.
         self.file.check(&self.block, offset, BlockKind::Value)?;
         Err(self.file.corrupt(offset, CorruptionKind::Foreign))
     }
 }
 
 impl Block {
-    /// The value in it, kept alive; `None`: it is a block of a table.
+    /// The value as a slice that keeps the block alive, or `None` for a table block.
     #[inline]
     pub(crate) fn into_value(self: Arc<Self>) -> Option<Slice> {
         matches!(*self, Self::Value(_)).then(|| {
@@ -200,7 +203,7 @@ impl Block {
     }
 }
 
-/// Bytes of one value log around the value that was read last.
+/// A read-ahead buffer for one value log.
 #[derive(Default)]
 pub(crate) struct Window {
     bytes: Vec<u8>,
@@ -213,7 +216,8 @@ impl Window {
         self.bytes.get(start..)?.get(..at.len as usize)
     }
 
-    /// Reads a block and what follows it on the way there: the more, the longer that way is kept to.
+    /// Reads the block `at` and the bytes beyond it in the scan direction. The window doubles while
+    /// the access stays sequential.
     fn move_to(&mut self, file: &TableFile, at: BlockHandle) {
         let twice = 2 * self.bytes.len() as u64;
         let goes_on = at.offset.abs_diff(self.offset) <= twice;
@@ -228,7 +232,8 @@ impl Window {
         }
         let len = len.min(file.len.saturating_sub(self.offset));
         let len = usize::try_from(len).expect("at most 64 KiB");
-        // What cannot be read may be a neighbour. The window is empty then, and the value is read by itself.
+        // The unreadable part may belong to a neighbour. The window is then empty, and the value is
+        // read on its own.
         let _ = file.read_into(&mut self.bytes, self.offset, len);
     }
 }

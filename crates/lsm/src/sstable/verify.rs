@@ -1,4 +1,5 @@
-//! Walking everything a table holds, to find damage before a reader does.
+//! Full verification of one table: checksums, key order, and the consistency of its index, filter
+//! and properties.
 
 use std::sync::Arc;
 
@@ -15,12 +16,14 @@ use crate::key::InternalKey;
 use crate::range_tombstone::RangeTombstone;
 
 impl TableReader {
-    /// Reads every block from the disk and checks: each checksum, the order of entries, that index,
-    /// hash indexes and filter lead to each of them, that no byte of the file is without a block, and that the
-    /// properties say what is there.
+    /// Reads every block from the file and verifies it.
+    ///
+    /// Checks all checksums, the order of the entries, that the index, the hash indexes and the
+    /// filter find every entry, that the blocks cover the whole file, and that the properties
+    /// match.
     ///
     /// # Errors
-    /// The first damage found, or the system's when it could not read.
+    /// The first corruption found, or an I/O error.
     pub(crate) fn verify(&self) -> Result<()> {
         self.file.header()?;
         let filter = if self.footer.filter.is_empty() {
@@ -50,7 +53,7 @@ impl TableReader {
         seen.finish(last, &tombstones);
         seen.data_len = data_end - HEADER_LEN as u64;
         if self.properties().meta.expiry_histogram.is_empty() {
-            seen.meta.expiry_histogram = crate::sstable::ExpiryHistogram::default(); // a table of an earlier build
+            seen.meta.expiry_histogram = crate::sstable::ExpiryHistogram::default(); // older tables have none
         }
         if seen == *self.properties() {
             Ok(())
@@ -59,8 +62,8 @@ impl TableReader {
         }
     }
 
-    /// Fails unless the blocks add up to the fingerprint: a copy over the file that was cut short leaves sound blocks of
-    /// another store before our properties.
+    /// Fails unless the blocks add up to the fingerprint. An interrupted copy over this file could
+    /// leave valid blocks of another store in front of this table's properties.
     pub(crate) fn verify_fingerprint(&self) -> Result<()> {
         let Some(fingerprint) = self.properties().meta.fingerprint else {
             return Ok(());
@@ -100,7 +103,8 @@ struct Walk<'t> {
 }
 
 impl Walk<'_> {
-    /// Checks a partition and its blocks, the first of which begins at `start`; returns where the last ends.
+    /// Verifies a partition and its blocks, which must start at `start`. Returns the end of the
+    /// last block.
     fn partition(&mut self, number: usize, start: u64) -> Result<u64> {
         let at = self.table.top.handle(number);
         let partition = self.table.read_partition(ReadTier::Disk, at)?;

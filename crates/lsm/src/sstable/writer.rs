@@ -1,9 +1,9 @@
-//! Writing a table: entries in order in, one synced file out.
+//! The table writer: builds one table file from entries in order.
 //!
-//! *Durability on return*: after [`TableWriter::finish`] the file's bytes are durable; its name is
-//! when the caller has synced the directory.
+//! The `compaction` module decides which entries go into a table and when the table ends.
 //!
-//! *Not here*: which entries go into a table, and when it is long enough.
+//! *Durability on return*: after [`TableWriter::finish`] the file's contents are durable. The
+//! caller must sync the directory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,12 +27,12 @@ use crate::key::InternalKey;
 use crate::options::{Compression, KeyspaceOptions};
 use crate::range_tombstone::RangeTombstone;
 
-/// Bytes at which an index partition is full.
+/// The size at which an index partition is full.
 const PARTITION_LEN: usize = 4 << 10;
-/// Bytes of data at which it is full too, which keeps its offsets within 32 bits.
+/// A partition is also full when it covers this much data, which keeps its offsets within 32 bits.
 const PARTITION_DATA_LEN: u64 = 1 << 30;
 
-/// How a table is written.
+/// The options for writing a table.
 #[derive(Clone, Debug)]
 pub(crate) struct TableOptions {
     pub(crate) owner: TableOwner,
@@ -45,7 +45,7 @@ pub(crate) struct TableOptions {
 }
 
 impl TableOptions {
-    /// What a keyspace's options ask for, in its lowest level or above.
+    /// The options for a keyspace's bottom level, or for the levels above it.
     pub(crate) fn new(owner: TableOwner, options: &KeyspaceOptions, is_bottom: bool) -> Self {
         Self {
             owner,
@@ -67,13 +67,13 @@ pub(crate) struct TableWriter {
     options: TableOptions,
     compressor: Compressor,
     block: DataBlockBuilder,
-    /// End of the last data block, as long as its separator waits for the next key.
+    /// The end of the last data block, while its separator is waiting for the next key.
     unnamed_block: Option<u64>,
     partition: IndexBuilder,
     full_partitions: Vec<IndexBuilder>,
     /// Payload bytes of all full partitions.
     index_len: usize,
-    /// Of each user key, once.
+    /// The hash of each distinct user key.
     hashes: Vec<u64>,
     last_user: Vec<u8>,
     last_trailer: u64,
@@ -83,7 +83,7 @@ pub(crate) struct TableWriter {
 }
 
 impl TableWriter {
-    /// Starts a table in a new file. `created_at_ms`: milliseconds since the epoch.
+    /// Creates a table file. `created_at_ms` is in milliseconds since the Unix epoch.
     pub(crate) fn create(
         disk: Arc<dyn Disk>,
         path: &Path,
@@ -113,10 +113,11 @@ impl TableWriter {
         })
     }
 
-    /// Adds an entry behind all others.
+    /// Appends an entry.
     ///
     /// # Panics
-    /// When it is not behind the last one, or a range delete, or expires without a deadline.
+    /// If the entry is out of order, is a range delete, or is an expiring value without an expiry
+    /// time.
     pub(crate) fn add(&mut self, key: InternalKey<'_>, value: &[u8]) -> Result<()> {
         let is_first = self.properties.meta.entries == 0;
         let is_new_user = is_first || self.last_user != key.user;
@@ -141,14 +142,14 @@ impl TableWriter {
         Ok(())
     }
 
-    /// Adds a range delete, in any order. Empty ranges vanish.
+    /// Adds a range tombstone, in any order. Empty ranges are ignored.
     pub(crate) fn add_range_tombstone(&mut self, tombstone: &RangeTombstone) {
         if tombstone.start < tombstone.end {
             self.tombstones.push(tombstone.clone());
         }
     }
 
-    /// Entries so far, range deletes included.
+    /// The number of entries so far, including range tombstones.
     pub(crate) fn entries(&self) -> u64 {
         self.properties.meta.entries + self.tombstones.len() as u64
     }
@@ -157,7 +158,7 @@ impl TableWriter {
         self.entries() == 0
     }
 
-    /// About how long the file would be if it were finished now.
+    /// The approximate size of the file if it were finished now.
     pub(crate) fn estimated_len(&self) -> u64 {
         let filter = filter_len(self.hashes.len(), self.options.filter_bits_per_key);
         let (partition, _) = self.partition.lens();
@@ -165,7 +166,7 @@ impl TableWriter {
         self.out.offset() + rest as u64
     }
 
-    /// Bytes of the values that it points to so far.
+    /// The total size of the values that the table points to so far.
     pub(crate) fn referenced_len(&self) -> u64 {
         self.properties.meta.references.len()
     }
@@ -173,7 +174,7 @@ impl TableWriter {
     /// Completes and syncs the file.
     ///
     /// # Panics
-    /// When there are no entries: there is no table without bounds.
+    /// If the table is empty, because it would have no bounds.
     pub(crate) fn finish(mut self) -> Result<TableMeta> {
         assert!(!self.is_empty(), "a table has entries");
         self.finish_block()?;
@@ -214,8 +215,8 @@ impl TableWriter {
         last_key(&self.last_user, self.last_trailer)
     }
 
-    /// Closes the block where the entry that comes makes it too long, and names the last block now
-    /// that the key behind it is known.
+    /// Finishes the current block if the next entry would overfill it. Then adds any finished block
+    /// to the index, which needs the next key for the separator.
     fn cut_block_before(&mut self, next: InternalKey<'_>, value_len: usize) -> Result<()> {
         let (len, limit) = (self.block.len(), self.options.block_len);
         let entry_len = next.user.len() + value_len;
@@ -264,7 +265,7 @@ impl TableWriter {
         self.out.append(kind, encoding, raw.len(), stored)
     }
 
-    /// Writes all partitions; returns where they are and the payload of the top index.
+    /// Writes all index partitions. Returns their location and the payload of the top index.
     fn write_partitions(&mut self) -> Result<(BlockHandle, Vec<u8>)> {
         let start = self.out.offset();
         let mut top = IndexBuilder::new(start);

@@ -108,7 +108,7 @@ impl Store {
         };
         match noted {
             Ok(()) => {
-                let unwanted = lock(&self.log.segments).give_back();
+                let unwanted = lock(&self.log.segments).shrink();
                 self.discard_logs(unwanted);
             }
             Err(error) => {
@@ -255,7 +255,7 @@ impl Store {
 
     /// Requests the preparation of the next segment once the current one is full enough.
     pub(super) fn ask_for_spare(&self, log: &LogWriter) {
-        if log.is_well_begun() && !self.log.spare_due.load(Ordering::Relaxed) {
+        if log.needs_successor() && !self.log.spare_due.load(Ordering::Relaxed) {
             self.log.spare_due.store(true, Ordering::Relaxed);
             self.jobs.wake();
         }
@@ -291,7 +291,7 @@ impl Store {
         let unwanted = {
             let mut segments = lock(&self.log.segments);
             match self.limits.space.is_full() {
-                true => segments.give_back(),
+                true => segments.shrink(),
                 false => segments.misfits(),
             }
         };

@@ -89,12 +89,12 @@ pub(super) fn headers(
         ..change
     });
     of_checksum.chain(of_checked).filter_map(move |change| {
-        let mut mended = bytes;
-        mended[change.at] ^= change.bits;
-        let header = FrameHeader::decode(&mended, log, salt)?;
+        let mut corrected = bytes;
+        corrected[change.at] ^= change.bits;
+        let header = FrameHeader::decode(&corrected, log, salt)?;
         Some(CorrectedHeader {
             header,
-            bytes: mended,
+            bytes: corrected,
             at: change.at,
         })
     })

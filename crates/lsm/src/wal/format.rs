@@ -1,7 +1,7 @@
-//! Bytes of a log segment: its header page and the frames behind it.
+//! The on-disk format of a log segment: the header page and the frames.
 //!
 //! # Format
-//! A segment is a file of fixed length. Its first page (4 KiB) is the header, frames follow:
+//! A segment is a file of fixed size. Its first page (4 KiB) is the header, and frames follow:
 //! ```text
 //! segment header      twice in the page, at 0 and at 2048
 //!                  0  magic "RINGWLOG"
@@ -23,10 +23,12 @@
 //!                 60  payload hash u32           0: none, in frames of earlier builds
 //!                 64  payload                    batches, one after another
 //! ```
-//! All numbers are little-endian; what is reserved is zero. Checksums are CRC32C; a frame's begin at
-//! the salt. The hash is the lower half of XXH3-64. A frame stands at a multiple of 8 bytes, directly behind the one before it, or on the
-//! next page if that one says so (flag 1); flag 2 says that the log was closed here. A frame without
-//! entries carries only its watermark. See `docs/format.md` for the picture.
+//! All integers are little-endian, and reserved fields are zero. Checksums are CRC32C; those of a
+//! frame are seeded with the salt. The payload hash is the lower half of XXH3-64.
+//!
+//! A frame starts at the next multiple of 8 bytes after the previous frame, or on the next page if
+//! the previous frame has flag 1. Flag 2 marks a clean close. A frame without entries is a
+//! *marker*, which carries only its watermark. See also `docs/internals/file-formats.md`.
 
 use crc_fast::{CrcAlgorithm, Digest};
 use ringwood_env::disk::DIRECT_ALIGNMENT;
@@ -35,23 +37,22 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::files::FileNumber;
 use crate::key::SeqNo;
 
-/// Pages are written whole by direct writes, and never again once they hold synced bytes.
+/// Direct writes write whole pages, and a page with synced bytes is never rewritten.
 pub(crate) const PAGE_LEN: usize = DIRECT_ALIGNMENT;
-/// Bytes of a frame's header.
+/// The size of a frame header.
 pub(crate) const FRAME_HEADER_LEN: usize = 64;
-/// Frames begin at multiples of this.
+/// Frames start at multiples of this offset.
 pub(crate) const FRAME_ALIGNMENT: usize = 8;
-/// Where the first frame of every segment stands.
+/// The offset of the first frame in every segment.
 pub(crate) const FIRST_FRAME: u64 = PAGE_LEN as u64;
-/// Kept free at a segment's end for frames without entries: one by an explicit sync, one that closes
-/// the log.
+/// Space at the end of a segment for two markers: one for an explicit sync and one for closing.
 pub(crate) const RESERVED_LEN: u64 = 2 * PAGE_LEN as u64;
 
 const MAGIC: [u8; 8] = *b"RINGWLOG";
-/// The version of the format that is written, and the newest read.
+/// The format version that is written, and the newest that can be read.
 pub(crate) const VERSION: u32 = 1;
 const SEGMENT_HEADER_LEN: usize = 40;
-/// Where the two copies of a segment's header begin.
+/// The offsets of the two copies of a segment's header.
 const COPIES_AT: [usize; 2] = [0, PAGE_LEN / 2];
 
 const FLAG_PAGE_ALIGNED: u8 = 1;
@@ -61,17 +62,17 @@ const _: () = assert!(SEGMENT_HEADER_LEN <= PAGE_LEN);
 const _: () = assert!(FRAME_HEADER_LEN.is_multiple_of(FRAME_ALIGNMENT));
 const _: () = assert!(PAGE_LEN.is_multiple_of(FRAME_ALIGNMENT));
 
-/// A place in the log; ordered as the log is.
+/// A position in the log. Positions compare in log order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LogPosition {
     /// The segment.
     pub(crate) log: FileNumber,
-    /// Bytes from its beginning.
+    /// The byte offset within the segment.
     pub(crate) offset: u64,
 }
 
 impl LogPosition {
-    /// Where a segment's first frame stands.
+    /// The position of a segment's first frame.
     pub(crate) fn start_of(log: FileNumber) -> Self {
         Self {
             log,
@@ -80,22 +81,22 @@ impl LogPosition {
     }
 }
 
-/// Longest payload of a frame in segments of `segment_len` bytes.
+/// The largest frame payload that fits in a segment of `segment_len` bytes.
 pub(crate) fn payload_len_max(segment_len: u64) -> usize {
     to_usize(segment_len.saturating_sub(FIRST_FRAME + RESERVED_LEN + FRAME_HEADER_LEN as u64))
 }
 
-/// What a segment says of itself.
+/// The header of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) number: FileNumber,
     pub(crate) len: u64,
-    /// Where the checksums of its frames begin. Nobody who merely stores values knows it, so no
-    /// value can look like a frame once its segment is recycled (`wal-1`).
+    /// The seed of the frames' checksums. Clients cannot know it, so a stored value cannot imitate
+    /// a frame after the segment is recycled (`wal-1`).
     pub(crate) salt: u32,
 }
 
-/// Why a page is not a segment's header.
+/// The reason why a page is not a valid segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SegmentHeaderFault {
     Magic,
@@ -116,8 +117,8 @@ impl SegmentHeader {
         bytes
     }
 
-    /// A segment's first page. The header stands in it twice, in two sectors: without the salt, no
-    /// frame of the segment could be read.
+    /// Encodes a segment's first page. It holds the header twice, in separate sectors, because no
+    /// frame can be read without the salt.
     pub(crate) fn to_page(self) -> Vec<u8> {
         let mut page = vec![0; PAGE_LEN];
         let bytes = self.encode();
@@ -127,7 +128,7 @@ impl SegmentHeader {
         page
     }
 
-    /// Reads the header from a segment's first page: of its two copies the first that is whole.
+    /// Decodes the first intact copy of the header.
     pub(crate) fn decode(page: &[u8; PAGE_LEN]) -> Result<Self, SegmentHeaderFault> {
         let [first, second] = COPIES_AT.map(|at| Self::decode_copy(&page[at..]));
         match (first, second) {
@@ -138,7 +139,7 @@ impl SegmentHeader {
         }
     }
 
-    /// Whether one of the two copies in the page is damaged.
+    /// Whether the two copies differ, which means that one is corrupt.
     pub(crate) fn is_half(page: &[u8; PAGE_LEN]) -> bool {
         let [first, second] = COPIES_AT.map(|at| Self::decode_copy(&page[at..]));
         first != second
@@ -163,26 +164,26 @@ impl SegmentHeader {
     }
 }
 
-/// What a frame says of itself and of its payload.
+/// The header of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FrameHeader {
     pub(crate) payload_checksum: u32,
-    /// Confirms what the frame was where one of its bytes is not as it was written; 0 confirms nothing.
+    /// Confirms a single-byte correction of the frame. 0 means that there is no hash.
     pub(crate) payload_hash: u32,
     pub(crate) payload_len: u32,
-    /// The segment it was written for.
+    /// The segment for which the frame was written.
     pub(crate) log: FileNumber,
-    /// Of the payload's first entry.
+    /// The sequence number of the first entry.
     pub(crate) first_seq: SeqNo,
-    /// Entries in the payload. 0: a mark, which has no payload.
+    /// The number of entries. 0 for a marker, which has no payload.
     pub(crate) count: u32,
     pub(crate) time_ms: u64,
-    /// Everything before this was durable when the frame was composed: the end of the last frame
-    /// known to be on the disk.
+    /// The watermark: the end of the last frame that was known to be durable when this one was
+    /// built.
     pub(crate) durable: LogPosition,
-    /// The next frame stands on the next page.
+    /// Whether the next frame starts on the next page.
     pub(crate) page_aligned: bool,
-    /// The log was closed here.
+    /// Whether the log was closed cleanly after this frame.
     pub(crate) end: bool,
 }
 
@@ -204,7 +205,7 @@ impl FrameHeader {
         bytes
     }
 
-    /// Reads the header of a frame of segment `log`; `None`: there is none here.
+    /// Decodes a frame header of segment `log`. Returns `None` if the bytes are not one.
     pub(crate) fn decode(
         bytes: &[u8; FRAME_HEADER_LEN],
         log: FileNumber,
@@ -234,12 +235,12 @@ impl FrameHeader {
         })
     }
 
-    /// Bytes of the frame.
+    /// The size of the frame, including its header.
     pub(crate) fn frame_len(&self) -> u64 {
         FRAME_HEADER_LEN as u64 + u64::from(self.payload_len)
     }
 
-    /// Where the frame that follows this one at `offset` stands.
+    /// The offset of the next frame, if this frame is at `offset`.
     pub(crate) fn next_offset(&self, offset: u64) -> u64 {
         let end = offset + self.frame_len();
         let alignment = if self.page_aligned {
@@ -250,39 +251,41 @@ impl FrameHeader {
         end.next_multiple_of(alignment as u64)
     }
 
-    /// The sequence number behind the payload's last entry.
+    /// The sequence number that follows the last entry.
     pub(crate) fn next_seq(&self) -> SeqNo {
         SeqNo::new(self.first_seq.get() + u64::from(self.count))
     }
 }
 
-/// Whether these bytes were a header of a frame of segment `log` before something damaged them: they
-/// name the segment, or are whole but for its name.
+/// Whether these bytes are probably a corrupt frame header of segment `log`: either they contain
+/// the segment's number, or only that number is wrong.
 pub(crate) fn was_header(bytes: &[u8; FRAME_HEADER_LEN], log: FileNumber, salt: u32) -> bool {
     let mut named = *bytes;
     put_u64(&mut named, 8, log.get());
     named == *bytes || FrameHeader::decode(&named, log, salt).is_some()
 }
 
-/// CRC32C that begins at `salt`.
+/// CRC32C seeded with `salt`.
 pub(crate) fn checksum(salt: u32, bytes: &[u8]) -> u32 {
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(salt));
     digest.update(bytes);
     u32::try_from(digest.finalize()).expect("a 32-bit checksum")
 }
 
-/// In the place of a hash: the frame is of before there was one.
+/// The hash field of frames written before the hash was introduced.
 pub(crate) const NO_HASH: u32 = 0;
 
-/// A hash of a payload that has nothing to do with its checksum; never 0. Seeded with the salt: a checksum
-/// changes by the same for the same change whatever it begins with, so who stores values can choose some that
-/// a torn write leaves a right checksum.
+/// A payload hash that is independent of the checksum. It is never 0.
+///
+/// The salt does not protect the CRC against chosen values, because a given change alters a CRC in
+/// the same way for every seed. A client could therefore store values whose torn write keeps a
+/// valid CRC. The salted hash prevents that.
 #[allow(clippy::cast_possible_truncation)] // the lower half is what is kept
 pub(crate) fn payload_hash(salt: u32, payload: &[u8]) -> u32 {
     (xxh3_64_with_seed(payload, salt.into()) as u32).max(1)
 }
 
-/// Lengths and offsets inside a segment, which has at most 1 GiB.
+/// Converts a length or offset within a segment, which is at most 1 GiB.
 pub(crate) fn to_usize(len: u64) -> usize {
     usize::try_from(len).expect("segments are shorter than the address space")
 }

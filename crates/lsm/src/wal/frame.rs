@@ -1,7 +1,7 @@
-//! One commit group's bytes, gathered where a direct write can take them from.
+//! The buffer in which a commit group is assembled.
 //!
-//! Room for the header stands before the payload, and memory begins on a page: the group is
-//! written as it lies, without another copy.
+//! The buffer is page-aligned and leaves space for the frame header before the payload, so direct
+//! I/O can write it without another copy.
 
 use std::sync::Arc;
 
@@ -9,18 +9,18 @@ use super::format::{FRAME_HEADER_LEN, FrameHeader, PAGE_LEN};
 use crate::batch::BatchReader;
 use crate::memory::budget::{Consumer, MemoryBudget, Reservation, allocated_len};
 
-/// Memory that [`Frame::clear`] keeps for the next group.
+/// The most memory that [`Frame::clear`] keeps for the next group.
 const KEPT_LEN: usize = 1 << 20;
 const INITIAL_LEN: usize = 64 << 10;
 
-/// A commit group that is being gathered.
+/// The batches of one commit group.
 #[derive(Debug)]
 pub(crate) struct Frame {
     memory: PageAligned,
-    /// Bytes in use: the header's room and the payload.
+    /// Bytes in use: the space for the header, plus the payload.
     len: usize,
     count: u32,
-    /// `None`: it does not live long enough to count.
+    /// The charge to the memory budget. `None` for short-lived frames.
     reserved: Option<Reservation>,
 }
 
@@ -34,7 +34,7 @@ impl Frame {
         }
     }
 
-    /// A group whose memory is part of `budget`.
+    /// Creates a frame whose memory is charged to `budget`.
     pub(crate) fn within(budget: &Arc<MemoryBudget>) -> Self {
         let mut frame = Self::new();
         let bytes = frame.memory.allocated();
@@ -50,12 +50,12 @@ impl Frame {
         self.count += count;
     }
 
-    /// Bytes of all batches.
+    /// The total size of the batches.
     pub(crate) fn payload_len(&self) -> usize {
         self.len - FRAME_HEADER_LEN
     }
 
-    /// Entries of all batches.
+    /// The total number of entries.
     pub(crate) fn count(&self) -> u32 {
         self.count
     }
@@ -64,7 +64,7 @@ impl Frame {
         self.count == 0
     }
 
-    /// Forgets the batches and gives back memory that only a large group needed.
+    /// Removes the batches, and frees the memory that only a large group needed.
     pub(crate) fn clear(&mut self) {
         self.len = FRAME_HEADER_LEN;
         self.count = 0;
@@ -82,8 +82,8 @@ impl Frame {
         &self.memory.bytes()[FRAME_HEADER_LEN..self.len]
     }
 
-    /// The frame as it goes to the disk: header, payload, and zeros up to `padded_len`. Begins on a
-    /// page of memory.
+    /// Returns the page-aligned bytes to write: the header, the payload, and zeros up to
+    /// `padded_len`.
     pub(crate) fn sealed(&mut self, header: &FrameHeader, salt: u32, padded_len: usize) -> &[u8] {
         assert!(self.len <= padded_len, "padding does not cut a frame");
         self.reserve(padded_len);
@@ -109,8 +109,7 @@ impl Frame {
     }
 }
 
-/// Zeroed memory that begins on a page: an allocation one page longer than needed, of which the
-/// bytes before the first page boundary are not used.
+/// Zeroed, page-aligned memory. It over-allocates by one page and skips to the first page boundary.
 #[derive(Debug)]
 struct PageAligned {
     memory: Box<[u8]>,

@@ -1,4 +1,4 @@
-//! Arbitrary bytes as a log segment, for the fuzzer.
+//! Fuzz entry points that parse arbitrary bytes as a log segment.
 
 use std::io;
 use std::path::PathBuf;

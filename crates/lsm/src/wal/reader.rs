@@ -1,15 +1,16 @@
-//! Replays the log after a restart, and tells what a crash may lose from what it may not.
+//! Replays the write-ahead log, and distinguishes a torn tail from corruption.
 //!
-//! Frames are read in order until one is not there. What then decides is what lies behind:
+//! Frames are read in order until one is missing. The data after that point decides the result:
 //!
-//! - nothing of this log: it ended here;
-//! - frames, or part of one, and none says that the missing bytes were durable: a *torn tail*, what a
-//!   crash leaves of writes that nobody was promised. It is reported and not replayed (`wal-2`);
-//! - a frame with a watermark beyond the hole: [`Corruption`] (`wal-3`).
+//! - No frame of this log follows: the log ends here.
+//! - Frames or parts of frames follow, but no watermark covers the missing bytes. This is a *torn
+//!   tail* of unsynced writes. It is reported and not replayed (`wal-2`).
+//! - A later frame has a watermark beyond the hole. This is [`Corruption`] (`wal-3`).
 //!
-//! A frame that is there but for one byte is mended first (`wal-7`).
+//! A frame with a single wrong byte is corrected first (`wal-7`).
 //!
-//! What was replayed may be in the cache only: whoever builds upon it uses [`recover`](fn@super::recover).
+//! The replayed frames may exist only in the page cache. A caller that relies on them must use
+//! [`recover`](fn@super::recover).
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -26,22 +27,22 @@ use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileNumber;
 use crate::key::SeqNo;
 
-/// One commit group as it was written.
+/// A commit group read from the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RecoveredFrame<'a> {
     pub(crate) first_seq: SeqNo,
     /// Entries in the payload; at least 1.
     pub(crate) count: u32,
     pub(crate) time_ms: u64,
-    /// Batches, one after another.
+    /// The concatenated batches.
     pub(crate) payload: &'a [u8],
     pub(crate) file: &'a Path,
-    /// Where the frame stands in its file.
+    /// The position of the frame.
     pub(crate) position: LogPosition,
 }
 
 impl<'a> RecoveredFrame<'a> {
-    /// Where its bytes end.
+    /// The position of the end of the frame.
     pub(crate) fn end(&self) -> LogPosition {
         LogPosition {
             offset: self.position.offset + (FRAME_HEADER_LEN + self.payload.len()) as u64,
@@ -49,7 +50,7 @@ impl<'a> RecoveredFrame<'a> {
         }
     }
 
-    /// The group in a frame that stands at `offset`; `None`: it is a mark, which has none.
+    /// The group in the frame at `offset`, or `None` if the frame is a marker.
     pub(super) fn new(
         header: &FrameHeader,
         payload: &'a [u8],
@@ -70,38 +71,39 @@ impl<'a> RecoveredFrame<'a> {
     }
 }
 
-/// What a crash left behind the last whole frame, and recovery skips.
+/// The incomplete data after the last intact frame, which recovery skips.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TornTail {
     pub(crate) file: PathBuf,
     pub(crate) offset: u64,
-    /// From there to the end of the last piece of a frame, in this file and those behind it.
+    /// Bytes from `offset` to the end of the last frame fragment, in this segment and later ones.
     pub(crate) skipped_bytes: u64,
 }
 
-/// Where and how the log ended.
+/// The result of a replay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Recovered {
-    /// Behind the last frame; the first segment's start if there is none; `None` without segments.
+    /// The end of the last frame, or the start of the first segment if there are no frames. `None`
+    /// if there are no segments.
     pub(crate) end: Option<LogPosition>,
     pub(crate) torn: Option<TornTail>,
-    /// Whether the log was closed in order, so that nothing can be missing.
+    /// Whether the log was closed cleanly, so that nothing can be missing.
     pub(crate) clean_close: bool,
-    /// Damage of frames that were mended (`wal-7`): they count as what they were.
-    pub(crate) mended: Vec<Corruption>,
-    /// The last frame's time; 0 without frames.
+    /// The single-byte errors that were corrected (`wal-7`).
+    pub(crate) corrected: Vec<Corruption>,
+    /// The last frame's timestamp, or 0 if there are no frames.
     pub(crate) last_time_ms: u64,
-    /// Behind the last frame's last entry; `None` without frames.
+    /// The sequence number after the last entry, or `None` if there are no frames.
     pub(crate) next_seq: Option<SeqNo>,
 }
 
-/// Replays `segments`, which are in order, and hands each group to `replay`. Changes nothing: what was
-/// handed over may be in the cache only.
+/// Passes each group in the ordered `segments` to `replay`. Writes nothing, so the groups may exist
+/// only in the page cache.
 ///
 /// # Errors
-/// [`Error::Corruption`] when durable bytes are missing or damaged. Groups handed over until then are
-/// a prefix of what was written; only a repair makes use of them. [`Error::UnsupportedFormat`],
-/// [`Error::Io`], and whatever `replay` returns.
+/// [`Error::Corruption`] if durable bytes are missing or corrupt. The groups replayed until then
+/// are a prefix of the writes, which only a repair may use. Also [`Error::UnsupportedFormat`],
+/// [`Error::Io`] and any error of `replay`.
 pub(crate) fn read_log(
     disk: &dyn Disk,
     segments: &[LiveSegment],
@@ -110,7 +112,7 @@ pub(crate) fn read_log(
     Ok(replay_all(disk, segments, replay)?.finish())
 }
 
-/// As [`read_log`], with what there is to know of the log besides.
+/// Like [`read_log`], but returns the full state of the replay.
 pub(super) fn replay_all(
     disk: &dyn Disk,
     segments: &[LiveSegment],
@@ -126,10 +128,10 @@ pub(super) fn replay_all(
     Ok(recovery)
 }
 
-/// Whether anything was ever written to a segment.
+/// Whether a segment contains a frame. A file that is not a valid segment contains none.
 ///
 /// # Errors
-/// [`Error::Io`]. A file that cannot be read as a segment holds nothing.
+/// [`Error::Io`].
 pub(crate) fn holds_frames(disk: &dyn Disk, segment: &LiveSegment) -> Result<bool> {
     match SegmentReader::open(disk, segment, Vec::new()) {
         Ok(mut reader) => Ok(reader.frame(FIRST_FRAME)?.is_some()),
@@ -138,7 +140,7 @@ pub(crate) fn holds_frames(disk: &dyn Disk, segment: &LiveSegment) -> Result<boo
     }
 }
 
-/// As [`read_log`], of one segment that is open already.
+/// Like [`read_log`], for one segment that is already open.
 #[cfg(any(fuzzing, test))]
 pub(super) fn replay_file(
     file: Arc<dyn DiskFile>,
@@ -151,27 +153,27 @@ pub(super) fn replay_file(
     Ok(recovery.finish())
 }
 
-/// A replay, under way or ended.
+/// The state of a replay.
 pub(super) struct Recovery {
     state: Recovered,
-    /// The highest watermark of the accepted frames: before it, the log is on the disk for certain.
+    /// The highest watermark of the accepted frames. The log is certainly durable up to it.
     durable: Option<LogPosition>,
-    /// Where the accepted frames of each segment end.
+    /// The end of the accepted frames in each segment.
     accepted: Vec<LogPosition>,
-    /// Of the accepted frames, those that are not on the disk as they were written.
-    mended: Vec<MendedFrame>,
-    /// Where reading stopped since the last frame that was accepted: the hole, if it is one, is at
-    /// one of these.
+    /// The accepted frames that needed a correction.
+    corrected: Vec<CorrectedFrame>,
+    /// The positions at which reading stopped since the last accepted frame. Any hole is at one of
+    /// them.
     stops: Vec<Stop>,
-    /// Whether the last segment ended where it was sealed. Who went on behind it knew of used numbers
-    /// from elsewhere, and may have skipped some.
+    /// Whether the last segment ended at its seal. The next segment may then skip sequence numbers,
+    /// because the open that sealed the log knew of used numbers from the manifest.
     is_sealed: bool,
-    /// Whether a segment follows that seal: the log was opened again. One that was closed in order is
-    /// sealed as well, and nothing follows.
+    /// Whether a segment follows that seal, which means that the log was reopened. A cleanly closed
+    /// log is sealed too, but nothing follows it.
     is_reopened: bool,
 }
 
-struct MendedFrame {
+struct CorrectedFrame {
     log: FileNumber,
     bytes: Range<u64>,
     damage: Corruption,
@@ -180,11 +182,11 @@ struct MendedFrame {
 struct Stop {
     file: PathBuf,
     offset: u64,
-    /// A damaged frame of this segment stands here.
+    /// Whether a corrupt frame of this segment is at this offset.
     damaged: bool,
-    /// A frame's header of this segment stands here or behind.
+    /// Whether a frame header of this segment is at or after this offset.
     followed: bool,
-    /// Up to the end of the last piece of a frame.
+    /// Bytes up to the end of the last frame fragment.
     skipped_bytes: u64,
 }
 
@@ -198,7 +200,7 @@ impl Recovery {
             },
             durable: None,
             accepted: Vec::new(),
-            mended: Vec::new(),
+            corrected: Vec::new(),
             stops: Vec::new(),
             is_sealed: false,
             is_reopened: false,
@@ -223,17 +225,17 @@ impl Recovery {
                 self.is_reopened = false;
                 Ok(())
             }
-            // What an earlier recovery has accepted, it made durable.
+            // An earlier recovery made everything up to the seal durable, so frames are missing.
             Some(_) => {
                 self.stop(reader, offset)?;
                 Err(self.missing_record())
             }
             None if self.was_closed_at(reader, offset) => Ok(()),
-            None => self.survey(reader, offset),
+            None => self.scan_remainder(reader, offset),
         }
     }
 
-    /// Hands over the frames that continue the log; returns where the first that does not stands.
+    /// Replays the frames that continue the log. Returns the offset of the first that does not.
     fn accept_frames(
         &mut self,
         reader: &mut SegmentReader<'_>,
@@ -249,8 +251,8 @@ impl Recovery {
                 replay(group)?;
             }
             let end = header.next_offset(offset);
-            if let Some(damage) = reader.mended(offset) {
-                self.mended.push(MendedFrame {
+            if let Some(damage) = reader.corrected(offset) {
+                self.corrected.push(CorrectedFrame {
                     log: header.log,
                     bytes: offset..end,
                     damage,
@@ -266,7 +268,7 @@ impl Recovery {
                     offset,
                 }),
                 torn: None,
-                mended: Vec::new(),
+                corrected: Vec::new(),
                 clean_close: header.end,
                 last_time_ms: header.time_ms,
                 next_seq: Some(header.next_seq()),
@@ -275,8 +277,9 @@ impl Recovery {
         Ok(offset)
     }
 
-    /// INVARIANT wal-2: nothing is accepted behind a gap. The first frame of all, or behind a seal,
-    /// may jump ahead, but it stands in the next segment: an empty one is never left.
+    /// INVARIANT wal-2: no frame is accepted after a gap. The very first frame, or the first after
+    /// a seal, may skip numbers. It must be in the very next segment, because the writer never
+    /// leaves a segment empty.
     fn is_continued_by(&self, header: &FrameHeader) -> bool {
         match self.state.next_seq {
             Some(seq) if self.is_sealed && self.stops.is_empty() => header.first_seq >= seq,
@@ -285,8 +288,8 @@ impl Recovery {
         }
     }
 
-    /// Looks for what lies behind the end of the accepted frames in this segment.
-    fn survey(&mut self, reader: &mut SegmentReader<'_>, from: u64) -> Result<()> {
+    /// Scans the rest of the segment after the accepted frames.
+    fn scan_remainder(&mut self, reader: &mut SegmentReader<'_>, from: u64) -> Result<()> {
         let accepted = self.state.end.expect("there is a segment");
         let durable = self.stop(reader, from)?;
         // INVARIANT wal-3: a hole below a watermark is corruption.
@@ -296,7 +299,7 @@ impl Recovery {
         Ok(())
     }
 
-    /// Notes that reading stopped at `from`, and returns the highest watermark found from there on.
+    /// Records that reading stopped at `from`, and returns the highest watermark found after it.
     fn stop(&mut self, reader: &mut SegmentReader<'_>, from: u64) -> Result<Option<LogPosition>> {
         let damaged = reader.is_damaged_at(from)?;
         let mut end = from + if damaged { FRAME_HEADER_LEN as u64 } else { 0 };
@@ -317,7 +320,8 @@ impl Recovery {
         Ok(durable)
     }
 
-    /// The most likely place of the missing record: the first stop with a piece of it.
+    /// Reports the missing record at its most likely position: the first stop with a fragment of
+    /// it.
     fn missing_record(&self) -> Error {
         let damaged = self.stops.iter().find(|stop| stop.damaged);
         let kind = match damaged {
@@ -336,7 +340,7 @@ impl Recovery {
         self.state.clean_close && self.state.end == Some(here)
     }
 
-    /// Of each segment the accepted bytes of which nothing says that they are on the disk.
+    /// For each segment, the accepted bytes that no watermark covers.
     pub(super) fn doubtful(&self) -> impl Iterator<Item = Range<u64>> {
         self.accepted.iter().map(|end| {
             let start = LogPosition::start_of(end.log);
@@ -349,14 +353,15 @@ impl Recovery {
         })
     }
 
-    /// Where frames of a segment stand that were mended.
-    pub(super) fn mended_in(&self, log: FileNumber) -> impl Iterator<Item = Range<u64>> {
-        let mended = self.mended.iter().filter(move |frame| frame.log == log);
-        mended.map(|frame| frame.bytes.clone())
+    /// The byte ranges of the corrected frames in segment `log`.
+    pub(super) fn corrected_in(&self, log: FileNumber) -> impl Iterator<Item = Range<u64>> {
+        let corrected = self.corrected.iter().filter(move |frame| frame.log == log);
+        corrected.map(|frame| frame.bytes.clone())
     }
 
     pub(super) fn finish(mut self) -> Recovered {
-        // Closed in order, but opened again since: who wrote behind the seal may have lost all of it.
+        // If the log was reopened after a clean close, all writes after the seal may have been
+        // lost.
         self.state.clean_close &= !(self.is_sealed && self.is_reopened);
         let damaged = self.stops.iter().find(|stop| stop.damaged);
         let has_hole = self.stops.iter().any(|stop| stop.followed);
@@ -366,7 +371,11 @@ impl Recovery {
             offset: stop.offset,
             skipped_bytes: self.stops.iter().map(|stop| stop.skipped_bytes).sum(),
         });
-        self.state.mended = self.mended.into_iter().map(|frame| frame.damage).collect();
+        self.state.corrected = self
+            .corrected
+            .into_iter()
+            .map(|frame| frame.damage)
+            .collect();
         self.state
     }
 }

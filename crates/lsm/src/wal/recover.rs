@@ -1,9 +1,9 @@
-//! Replays the log, and makes durable what is taken over from a process that is gone (`wal-6`).
+//! Replays the log and makes the replayed frames durable (`wal-6`).
 //!
-//! A sync would do if every sync so far had succeeded. But where the one of the process before failed,
-//! the system has called the pages clean that it could not save, and goes on showing them: the next
-//! sync succeeds and saves nothing. No program can tell such pages from others, so every byte that no
-//! watermark vouches for is written again, as it is, and then synced.
+//! A sync alone is not enough. If a sync of the previous process failed, the kernel has marked the
+//! unsaved pages clean and still serves them from the cache, so the next sync succeeds without
+//! writing them. Such pages cannot be detected. Every byte that no watermark covers is therefore
+//! rewritten unchanged and then synced.
 
 use std::io;
 use std::ops::Range;
@@ -17,44 +17,47 @@ use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::util::scoped_thread::spawn_scoped;
 
-/// Bytes written at once, unless a frame is longer.
+/// Bytes per write, unless a single frame is larger.
 const WRITE_LEN: usize = 1 << 20;
 
-/// As [`read_log`], and what was handed over is durable on return.
+/// Like [`read_log`], but the replayed groups are durable on return.
 ///
 /// # Errors
-/// As [`read_log`].
+/// See [`read_log`].
 pub(crate) fn recover(
     disk: &dyn Disk,
     segments: &[LiveSegment],
     replay: &mut dyn FnMut(RecoveredFrame<'_>) -> Result<()>,
 ) -> Result<Recovered> {
     let recovery = replay_all(disk, segments, replay)?;
-    // INVARIANT wal-6. Also after a clean close: its mark may be one whose write failed.
+    // INVARIANT wal-6. This also applies after a clean close, because writing the end marker may
+    // have failed.
     for (segment, doubtful) in segments.iter().zip(recovery.doubtful()) {
-        // What an earlier recovery has accepted, it made durable.
+        // An earlier recovery has already made a sealed segment durable.
         let doubtful = Some(doubtful).filter(|range| segment.end.is_none() && !range.is_empty());
         let is_left_out = |frame: &Range<u64>| match &doubtful {
             Some(range) => !range.contains(&frame.start),
             None => true,
         };
-        // INVARIANT wal-7: another byte of the same frame would be too much.
-        let mended: Vec<_> = recovery
-            .mended_in(segment.number)
+        // INVARIANT wal-7: rewrite corrected frames, because a second wrong byte would be
+        // uncorrectable.
+        let corrected: Vec<_> = recovery
+            .corrected_in(segment.number)
             .filter(is_left_out)
             .collect();
-        for range in mended.into_iter().chain(doubtful) {
+        for range in corrected.into_iter().chain(doubtful) {
             rewrite(disk, segment, range)?;
         }
     }
     Ok(recovery.finish())
 }
 
-/// As [`recover`], sooner where there are two cores: another thread reads the log too, and makes it durable while this one replays it.
+/// Like [`recover`], but faster on two cores: a second thread reads the log and makes it durable
+/// while this thread replays it.
 ///
 /// # Errors
-/// As [`recover`]; and [`Error::Io`] where the two have not read the same. The log may have been written anew,
-/// and mended, although `replay` failed.
+/// See [`recover`]. Also [`Error::Io`] if the two threads read different data. The log may have
+/// been rewritten and corrected even if `replay` failed.
 pub(crate) fn recover_in_parallel(
     disk: &dyn Disk,
     segments: &[LiveSegment],
@@ -66,28 +69,30 @@ pub(crate) fn recover_in_parallel(
             return recover(disk, segments, replay);
         };
         let replayed = read_log(disk, segments, replay);
-        // ORDER: as in `recover`, what is wrong with the log comes before what the disk says to writing it.
+        // ORDER: as in `recover`, report corruption in preference to a write error.
         let (replayed, secured) = (replayed?, secured()?);
-        // INVARIANT wal-6: pages that the system could not save may have left its cache between the two reads.
+        // INVARIANT wal-6: unsaved pages may have been evicted from the cache between the two
+        // reads.
         match secured.end.min(replayed.end) {
             Some(end) if secured.end != replayed.end => {
                 let segment = segments.iter().find(|segment| segment.number == end.log);
                 let path = &segment.expect("it was read").path;
-                let changed =
-                    io::Error::other("it changed while it was read; open the store again");
+                let changed = io::Error::other(
+                    "the file changed while it was being read; open the store again",
+                );
                 Err(Error::io("read", path, changed))
             }
-            // Only that one has seen every byte before it was mended.
+            // Only that thread saw every byte before its correction.
             _ => Ok(secured),
         }
     })
 }
 
-/// Writes `range` of a segment, which begins and ends where frames do, once more, durably and mended.
+/// Rewrites and syncs the whole frames in `range`, with any corrections applied.
 ///
 /// # Errors
-/// [`Error::Io`], and [`Error::Corruption`] where a frame cannot be read any more. The segment reads as
-/// before.
+/// [`Error::Io`], or [`Error::Corruption`] if a frame has become unreadable. The segment's logical
+/// contents are unchanged.
 fn rewrite(disk: &dyn Disk, segment: &LiveSegment, range: Range<u64>) -> Result<()> {
     let path = &segment.path;
     let file = disk
@@ -100,8 +105,8 @@ fn rewrite(disk: &dyn Disk, segment: &LiveSegment, range: Range<u64>) -> Result<
     file.sync().map_err(|error| Error::io("sync", path, error))
 }
 
-/// Writes the frames of `range` where they stand. Each is checked before: a disk that changes its mind
-/// must not be believed.
+/// Rewrites the frames of `range` in place. Each is verified again, in case the disk now returns
+/// different bytes.
 fn copy_frames(reader: &mut SegmentReader<'_>, to: &dyn DiskFile, range: Range<u64>) -> Result<()> {
     let path = reader.path;
     let (mut at, mut start, mut bytes) = (range.start, range.start, Vec::new());

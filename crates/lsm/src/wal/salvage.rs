@@ -1,7 +1,7 @@
-//! Saving what a damaged log still has: every frame that is whole, in order, also behind a hole.
+//! Salvages every intact frame of a corrupt log, including frames after a hole.
 //!
-//! What recovery refuses to build upon (`wal-2`), a repair takes: it says which bytes are missing, and
-//! from the sequence numbers on both sides how many changes.
+//! Recovery rejects such frames (`wal-2`), but a repair keeps them. The salvage reports the missing
+//! byte ranges, and derives the number of lost changes from the sequence numbers on both sides.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -14,32 +14,34 @@ use super::segment_reader::{LiveSegment, SegmentReader};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::key::SeqNo;
 
-/// Sequence numbers that are skipped where a log was torn off are more than one log can hold.
+/// A larger gap in sequence numbers was skipped by crash recovery; no log holds this many changes.
 const GAP_MAX: u64 = 1 << 31;
 
-/// Bytes of a log of which nothing could be saved.
+/// A range of the log that could not be salvaged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LostFrames {
     pub(crate) file: PathBuf,
-    /// Empty: the file is missing, or cannot be read at all.
+    /// Empty if the file is missing or entirely unreadable.
     pub(crate) bytes: Range<u64>,
     pub(crate) kind: CorruptionKind,
-    /// Changes that were lost here and in the holes that follow directly. `None`: it cannot be told.
+    /// The number of changes lost here and in directly following holes, if known.
     pub(crate) entries: Option<u64>,
 }
 
-/// What a damaged log has beside whole frames.
+/// The damage found in a log.
 #[derive(Debug, Default)]
 pub(crate) struct Salvaged {
     pub(crate) lost: Vec<LostFrames>,
-    /// Damage of frames that were mended: nothing of them is lost.
-    pub(crate) mended: Vec<Corruption>,
+    /// Single-byte errors that were corrected without loss.
+    pub(crate) corrected: Vec<Corruption>,
 }
 
-/// Hands every whole frame of `segments`, which are in order, to `replay`, and returns what is damaged.
+/// Passes every intact frame of the ordered `segments` to `replay`, and returns the damage found.
+/// Unreadable parts count as holes.
 ///
 /// # Errors
-/// [`Error::UnsupportedFormat`], a [refusal](Error::is_refusal), and what `replay` returns. Parts that cannot be read are holes.
+/// [`Error::UnsupportedFormat`], a [missing permission or descriptor](Error::is_refusal), or an
+/// error of `replay`.
 pub(crate) fn salvage(
     disk: &dyn Disk,
     segments: &[LiveSegment],
@@ -67,7 +69,8 @@ pub(crate) fn salvage(
 
 struct Salvage {
     next_seq: Option<SeqNo>,
-    /// Since the last frame: lost, unless the next one shows that nothing is missing.
+    /// The holes since the last frame. They count as lost unless the next frame shows that nothing
+    /// is missing.
     holes: Vec<LostFrames>,
     found: Salvaged,
 }
@@ -86,7 +89,8 @@ impl Salvage {
             if found > at {
                 self.miss(file.to_owned(), at..found, CorruptionKind::Checksum);
             }
-            // It was whole a moment ago; a disk that changes its mind makes a hole of the rest.
+            // The frame was intact a moment ago. If the disk now returns other bytes, treat the
+            // rest as a hole.
             let Ok(Some((header, payload))) = reader.frame(found) else {
                 hole = Some(found);
                 break;
@@ -97,12 +101,12 @@ impl Salvage {
                 replay(group)?;
             }
             at = header.next_offset(found);
-            self.found.mended.extend(reader.mended(found));
+            self.found.corrected.extend(reader.corrected(found));
         }
         let (start, limit) = (hole.unwrap_or(at), reader.limit);
         let falls_short = sealed_end.is_some_and(|end| start < end);
         if let Some(cut) = reader.cut_at() {
-            // What was cut off may have been anything.
+            // The truncated part may have held frames.
             self.miss(
                 file.to_owned(),
                 start.min(cut)..cut,
@@ -111,7 +115,7 @@ impl Salvage {
         } else if falls_short || hole.is_some() || has_pieces(reader, start) {
             self.miss(file.to_owned(), start..limit, CorruptionKind::Checksum);
         } else {
-            // Nothing says that anything stood here, unless the next frame does.
+            // There is no evidence of lost frames here, unless the next frame skips numbers.
             self.suspect(file.to_owned(), start..start);
         }
         Ok(())
@@ -130,16 +134,16 @@ impl Salvage {
         self.miss(file, bytes, CorruptionKind::MissingRecord);
     }
 
-    /// A frame that begins with `seq` follows the holes: what is missing in between?
+    /// Decides which pending holes are losses, given that the next frame starts at `seq`.
     fn resolve(&mut self, seq: SeqNo) {
         let missing = self
             .next_seq
             .map(|expected| seq.get().saturating_sub(expected.get()));
         let is_suspicion = |hole: &LostFrames| hole.kind == CorruptionKind::MissingRecord;
         match missing {
-            // The log goes on without a gap.
+            // The log continues without a gap.
             Some(0) => self.holes.clear(),
-            // Where a log was torn off and opened again, numbers were skipped and nothing is missing.
+            // Crash recovery skipped these numbers, so the gap is not evidence of a loss.
             Some(GAP_MAX..) | None => self.holes.retain(|hole| !is_suspicion(hole)),
             Some(entries) => {
                 if self.holes.iter().any(|hole| !is_suspicion(hole)) {
@@ -154,7 +158,7 @@ impl Salvage {
     }
 }
 
-/// Where the next whole frame stands that is not older than what came before.
+/// The offset of the next intact frame that is not older than the previous one.
 fn find_frame(reader: &mut SegmentReader<'_>, from: u64, next_seq: Option<SeqNo>) -> Option<u64> {
     let mut at = from;
     loop {
@@ -168,7 +172,7 @@ fn find_frame(reader: &mut SegmentReader<'_>, from: u64, next_seq: Option<SeqNo>
     }
 }
 
-/// Whether a part of a frame stands at `from` or behind.
+/// Whether there is a frame fragment at or after `from`.
 fn has_pieces(reader: &mut SegmentReader<'_>, from: u64) -> bool {
     let damaged = reader.is_damaged_at(from);
     !matches!(damaged, Ok(false)) || !matches!(reader.find_header(from), Ok(None))

@@ -1,17 +1,18 @@
-//! Log segments as files: made once, written whole in advance, and used again and again.
+//! Creates, sizes and recycles the segment files of the write-ahead log.
 //!
-//! A sync of bytes that lie in blocks written before is a pure overwrite: no allocation, no journal.
-//! So a segment is filled with zeros when it is made, and when its frames are obsolete it is not
-//! deleted but given a new number and salt.
+//! Syncing an overwrite of existing blocks is fast, because it needs no allocation and no journal
+//! commit. A new segment is therefore filled with zeros, and an obsolete segment is reused with a
+//! new number and salt.
 //!
-//! While nobody asks for syncs, both would only make the disk write what it need not: then room is taken and
-//! not filled, and an obsolete segment is deleted, most often before the system came to write it.
+//! With only buffered writes, both measures would cause needless I/O. A new segment is then only
+//! preallocated, and an obsolete one is deleted, usually before the kernel has written it.
 //!
-//! Segments are as long as the work asks for: the first of a store is [`FIRST_LEN`], and each is to last
-//! for [`LASTS`] at the rate at which the one before was filled, up to the length that is configured.
+//! The size adapts to the write rate. The first segment has [`FIRST_LEN`] bytes. Each later one is
+//! sized to last for [`TARGET_LIFETIME`] at the rate of its predecessor, up to the configured
+//! maximum.
 //!
-//! *Durability on return*: a [`Segment`] that was prepared is on the disk under its name, with its
-//! header. A file of that name is never seen half-made.
+//! *Durability on return*: a prepared [`Segment`] is on disk under its final name, with its header.
+//! An incomplete file never has that name.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -30,19 +31,21 @@ use crate::files::{FileNumber, SYNCED_EVERY, log_path};
 use crate::key::SeqNo;
 use crate::options::Durability;
 
-/// Length of a store's first segment, and the shortest where longer ones are allowed.
+/// The size of a store's first segment, and the minimum size unless the configured maximum is
+/// smaller.
 pub(crate) const FIRST_LEN: u64 = 256 << 10;
-/// How long a segment is to last. Shorter costs syncs for its making, longer costs room.
-const LASTS: Duration = Duration::from_secs(4);
-/// The next segment is at most this many times as long as the one before it was to be.
+/// The time that a segment should last. Shorter costs more syncs for preparation; longer costs
+/// space.
+const TARGET_LIFETIME: Duration = Duration::from_secs(4);
+/// The maximum factor by which the target size changes from one segment to the next.
 const GROWTH_MAX: u64 = 4;
-/// All live segments together are at most about this many times as long as the next one, so that there
-/// are never very many.
+/// The next segment is at least the total live size divided by this, which bounds the number of
+/// segments.
 const SHARE_OF_LIVE: u64 = 16;
-/// After this long within one segment, what is kept for a higher rate is given back.
-const REST: Duration = Duration::from_secs(10);
+/// After this long in one segment, the space kept for a higher write rate is released.
+const IDLE_AFTER: Duration = Duration::from_secs(10);
 
-/// Length of the shortest segment that takes a payload of `payload_len` bytes.
+/// The size of the smallest segment that holds a payload of `payload_len` bytes.
 pub(crate) fn segment_len_for(payload_len: usize) -> u64 {
     let frame = (FRAME_HEADER_LEN + payload_len).next_multiple_of(PAGE_LEN);
     FIRST_FRAME + frame as u64 + RESERVED_LEN
@@ -53,17 +56,17 @@ pub(crate) fn segment_len_for(payload_len: usize) -> u64 {
 pub(crate) struct Segment {
     pub(super) header: SegmentHeader,
     pub(super) path: PathBuf,
-    /// Through the page cache.
+    /// The handle for buffered I/O.
     pub(super) cached: Arc<dyn DiskFile>,
-    /// Past it; durable on return. `None` where the file system has no direct I/O.
+    /// The handle for direct, synchronous I/O, or `None` if the file system does not support it.
     pub(super) direct: Option<Arc<dyn DiskFile>>,
 }
 
 impl Segment {
-    /// Makes a segment of `len` zeros, best suited for groups of this durability.
+    /// Creates a zeroed segment of `len` bytes, optimised for groups of the given durability.
     ///
     /// # Errors
-    /// [`Error::Io`]; at most a temporary file is left.
+    /// [`Error::Io`]. At most a temporary file is left behind.
     pub(crate) fn prepare(
         disk: &dyn Disk,
         directory: &Path,
@@ -88,11 +91,11 @@ impl Segment {
         Self::publish(disk, directory, header, &temporary)
     }
 
-    /// Makes obsolete segment `old` of `len` bytes the new segment `number`. What its frames held
-    /// must not be needed after a crash any more.
+    /// Reuses the obsolete segment `old` of `len` bytes as segment `number`. Recovery must not need
+    /// its frames.
     ///
     /// # Errors
-    /// [`Error::Io`]; the file is left under one of its names.
+    /// [`Error::Io`]. The file remains under one of its two names.
     pub(crate) fn recycle(
         disk: &dyn Disk,
         directory: &Path,
@@ -106,18 +109,18 @@ impl Segment {
         let file = disk
             .open(&old_path, OpenMode::Write)
             .map_err(|error| Error::io("open", &old_path, error))?;
-        // ORDER: before it has its new name, so that a file is never found under a number that its
-        // header does not bear.
+        // ORDER: write the header before the rename, so that a file never has a new name with an
+        // old header.
         file.write_at(&header.to_page(), 0)
             .and_then(|()| file.sync())
             .map_err(|error| Error::io("write", &old_path, error))?;
-        // What reading ahead has cached lies in large folios, in which small writes cost four times as
-        // much as in pages that the writes themselves bring into the cache.
+        // Drop cached pages. Read-ahead caches large folios, in which small writes cost four times
+        // as much as in pages that the writes themselves bring in.
         file.will_not_need(0, len);
         Self::publish(disk, directory, header, &old_path)
     }
 
-    /// Gives the finished file at `from` its name.
+    /// Renames the finished file `from` to its final name and opens it.
     fn publish(
         disk: &dyn Disk,
         directory: &Path,
@@ -154,7 +157,7 @@ impl Segment {
     }
 }
 
-/// Makes a whole segment, durably.
+/// Initialises a new segment and syncs it.
 fn fill(file: &dyn DiskFile, header: &SegmentHeader, durability: Durability) -> io::Result<()> {
     match (durability == Durability::Buffered).then(|| file.allocate(header.len)) {
         Some(Ok(())) => {}
@@ -178,34 +181,35 @@ fn write_zeros(file: &dyn DiskFile, len: u64) -> io::Result<()> {
     })
 }
 
-/// Keeps obsolete segments for another use, and one that is ready.
+/// Tracks the live segments, the obsolete ones kept for recycling, and one prepared spare.
 ///
-/// Making a segment takes a while, so whoever owns the pool takes a [`Preparation`] from it, runs it
-/// elsewhere, and hands the result back. Not here: deleting files.
+/// Preparing a segment is slow. The caller takes a [`Preparation`], runs it without holding the
+/// pool, and returns the result. The caller also deletes the files that the pool rejects.
 pub(crate) struct SegmentPool {
     disk: Arc<dyn Disk>,
     random: Arc<dyn Random>,
     directory: PathBuf,
     len_max: u64,
-    /// Length of the next segment.
+    /// The size of the next segment.
     len: u64,
-    /// When the present segment was begun, on the monotonic clock.
+    /// The monotonic time at which the current segment was started.
     begun_at: Duration,
-    /// What the groups to come are expected to ask for.
+    /// The durability that future groups are expected to request.
     durability: Durability,
     kept_max: usize,
     obsolete: VecDeque<(FileNumber, u64)>,
-    /// Of every segment that may be live.
+    /// The size of every segment that may be live.
     lens: BTreeMap<FileNumber, u64>,
     ends: BTreeMap<FileNumber, u64>,
-    /// The last change up to the end of each that was left since the store was opened.
+    /// The last sequence number of each segment that was completed since the store was opened.
     last_seqs: BTreeMap<FileNumber, SeqNo>,
     spare: Option<Segment>,
     preparing: bool,
 }
 
 impl SegmentPool {
-    /// A pool of segments of at most `len_max` bytes, which keeps at most `kept_max` obsolete ones.
+    /// Creates a pool of segments of at most `len_max` bytes that keeps up to `kept_max` obsolete
+    /// ones.
     pub(crate) fn new(
         disk: Arc<dyn Disk>,
         random: Arc<dyn Random>,
@@ -231,8 +235,8 @@ impl SegmentPool {
         }
     }
 
-    /// Offers an obsolete segment of `len` bytes for another use; `false`: the caller deletes it.
-    /// Only for segments that the manifest durably does not list any more.
+    /// Offers an obsolete segment for recycling. If this returns `false`, the caller must delete
+    /// it. The manifest must have durably released the segment.
     #[must_use]
     pub(crate) fn retire(&mut self, number: FileNumber, len: u64) -> bool {
         self.forget(number);
@@ -245,37 +249,37 @@ impl SegmentPool {
         keep
     }
 
-    /// Notes the length of a segment that is live, or may come to be.
+    /// Records the size of a segment that is live or about to be.
     pub(crate) fn note(&mut self, number: FileNumber, len: u64) {
         self.lens.insert(number, len);
     }
 
-    /// Length of a live segment; 0 for one that nobody spoke of.
+    /// The size of a live segment, or 0 if it is unknown.
     pub(crate) fn len_of(&self, number: FileNumber) -> u64 {
         self.lens.get(&number).copied().unwrap_or(0)
     }
 
-    /// Bytes of the segments that are live, or may come to be.
+    /// The total size of the segments that are live or about to be.
     pub(crate) fn live_len(&self) -> u64 {
         self.lens.values().sum()
     }
 
-    /// Notes where the frames of a live segment end.
+    /// Records the end of a live segment's frames.
     pub(crate) fn note_end(&mut self, end: LogPosition) {
         self.ends.insert(end.log, end.offset);
     }
 
-    /// Where they do; `None`: it has none, or is still written.
+    /// The end of a segment's frames, or `None` if it is empty or still being written.
     pub(crate) fn end_of(&self, number: FileNumber) -> Option<u64> {
         self.ends.get(&number).copied()
     }
 
-    /// Notes the last change before the log goes on behind a segment.
+    /// Records the last sequence number of a completed segment.
     pub(crate) fn note_last_seq(&mut self, number: FileNumber, last: SeqNo) {
         self.last_seqs.insert(number, last);
     }
 
-    /// The last change of the segments below `number`, as far as it was noted.
+    /// The last recorded sequence number in the segments below `number`.
     pub(crate) fn last_seq_below(&self, number: FileNumber) -> Option<SeqNo> {
         self.last_seqs
             .range(..number)
@@ -283,36 +287,37 @@ impl SegmentPool {
             .map(|(_, last)| *last)
     }
 
-    /// Forgets a segment that is not live any more.
+    /// Stops tracking a segment that has become obsolete.
     pub(crate) fn forget(&mut self, number: FileNumber) {
         self.lens.remove(&number);
         self.ends.remove(&number);
         self.last_seqs.remove(&number);
     }
 
-    /// Says what the groups to come are likely to ask for.
+    /// Sets the durability that future groups are expected to request.
     pub(crate) fn expect(&mut self, durability: Durability) {
         self.durability = durability;
     }
 
-    /// Bytes of every segment on the disk: live ones, and those kept for another use.
+    /// The total size of the live segments and of those kept for recycling.
     pub(crate) fn bytes(&self) -> u64 {
         let obsolete = self.obsolete.iter().map(|(_, len)| len);
         self.lens.values().chain(obsolete).sum()
     }
 
-    /// Notes that the segment `number` is written from `now` on, on the monotonic clock. `previous` was
-    /// filled until now, if there was one: how quickly decides how long the next ones are.
+    /// Records that a new segment was started at the monotonic time `now`. The time that it took to
+    /// fill `previous` determines the size of later segments.
     pub(crate) fn begun(&mut self, previous: Option<FileNumber>, now: Duration) {
         if let Some(previous) = previous {
             let lasted = now.saturating_sub(self.begun_at).as_nanos().max(1);
-            let wanted = u128::from(self.len_of(previous)) * LASTS.as_nanos() / lasted;
+            let wanted = u128::from(self.len_of(previous)) * TARGET_LIFETIME.as_nanos() / lasted;
 
             let wanted = u64::try_from(wanted)
                 .unwrap_or(u64::MAX)
                 .clamp(self.len / GROWTH_MAX, self.len * GROWTH_MAX)
                 .max(self.live_len() / SHARE_OF_LIVE);
-            // Few lengths, so that obsolete segments can be used again; and not back and forth where the rate is near a step.
+            // Use powers of two, so that obsolete segments can be recycled, and add hysteresis for
+            // rates near a step.
             if !(self.len..=self.len + self.len / 3).contains(&wanted) {
                 self.len = wanted
                     .clamp(FIRST_LEN, self.len_max.max(FIRST_LEN))
@@ -323,17 +328,18 @@ impl SegmentPool {
         self.begun_at = now;
     }
 
-    /// Whether the log has grown so slowly that what [`give_back`](Self::give_back) gives is not missed.
-    pub(crate) fn rests(&self, now: Duration) -> bool {
-        self.can_give_back() && now.saturating_sub(self.begun_at) >= REST
+    /// Whether the log has grown so slowly that [`shrink`](Self::shrink) would do no harm.
+    pub(crate) fn is_idle(&self, now: Duration) -> bool {
+        self.can_shrink() && now.saturating_sub(self.begun_at) >= IDLE_AFTER
     }
 
-    /// Whether [`give_back`](Self::give_back) would change anything.
-    pub(crate) fn can_give_back(&self) -> bool {
+    /// Whether [`shrink`](Self::shrink) would change anything.
+    pub(crate) fn can_shrink(&self) -> bool {
         !self.preparing && (self.has_obsolete() || self.len > FIRST_LEN.min(self.len_max))
     }
 
-    /// Gives up the obsolete segments that are not as long as the next one, to be deleted.
+    /// Removes the obsolete segments whose size differs from the next segment's. The caller deletes
+    /// them.
     #[must_use]
     pub(crate) fn misfits(&mut self) -> Vec<FileNumber> {
         let len = self.len;
@@ -343,25 +349,25 @@ impl SegmentPool {
         misfits
     }
 
-    /// Gives up all obsolete segments, to be deleted, and begins with short ones again.
+    /// Removes all obsolete segments and resets the segment size. The caller deletes them.
     #[must_use]
-    pub(crate) fn give_back(&mut self) -> Vec<FileNumber> {
+    pub(crate) fn shrink(&mut self) -> Vec<FileNumber> {
         self.len = FIRST_LEN.min(self.len_max);
         let obsolete = std::mem::take(&mut self.obsolete);
         obsolete.into_iter().map(|(number, _)| number).collect()
     }
 
-    /// Whether segments are kept for another use.
+    /// Whether any segments are kept for recycling.
     pub(crate) fn has_obsolete(&self) -> bool {
         !self.obsolete.is_empty()
     }
 
-    /// Length of the next segment, unless a group asks for a longer one.
+    /// The size of the next segment, unless a group needs more.
     pub(crate) fn next_len(&self) -> u64 {
         self.len
     }
 
-    /// Whether a file is kept here, so that nobody deletes it.
+    /// Whether the pool holds this file for later use.
     #[cfg(test)]
     pub(crate) fn holds(&self, number: FileNumber) -> bool {
         self.obsolete.iter().any(|(kept, _)| *kept == number)
@@ -371,7 +377,7 @@ impl SegmentPool {
                 .is_some_and(|spare| spare.number() == number)
     }
 
-    /// Whether a spare is missing and nobody makes one.
+    /// Whether there is no spare and none is being prepared.
     pub(crate) fn wants_spare(&self) -> bool {
         self.spare.is_none() && !self.preparing
     }
@@ -381,14 +387,14 @@ impl SegmentPool {
         self.spare.as_ref().is_some_and(|spare| spare.len() >= len)
     }
 
-    /// Whether somebody makes a segment at the moment.
+    /// Whether a segment is being prepared.
     pub(crate) fn is_preparing(&self) -> bool {
         self.preparing
     }
 
-    /// Begins to make a segment numbered `number` of at least `len_least` bytes, of an obsolete one if
-    /// there is one that fits. Every preparation ends in [`put_spare`](Self::put_spare) or [`gave_up`](Self::gave_up), unless its
-    /// segment is used at once.
+    /// Starts preparing segment `number` with at least `len_least` bytes, recycling an obsolete one
+    /// if it fits. Every preparation must end with [`put_spare`](Self::put_spare) or
+    /// [`end_preparation`](Self::end_preparation).
     pub(crate) fn begin(&mut self, number: FileNumber, len_least: u64) -> Preparation {
         self.preparing = true;
         let len = self.len.max(len_least);
@@ -407,20 +413,20 @@ impl SegmentPool {
         }
     }
 
-    /// Keeps a finished segment. A spare that was too short is passed over: it is listed, so it is freed
-    /// with the segments around it.
+    /// Stores a prepared segment. A previous spare that was too small is skipped. It is listed in
+    /// the manifest, so it is released with its neighbours.
     pub(crate) fn put_spare(&mut self, segment: Segment) {
         self.preparing = false;
         self.note(segment.number(), segment.len());
         self.spare = Some(segment);
     }
 
-    /// Says that a preparation failed; another may begin.
-    pub(crate) fn gave_up(&mut self) {
+    /// Ends a preparation without a spare, so that another can start.
+    pub(crate) fn end_preparation(&mut self) {
         self.preparing = false;
     }
 
-    /// Takes the finished segment, if there is one.
+    /// Takes the spare segment, if there is one.
     pub(crate) fn take_spare(&mut self) -> Option<Segment> {
         self.spare.take()
     }
@@ -436,7 +442,7 @@ impl fmt::Debug for SegmentPool {
     }
 }
 
-/// A segment about to be made.
+/// A pending creation or recycling of a segment.
 #[derive(Debug)]
 pub(crate) struct Preparation {
     disk: Arc<dyn Disk>,
@@ -454,11 +460,11 @@ impl Preparation {
         self.number
     }
 
-    /// Makes the segment.
+    /// Creates or recycles the segment.
     ///
     /// # Errors
-    /// As [`Segment::prepare`] and [`Segment::recycle`]. A segment that could not be recycled is left
-    /// where it is and is not offered again.
+    /// See [`Segment::prepare`] and [`Segment::recycle`]. A segment that could not be recycled
+    /// stays on disk and is not offered again.
     pub(crate) fn run(self) -> Result<Segment> {
         let (disk, directory) = (&*self.disk, &self.directory);
         match self.recycled {

@@ -1,4 +1,5 @@
-//! One segment of the log, read frame by frame.
+//! Reads the frames of one log segment, verifying their checksums and correcting single-byte
+//! errors.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,7 +16,7 @@ use super::format::{
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileNumber;
 
-/// Bytes read at once, unless a frame is longer.
+/// Bytes per read, unless a single frame is larger.
 pub(super) const READ_LEN: usize = 1 << 20;
 
 /// A segment that the manifest lists.
@@ -23,38 +24,39 @@ pub(super) const READ_LEN: usize = 1 << 20;
 pub(crate) struct LiveSegment {
     pub(crate) number: FileNumber,
     pub(crate) path: PathBuf,
-    /// Where an earlier recovery found its end. Nothing before may be missing, nothing behind counts.
+    /// The sealed end, if any. All frames before it must be present, and anything after it is
+    /// ignored.
     pub(crate) end: Option<u64>,
 }
 
-/// Reads one segment through a window that moves forward.
+/// Reads one segment through a sliding window.
 #[derive(Debug)]
 pub(super) struct SegmentReader<'a> {
     file: Arc<dyn DiskFile>,
     pub(super) path: &'a Path,
     header: SegmentHeader,
-    /// Nothing counts from here on: the seal's end, or the file's.
+    /// The end of the readable range: the sealed end or the end of the file.
     pub(super) limit: u64,
     window: Vec<u8>,
     window_start: u64,
-    /// Where frames stand of which a byte was mended, and where that byte does.
-    mended: BTreeMap<u64, u64>,
+    /// The offset of each corrected frame, mapped to the offset of its corrected byte.
+    corrected: BTreeMap<u64, u64>,
 }
 
 impl<'a> SegmentReader<'a> {
-    /// Opens a segment and checks its header; `window` is memory to use.
+    /// Opens a segment and checks its header. `window` is a buffer to reuse.
     pub(super) fn open(disk: &dyn Disk, segment: &'a LiveSegment, window: Vec<u8>) -> Result<Self> {
         Self::new(open(disk, &segment.path)?, segment, window)
     }
 
-    /// As [`SegmentReader::open`], of a segment that may have been cut short.
+    /// Like [`SegmentReader::open`], but accepts a truncated segment.
     pub(super) fn open_cut(disk: &dyn Disk, segment: &'a LiveSegment) -> Result<Self> {
         let (mut reader, len) = Self::begin(open(disk, &segment.path)?, segment, Vec::new())?;
         reader.limit = reader.limit.min(len);
         Ok(reader)
     }
 
-    /// Where the file ends although it should be longer.
+    /// The file's size, if it is smaller than its header states.
     pub(super) fn cut_at(&self) -> Option<u64> {
         let len = self.file.len().unwrap_or(0);
         (len < self.header.len).then_some(len)
@@ -72,7 +74,7 @@ impl<'a> SegmentReader<'a> {
         Ok(reader)
     }
 
-    /// A reader, and how long the file is.
+    /// Returns a reader and the file's size.
     fn begin(
         file: Arc<dyn DiskFile>,
         segment: &'a LiveSegment,
@@ -109,7 +111,7 @@ impl<'a> SegmentReader<'a> {
             limit: segment.end.unwrap_or(header.len).min(header.len),
             window,
             window_start: FIRST_FRAME,
-            mended: BTreeMap::new(),
+            corrected: BTreeMap::new(),
         };
         Ok((reader, len))
     }
@@ -118,39 +120,39 @@ impl<'a> SegmentReader<'a> {
         self.header.number
     }
 
-    /// The memory that it was given, for the next one.
+    /// Returns the buffer for reuse.
     pub(super) fn into_window(self) -> Vec<u8> {
         self.window
     }
 
-    /// The whole frame that stands at `offset`, with its payload.
+    /// The header and payload of the intact frame at `offset`, if there is one.
     pub(super) fn frame(&mut self, offset: u64) -> Result<Option<(FrameHeader, &[u8])>> {
         let frame = self.frame_bytes(offset)?;
         Ok(frame.map(|(header, bytes)| (header, &bytes[FRAME_HEADER_LEN..])))
     }
 
-    /// The whole frame that stands at `offset`, with its bytes, the header's included. INVARIANT wal-7:
-    /// whole is also one that is mended.
+    /// Like `frame`, but the returned bytes include the header. INVARIANT wal-7: a corrected frame
+    /// counts as intact.
     pub(super) fn frame_bytes(&mut self, offset: u64) -> Result<Option<(FrameHeader, &[u8])>> {
-        let whole = match self.whole(offset)? {
-            None => self.mend(offset)?,
-            whole => whole,
+        let intact = match self.intact(offset)? {
+            None => self.correct(offset)?,
+            intact => intact,
         };
-        Ok(whole.map(|header| (header, self.loaded_frame(offset, &header))))
+        Ok(intact.map(|header| (header, self.loaded_frame(offset, &header))))
     }
 
-    /// The byte that was mended of the frame that was read at `offset`, if one was.
-    pub(super) fn mended(&self, offset: u64) -> Option<Corruption> {
-        let at = self.mended.get(&offset)?;
+    /// The correction applied to the frame that was read at `offset`, if any.
+    pub(super) fn corrected(&self, offset: u64) -> Option<Corruption> {
+        let at = self.corrected.get(&offset)?;
         Some(Corruption::new(self.path, *at, CorruptionKind::ChangedByte))
     }
 
-    /// The header of the frame at `offset`, which is loaded then, if it is whole as it stands.
-    fn whole(&mut self, offset: u64) -> Result<Option<FrameHeader>> {
+    /// Loads the frame at `offset` and returns its header, if it is intact without correction.
+    fn intact(&mut self, offset: u64) -> Result<Option<FrameHeader>> {
         let Some(header) = self.header_at(offset)? else {
             return Ok(None);
         };
-        let is_whole = self.load_frame(offset, &header)? && {
+        let is_intact = self.load_frame(offset, &header)? && {
             let payload = &self.loaded_frame(offset, &header)[FRAME_HEADER_LEN..];
             let salt = self.header.salt;
             let is_hash_right = || {
@@ -158,26 +160,26 @@ impl<'a> SegmentReader<'a> {
             };
             checksum(salt, payload) == header.payload_checksum && is_hash_right()
         };
-        Ok(is_whole.then_some(header))
+        Ok(is_intact.then_some(header))
     }
 
-    /// Mends, in the window, the frame at `offset` that is none, if one other byte makes it one.
-    fn mend(&mut self, offset: u64) -> Result<Option<FrameHeader>> {
+    /// Corrects the frame at `offset` in the window, if changing one byte makes it valid.
+    fn correct(&mut self, offset: u64) -> Result<Option<FrameHeader>> {
         let SegmentHeader { number, salt, .. } = self.header;
         let Some(bytes) = self.header_bytes(offset)?.copied() else {
             return Ok(None);
         };
-        let mended = match FrameHeader::decode(&bytes, number, salt) {
-            Some(header) => self.mend_payload(offset, header)?,
-            None => self.mend_header(offset, bytes)?,
+        let corrected = match FrameHeader::decode(&bytes, number, salt) {
+            Some(header) => self.correct_payload(offset, header)?,
+            None => self.correct_header(offset, bytes)?,
         };
-        Ok(mended.map(|(header, at)| {
-            self.mended.insert(offset, offset + at as u64);
+        Ok(corrected.map(|(header, at)| {
+            self.corrected.insert(offset, offset + at as u64);
             header
         }))
     }
 
-    fn mend_payload(
+    fn correct_payload(
         &mut self,
         offset: u64,
         header: FrameHeader,
@@ -192,7 +194,7 @@ impl<'a> SegmentReader<'a> {
         Ok(at.map(|at| (header, FRAME_HEADER_LEN + at)))
     }
 
-    fn mend_header(
+    fn correct_header(
         &mut self,
         offset: u64,
         bytes: [u8; FRAME_HEADER_LEN],
@@ -214,7 +216,7 @@ impl<'a> SegmentReader<'a> {
         Ok(None)
     }
 
-    /// The first header of a frame at or behind `offset`, whatever became of its payload.
+    /// The first valid frame header at or after `offset`, regardless of its payload.
     pub(super) fn find_header(&mut self, offset: u64) -> Result<Option<(u64, FrameHeader)>> {
         const NUMBER_AT: usize = 8 / FRAME_ALIGNMENT;
         let number = self.header.number.get().to_le_bytes();
@@ -237,7 +239,7 @@ impl<'a> SegmentReader<'a> {
         Ok(None)
     }
 
-    /// Whether something stands at `offset` that was a frame of this segment and is none any more.
+    /// Whether `offset` holds the corrupt remains of a frame of this segment.
     pub(super) fn is_damaged_at(&mut self, offset: u64) -> Result<bool> {
         let SegmentHeader { number, salt, .. } = self.header;
         let bytes = self.header_bytes(offset)?;
@@ -259,7 +261,7 @@ impl<'a> SegmentReader<'a> {
         Ok(self.loaded(offset).first_chunk())
     }
 
-    /// Loads the frame that `header` begins; `false`: it would reach too far.
+    /// Loads the frame of `header`. Returns `false` if it extends beyond the limit.
     fn load_frame(&mut self, offset: u64, header: &FrameHeader) -> Result<bool> {
         let len = header.frame_len();
         let fits = offset + len <= self.limit;
@@ -273,12 +275,12 @@ impl<'a> SegmentReader<'a> {
         &self.loaded(offset)[..to_usize(header.frame_len())]
     }
 
-    /// What the window holds from `offset` on.
+    /// The window's bytes from `offset` on.
     fn loaded(&self, offset: u64) -> &[u8] {
         &self.window[to_usize(offset - self.window_start)..]
     }
 
-    /// Moves the window so that it holds `len` bytes from `offset`, which end before the limit.
+    /// Moves the window to cover `len` bytes at `offset`, which must end within the limit.
     fn load(&mut self, offset: u64, len: u64) -> Result<()> {
         let window_end = self.window_start + self.window.len() as u64;
         if offset >= self.window_start && offset + len <= window_end {

@@ -1,4 +1,4 @@
-//! Reads a segment frame by frame while the log is written.
+//! Reads a log segment while the log is being written, for the change feed.
 
 use std::io::ErrorKind;
 
@@ -8,21 +8,22 @@ use super::format::FrameHeader;
 use super::segment_reader::{LiveSegment, SegmentReader, open};
 use crate::error::{Error, Result};
 
-/// A segment, up to its `end` where that is given.
+/// A reader of one segment, up to its `end` if that is set.
 pub(crate) struct Tail<'a>(SegmentReader<'a>);
 
 impl<'a> Tail<'a> {
     pub(crate) fn open(disk: &dyn Disk, segment: &'a LiveSegment) -> Result<Self> {
         let file = open(disk, &segment.path)?;
-        // INVARIANT wal-5: pages that direct writes are still to come to stay out of the cache.
+        // INVARIANT wal-5: disable read-ahead, so that pages awaiting direct writes stay out of the
+        // cache.
         file.will_read_at_random();
         SegmentReader::new(file, segment, Vec::new()).map(Self)
     }
 
-    /// Makes durable what a process that is gone has left in a segment.
+    /// Syncs the bytes that a previous process left in a segment.
     pub(crate) fn sync(disk: &dyn Disk, segment: &LiveSegment) -> Result<()> {
         match open(disk, &segment.path)?.sync() {
-            // What a file system says that never writes.
+            // A read-only file system has nothing to sync.
             Err(error)
                 if matches!(
                     error.kind(),
@@ -35,7 +36,7 @@ impl<'a> Tail<'a> {
         }
     }
 
-    /// The whole frame that stands at `offset`, if one does, with its payload.
+    /// The header and payload of the intact frame at `offset`, if there is one.
     pub(crate) fn frame(&mut self, offset: u64) -> Result<Option<(FrameHeader, &[u8])>> {
         self.0.frame(offset)
     }

@@ -1,4 +1,4 @@
-//! The log as a whole, on a disk that crashes.
+//! Tests of the whole write-ahead log on a disk that crashes.
 
 mod costs;
 mod flips;
@@ -698,7 +698,7 @@ fn the_pool_keeps_what_it_can_use() {
     let disk = FaultyDisk::new(0);
     let mut log = Log::create(&disk, 12).unwrap();
     let pool = &mut log.pool;
-    pool.gave_up();
+    pool.end_preparation();
     assert!(pool.wants_spare());
     let preparation = pool.begin(FileNumber::new(5), 0);
     assert!(!pool.wants_spare());

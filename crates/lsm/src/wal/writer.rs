@@ -1,19 +1,20 @@
-//! Appends commit groups to the log.
+//! Appends commit groups to the write-ahead log.
 //!
-//! A *synced* group is written past the page cache, durable when the write returns. A *buffered* one
-//! goes to the cache, and its segment is *dirty* until something syncs it. A synced group behind
-//! buffered ones takes their way: it is written to the cache, and then every dirty segment is
-//! synced, oldest first.
+//! A *synced* group is written with direct I/O and is durable when the write returns. A *buffered*
+//! group goes to the page cache, and its segment is *dirty* until it is synced. A synced group that
+//! follows buffered ones also goes to the page cache, and then all dirty segments are synced,
+//! oldest first.
 //!
-//! Writes to the cache cover a page's whole length when they first touch it, with zeros behind the
-//! frame, and [`PREFILL_LEN`] at a time: otherwise the kernel reads each page of a recycled segment
-//! from the disk before it changes a part of it (14 µs for a put of 1 KiB instead of 0.8).
+//! A buffered write that reaches a new page overwrites whole pages, padding with zeros in steps of
+//! [`PREFILL_LEN`]. Otherwise the kernel would read each page of a recycled segment from disk
+//! before modifying it, which takes 14 µs instead of 0.8 µs for a 1 KiB put.
 //!
-//! *Durability on return*: a group written with [`Durability::Synced`] and everything before it
-//! survive a power cut; one written with [`Durability::Buffered`] survives the end of the process.
-//! After an error neither holds for the group, and the writer takes no more.
+//! The writer has no thread of its own; the commit leader uses it. Other threads can sync
+//! concurrently through [`Dirty`].
 //!
-//! No threads: whoever commits owns the writer. Others may sync beside it, see [`Dirty`].
+//! *Durability on return*: a group written with [`Durability::Synced`], and everything before it,
+//! survives a power failure. A group written with [`Durability::Buffered`] survives a crash of the
+//! process. After an error neither holds for that group, and the writer rejects further writes.
 
 use std::sync::Arc;
 
@@ -28,14 +29,14 @@ use crate::files::FileNumber;
 use crate::key::SeqNo;
 use crate::options::Durability;
 
-/// How much is written with zeros at once when buffered frames reach new pages. Larger gains nothing
-/// more; smaller costs up to 0.3 µs a frame.
+/// Bytes zero-filled at once when buffered frames reach new pages. A larger step gains nothing, and
+/// a smaller one costs up to 0.3 µs per frame.
 const PREFILL_LEN: u64 = 16 << 10;
 
-/// What a writer has done since it was made.
+/// The counters of a writer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogStatistics {
-    /// Waits for the disk: direct writes and file syncs.
+    /// Direct writes and file syncs.
     pub(crate) syncs: u64,
     /// All bytes, padding included.
     pub(crate) bytes_written: u64,
@@ -43,24 +44,24 @@ pub(crate) struct LogStatistics {
     pub(crate) padding_bytes: u64,
 }
 
-/// The end of the log, where groups are appended.
+/// Appends groups at the end of the log.
 #[derive(Debug)]
 pub(crate) struct LogWriter {
-    /// `None`: the log has not begun, for want of room.
+    /// `None` if there has been no disk space for a first segment.
     segment: Option<Segment>,
-    /// Of the segment; of no file before the log has begun, but of none that is read either.
+    /// The segment's number. Without a segment, an unused number that recovery does not read.
     number: FileNumber,
-    /// Where the next frame goes. On a page boundary unless the last frame was buffered.
+    /// The offset of the next frame. It is page-aligned unless the last frame was buffered.
     offset: u64,
-    /// Before this every page that `offset` has reached was written whole through the cache.
+    /// The end of the pages that were already written in full through the page cache.
     filled: u64,
-    /// Whether the segment has bytes that wait in the cache.
+    /// Whether the segment has unsynced bytes in the page cache.
     dirty: bool,
-    /// Segments written before this one whose bytes wait in the cache, oldest first.
+    /// Earlier segments with unsynced bytes, oldest first.
     dirty_before: Vec<Segment>,
-    /// Whether a group in this segment was synced.
+    /// Whether this segment contains a synced group.
     is_waited_for: bool,
-    /// End of the last frame known to be on the disk.
+    /// The end of the last frame known to be durable.
     durable: LogPosition,
     next_seq: SeqNo,
     last_time_ms: u64,
@@ -72,18 +73,20 @@ pub(crate) struct LogWriter {
 enum State {
     Open,
     Closed,
-    /// After the first failed write or sync: what the disk holds is unknown.
+    /// A write or sync has failed, so the state on disk is unknown.
     Failed(Arc<Error>),
 }
 
-/// The segments that were dirty at some time. Syncing them needs no writer, and leaves it little to wait for; of
-/// a failure it hears by `latch-3`.
+/// A snapshot of the dirty segments.
+///
+/// Syncing them does not need the writer, and leaves it little to sync later. The writer learns of
+/// a failure through the disk's latch (`latch-3`).
 pub(crate) struct Dirty {
     segments: Vec<Segment>,
 }
 
 impl Dirty {
-    /// ORDER: oldest first, as a frame is worth nothing without those before it.
+    /// ORDER: oldest first, because a frame is useless without the frames before it.
     pub(crate) fn sync(&self) -> Result<()> {
         self.segments.iter().try_for_each(|segment| {
             segment
@@ -95,16 +98,17 @@ impl Dirty {
 }
 
 impl LogWriter {
-    /// Continues the log in `segment`, an empty one. `after` is where the log ended when it was
-    /// recovered (`None`: it is a new log), and `next_seq` the number of the next entry.
+    /// Continues the log in the empty `segment`. `after` is the end of the recovered log, or `None`
+    /// for a new log. `next_seq` is the sequence number of the next entry.
     pub(crate) fn new(segment: Segment, after: Option<LogPosition>, next_seq: SeqNo) -> Self {
         let mut writer = Self::without_segment(segment.number(), after, next_seq);
         writer.segment = Some(segment);
         writer
     }
 
-    /// As [`new`](Self::new), where there is no room for a segment yet: nothing [fits](Self::fits) before
-    /// the log [begins](Self::rotate) in one, numbered above `number`.
+    /// Like [`new`](Self::new), when there is no space for a segment yet. No frame
+    /// [fits](Self::fits) until the log [rotates](Self::rotate) to a segment numbered above
+    /// `number`.
     pub(crate) fn without_segment(
         number: FileNumber,
         after: Option<LogPosition>,
@@ -128,7 +132,7 @@ impl LogWriter {
         }
     }
 
-    /// Whether the segment has room for the frame. An empty segment has room for
+    /// Whether the frame fits in the current segment. An empty segment holds
     /// [`payload_len_max`](super::format::payload_len_max) bytes.
     pub(crate) fn fits(&self, frame: &Frame) -> bool {
         let end = self.offset + (FRAME_HEADER_LEN + frame.payload_len()) as u64;
@@ -142,17 +146,19 @@ impl LogWriter {
         self.segment.is_some()
     }
 
-    /// Whether so much of the segment is written that the next one should be made.
-    pub(crate) fn is_well_begun(&self) -> bool {
+    /// Whether the segment is full enough that the next one should be prepared.
+    pub(crate) fn needs_successor(&self) -> bool {
         let segment = self.segment.as_ref();
         segment.is_some_and(|segment| self.offset >= segment.len() / 4)
     }
 
-    /// Continues in `next`, an empty segment with a higher number; or begins there.
+    /// Switches to `next`, an empty segment with a higher number.
+    ///
+    /// If the current segment is empty, this first writes a marker to it. Recovery would otherwise
+    /// take it for the end of the log, or for a hole if other segments follow.
     ///
     /// # Errors
-    /// As [`write`](Self::write). Where nothing was written to the present segment, a mark is: recovery
-    /// takes a segment without frames for the end of the log, or for a hole if others follow.
+    /// See [`write`](Self::write).
     pub(crate) fn rotate(&mut self, next: Segment) -> Result<()> {
         if self.has_begun() && self.offset == FIRST_FRAME {
             self.append(&mut Frame::new(), Durability::Synced, false)?;
@@ -170,15 +176,14 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Appends a group whose first entry takes `first_seq`, which is the number behind the last
-    /// group's last entry.
+    /// Appends a group. `first_seq` must directly follow the last entry of the previous group.
     ///
     /// # Errors
-    /// [`Error::Io`]: the group may or may not be in the log, and the writer takes no more.
-    /// [`Error::Failed`], [`Error::Closed`]: nothing was done.
+    /// After [`Error::Io`], the group may or may not be in the log, and the writer rejects further
+    /// writes. After [`Error::Failed`] or [`Error::Closed`], nothing was written.
     ///
     /// # Panics
-    /// When the frame is empty, does not [fit](Self::fits), or leaves a gap in the numbers.
+    /// If the frame is empty, does not [fit](Self::fits), or leaves a gap in the sequence numbers.
     pub(crate) fn write(
         &mut self,
         frame: &mut Frame,
@@ -197,23 +202,24 @@ impl LogWriter {
     /// Makes everything written so far durable.
     ///
     /// # Errors
-    /// As [`write`](Self::write).
+    /// See [`write`](Self::write).
     pub(crate) fn sync(&mut self) -> Result<()> {
         self.check_open()?;
         if !self.is_dirty() {
             return Ok(());
         }
-        // The mark moves the log to a new page (wal-4), and says that all of this is durable once
-        // another frame follows.
+        // The marker moves the log to a new page (wal-4). The watermark of the next frame then
+        // covers everything up to here.
         self.append(&mut Frame::new(), Durability::Synced, false)
     }
 
-    /// Syncs, and ends the log with a mark by which the next recovery knows that nothing is missing.
+    /// Syncs the log and appends an end marker, which shows the next recovery that nothing is
+    /// missing.
     ///
     /// # Errors
-    /// As [`write`](Self::write).
+    /// See [`write`](Self::write).
     pub(crate) fn close(&mut self, time_ms: u64) -> Result<()> {
-        // ORDER: the end mark says that the last frame is durable, so that must be true first.
+        // ORDER: the end marker claims that the last frame is durable, so sync first.
         self.sync()?;
         if self.has_begun() {
             self.last_time_ms = time_ms;
@@ -223,13 +229,13 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Forgets dirty segments below `number`: what they hold is elsewhere, durably.
+    /// Stops tracking the dirty segments below `number`, whose contents are durable in tables.
     pub(crate) fn release_below(&mut self, number: FileNumber) {
         self.dirty_before
             .retain(|segment| segment.number() >= number);
     }
 
-    /// Where the next frame goes.
+    /// The position of the next frame.
     pub(crate) fn position(&self) -> LogPosition {
         LogPosition {
             log: self.number,
@@ -237,22 +243,22 @@ impl LogWriter {
         }
     }
 
-    /// The segment that is written.
+    /// The number of the current segment.
     pub(crate) fn number(&self) -> FileNumber {
         self.number
     }
 
-    /// The number that the next entry takes.
+    /// The sequence number of the next entry.
     pub(crate) fn next_seq(&self) -> SeqNo {
         self.next_seq
     }
 
-    /// Whether anything written waits in the cache.
+    /// Whether any written bytes are unsynced.
     pub(crate) fn is_dirty(&self) -> bool {
         self.dirty || !self.dirty_before.is_empty()
     }
 
-    /// What waits in the cache now.
+    /// The segments that are dirty now.
     pub(crate) fn dirty(&self) -> Dirty {
         let present = self.segment.iter().filter(|_| self.dirty);
         Dirty {
@@ -260,7 +266,7 @@ impl LogWriter {
         }
     }
 
-    /// The most that any group in the present segment has asked for.
+    /// The strongest durability that a group in the current segment has requested.
     pub(crate) fn durability(&self) -> Durability {
         match self.is_waited_for {
             true => Durability::Synced,
@@ -325,7 +331,7 @@ impl LogWriter {
         }
     }
 
-    /// Writes a frame to new pages, durable on return.
+    /// Writes a frame to new pages. It is durable on return.
     fn write_durably(&mut self, frame: &mut Frame, header: &FrameHeader) -> Result<()> {
         assert!(self.offset.is_multiple_of(PAGE_LEN as u64), "wal-4");
         let end = header.next_offset(self.offset);
@@ -339,7 +345,7 @@ impl LogWriter {
                 .and_then(|()| segment.cached.sync()),
         };
         written.map_err(|error| Error::io("write", &segment.path, error))?;
-        // The direct write has thrown these pages out of the cache.
+        // The direct write has evicted these pages from the page cache.
         self.filled = end;
         self.statistics.syncs += 1;
         self.count_written(header, end);
@@ -357,7 +363,7 @@ impl LogWriter {
             self.filled = next.next_multiple_of(PREFILL_LEN).min(self.segment().len());
             self.filled
         };
-        // INVARIANT wal-5: from here on the cache has what the disk has not.
+        // INVARIANT wal-5: from here on, the page cache has bytes that the disk lacks.
         self.dirty = true;
         let segment = self.segment();
         let bytes = frame.sealed(header, segment.header.salt, to_usize(end - self.offset));

@@ -141,16 +141,16 @@ impl WriteThrottle {
         clock: &dyn Clock,
         refusal: impl Fn() -> Option<Error>,
     ) -> Result<()> {
-        let mut owed = self.charge(len, rate, clock);
-        if !self.may_wait || owed < SLEEP_MIN {
+        let mut deferred = self.charge(len, rate, clock);
+        if !self.may_wait || deferred < SLEEP_MIN {
             return Ok(());
         }
         self.waits.fetch_add(1, Ordering::Relaxed);
         // Sleep in steps, because the limit may be lifted or the store closed meanwhile.
-        while !owed.is_zero() && self.limit.load(Ordering::Relaxed) != NO_LIMIT {
-            let nap = owed.min(STOP_CHECK);
+        while !deferred.is_zero() && self.limit.load(Ordering::Relaxed) != NO_LIMIT {
+            let nap = deferred.min(STOP_CHECK);
             std::thread::sleep(nap);
-            owed -= nap;
+            deferred -= nap;
             if let Some(error) = refusal() {
                 return Err(error);
             }

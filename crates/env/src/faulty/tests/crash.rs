@@ -1,4 +1,4 @@
-//! What crashes leave.
+//! Tests of the states that a crash can leave.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What plans do.
+//! Tests of fault plans.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -38,11 +38,11 @@ pub(super) fn repair(
                 let (at, kind) = (frame.position.offset, CorruptionKind::Encoding);
                 return Err(Corruption::new(frame.file, at, kind).into());
             }
-            recovery::refuse_unknown_keyspace(context.options, &catalog.state, batches)
+            recovery::check_keyspaces_known(context.options, &catalog.state, batches)
         });
         match read {
             Ok(sound) => {
-                context.report.healed.extend(sound.repaired);
+                context.report.healed.extend(sound.corrected);
                 return Ok(());
             }
             Err(error) => context.problem(corruption_of(error)?),
@@ -111,7 +111,7 @@ fn replay(
         context.problem(Corruption::new(&file, offset, CorruptionKind::Encoding));
         lose(context, file, None, Some(count.into()));
     }
-    context.report.healed.extend(found.repaired);
+    context.report.healed.extend(found.corrected);
     for lost in found.lost {
         context.problem(lost.to_corruption());
         let bytes = (!lost.bytes.is_empty()).then_some(lost.bytes);

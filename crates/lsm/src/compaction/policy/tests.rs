@@ -330,7 +330,7 @@ fn deletes_give_their_space_back_even_when_no_level_is_too_large() {
     }
     // Deletes rest in each level for a while before they are driven on.
     for _ in 0..2 * LEVELS {
-        tree.now_ms += REST_MS;
+        tree.now_ms += MIN_AGE_MS;
         tree.settle();
     }
     tree.report("deletes");
@@ -351,7 +351,7 @@ fn a_mix_over_many_seeds_gives_right_answers_and_ends() {
             (key(random, keys), !random.chance(deletes))
         });
         for _ in 0..2 * LEVELS {
-            tree.now_ms += REST_MS;
+            tree.now_ms += MIN_AGE_MS;
             tree.settle();
         }
         tree.check_all();
@@ -402,7 +402,7 @@ fn on_a_full_disk_deletes_end_in_room_within_the_room_there_is() {
         }
         let len = |tree: &Tree| (0..LEVELS).map(|l| tree.version.level_len(l)).sum::<u64>();
         let capacity = len(&tree) * 8 / 7;
-        while let Some(plan) = tree.picker().within(capacity - len(&tree)).pick_for_room() {
+        while let Some(plan) = tree.picker().within(capacity - len(&tree)).pick_for_space() {
             let before = tree.written;
             let occupied = len(&tree);
             tree.begin_plan(plan);

@@ -1,6 +1,6 @@
-//! Arbitrary bytes as a manifest or as `CURRENT`, for the fuzzer.
+//! Fuzz entry points that parse arbitrary bytes as a manifest or as `CURRENT`.
 //!
-//! No fuzzer guesses a checksum, so there are ways around each of them.
+//! A fuzzer cannot guess checksums, so the entry points also compute them for the input.
 
 use std::path::Path;
 

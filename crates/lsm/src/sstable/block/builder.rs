@@ -1,4 +1,4 @@
-//! Putting a data block together.
+//! Encodes a data block: prefix-compressed entries, restart points and the hash index.
 
 use super::{BUCKET_EMPTY, BUCKET_SEVERAL, INDEXED_RESTARTS_MAX, bucket_of};
 use crate::key::InternalKey;
@@ -6,15 +6,15 @@ use crate::sstable::format::len_u32;
 use crate::util::bytes::common_prefix;
 use crate::util::varint;
 
-/// Bytes of entries after which there is a restart point, however few they are.
+/// The maximum bytes of entries between restart points, however few the entries are.
 const RESTART_LEN: usize = 1024;
 
-/// A data block in the making. Keys come in order; its user sees to that.
+/// Builds one data block. The caller must add keys in order.
 pub(in crate::sstable) struct DataBlockBuilder {
     restart_interval: usize,
     bytes: Vec<u8>,
     restarts: Vec<u32>,
-    /// Of each entry: the hash of its key, and its restart point.
+    /// The key hash and restart interval of each entry.
     hashes: Vec<(u64, u8)>,
     last_user: Vec<u8>,
     since_restart: usize,
@@ -66,12 +66,12 @@ impl DataBlockBuilder {
         self.bytes.is_empty()
     }
 
-    /// Bytes so far, without what [`DataBlockBuilder::finish`] adds.
+    /// The current size, excluding the hash index and the trailer.
     pub(in crate::sstable) fn len(&self) -> usize {
         self.bytes.len() + 4 * self.restarts.len()
     }
 
-    /// The payload. [`DataBlockBuilder::clear`] makes room for the next.
+    /// Returns the finished payload. Call [`DataBlockBuilder::clear`] before the next block.
     pub(in crate::sstable) fn finish(&mut self) -> &[u8] {
         for restart in &self.restarts {
             self.bytes.extend_from_slice(&restart.to_le_bytes());
@@ -88,7 +88,7 @@ impl DataBlockBuilder {
         &self.bytes
     }
 
-    /// Four buckets to three entries.
+    /// Appends the hash index, with four buckets per three entries. Returns the bucket count.
     fn append_hash_index(&mut self) -> usize {
         let buckets = self.hashes.len() * 4 / 3 + 1;
         let first = self.bytes.len();

@@ -1,4 +1,4 @@
-//! A position in a data block.
+//! A bidirectional cursor over the prefix-compressed entries of a data block.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ pub(in crate::sstable) struct BlockCursor {
     user: Vec<u8>,
     trailer: u64,
     value: Range<usize>,
-    /// Offset of the current entry; behind the last where there is none.
+    /// The offset of the current entry, or the end of the entries if there is none.
     at: usize,
     valid: bool,
     behind: Interval,
 }
 
-/// The entries between a restart point and the current entry, for moves backward.
+/// The decoded entries between a restart point and the current entry, for moving backwards.
 #[derive(Default)]
 struct Interval {
     users: Vec<u8>,
@@ -43,7 +43,7 @@ impl Interval {
 }
 
 impl BlockCursor {
-    /// Takes another block, standing on none of its entries. `block` is a data block.
+    /// Switches to the data block `block` and leaves the cursor unpositioned.
     pub(in crate::sstable) fn set_block(&mut self, block: Arc<Block>) {
         debug_assert!(block.data().is_some());
         prefetch_all(block.data().map_or(&[], DataBlock::bytes));
@@ -106,7 +106,7 @@ impl BlockCursor {
         Ok(())
     }
 
-    /// Goes to the last entry at or before `target`.
+    /// Moves to the last entry at or before `target`.
     pub(in crate::sstable) fn seek_back(
         &mut self,
         target: InternalKey<'_>,
@@ -139,7 +139,7 @@ impl BlockCursor {
         self.block.as_deref().and_then(Block::data).ok_or(Malformed)
     }
 
-    /// Goes to the entry at offset `at`, of which `user` holds the key before.
+    /// Moves to the entry at offset `at`. `self.user` must hold the previous entry's key.
     #[inline]
     fn load(&mut self, at: usize) -> Result<(), Malformed> {
         self.valid = false;
@@ -162,8 +162,8 @@ impl BlockCursor {
         Ok(())
     }
 
-    /// Goes to the entry before offset `at`, reading its whole interval at once so that further
-    /// moves backward need not begin at the restart point each time.
+    /// Moves to the previous entry. Decodes its whole restart interval at once, so that further
+    /// backward moves need not start from the restart point.
     fn load_before(&mut self) -> Result<(), Malformed> {
         self.valid = false;
         if self.behind.entries.is_empty() && self.at > 0 {
@@ -199,7 +199,8 @@ impl BlockCursor {
             });
             self.load(self.value.end)?;
         }
-        // Restart points and entries that do not meet would send a walk backward round in circles.
+        // If the entries do not line up with the restart points, a backward scan could loop
+        // forever.
         let meets = self.at == end && !self.behind.entries.is_empty();
         self.valid = false;
         if meets { Ok(()) } else { Err(Malformed) }

@@ -115,12 +115,12 @@ impl Store {
     /// everything has been flushed.
     pub(crate) fn log_is_oversized(&self) -> bool {
         let segments = lock(&self.log.segments);
-        segments.rests(self.clock.monotonic()) || segments.can_give_back() && !self.has_unflushed()
+        segments.is_idle(self.clock.monotonic()) || segments.can_shrink() && !self.has_unflushed()
     }
 
     /// Releases the log space that only a higher write rate needed.
     pub(crate) fn trim_log(&self) -> Result<()> {
-        let unwanted = lock(&self.log.segments).give_back();
+        let unwanted = lock(&self.log.segments).shrink();
         self.discard_logs(unwanted);
         let segment = {
             let mut segments = lock(&self.log.segments);
@@ -228,7 +228,7 @@ impl Store {
     /// INVARIANT reserve-2: on a full disk, checks that there is space for a small new segment of
     /// at least `len` bytes.
     pub(super) fn check_space_for_segment(&self, len: u64) -> Result<()> {
-        let unwanted = lock(&self.log.segments).give_back();
+        let unwanted = lock(&self.log.segments).shrink();
         self.discard_logs(unwanted);
         // Space for the segment, for flushing its future contents, and for flushing the memtables.
         let wanted = 2 * len.max(FIRST_LEN) + self.unflushed_len() as u64;
@@ -329,7 +329,7 @@ impl Store {
                 Ok(())
             }
             Err(error) => {
-                segments.gave_up();
+                segments.end_preparation();
                 Err(error)
             }
         };

@@ -1,4 +1,4 @@
-//! What the log asks of the disk: no more than it must.
+//! Tests that the log performs no unnecessary I/O.
 
 use ringwood_env::faulty::Operation::{self, Open, Read, Sync, Write};
 

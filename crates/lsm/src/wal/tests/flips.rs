@@ -1,5 +1,5 @@
-//! Bytes that are not what was written, of a log that was closed and of one that was not; and writes
-//! that a crash tore, which must not be taken for those.
+//! Tests of flipped bytes in closed and unclosed logs, and of torn writes, which must not be
+//! mistaken for them.
 
 use super::*;
 
@@ -35,13 +35,13 @@ fn every_flipped_byte_of_a_log_is_mended() {
         ("one frame", single()),
         ("a mark is last", synced()),
     ] {
-        let (mut mended, sound) = (0, log.recover().unwrap().1);
+        let (mut corrected, sound) = (0, log.recover().unwrap().1);
         for_every_byte(&log, |image, segment, at| {
             let context = format!("{name}: {} byte {at}", segment.number);
             let (groups, mut recovered) =
                 replay(image, &log.live()).unwrap_or_else(|error| panic!("{context}: {error}"));
             assert_eq!(groups, log.groups, "{context}");
-            let found = std::mem::take(&mut recovered.mended);
+            let found = std::mem::take(&mut recovered.corrected);
             assert_eq!(recovered, sound, "{context}");
             if let Some(found) = found.first() {
                 let (file, offset) = (&found.file, found.offset);
@@ -52,7 +52,7 @@ fn every_flipped_byte_of_a_log_is_mended() {
                 assert_eq!(image.read_file(file), log.disk.read_file(file), "{context}");
                 assert_eq!(replay(image, &log.live()).unwrap().1, sound, "{context}");
             }
-            mended += found.len();
+            corrected += found.len();
         });
         let bytes: usize = log
             .live
@@ -60,7 +60,7 @@ fn every_flipped_byte_of_a_log_is_mended() {
             .flat_map(|segment| frames(&log.disk, segment))
             .map(|frame| frame.len())
             .sum();
-        assert_eq!(mended, bytes, "{name}: every byte of every frame");
+        assert_eq!(corrected, bytes, "{name}: every byte of every frame");
     }
 }
 
@@ -76,7 +76,7 @@ fn a_flipped_byte_before_a_seal_is_mended() {
     let inside = frames(&log.disk, &live[0])[2].end - 1;
     assert!(log.disk.flip(path, inside, 5));
     let (groups, recovered) = replay(&log.disk, &live).unwrap();
-    assert_eq!((groups, recovered.mended.len()), (log.groups.clone(), 1));
+    assert_eq!((groups, recovered.corrected.len()), (log.groups.clone(), 1));
     log.disk.crash(CrashMode::LoseAll);
     assert_eq!(log.disk.read_file(path), before);
 }
@@ -154,7 +154,7 @@ fn a_frame_without_a_hash_is_whole_or_none() {
         image.flip(&segment.path, at, 1);
         let (groups, recovered) = replay(&image, &log.live()).unwrap();
         assert_eq!(groups, log.groups[..log.groups.len() - 1], "byte {at}");
-        assert!(recovered.torn.is_some() && recovered.mended.is_empty());
+        assert!(recovered.torn.is_some() && recovered.corrected.is_empty());
     }
 }
 
@@ -188,8 +188,11 @@ fn a_torn_write_is_no_damage() {
             }
         }
     }
-    let [left_out, whole, mended] = outcomes;
-    assert!(left_out > 1000 && whole > 10 && mended > 10, "{outcomes:?}");
+    let [left_out, whole, corrected] = outcomes;
+    assert!(
+        left_out > 1000 && whole > 10 && corrected > 10,
+        "{outcomes:?}"
+    );
 }
 
 /// A log whose last segment had a life before, full of frames at other places.
@@ -239,7 +242,7 @@ fn tear(log: &Log, segment: &LiveSegment, before: &[u8], outcomes: &mut [u32; 3]
             .unwrap_or_else(|error| panic!("{wrong} bytes of {frame:?}: {error}"));
         let kept = log.groups.len() - usize::from(wrong > 1);
         assert_eq!(groups, log.groups[..kept], "{wrong} bytes of {frame:?}");
-        assert_eq!(recovered.mended.len(), usize::from(wrong == 1));
+        assert_eq!(recovered.corrected.len(), usize::from(wrong == 1));
         outcomes[match wrong {
             0 => 1,
             1 => 2,

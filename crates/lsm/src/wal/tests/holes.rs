@@ -1,4 +1,4 @@
-//! What is saved of a damaged log, and what is said to be lost.
+//! Tests of salvaging a corrupt log and of the losses that it reports.
 
 use super::*;
 use crate::wal::salvage::LostFrames;

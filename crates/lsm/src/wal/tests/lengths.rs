@@ -1,4 +1,4 @@
-//! Segments that are as long as the work asks for.
+//! Tests that the segment size adapts to the write rate.
 
 use std::time::Duration;
 
@@ -62,14 +62,14 @@ fn a_long_log_gets_longer_segments_however_slowly_it_grows() {
 #[test]
 fn after_ten_seconds_what_was_kept_for_a_higher_rate_is_given_back() {
     let mut pool = pool();
-    assert!(!pool.rests(10 * SECOND) && !pool.has_obsolete());
+    assert!(!pool.is_idle(10 * SECOND) && !pool.has_obsolete());
     assert!(pool.retire(OLD, FIRST_LEN) && pool.has_obsolete());
-    assert!(pool.rests(10 * SECOND) && !pool.rests(9 * SECOND));
-    assert_eq!(pool.give_back(), [OLD]);
+    assert!(pool.is_idle(10 * SECOND) && !pool.is_idle(9 * SECOND));
+    assert_eq!(pool.shrink(), [OLD]);
 
     assert_eq!(fill(&mut pool, SECOND), 4);
-    assert!(pool.rests(11 * SECOND) && !pool.rests(10 * SECOND));
-    assert_eq!((pool.give_back(), pool.next_len()), (vec![], FIRST_LEN));
+    assert!(pool.is_idle(11 * SECOND) && !pool.is_idle(10 * SECOND));
+    assert_eq!((pool.shrink(), pool.next_len()), (vec![], FIRST_LEN));
 }
 
 #[test]
@@ -100,9 +100,9 @@ fn a_long_group_gets_the_shortest_segment_that_takes_it() {
 #[test]
 fn the_next_segment_is_due_at_a_quarter_of_this_one() {
     let mut log = Log::of_segments(8 * PAGE_LEN as u64);
-    assert!(!log.writer.is_well_begun());
+    assert!(!log.writer.needs_successor());
     log.put_bytes(100, Synced);
-    assert!(log.writer.is_well_begun());
+    assert!(log.writer.needs_successor());
 }
 
 #[test]

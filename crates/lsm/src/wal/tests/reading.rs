@@ -1,4 +1,4 @@
-//! Reading a segment: at the edges of what is read at once, and of the file.
+//! Tests of reading a segment at the edges of the read window and of the file.
 
 use ringwood_env::OpenMode;
 use ringwood_env::faulty::{BadSector, Operation};
@@ -107,10 +107,10 @@ fn wal_6_a_log_that_is_recovered_side_by_side_is_replayed_mended_and_durable() {
         replayed += 1;
         Ok(())
     });
-    assert_eq!((replayed, recovered.unwrap().mended.len()), (3, 1));
+    assert_eq!((replayed, recovered.unwrap().corrected.len()), (3, 1));
     log.disk.crash(CrashMode::LoseAll);
     let (groups, recovered) = log.recover().unwrap();
-    assert_eq!((groups, recovered.mended.len()), (log.groups, 0));
+    assert_eq!((groups, recovered.corrected.len()), (log.groups, 0));
 }
 
 /// Attacks wal-6: the store would go on behind changes that it does not have.

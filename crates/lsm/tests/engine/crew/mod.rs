@@ -6,6 +6,8 @@
 //! - T3: a snapshot goes on showing what all models had when it was taken.
 //! - T4: what a restart leaves is what was there.
 
+#![allow(clippy::disallowed_methods)] // these tests run on a real disk, in real time
+
 pub mod check;
 pub mod keeper;
 pub mod reader;

@@ -1,4 +1,4 @@
-//! When the garbage of value logs has its turn.
+//! Tests of when the picker chooses value log GC.
 
 use super::*;
 use crate::error::{Corruption, CorruptionKind};
@@ -49,7 +49,7 @@ fn garbage_goes_before_other_work_once_there_is_twice_too_much() {
     let (options, running) = (a_fifth_may_be_garbage(), InProgress::default());
     for (garbage_len, is_first) in [(LIVE_LEN / 2, false), (LIVE_LEN, true)] {
         let version = version(garbage_len);
-        let plan = Picker::new(&version, &options, &running, REST_MS, SeqNo::MAX).pick();
+        let plan = Picker::new(&version, &options, &running, MIN_AGE_MS, SeqNo::MAX).pick();
         assert_eq!(plan.unwrap().kind == CompactionKind::Collect(LOG), is_first);
     }
 }
@@ -58,11 +58,14 @@ fn garbage_goes_before_other_work_once_there_is_twice_too_much() {
 fn values_move_along_with_a_compaction_only_where_there_is_room() {
     let (options, running) = (a_fifth_may_be_garbage(), InProgress::default());
     let version = version(LIVE_LEN);
-    let plan = |room| {
+    let plan = |space_left| {
         let picker = Picker::new(&version, &options, &running, 0, SeqNo::MAX);
-        Picker { room, ..picker }
-            .down(5, 0, CompactionKind::Leveled)
-            .unwrap()
+        Picker {
+            space_left,
+            ..picker
+        }
+        .down(5, 0, CompactionKind::Leveled)
+        .unwrap()
     };
     let needed = plan(None).input_len();
     assert_eq!(plan(Some(needed)).drained.len(), LIVE_LEN);
@@ -90,13 +93,13 @@ fn in_parallel(level: usize, logs: &[(u64, &[u64])]) -> Version {
 }
 
 /// How many tables the collector rewrites next.
-fn collected(version: &Version, running: &InProgress, room: Option<u64>) -> usize {
+fn collected(version: &Version, running: &InProgress, space_left: Option<u64>) -> usize {
     let options = KeyspaceOptions {
         table_len: 12_000,
         ..a_fifth_may_be_garbage()
     };
     let picker = Picker {
-        room,
+        space_left,
         ..Picker::new(version, &options, running, 0, SeqNo::MAX)
     };
     let plan = picker.pick_garbage(picker.garbage_max());
@@ -105,8 +108,12 @@ fn collected(version: &Version, running: &InProgress, room: Option<u64>) -> usiz
 
 #[test]
 fn the_cheapest_log_is_collected_when_it_is_due_in_steps_that_fit() {
-    let next = |level, logs: &[(u64, &[u64])], room| {
-        collected(&in_parallel(level, logs), &InProgress::default(), room)
+    let next = |level, logs: &[(u64, &[u64])], space_left| {
+        collected(
+            &in_parallel(level, logs),
+            &InProgress::default(),
+            space_left,
+        )
     };
     let little: [(u64, &[u64]); 2] = [(10_000, &[10_000]), (0, &[100_000])];
     assert_eq!(next(6, &little, None), 0, "a twelfth is borne");
@@ -119,7 +126,7 @@ fn the_cheapest_log_is_collected_when_it_is_due_in_steps_that_fit() {
     assert_eq!(next(6, &[(300_000, &[12_000; 30])], None), 12);
     assert_eq!(next(0, &[(9000, &[9000])], None), 1);
     let uneven: [(u64, &[u64]); 1] = [(20_000, &[1000, 19_000])];
-    let steps = [19_000, 21_000, 23_000].map(|room| next(6, &uneven, Some(room)));
+    let steps = [19_000, 21_000, 23_000].map(|space_left| next(6, &uneven, Some(space_left)));
     assert_eq!(steps, [0, 1, 2]);
 }
 

@@ -1,4 +1,4 @@
-//! What is picked of a few tables, and when.
+//! Tests of the picker's choices for small sets of tables.
 
 use super::*;
 use crate::error::{Corruption, CorruptionKind};
@@ -91,7 +91,7 @@ fn deletes_that_reach_the_bottom_are_dropped_and_not_moved() {
         let (mut options, running) = (small_tables(), InProgress::default());
         options.bottom_compression = options.compression;
         let picker = Picker::new(&version, &options, &running, 0, SeqNo::MAX);
-        let kind = picker.pick_for_room().unwrap().kind;
+        let kind = picker.pick_for_space().unwrap().kind;
         assert_eq!(kind == CompactionKind::TrivialMove, is_moved);
     }
 }
@@ -143,7 +143,7 @@ fn equal_tables_take_turns_in_key_order() {
 fn neighbours_go_along_where_that_rewrites_no_more_below_and_there_is_room() {
     let upper = (1..=5).zip([10, 20, 30, 40, 50]);
     let upper: Vec<_> = upper.map(|(n, key)| table(n, [key; 2], [1, 1])).collect();
-    let down = |lower: &[[u32; 2]], room: Option<u64>, damaged: Option<usize>| {
+    let down = |lower: &[[u32; 2]], space_left: Option<u64>, damaged: Option<usize>| {
         let lower = lower
             .iter()
             .map(|keys| table(10 + u64::from(keys[0]), *keys, [0, 0]));
@@ -157,7 +157,10 @@ fn neighbours_go_along_where_that_rewrites_no_more_below_and_there_is_room() {
             running.set_aside(upper[at].number, damage);
         }
         let picker = Picker::new(&version, &options, &running, 0, SeqNo::MAX);
-        let picker = Picker { room, ..picker };
+        let picker = Picker {
+            space_left,
+            ..picker
+        };
         let plan = picker.down(5, 2, CompactionKind::Leveled).unwrap();
         numbers(&plan.inputs[0].1)
     };
@@ -183,7 +186,7 @@ fn deletes_rest_before_they_are_driven_down() {
         let running = InProgress::default();
         let mut picker = Picker::new(&version, &options, &running, now_ms, SeqNo::MAX);
         if !rests {
-            picker = picker.without_rest();
+            picker = picker.without_delay();
         }
         picker.pick().map(|plan| plan.kind)
     };
@@ -191,8 +194,8 @@ fn deletes_rest_before_they_are_driven_down() {
     for (deletes, range_deletes) in [(5, 0), (0, 1)] {
         let pick = |now_ms, rests| pick(deletes, range_deletes, now_ms, rests);
         assert_eq!(pick(made, true), None);
-        assert_eq!(pick(made + REST_MS - 1, true), None);
-        assert_eq!(pick(made + REST_MS, true), driven_down);
+        assert_eq!(pick(made + MIN_AGE_MS - 1, true), None);
+        assert_eq!(pick(made + MIN_AGE_MS, true), driven_down);
         assert_eq!(pick(made - 1, true), driven_down, "made by a wrong clock");
         assert_eq!(pick(made, false), driven_down);
     }
@@ -205,7 +208,7 @@ fn for_room_deletes_go_first_and_then_all_that_may_hide_something() {
         let (version, options) = (version(tables), small_tables());
         let running = InProgress::default();
         let picker = Picker::new(&version, &options, &running, 0, SeqNo::MAX);
-        let plan = picker.pick_for_room()?;
+        let plan = picker.pick_for_space()?;
         Some((plan.kind, numbers(&plan.inputs[0].1)))
     };
     let lower = [[0, 9], [10, 19]].map(|keys| table(10 + u64::from(keys[0]), keys, [0, 0]));
@@ -484,7 +487,7 @@ fn deletes_that_clear_an_eighth_of_what_lies_below_do_not_rest() {
         let version = version(&[(5, &upper), (6, &of(lower.clone()))]);
         let (options, running) = (small_tables(), InProgress::default());
         let picker = Picker::new(&version, &options, &running, 0, SeqNo::MAX);
-        assert_eq!(picker.deletes_weigh(5, &upper), weigh);
+        assert_eq!(picker.has_many_tombstones(5, &upper), weigh);
     }
 }
 

@@ -1,4 +1,4 @@
-//! When a manifest is written anew.
+//! Tests of when a manifest is replaced by a checkpoint.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Bytes with right checksums that are no manifest all the same, and failures that are no damage.
+//! Tests of invalid manifests with valid checksums, and of I/O errors that are not corruption.
 
 use super::*;
 use crate::manifest::frame::HEADER_LEN;

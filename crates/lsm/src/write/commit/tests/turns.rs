@@ -1,4 +1,4 @@
-//! Who writes the log, for how long, and who is woken. No log thread runs unless a test plays it.
+//! Tests of leader handover and wakeups. There is no log thread unless a test acts as one.
 
 use std::cell::Cell;
 use std::pin::pin;
