@@ -1,4 +1,5 @@
-//! What the process takes of memory, as the system sees it.
+//! Tests the resident memory of the process. It has its own binary, so that no other test allocates
+//! at the same time.
 #![cfg(all(target_os = "linux", not(shuttle)))]
 #![allow(clippy::unwrap_used, missing_docs)]
 

@@ -38,7 +38,7 @@ use crate::options::Options;
 use crate::recovery::{SEQ_GAP, lock_store};
 use lost::Quarantined;
 
-/// The results of [`repair`](fn@repair).
+/// The results of [`repair`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct RepairReport {

@@ -16,14 +16,14 @@ use crate::manifest::{Edit, Manifest};
 use crate::options::Options;
 use crate::recovery::{self, TimeSource};
 
-/// The lead of the store's time over the system clock that [`reset_clock`](fn@reset_clock) treats
+/// The lead of the store's time over the system clock that [`reset_clock`] treats
 /// as normal.
 ///
 /// A store records a time a few seconds in the future, so its time can be slightly ahead after a
 /// quick restart. The system clock catches up with such a lead by itself.
 pub const CLOCK_LEAD_TOLERANCE: Duration = Duration::from_mins(1);
 
-/// The result of [`reset_clock`](fn@reset_clock). Times are in milliseconds since the Unix epoch.
+/// The result of [`reset_clock`]. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClockReset {

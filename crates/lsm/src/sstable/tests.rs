@@ -92,7 +92,7 @@ pub(super) fn cases(count: u32) -> ProptestConfig {
     }
 }
 
-/// By the offsets of `docs/format.md`, and with none of the code that reads tables.
+/// By the offsets of `docs/internals/file-formats.md`, and with none of the code that reads tables.
 #[test]
 fn the_fingerprint_is_the_sum_that_the_format_names() {
     let disk = disk();

@@ -1,4 +1,4 @@
-//! Many keyspaces in one memory budget, with jobs run by hand.
+//! Tests of many keyspaces that share one memory budget. The tests run the jobs themselves.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

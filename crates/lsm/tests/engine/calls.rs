@@ -1,4 +1,4 @@
-//! What users of the library do where the store calls them: in callbacks, wakers and updates.
+//! Tests of user code that the store calls: callbacks, wakers and update closures.
 
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! What collecting garbage may cost, and whom it may keep waiting.
+//! Tests of the cost of value log GC and of its effect on other work.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The crash oracle: random work on a disk that fails, and what is there afterwards.
+//! Crash tests: random operations on a failing disk, checked against a model after each recovery.
 //!
 //! The long run: `RINGWOOD_CRASH_SCHEDULES=20000 cargo test -p ringwood-lsm --test engine --
 //! crash:: --nocapture`. One schedule: `RINGWOOD_CRASH_SEED=17`.

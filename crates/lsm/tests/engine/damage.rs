@@ -1,8 +1,8 @@
-//! A damaged store gives an error or the right answer, never a wrong one, and never hangs.
+//! Corruption tests: a corrupt store returns an error or the right answer, and never hangs.
 //!
-//! Every byte of every file is changed, one at a time, of stores that were closed and of stores that were
-//! killed behind a write that was acknowledged; so much by default as takes seconds, and all of it with
-//! `cargo xtask flip` (about a quarter of an hour).
+//! The tests flip the bytes of every file, one at a time, in stores that were closed and in stores
+//! that were killed after an acknowledged write. By default they flip a sample, which takes
+//! seconds. `cargo xtask flip` flips every byte, which takes about 15 minutes.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! What becomes of what has expired.
+//! Tests of TTL expiry.
 
 use std::ops::Bound::Unbounded;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! The change feed, and stores that are only read.
+//! Tests of the change feed and of read-only stores.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::Unbounded;

@@ -1,5 +1,5 @@
-//! A small disk that is filled until it takes nothing more: deletes always end in room (`space-1`,
-//! `space-2`), and nothing that was acknowledged is missing.
+//! Tests that fill a small disk: deletes always free space (`space-1`, `space-2`), and no
+//! acknowledged write is lost.
 
 mod crowded_disk;
 

@@ -1,4 +1,4 @@
-//! Handles that do not belong to the store: of another one, of an earlier opening, of what was dropped.
+//! Tests of stale handles: from another store, from an earlier open, or of a dropped keyspace.
 
 use std::ops::Bound;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The room that the log takes, and directories of the format's first writers.
+//! Tests of the log's disk usage, and of directories written with the first log format.
 
 use std::path::Path;
 use std::sync::Arc;

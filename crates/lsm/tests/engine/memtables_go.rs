@@ -1,4 +1,4 @@
-//! A memtable that is written out goes, whatever else the store is busy with.
+//! Tests that a flushed memtable is freed, regardless of the store's other work.
 
 use std::path::Path;
 use std::sync::{Mutex, mpsc};

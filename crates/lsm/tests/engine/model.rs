@@ -1,4 +1,4 @@
-//! The store against a sorted map, with nothing going wrong but restarts.
+//! Model test: compares the store with a sorted map, with restarts but no faults.
 //!
 //! The long run: `RINGWOOD_MODEL_STEPS=1000000 cargo test -p ringwood-lsm --test engine --
 //! model:: --nocapture`.

@@ -1,4 +1,4 @@
-//! What opening a store finds, says, and refuses.
+//! Tests of opening a store: the report that it returns and the cases that it rejects.
 
 #![allow(clippy::disallowed_methods)] // files are put back as a person would
 

@@ -1,4 +1,4 @@
-//! Very many range deletes: in memory, written out, and read back.
+//! Tests of very many range deletes, in memtables and in tables.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,4 +1,4 @@
-//! Past bugs of recovery, each found by the crash oracle first.
+//! Regression tests for recovery bugs that the crash tests found.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The system says no, and nothing has happened: an error of that call, not the end of the store.
+//! Tests of system calls that fail without effect. They fail one operation, not the whole store.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};

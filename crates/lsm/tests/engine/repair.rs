@@ -1,4 +1,5 @@
-//! A repaired store opens, is sound, has lost no more than the report says, and is repaired once.
+//! Repair tests: a repaired store opens, verifies, has lost only the reported data, and needs no
+//! second repair.
 
 use std::sync::Arc;
 use std::time::Duration;

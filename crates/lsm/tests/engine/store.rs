@@ -1,4 +1,4 @@
-//! What a user of the engine sees, on a real disk.
+//! Tests of the public API on a real disk.
 
 use std::ops::Bound;
 

@@ -1,4 +1,4 @@
-//! A small store with every kind of file, and what must be read from it.
+//! Shared helpers: a small store with every kind of file, and its expected contents.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

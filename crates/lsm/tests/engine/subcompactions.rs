@@ -1,4 +1,4 @@
-//! A compaction of L0: in parts, and when.
+//! Tests of when L0 is compacted and how the work is split into subcompactions.
 
 use std::ops::Bound::Unbounded;
 

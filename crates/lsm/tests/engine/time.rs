@@ -1,4 +1,4 @@
-//! A machine's clock that is wrong, and what a store makes of it.
+//! Tests of a store whose system clock is wrong.
 
 use std::sync::Arc;
 use std::time::Duration;

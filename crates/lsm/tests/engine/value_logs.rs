@@ -1,5 +1,5 @@
-//! Values apart from their keys: what is written, what is kept, and what damage costs. That answers are right
-//! is for the oracles to show, which draw value logs at random.
+//! Tests of value logs: the bytes written, the space kept, and the effect of corruption. The model
+//! and crash tests check read results, with value logs enabled at random.
 
 use std::ops::Bound::Unbounded;
 use std::path::Path;

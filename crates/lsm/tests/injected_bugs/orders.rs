@@ -1,7 +1,7 @@
-//! Tests of the tests: rules of order, each kept and each broken, while what matters is done in between.
+//! Checks each ordering rule, both kept and broken, with the conflicting action between its steps.
 //!
-//! One thread does it all where it can: a plant says what is done at the next pause of this thread, so
-//! that every run is the same.
+//! The action runs on the same thread, at an injected pause, wherever possible. That makes every
+//! run deterministic.
 //!
 //! `cargo test -p ringwood-lsm --features plant --test injected_bugs -- orders:: --nocapture`
 

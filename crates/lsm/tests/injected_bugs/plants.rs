@@ -1,4 +1,4 @@
-//! Tests of the tests: every planted defect is found, within a budget of schedules.
+//! Checks that each injected bug is detected within a fixed number of random schedules.
 //!
 //! `cargo test -p ringwood-lsm --features plant --test injected_bugs -- plants:: --nocapture`
 

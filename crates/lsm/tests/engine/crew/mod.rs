@@ -1,10 +1,11 @@
-//! Threads that work on one store at the same time, and what they hold it to.
+//! The threads of the concurrency stress test, and the properties that they check.
 //!
-//! - T1: a writer, alone with its keys, sees them as its own model has them.
-//! - T2: every moment that anybody is shown holds the first so many batches of each writer, whole,
-//!   over all keyspaces: none missing that was acknowledged before, none there that was not begun.
-//! - T3: a snapshot goes on showing what all models had when it was taken.
-//! - T4: what a restart leaves is what was there.
+//! - T1: a writer is the only one to change its keys, and reads them as its own model has them.
+//! - T2: every read sees a prefix of each writer's batches, atomically and across all keyspaces.
+//!   The prefix includes every batch acknowledged before the read, and no batch that had not
+//!   started.
+//! - T3: a snapshot keeps showing the state of all models at the time it was taken.
+//! - T4: a restart preserves the contents.
 
 #![allow(clippy::disallowed_methods)] // these tests run on a real disk, in real time
 

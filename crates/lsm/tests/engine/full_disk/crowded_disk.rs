@@ -1,5 +1,5 @@
-//! A full disk on which room does not come as expected: deletes that meet little, files that others keep or
-//! put there, damage, many keyspaces.
+//! Full-disk tests in which space is hard to free: deletes that hit little data, files held or
+//! added by others, corruption, and many keyspaces.
 
 use std::ops::Bound;
 use std::path::Path;

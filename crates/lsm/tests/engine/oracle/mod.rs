@@ -1,15 +1,16 @@
-//! An oracle: a store on a faulty disk, driven at random from a seed, beside a model that knows what
-//! it must hold.
+//! A test oracle: drives a store on a faulty disk with seeded random operations, and compares it
+//! with a model.
 //!
-//! What it holds the store to:
-//! - E1: a write acknowledged as durable survives, and everything before it.
-//! - E2: what a restart leaves is what some prefix of the writes made, batches whole, over all
-//!   keyspaces; opening again changes nothing.
-//! - E4: after an I/O error the store goes on correctly or refuses writes; a refused write never
-//!   appears; when room returns, so do writes.
-//! - E5: gets, iterators and snapshots show what the model does, at every moment.
+//! It checks these properties:
+//! - E1: a write acknowledged as durable survives, and so do all earlier writes.
+//! - E2: recovery yields a prefix of the writes across all keyspaces, with atomic batches. Opening
+//!   again changes nothing.
+//! - E4: after an I/O error the store continues correctly or rejects writes. A rejected write never
+//!   appears, and writes resume when disk space returns.
+//! - E5: gets, iterators and snapshots always agree with the model.
 //! - E6: sequence numbers are never issued twice.
-//! - E7: a key that was called expired does not come back, though the clock is set back and the power fails.
+//! - E7: a key reported as expired does not reappear, even if the clock is set back and the power
+//!   fails.
 
 pub mod coverage;
 pub mod draw;
