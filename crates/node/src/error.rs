@@ -268,7 +268,7 @@ impl NodeError {
         }
     }
 
-    /// Returns whether a read from memory has to be repeated on a thread that may wait for the disk.
+    /// Returns whether a read has to be repeated on a thread that may wait for the disk.
     pub(crate) fn would_block(&self) -> bool {
         matches!(self, Self::Engine(lsm::Error::WouldBlock))
     }

@@ -94,7 +94,7 @@ pub use namespace::{ConflictPolicy, Mode, Namespace, Policy, PolicyChange, TTL_S
 pub use node::Node;
 pub use node::maintenance::Maintenance;
 pub use node::namespace_admin::NamespaceAdmin;
-pub use node::placement::Placement;
+pub use node::placement::PlacementView;
 pub use node::slow_peers::Work;
 pub use node::statistics::NodeStatistics;
 pub use offline::force_new_cluster::Survivor;

@@ -230,7 +230,7 @@ impl Node {
         }
     }
 
-    /// Returns the number of coordinated requests that missed their quorum, by operation and reason.
+    /// Returns the number of requests that missed their quorum, by operation and reason.
     #[must_use]
     pub fn quorum_failures(&self) -> BTreeMap<(&'static str, &'static str), u64> {
         self.shared.counters.quorum_failures.get()

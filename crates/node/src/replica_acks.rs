@@ -18,7 +18,7 @@ struct Acks {
 }
 
 impl Answered {
-    /// Records that the acks nodes answered, out of `of` replicas.
+    /// Records that the named nodes answered, out of `of` replicas.
     pub(crate) fn new(names: Vec<String>, of: usize) -> Self {
         let hints = 0;
         Self(Some(Arc::new(Acks { names, of, hints })))

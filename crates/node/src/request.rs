@@ -75,7 +75,7 @@ pub enum Request {
         /// may apply it, so the request fails while that replica is down.
         id: Option<Bytes>,
         /// The incarnation that must apply the increment, chosen with
-        /// [`Placement::actor`](crate::Placement::actor) before the first attempt. Without it, a
+        /// [`PlacementView::actor`](crate::PlacementView::actor) before the first attempt. Without it, a
         /// retry can be applied twice if the replica set changes in between.
         actor: Option<Incarnation>,
         /// The durability to reach before replying. `None` uses the namespace's policy.

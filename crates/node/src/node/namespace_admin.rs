@@ -73,7 +73,7 @@ impl NamespaceAdmin<'_> {
     ///
     /// # Errors
     /// [`NodeError::InvalidNamespaceName`], [`NodeError::NamespaceExists`],
-    /// [`NodeError::UnsupportedPolicy`], [`NodeError::TooManyNamespaces`], or the errors of a write.
+    /// [`NodeError::UnsupportedPolicy`], [`NodeError::TooManyNamespaces`], or a write's errors.
     pub fn create(self, name: &str, policy: Policy) -> Result<Arc<Namespace>, NodeError> {
         let Shared {
             catalog,

@@ -19,25 +19,25 @@ use crate::storage::Stint;
 
 /// Access to a node's view of replica placement and peer health. See [`Node::placement`].
 #[derive(Clone, Copy, Debug)]
-pub struct Placement<'a> {
+pub struct PlacementView<'a> {
     shared: &'a Shared,
 }
 
 impl Node {
     /// Returns this node's view of replica placement and peer health.
     #[must_use]
-    pub fn placement(&self) -> Placement<'_> {
+    pub fn placement(&self) -> PlacementView<'_> {
         self.shared.placement()
     }
 }
 
 impl Shared {
-    pub(crate) fn placement(&self) -> Placement<'_> {
-        Placement { shared: self }
+    pub(crate) fn placement(&self) -> PlacementView<'_> {
+        PlacementView { shared: self }
     }
 }
 
-impl Placement<'_> {
+impl PlacementView<'_> {
     /// Installs a view of the cluster and waits until its fences are durable.
     ///
     /// Afterwards nothing is minted or stored here for an earlier epoch of a partition, even after

@@ -2,8 +2,7 @@
 //!
 //! The batch is split into parts: one for each get, and one for all writes to a partition. Each
 //! part runs in its own [`KeyCoordinator`], and a bounded number of parts run concurrently. The
-//! child module `prepared` builds the
-//! parts and assembles their results.
+//! child module `prepared` builds the parts and assembles their results.
 //!
 //! # Invariants
 //! - `coordinate-batch-1`: a get returns the result of the last preceding write to its key in the

@@ -6,7 +6,7 @@
 //! asked for more. The partitions of a failed source move to other nodes, which start at the
 //! current position of the merge.
 //!
-//! `cover` chooses the sources. The conversion from and to the
+//! `cover` chooses the sources, and `source` fetches from them. The conversion from and to the
 //! client's page is in `scan_request`.
 //!
 //! # Invariants
@@ -17,9 +17,9 @@
 //!   the request.
 
 mod cover;
+mod source;
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
@@ -28,16 +28,12 @@ use ringwood_protocol::quorum::read::{Joinable, Why};
 use ringwood_protocol::quorum::{Attempt, Failure, Level, Standing};
 use ringwood_types::{NamespaceId, NodeId, PartitionId, Ring, Routing};
 
-use super::{Coordinate, Effect, KeyState, RequestKind, Tag};
-use crate::eventual::replica::{Found, PeerReply, PeerRequest, RangePart, RangeRequest};
+use super::{Coordinate, Effect, KeyState, Tag};
+use crate::eventual::replica::{Found, PeerReply};
 
 pub use cover::Gap;
 use cover::{Cover, Shortfall};
-
-/// How long to wait for a source before replacing it, if a replacement exists.
-const SOURCE_TIMEOUT: Duration = Duration::from_millis(300);
-/// The minimum byte limit of a request to a source.
-const REQUEST_LEN_MIN: usize = 64 << 10;
+use source::Source;
 
 /// The parameters of one page of a quorum scan.
 #[derive(Clone, Debug)]
@@ -105,37 +101,9 @@ pub struct ScanOf {
     is_finished: bool,
 }
 
-/// A node from which the scan reads some partitions.
-#[derive(Debug)]
-struct Source {
-    node: NodeId,
-    /// In ascending order.
-    partitions: Vec<PartitionId>,
-    /// The keys received from the node that are not merged yet.
-    buffer: VecDeque<(Bytes, KeyState)>,
-    /// Whether the node has no keys beyond the buffered ones.
-    is_exhausted: bool,
-    /// The key limit of the latest request, or 0 before the first.
-    limit: usize,
-    in_flight: Option<InFlight>,
-}
-
-#[derive(Debug)]
-struct InFlight {
-    attempt: Attempt,
-    /// The time after which the source is replaced, if a replacement exists.
-    timeout_at: Time,
-}
-
 impl RangePage {
     pub(super) fn partition(&self, key: &[u8]) -> PartitionId {
         self.ring.partition(key, self.routing)
-    }
-}
-
-impl Source {
-    fn serves(&self, partition: PartitionId) -> bool {
-        self.partitions.binary_search(&partition).is_ok()
     }
 }
 
@@ -246,159 +214,6 @@ impl ScanOf {
         {
             self.len += key.len() + found.record.len();
             self.keys.push((key, found));
-        }
-    }
-
-    /// Sends a request to every source that has an empty buffer and no request in flight.
-    fn refill_sources(&mut self, now: Time) {
-        for index in 0..self.sources.len() {
-            let source = &self.sources[index];
-            if source.buffer.is_empty() && !source.is_exhausted && source.in_flight.is_none() {
-                self.request_keys(now, index);
-            }
-        }
-    }
-
-    fn request_keys(&mut self, now: Time, index: usize) {
-        self.attempt.0 += 1;
-        let limit = self.key_limit(index);
-        let len_max = self.byte_limit(index);
-        let Self { page, last, .. } = self;
-        let source = &mut self.sources[index];
-        source.limit = limit;
-        source.in_flight = Some(InFlight {
-            attempt: self.attempt,
-            timeout_at: now.after(SOURCE_TIMEOUT),
-        });
-        let (lower, upper) = match (last, page.reverse) {
-            (None, _) => (page.lower.clone(), page.upper.clone()),
-            (Some(last), true) => (page.lower.clone(), Some(last.clone())),
-            (Some(last), false) => ([last, &b"\0"[..]].concat().into(), page.upper.clone()),
-        };
-        let epoch = |&partition: &PartitionId| (partition, self.cover.epoch(partition));
-        let request = PeerRequest::Range(RangeRequest {
-            namespace: page.namespace,
-            partitions: source.partitions.iter().map(epoch).collect(),
-            lower,
-            upper,
-            reverse: page.reverse,
-            keys_only: page.keys_only,
-            limit: u32::try_from(limit).unwrap_or(u32::MAX),
-            len_max: u32::try_from(len_max).unwrap_or(u32::MAX),
-        });
-        let tag = Tag::new(source.node, self.attempt, RequestKind::Range);
-        self.effects.push_back(Effect::Ask {
-            to: source.node,
-            tag,
-            request,
-        });
-    }
-
-    /// Returns the number of keys to request from a source: its likely share of the rest of the
-    /// page, and at least twice the previous request.
-    fn key_limit(&self, index: usize) -> usize {
-        let source = &self.sources[index];
-        let left = self.page.limit - self.keys.len() + 1; // One extra key shows whether more follow.
-        let share = left * source.partitions.len() / self.cover.len();
-        // Keys are distributed randomly, so allow three standard deviations above the mean.
-        let likely = share + 3 * share.isqrt() + 2;
-        likely.min(left).max(2 * source.limit)
-    }
-
-    fn byte_limit(&self, index: usize) -> usize {
-        let left = self.page.len_max.saturating_sub(self.len);
-        let share = left / self.cover.len() * self.sources[index].partitions.len();
-        (2 * share).clamp(REQUEST_LEN_MIN.min(left), left)
-    }
-
-    fn buffer_response(&mut self, index: usize, part: RangePart) {
-        if !self.is_valid(&part) {
-            return self.remove_source(index, Failure::Refused);
-        }
-        let Self { page, cover, .. } = self;
-        let source = &mut self.sources[index];
-        for (partition, failure) in part.left_out {
-            if let Ok(position) = source.partitions.binary_search(&partition) {
-                source.partitions.remove(position);
-                cover.record_failure(source.node, partition, failure);
-            }
-        }
-        source.in_flight = None;
-        source.is_exhausted = !part.has_more;
-        // Drop keys of partitions that were taken from this source after the request was sent. They
-        // are being read in another epoch.
-        let keys = part.keys.into_iter();
-        let keys = keys.filter(|(key, _)| source.serves(page.partition(key)));
-        let states = keys.map(|(key, found)| Some((key, KeyState::new(Some(found)).ok()?)));
-        let states: Option<VecDeque<_>> = states.collect();
-        match states {
-            Some(buffer) => source.buffer = buffer,
-            None => self.remove_source(index, Failure::Refused),
-        }
-    }
-
-    /// Returns whether the keys are in order, in range and past the last merged key. Responses from
-    /// peers are not trusted.
-    fn is_valid(&self, part: &RangePart) -> bool {
-        let RangePage {
-            lower,
-            upper,
-            reverse,
-            ..
-        } = &self.page;
-        let keys = || part.keys.iter().map(|(key, _)| key);
-        let in_order = self
-            .last
-            .iter()
-            .chain(keys())
-            .is_sorted_by(|a, b| match reverse {
-                true => a > b,
-                false => a < b,
-            });
-        let in_range = |key: &Bytes| key >= lower && upper.as_ref().is_none_or(|upper| key < upper);
-        in_order && keys().all(in_range) && !(part.has_more && part.keys.is_empty())
-    }
-
-    /// Removes a partition from all sources, so that it can be read again in another epoch.
-    fn reset_partition(&mut self, partition: PartitionId) {
-        for source in &mut self.sources {
-            source.partitions.retain(|&one| one != partition);
-            let page = &self.page;
-            source
-                .buffer
-                .retain(|(key, _)| page.partition(key) != partition);
-        }
-        self.sources.retain(|source| !source.partitions.is_empty());
-    }
-
-    /// Removes a failed source. Its partitions become available to other nodes.
-    fn remove_source(&mut self, index: usize, failure: Failure) {
-        let source = self.sources.swap_remove(index);
-        for partition in source.partitions {
-            self.cover.record_failure(source.node, partition, failure);
-        }
-        self.failures.retain(|(node, _)| *node != source.node);
-        self.failures.push((source.node, failure));
-    }
-
-    /// Removes the sources that have timed out and can be replaced.
-    fn replace_timed_out(&mut self, now: Time) {
-        for index in (0..self.sources.len()).rev() {
-            let Source {
-                partitions,
-                in_flight,
-                ..
-            } = &mut self.sources[index];
-            let Some(in_flight) = in_flight
-                .as_mut()
-                .filter(|in_flight| in_flight.timeout_at <= now)
-            else {
-                continue;
-            };
-            match self.cover.can_replace(partitions) {
-                true => self.remove_source(index, Failure::Silent),
-                false => in_flight.timeout_at = self.page.deadline,
-            }
         }
     }
 

@@ -26,7 +26,7 @@ use crate::error::NodeError;
 use crate::namespace::Namespace;
 use crate::node::Shared;
 use crate::request::limits::check_key;
-use crate::storage::{Arrival, Arrived, Change, Drafted, NotTaken, Write};
+use crate::storage::{Arrival, Arrived, Change, Draft, Drafted, NotTaken, Write};
 
 /// The result of one attempt to execute a request.
 pub(super) enum Executed {
@@ -92,7 +92,7 @@ impl Executor<'_> {
             return Ok(refused());
         }
         // INVARIANT hints-3. Load the view again, because it may have changed since the request
-        // stored. A leaving node also refuses, because the hint would leave with it.
+        // arrived. A leaving node also refuses, because the hint would leave with it.
         let me = self.shared.identity.node;
         let must_refuse = || {
             let view = self.shared.view.load();
@@ -113,6 +113,7 @@ impl Executor<'_> {
         })
     }
 
+    /// Executes a request for one key.
     fn key(&self, request: &KeyRequest) -> Result<Executed, NotTaken> {
         check_key(&request.key)?;
         if let ReplicaRequest::Mint { payload, .. } = &request.request {
@@ -145,51 +146,18 @@ impl Executor<'_> {
                 self.mint(&namespace, &[write], request.epoch, times)
             }
             ReplicaRequest::MintSibling(draft) => {
-                let at = (partition, &request.key[..]);
-                let store = &self.shared.store;
-                let drafted = store.mint_sibling(
-                    &namespace,
-                    at,
-                    draft,
-                    request.epoch,
-                    self.now,
-                    self.tier,
-                )?;
-                Ok(match drafted {
-                    Drafted::Behind(ticket) => Executed::Behind(ticket),
-                    Drafted::Known(version, object) => {
-                        let object = object.to_vec().into();
-                        Executed::Reply(PeerReply::MintedSibling { version, object })
-                    }
-                    Drafted::Minted(ticket, version, object) => {
-                        let object = object.to_vec().into();
-                        Executed::Pending(ticket, PeerReply::MintedSibling { version, object })
-                    }
-                })
+                self.mint_sibling(&namespace, (partition, &request.key), draft, request.epoch)
             }
             ReplicaRequest::Store { record, deadline } => {
                 let version = Arrival::new(partition, &request.key, record, *deadline)
                     .map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
                 self.store_versions(&namespace, &[version], request.epoch)
             }
-            ReplicaRequest::Read => {
-                let id = namespace.id();
-                let found = self
-                    .shared
-                    .store
-                    .record(id, partition, &request.key, self.tier)?;
-                if found.is_none() {
-                    self.shared.check_still_held(partition)?;
-                }
-                let found = found.map(|found| Found {
-                    record: Bytes::from_owner(found.value),
-                    deadline: found.deadline,
-                });
-                Ok(Executed::Reply(PeerReply::Found(found)))
-            }
+            ReplicaRequest::Read => self.read(&namespace, partition, &request.key),
         }
     }
 
+    /// Executes an atomic write of several keys.
     fn group(&self, request: &GroupRequest) -> Result<Executed, NotTaken> {
         let GroupRequest {
             epoch,
@@ -245,21 +213,54 @@ impl Executor<'_> {
         epoch: Epoch,
         times: (Hlc, Hlc),
     ) -> Result<Executed, NotTaken> {
+        let store = &self.shared.store;
         // INVARIANT clocks-1.
-        if self
-            .shared
-            .store
-            .lead()
-            .is_too_long(self.shared.store.own_time())
-        {
+        if store.lead().is_too_long(store.own_time()) {
             // No coordinator can raise its limit this far, so it chooses another origin replica.
             return Err(NotTaken::AboveLimit(Hlc::from_bits(u64::MAX)));
         }
-        let (ticket, last) = self
-            .shared
-            .store
-            .mint(namespace, writes, epoch, times, self.now, self.tier)?;
+        let (ticket, last) = store.mint(namespace, writes, epoch, times, self.now, self.tier)?;
         Ok(Executed::Pending(ticket, PeerReply::Minted(last)))
+    }
+
+    fn mint_sibling(
+        &self,
+        namespace: &Namespace,
+        key: (PartitionId, &[u8]),
+        draft: &Draft,
+        epoch: Epoch,
+    ) -> Result<Executed, NotTaken> {
+        let store = &self.shared.store;
+        let drafted = store.mint_sibling(namespace, key, draft, epoch, self.now, self.tier)?;
+        Ok(match drafted {
+            Drafted::Behind(ticket) => Executed::Behind(ticket),
+            Drafted::Known(version, object) => {
+                let object = object.to_vec().into();
+                Executed::Reply(PeerReply::MintedSibling { version, object })
+            }
+            Drafted::Minted(ticket, version, object) => {
+                let object = object.to_vec().into();
+                Executed::Pending(ticket, PeerReply::MintedSibling { version, object })
+            }
+        })
+    }
+
+    fn read(
+        &self,
+        namespace: &Namespace,
+        partition: PartitionId,
+        key: &[u8],
+    ) -> Result<Executed, NotTaken> {
+        let store = &self.shared.store;
+        let found = store.record(namespace.id(), partition, key, self.tier)?;
+        if found.is_none() {
+            self.shared.check_still_held(partition)?;
+        }
+        let found = found.map(|found| Found {
+            record: Bytes::from_owner(found.value),
+            deadline: found.deadline,
+        });
+        Ok(Executed::Reply(PeerReply::Found(found)))
     }
 
     fn store_versions(

@@ -2,12 +2,15 @@
 //! epoch, or that return partial responses.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use proptest::prelude::*;
 use ringwood_protocol::quorum::{Health, Replica, ReplicaSet, Stage};
 use ringwood_types::{Dot, Epoch, Hlc, Incarnation, PartitionCount, Record, Version};
 
+use super::source::SOURCE_TIMEOUT;
 use super::*;
+use crate::eventual::replica::{PeerRequest, RangePart, RangeRequest};
 
 const NODES: u64 = 5;
 const REPLICAS: u64 = 3;
