@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use crate::tokens::Tokens;
+use crate::http::request::tokens::Tokens;
 
 /// How a server listens and what it allows.
 #[derive(Clone, Debug)]

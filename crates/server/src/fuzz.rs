@@ -10,18 +10,19 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::answers::Answers;
-use crate::app::App;
 use crate::config::Limits;
-use crate::connection::{self, Stage};
 use crate::encoding::{Encoding, base64_decode};
-use crate::error::Code;
-use crate::host::Hosts;
-use crate::json::{self, BatchBody, PutBody};
-use crate::namespaces::CreateBody;
-use crate::request::{self, Query, percent_decode};
-use crate::router::Handler;
-use crate::{batch, route};
+use crate::http::app::App;
+use crate::http::handlers::batch;
+use crate::http::handlers::namespaces::CreateBody;
+use crate::http::request::allowed_hosts::Hosts;
+use crate::http::request::params::{self as request, Query, percent_decode};
+use crate::http::response::json::{self, BatchBody, PutBody};
+use crate::http::response::problem::Code;
+use crate::http::router::Handler;
+use crate::http::routes as route;
+use crate::http::transport::connection::{self, Stage};
+use crate::http::transport::response_budget::Answers;
 
 /// What a connection's two ends may have on their way to each other, in bytes.
 const PIPE_LEN: usize = 64 << 10;

@@ -14,53 +14,27 @@
 //! memory must be answered without a detour. What is left is a table (see
 //! `docs/decisions/0006-http-without-a-framework.md`).
 
-mod activity;
-mod admin;
-mod answer_body;
-mod answers;
-mod app;
-mod batch;
-mod body;
-mod call;
 mod cluster;
 mod config;
-pub mod connection;
-mod counters;
 mod encoding;
-mod error;
-mod frames;
 #[cfg(fuzzing)]
 #[doc(hidden)]
 pub mod fuzz;
-mod head;
-mod host;
-mod json;
-mod kv;
-mod metrics;
-mod namespaces;
+mod http;
+mod net;
 mod object;
-mod openapi;
-mod raw;
-mod replicas;
-mod request;
-mod request_id;
-mod route;
-mod router;
-mod server;
-mod service;
-mod sets;
-mod tokens;
 
-pub use admin::{Damage, TornTail, VerifyReply};
-pub use answer_body::AnswerBody;
-pub use answers::Answers;
 pub use config::{Limits, ServerConfig};
-pub use error::ProblemBody;
+pub use http::handlers::node::{Damage, TornTail, VerifyReply};
+pub use http::request::tokens::{InvalidTokens, Tokens};
+pub use http::response::problem::ProblemBody;
+pub use http::router::application;
+pub use http::transport::connection;
+pub use http::transport::response_body::AnswerBody;
+pub use http::transport::response_budget::Answers;
+pub use net::server::{BindError, Door, Server};
 pub use object::{Object, object, objects};
 pub use ringwood_service::auth::OpenPort;
 pub use ringwood_service::peer as peers;
 pub use ringwood_service::runtime::{JoinError, Joining, Member, MemberConfig, Ring};
 pub use ringwood_wire::handshake::Secret as PeerSecret;
-pub use router::application;
-pub use server::{BindError, Door, Server};
-pub use tokens::{InvalidTokens, Tokens};

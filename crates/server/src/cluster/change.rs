@@ -20,10 +20,10 @@ use super::shapes::{
     ApplyBody, ChangeReply, LoadRow, NodeBody, PlanReply, PlannedMove, ReplaceBody, Seconds,
     SettingsBody, SettingsReply,
 };
-use crate::app::FullResponse;
-use crate::call::Call;
-use crate::error::{Code, Outcome, Problem, Result};
-use crate::json;
+use crate::http::app::FullResponse;
+use crate::http::handlers::call::Call;
+use crate::http::response::json;
+use crate::http::response::problem::{Code, Outcome, Problem, Result};
 
 pub(crate) async fn plan(mut call: Call<'_>) -> Result<FullResponse> {
     nothing(&mut call).await?;

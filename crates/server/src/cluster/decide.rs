@@ -7,8 +7,8 @@ use ringwood_types::Epoch;
 use tokio::time::{Instant, sleep};
 
 use super::Picture;
-use crate::app::App;
-use crate::error::{Code, Outcome, Problem, Result};
+use crate::http::app::App;
+use crate::http::response::problem::{Code, Outcome, Problem, Result};
 
 /// Between two looks at what this node knows.
 const LOOK: Duration = Duration::from_millis(2);

@@ -15,11 +15,11 @@ use tokio::time::Instant;
 
 use super::Picture;
 use super::shapes::{Held, Holder, WhereReply};
-use crate::app::FullResponse;
-use crate::call::Call;
 use crate::encoding::base64_decode;
-use crate::error::{Code, Problem, Result};
-use crate::json::{self, KeyText};
+use crate::http::app::FullResponse;
+use crate::http::handlers::call::Call;
+use crate::http::response::json::{self, KeyText};
+use crate::http::response::problem::{Code, Problem, Result};
 
 /// How long a replica may take to say what it holds.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);

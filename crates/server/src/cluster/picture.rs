@@ -11,8 +11,8 @@ use ringwood_protocol::membership::{Brake, State};
 use ringwood_protocol::topology::{self, NodeState, Partition, Refused, Topology};
 use ringwood_types::{NodeId, PartitionId};
 
-use crate::app::App;
-use crate::error::{Code, Problem, Result, code_of_refused};
+use crate::http::app::App;
+use crate::http::response::problem::{Code, Problem, Result, code_of_refused};
 
 /// The cluster as this node sees it. Nothing here changes any more.
 pub(crate) struct Picture {

@@ -10,10 +10,10 @@ use tokio::task::JoinSet;
 use super::Picture;
 use super::change::nothing;
 use super::shapes::RepairReply;
-use crate::app::FullResponse;
-use crate::call::Call;
-use crate::error::Result;
-use crate::json;
+use crate::http::app::FullResponse;
+use crate::http::handlers::call::Call;
+use crate::http::response::json;
+use crate::http::response::problem::Result;
 
 /// Has all replicas get what they lack from each other, as soon as they can.
 pub(crate) async fn repair(mut call: Call<'_>) -> Result<FullResponse> {

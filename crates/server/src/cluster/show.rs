@@ -12,10 +12,10 @@ use super::Picture;
 use super::shapes::{
     ClusterReply, MoveRow, MovesReply, NodeRow, NodesReply, PartitionRow, PartitionsReply, Progress,
 };
-use crate::app::FullResponse;
-use crate::call::Call;
-use crate::error::Result;
-use crate::json;
+use crate::http::app::FullResponse;
+use crate::http::handlers::call::Call;
+use crate::http::response::json;
+use crate::http::response::problem::Result;
 use ringwood_service::telemetry::Page;
 
 pub(crate) async fn summary(call: Call<'_>) -> Result<FullResponse> {

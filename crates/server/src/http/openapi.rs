@@ -14,19 +14,21 @@ use utoipa::openapi::{
 };
 use utoipa::{PartialSchema, ToSchema};
 
-use crate::admin::{CheckpointBody, CheckpointReply, NodeReply, VerifyReply};
 use crate::cluster::shapes::{
     ApplyBody, ChangeReply, ClusterReply, MovesReply, NodeBody, NodesReply, PartitionsReply,
     PlanReply, RepairReply, ReplaceBody, SettingsBody, SettingsReply, WhereReply,
 };
-use crate::counters::{CountBody, CounterReply};
-use crate::error::ProblemBody;
-use crate::json::{BatchBody, BatchReply, EntryReply, PageReply, PutBody, WriteReply};
-use crate::namespaces::{
+use crate::http::handlers::counters::{CountBody, CounterReply};
+use crate::http::handlers::namespaces::{
     CreateBody, DropReply, NamespaceList, NamespaceReply, PolicyChangeShape, PolicyShape,
 };
-use crate::route::{Action, RESOURCES};
-use crate::sets::{SetBody, SetReply};
+use crate::http::handlers::node::{CheckpointBody, CheckpointReply, NodeReply, VerifyReply};
+use crate::http::handlers::sets::{SetBody, SetReply};
+use crate::http::response::json::{
+    BatchBody, BatchReply, EntryReply, PageReply, PutBody, WriteReply,
+};
+use crate::http::response::problem::ProblemBody;
+use crate::http::routes::{Action, RESOURCES};
 
 /// What a body is made of.
 #[derive(Clone, Copy)]

@@ -9,13 +9,13 @@ use ringwood_node::{
 };
 use ringwood_types::ContextToken;
 
-use crate::app::{App, Deadline};
-use crate::body::{Received, RequestBody};
-use crate::error::{Code, Problem, Result};
-use crate::head::Head;
-use crate::replicas;
-use crate::request::{self, CONTEXT, Query};
-use crate::route::Route;
+use crate::http::app::{App, Deadline};
+use crate::http::request::body::{Received, RequestBody};
+use crate::http::request::headers::Head;
+use crate::http::request::params::{self as request, CONTEXT, Query};
+use crate::http::response::headers as replicas;
+use crate::http::response::problem::{Code, Problem, Result};
+use crate::http::routes::Route;
 
 /// A request on its way through a handler.
 pub(crate) struct Call<'a> {

@@ -13,8 +13,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use hyper::header::HeaderValue;
 use hyper::{Uri, Version};
 
-use crate::error::{Code, Problem, Result};
-use crate::head::Head;
+use crate::http::request::headers::Head;
+use crate::http::response::problem::{Code, Problem, Result};
 
 /// What of a foreign host is shown, in characters.
 const SHOWN_LEN: usize = 64;

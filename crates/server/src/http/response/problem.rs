@@ -14,7 +14,7 @@ use ringwood_protocol::coordinator::{read, write};
 use ringwood_protocol::topology::Refused;
 use serde::{Deserialize, Serialize};
 
-use crate::answer_body::AnswerBody;
+use crate::http::transport::response_body::AnswerBody;
 
 /// Makes the enum and its table from one list: name, status, code, retryable, title.
 macro_rules! codes {
@@ -404,7 +404,7 @@ mod tests {
 
     #[test]
     fn every_code_stands_in_the_api_page_with_its_status() {
-        let page = include_str!("../../../docs/api.md");
+        let page = include_str!("../../../../../docs/api.md");
         for code in Code::ALL {
             let row = format!(
                 "| `{}` | {} | {} |",

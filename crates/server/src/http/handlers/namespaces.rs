@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use utoipa::ToSchema;
 
-use crate::app::{App, FullResponse};
-use crate::call::Call;
 use crate::cluster;
-use crate::error::{Code, Problem, Result, code_of_refused};
-use crate::json;
+use crate::http::app::{App, FullResponse};
+use crate::http::handlers::call::Call;
+use crate::http::request::params::{self as request, decode_name};
+use crate::http::response::json;
+use crate::http::response::problem::{Code, Problem, Result, code_of_refused};
 use crate::object::object;
-use crate::request::{self, decode_name};
 use ringwood_service::runtime::Member;
 
 /// A namespace to be made.

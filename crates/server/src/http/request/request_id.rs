@@ -6,7 +6,7 @@ use hyper::header::{HeaderName, HeaderValue};
 use ringwood_env::UnixMillis;
 use ringwood_types::hexadecimal;
 
-use crate::head::Head;
+use crate::http::request::headers::Head;
 
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const LEN_MAX: usize = 64;

@@ -15,12 +15,12 @@ use ringwood_node::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::app::FullResponse;
-use crate::call::{Call, context, misfit, not_found};
-use crate::error::{Code, Outcome, Problem, Result};
-use crate::json;
-use crate::namespaces;
-use crate::request;
+use crate::http::app::FullResponse;
+use crate::http::handlers::call::{Call, context, misfit, not_found};
+use crate::http::handlers::namespaces;
+use crate::http::request::params as request;
+use crate::http::response::json;
+use crate::http::response::problem::{Code, Outcome, Problem, Result};
 
 /// What they are, and where they are that are asked for without a namespace.
 const NAMESPACE: &str = "sets";

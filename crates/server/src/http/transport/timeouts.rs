@@ -12,9 +12,9 @@ use std::time::Duration;
 use hyper::Version;
 use tokio::time::Instant;
 
-use crate::answers::Answers;
 use crate::config::Limits;
-use crate::frames::Frames;
+use crate::http::transport::frames::Frames;
+use crate::http::transport::response_budget::Answers;
 
 /// What every HTTP/2 connection begins with.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

@@ -9,8 +9,8 @@ use ringwood_node::{Consistency, Durability, TTL_SECONDS_MAX, Ttl};
 use ringwood_protocol::coordinator::Level;
 
 use crate::encoding::{Encoding, base64_decode};
-use crate::error::{Code, Problem, Result};
-use crate::head::Head;
+use crate::http::request::headers::Head;
+use crate::http::response::problem::{Code, Problem, Result};
 
 pub(crate) const CONSISTENCY: HeaderName = HeaderName::from_static("ringwood-consistency");
 pub(crate) const CONSISTENCY_ALIAS: HeaderName = HeaderName::from_static("x-consistency-level");

@@ -11,15 +11,15 @@ use ringwood_env::UnixMillis;
 use ringwood_node::{Answered, Entry, KeyReply, Put, Reply, Step};
 use ringwood_types::{ContextToken, Version};
 
-use crate::answer_body::AnswerBody;
-use crate::app::{App, Deadline, FullResponse};
-use crate::call::{Call, key_reply, misfit, not_found};
-use crate::error::{Code, Problem, Result};
-use crate::head::Head;
-use crate::json;
-use crate::replicas;
-use crate::request::{self, CONTEXT, Query};
-use crate::route::Route;
+use crate::http::app::{App, Deadline, FullResponse};
+use crate::http::handlers::call::{Call, key_reply, misfit, not_found};
+use crate::http::request::headers::Head;
+use crate::http::request::params::{self as request, CONTEXT, Query};
+use crate::http::response::headers as replicas;
+use crate::http::response::json;
+use crate::http::response::problem::{Code, Problem, Result};
+use crate::http::routes::Route;
+use crate::http::transport::response_body::AnswerBody;
 
 const EXPIRES_AT: HeaderName = HeaderName::from_static("ringwood-expires-at");
 /// What was stored may be a page: opened in a browser, it is of no origin and runs no script.

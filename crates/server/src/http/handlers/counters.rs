@@ -9,12 +9,12 @@ use ringwood_types::Incarnation;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::app::FullResponse;
-use crate::call::{Call, key_reply, misfit, not_found};
-use crate::error::{Code, Outcome, Problem, Result};
-use crate::json;
-use crate::namespaces;
-use crate::request;
+use crate::http::app::FullResponse;
+use crate::http::handlers::call::{Call, key_reply, misfit, not_found};
+use crate::http::handlers::namespaces;
+use crate::http::request::params as request;
+use crate::http::response::json;
+use crate::http::response::problem::{Code, Outcome, Problem, Result};
 
 /// What they are, and where they are that are asked for without a namespace.
 const NAMESPACE: &str = "counters";
@@ -127,7 +127,7 @@ fn tell(reply: KeyReply, actor: Option<Incarnation>) -> Result<FullResponse> {
         value: value.ok_or_else(misfit)?,
     };
     let mut response = json::respond(StatusCode::OK, &reply);
-    let headers = crate::replicas::headers(entry.answered());
+    let headers = crate::http::response::headers::headers(entry.answered());
     response.headers_mut().extend(headers);
     if let Some(actor) = actor {
         response

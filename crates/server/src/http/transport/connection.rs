@@ -25,10 +25,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::activity::{Activity, Verdict, look_interval};
-use crate::answer_body::AnswerBody;
-use crate::answers::Answers;
 use crate::config::Limits;
+use crate::http::transport::response_body::AnswerBody;
+use crate::http::transport::response_budget::Answers;
+use crate::http::transport::timeouts::{Activity, Verdict, look_interval};
 
 /// What the server wants of its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,12 +18,12 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::ser::Formatter;
 use utoipa::ToSchema;
 
-use crate::answer_body::AnswerBody;
-use crate::app::FullResponse;
 use crate::encoding::{Encoding, base64_decode};
-use crate::error::{Code, Outcome, Problem, Result};
+use crate::http::app::FullResponse;
+use crate::http::response::headers as replicas;
+use crate::http::response::problem::{Code, Outcome, Problem, Result};
+use crate::http::transport::response_body::AnswerBody;
 use crate::object::{self, Object};
-use crate::replicas;
 
 /// What to set a key to.
 #[derive(Debug, Deserialize, ToSchema)]

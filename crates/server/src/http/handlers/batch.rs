@@ -6,15 +6,15 @@ use ringwood_env::UnixMillis;
 use ringwood_node::{BatchItem, KeyReply, Put, Reply, Request};
 use tokio::time::Instant;
 
-use crate::answers::SHORT;
-use crate::app::{App, FullResponse, no_room};
-use crate::call::{Call, misfit};
 use crate::encoding::{Encoding, base64_decode};
-use crate::error::{Code, Problem, Result};
-use crate::json::{
+use crate::http::app::{App, FullResponse, no_room};
+use crate::http::handlers::call::{Call, misfit};
+use crate::http::request::params as request;
+use crate::http::response::json::{
     self, BatchBody, BatchReply, EntryReply, Item, ItemReply, KeyText, Operation, WriteReply,
 };
-use crate::request;
+use crate::http::response::problem::{Code, Problem, Result};
+use crate::http::transport::response_budget::SHORT;
 use ringwood_service::admission::Share;
 
 pub(crate) async fn run(mut call: Call<'_>) -> Result<FullResponse> {

@@ -5,12 +5,12 @@ use hyper::Response;
 use hyper::header::{self, HeaderValue};
 use ringwood_node::NodeError;
 
-use crate::answer_body::AnswerBody;
-use crate::app::FullResponse;
-use crate::call::Call;
 use crate::cluster::Picture;
-use crate::error::{Code, Problem, Result};
-use crate::openapi;
+use crate::http::app::FullResponse;
+use crate::http::handlers::call::Call;
+use crate::http::openapi;
+use crate::http::response::problem::{Code, Problem, Result};
+use crate::http::transport::response_body::AnswerBody;
 use ringwood_api::json::NodeState as State;
 use ringwood_service::telemetry::Page;
 use ringwood_service::telemetry::engine_metrics;

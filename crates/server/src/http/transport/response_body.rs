@@ -11,8 +11,8 @@ use bytes::{Buf, Bytes};
 use hyper::body::{Body, Frame, SizeHint};
 use ringwood_lsm::Slice;
 
-use crate::activity::Activity;
-use crate::answers::SHORT;
+use crate::http::transport::response_budget::SHORT;
+use crate::http::transport::timeouts::Activity;
 use ringwood_service::admission::Share;
 
 /// The body of an answer: all of it is there.
@@ -185,8 +185,8 @@ impl Buf for Portion {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::answers::Answers;
     use crate::config::Limits;
+    use crate::http::transport::response_budget::Answers;
 
     fn answer(len: usize) -> AnswerBody {
         AnswerBody::from(Bytes::from(vec![7; len]))

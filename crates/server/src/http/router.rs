@@ -21,21 +21,29 @@ use ringwood_node::{Node, Step};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::answer_body::AnswerBody;
-use crate::answers::Answers;
-use crate::app::{App, Deadline, FullResponse, no_room};
-use crate::body::RequestBody;
-use crate::call::Call;
+use crate::cluster;
 use crate::config::Limits;
-use crate::connection::{Application, Stage};
-use crate::error::{Code, Outcome, Problem, Result};
-use crate::head::Head;
-use crate::host::Hosts;
-use crate::request::Query;
-use crate::request_id::{REQUEST_ID, RequestId};
-use crate::route::{self, Action, NoRoute, Route};
-use crate::tokens::Tokens;
-use crate::{admin, batch, cluster, counters, kv, namespaces, raw, service, sets};
+use crate::http::app::{App, Deadline, FullResponse, no_room};
+use crate::http::handlers::batch;
+use crate::http::handlers::call::Call;
+use crate::http::handlers::counters;
+use crate::http::handlers::kv;
+use crate::http::handlers::meta as service;
+use crate::http::handlers::namespaces;
+use crate::http::handlers::node as admin;
+use crate::http::handlers::raw;
+use crate::http::handlers::sets;
+use crate::http::request::allowed_hosts::Hosts;
+use crate::http::request::body::RequestBody;
+use crate::http::request::headers::Head;
+use crate::http::request::params::Query;
+use crate::http::request::request_id::{REQUEST_ID, RequestId};
+use crate::http::request::tokens::Tokens;
+use crate::http::response::problem::{Code, Outcome, Problem, Result};
+use crate::http::routes::{self as route, Action, NoRoute, Route};
+use crate::http::transport::connection::{Application, Stage};
+use crate::http::transport::response_body::AnswerBody;
+use crate::http::transport::response_budget::Answers;
 use ringwood_service::admission::Counted;
 
 /// What an answer is, it says: a browser must not make a page of what was stored as text.
@@ -309,7 +317,7 @@ fn drop_body(response: &mut FullResponse) {
 }
 
 /// What answers the requests of connections that somebody else accepts: pass it to
-/// [`connection::serve`](crate::connection::serve).
+/// [`connection::serve`](crate::http::transport::connection::serve).
 #[must_use]
 pub fn application(
     node: Node,

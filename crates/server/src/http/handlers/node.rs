@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
-use crate::app::FullResponse;
-use crate::call::Call;
-use crate::error::{Code, Problem, Result};
-use crate::json;
+use crate::http::app::FullResponse;
+use crate::http::handlers::call::Call;
+use crate::http::response::json;
+use crate::http::response::problem::{Code, Problem, Result};
 use ringwood_api::json::NodeState as State;
 
 /// Longer than reading any disk once takes; clients give up when they like, and the work ends by itself.

@@ -6,14 +6,14 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use ringwood_node::{KeyReply, Put, Reply, Request, Scan};
 
-use crate::answers::SHORT;
-use crate::app::{App, FullResponse};
-use crate::call::{Call, key_reply, misfit, not_found};
 use crate::encoding::Encoding;
-use crate::error::{Code, Problem, Result};
-use crate::head::Head;
-use crate::json::{self, EntryReply, PageReply, PutBody, WriteReply};
-use crate::request;
+use crate::http::app::{App, FullResponse};
+use crate::http::handlers::call::{Call, key_reply, misfit, not_found};
+use crate::http::request::headers::Head;
+use crate::http::request::params as request;
+use crate::http::response::json::{self, EntryReply, PageReply, PutBody, WriteReply};
+use crate::http::response::problem::{Code, Problem, Result};
+use crate::http::transport::response_budget::SHORT;
 use ringwood_service::admission::Share;
 
 /// A page ends at its limit, or at so many bytes for each item it might have had; at no less than this.

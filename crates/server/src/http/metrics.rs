@@ -9,8 +9,8 @@ use std::time::Duration;
 use ringwood_env::Striped;
 use ringwood_service::telemetry::{Histogram, Page};
 
-use crate::error::Code;
-use crate::route::Action;
+use crate::http::response::problem::Code;
+use crate::http::routes::Action;
 
 const ACTIONS: usize = Action::ALL.len();
 const CODES: usize = Code::ALL.len();

@@ -12,8 +12,8 @@ use hyper::body::{Body, Frame, Incoming};
 use tokio::time::{Instant, timeout_at};
 
 use crate::config::Limits;
-use crate::error::{Code, Problem, Result};
-use crate::head::Head;
+use crate::http::request::headers::Head;
+use crate::http::response::problem::{Code, Problem, Result};
 use ringwood_service::admission::{Budget, Share};
 
 /// Bodies up to this length need no share of the budget: their connection accounts for them.

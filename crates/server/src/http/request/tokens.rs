@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use hyper::header::HeaderValue;
 use subtle::{Choice, ConstantTimeEq};
 
-use crate::head::Head;
+use crate::http::request::headers::Head;
 
 const SCHEME: &[u8] = b"Bearer ";
 

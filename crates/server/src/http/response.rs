@@ -1,0 +1,5 @@
+//! Response encoding.
+
+pub(crate) mod headers;
+pub(crate) mod json;
+pub(crate) mod problem;

@@ -1,0 +1,3 @@
+//! Sockets: binding the listener, accepting connections and shutting down.
+
+pub(crate) mod server;
