@@ -1,47 +1,45 @@
-//! What fuzz targets call: the readers of requests, and whole connections, which are no part of the
-//! interface.
+//! Entry points for the fuzz targets: the request parsers, and whole connections without a socket.
+//! They are not part of the crate's API.
 
 use std::sync::Arc;
 
 use hyper::Method;
-use ringwood_env::SystemClock;
+use ringwood_api::error::Code;
+use ringwood_api::json::{BatchBody, CreateBody, Encoding, PutBody, base64_decode};
 use ringwood_node::Node;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::config::Limits;
-use crate::encoding::{Encoding, base64_decode};
 use crate::http::app::App;
 use crate::http::handlers::batch;
-use crate::http::handlers::namespaces::CreateBody;
-use crate::http::request::allowed_hosts::Hosts;
-use crate::http::request::params::{self as request, Query, percent_decode};
-use crate::http::response::json::{self, BatchBody, PutBody};
-use crate::http::response::problem::Code;
-use crate::http::router::Handler;
-use crate::http::routes as route;
+use crate::http::limits::Limits;
+use crate::http::request::allowed_hosts::AllowedHosts;
+use crate::http::request::query::{Query, percent_decode};
+use crate::http::request::{json, params};
+use crate::http::router::Router;
+use crate::http::routes;
 use crate::http::transport::connection::{self, Stage};
-use crate::http::transport::response_budget::Answers;
+use crate::http::transport::response_budget::ResponseBudget;
 
-/// What a connection's two ends may have on their way to each other, in bytes.
+/// The buffer size, in bytes, of each direction of a connection.
 const PIPE_LEN: usize = 64 << 10;
 
-/// Reads arbitrary text as the path and the query of a request with each method.
+/// Parses arbitrary text as the path and query of a request, once for each method.
 ///
 /// # Panics
-/// Where a decoded key is not read back from its encoding.
+/// Panics if a decoded key does not survive a round trip through percent-encoding.
 pub fn target(text: &str) {
     let (path, query) = match text.split_once('?') {
         Some((path, query)) => (path, Some(query)),
         None => (text, None),
     };
     for method in [Method::GET, Method::PUT, Method::POST, Method::DELETE] {
-        let Ok(route) = route::find(&method, path) else {
+        let Ok(route) = routes::find(&method, path) else {
             continue;
         };
-        let _ = route.namespace.map(request::decode_name);
-        if let Ok(key) = request::key(route.key, &mut Query::new(query)) {
+        let _ = params::namespace(route.namespace);
+        if let Ok(key) = params::key(route.key, &mut Query::new(query)) {
             let encoded: String = key.iter().map(|byte| format!("%{byte:02x}")).collect();
             assert_eq!(percent_decode(&encoded, true).as_ref(), Some(&key));
         }
@@ -50,18 +48,18 @@ pub fn target(text: &str) {
     let _ = query.take_number("limit", 1, 10);
     let _ = (query.take_flag("reverse"), query.take_bytes("start"));
     let _ = (query.take("cursor"), query.take("key64"));
-    let _ = (request::ttl(&mut query), request::durability(&mut query));
+    let _ = (params::ttl(&mut query), params::durability(&mut query));
     let _ = query.finish();
 }
 
-/// Reads arbitrary bytes as a body of every kind.
+/// Parses arbitrary bytes as several kinds of request body.
 ///
 /// # Panics
-/// Where the items of a batch are not read back as they would be given to be sent again.
+/// Panics if the items of a batch do not survive a round trip through JSON.
 pub fn body(bytes: &[u8]) {
     if let Ok(put) = json::parse::<PutBody>(bytes) {
         let _ = json::decode_value(put.value, put.encoding.unwrap_or(Encoding::Base64));
-        let _ = request::json_ttl(put.ttl.as_ref());
+        let _ = params::json_ttl(put.ttl.as_ref());
     }
     if let Ok(body) = json::parse::<BatchBody>(bytes) {
         let again = serde_json::to_vec(&body).expect("our own shapes serialize");
@@ -72,7 +70,7 @@ pub fn body(bytes: &[u8]) {
             assert_eq!(shown(item), shown(again));
         }
     }
-    let _ = json::parse::<CreateBody>(bytes);
+    let _ = json::parse::<CreateBody<ringwood_node::Policy>>(bytes);
     let _ = json::parse::<ringwood_node::PolicyChange>(bytes);
     let _ = std::str::from_utf8(bytes).map(base64_decode);
 }
@@ -85,10 +83,10 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// Serves `node`.
+    /// Creates a server for `node`.
     ///
     /// # Panics
-    /// When there are no threads to be had.
+    /// Panics if the runtime cannot be created.
     #[must_use]
     pub fn new(node: Node) -> Self {
         let (stage, watched) = watch::channel(Stage::Serving);
@@ -98,15 +96,14 @@ impl Connections {
             .build()
             .expect("threads and timers are to be had");
         let limits = Limits::default();
-        let answers = Arc::new(Answers::new(limits.answer_bytes));
+        let answers = Arc::new(ResponseBudget::new(limits.answer_bytes));
         Self {
             app: Arc::new(App::new(
                 node,
                 limits,
-                Hosts::default(),
+                AllowedHosts::default(),
                 None,
                 answers,
-                &SystemClock,
                 watched,
             )),
             runtime,
@@ -114,24 +111,24 @@ impl Connections {
         }
     }
 
-    /// Serves a connection on which a client sends `bytes` and no more, and reads all answers.
+    /// Sends `bytes` on a new connection and returns all response bytes.
     ///
     /// # Panics
-    /// When the server does, or when it tells of a mistake of its own or of damaged data.
+    /// Panics if the server panics, or reports an internal error, a disk error or corruption.
     pub fn converse(&self, bytes: &[u8]) -> Vec<u8> {
         let answers = self.runtime.block_on(async {
             let (client, server) = tokio::io::duplex(PIPE_LEN);
             let (mut reader, mut writer) = tokio::io::split(client);
-            let handler = Handler(Arc::clone(&self.app));
+            let handler = Router(Arc::clone(&self.app));
             let serving = connection::serve(
                 server,
                 handler,
                 &self.app.limits,
-                &self.app.answers,
+                &self.app.responses,
                 self.stage.subscribe(),
             );
             let sending = async {
-                // A server that refuses to hear more closes first.
+                // The server may close the connection before it has read everything.
                 let _ = writer.write_all(bytes).await;
                 let _ = writer.shutdown().await;
             };
@@ -145,7 +142,7 @@ impl Connections {
             Code::IoError,
             Code::StoreFailed,
         ] {
-            let told = self.app.metrics.problems(code);
+            let told = self.app.metrics.errors(code);
             assert_eq!(told, 0, "{}", code.as_str());
         }
         answers

@@ -1,9 +1,19 @@
-//! The HTTP adapter.
+//! The HTTP adapter: decodes requests, calls the service and encodes its results.
+//!
+//! A request passes through these modules in order:
+//!
+//! 1. `transport` serves one connection and enforces its timeouts.
+//! 2. `router` matches the request against the table in `routes`, and checks its host and token.
+//! 3. One of the `handlers` decodes it with the helpers in `request` and calls the service.
+//! 4. `response` encodes the result or the error, and `router` records it in `metrics`.
+//!
+//! `app` is the state that all connections share. `openapi` describes the routes.
 
 pub(crate) mod app;
 pub(crate) mod handlers;
-pub(crate) mod metrics;
-pub(crate) mod openapi;
+pub(crate) mod limits;
+mod metrics;
+mod openapi;
 pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod router;

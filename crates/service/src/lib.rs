@@ -1,7 +1,37 @@
-//! The protocol-neutral service layer of a Ringwood node.
+//! The protocol-neutral service layer: one implementation of each operation of a Ringwood node.
+//!
+//! A protocol adapter, such as the HTTP server, only decodes requests and encodes responses. For
+//! each request it does the following:
+//!
+//! 1. It calls [`Service::authenticate`] to turn the client's credentials into a principal.
+//! 2. It calls [`Service::admit`] and holds the permit until the request ends.
+//! 3. It builds a [`RequestContext`] and calls an operation, such as [`data::Kv::put`].
+//! 4. It encodes the result, or the [`ServiceError`].
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | [`data`] | Get, put, delete, scan, batch, counters and sets |
+//! | [`admin`] | Namespaces, cluster views and changes, node status, verify and checkpoint |
+//! | [`auth`] | Bearer tokens and principals |
+//! | [`admission`] | Deadlines, memory budgets, the in-flight limit and write backpressure |
+//! | [`runtime`] | Runs the node's sans-I/O state machines on Tokio |
+//! | [`peer`] | RPC between nodes |
+//! | [`telemetry`] | Metrics, health state and log rate limiting |
 
+pub mod admin;
 pub mod admission;
 pub mod auth;
+mod backend;
+mod context;
+pub mod data;
+mod error;
+mod housekeeping;
 pub mod peer;
 pub mod runtime;
+mod service;
 pub mod telemetry;
+
+pub use backend::Stage;
+pub use context::RequestContext;
+pub use error::{Result, ServiceError};
+pub use service::Service;

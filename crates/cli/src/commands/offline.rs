@@ -16,7 +16,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use ringwood_api::json::{EntryReply, KeyText, NodeReply};
 use ringwood_lsm::{Db, Error, KeyRange, Loss, Options, RepairReport};
 use ringwood_node::{OpenError, Survivor, UserKey, UserKeys};
-use ringwood_server::{Damage, VerifyReply};
+use ringwood_service::admin::verify_reply;
 use serde_json::{Value, json};
 
 use crate::client::Client;
@@ -162,7 +162,7 @@ impl Verify {
     pub(crate) fn run(self, target: &Target, format: Format) -> Result<Outcome> {
         require_directory(&self.data_dir)?;
         let report = match ringwood_lsm::verify(&options(&self.data_dir)) {
-            Ok(report) => serde_json::to_value(VerifyReply::from(&report))?,
+            Ok(report) => serde_json::to_value(verify_reply(&report))?,
             Err(Error::Locked { .. }) => server_of(&self.data_dir, target)?
                 .post("/v1/cluster/nodes/self/verify", &json!({}))?,
             Err(error) => {
@@ -254,8 +254,8 @@ fn describe_repair(report: &RepairReport, names: &UserKeys) -> Value {
         "tables_rewritten": report.tables_rewritten,
         "table_entries_saved": report.table_entries_saved,
         "log_entries_saved": report.log_entries_saved,
-        "healed": report.healed.iter().map(Damage::from).collect::<Vec<_>>(),
-        "problems": report.problems.iter().map(Damage::from).collect::<Vec<_>>(),
+        "healed": report.healed.iter().map(ringwood_service::admin::damage).collect::<Vec<_>>(),
+        "problems": report.problems.iter().map(ringwood_service::admin::damage).collect::<Vec<_>>(),
         "lost": report.lost.iter().map(|loss| describe_loss(loss, names)).collect::<Vec<_>>(),
         "set_aside": report.set_aside,
     })

@@ -11,7 +11,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper::{Method, Request, Response, StatusCode};
-use ringwood_server::AnswerBody;
+use ringwood_server::ResponseBody;
 
 static ANSWER: [u8; 1024] = [b'x'; 1024];
 
@@ -19,19 +19,19 @@ static ANSWER: [u8; 1024] = [b'x'; 1024];
 pub(crate) struct Constant;
 
 impl Service<Request<Incoming>> for Constant {
-    type Response = Response<AnswerBody>;
+    type Response = Response<ResponseBody>;
     type Error = Infallible;
     type Future = Answer;
 
     fn call(&self, request: Request<Incoming>) -> Answer {
         if *request.method() != Method::PUT {
-            let answer = Response::new(AnswerBody::from(Bytes::from_static(&ANSWER)));
+            let answer = Response::new(ResponseBody::from(Bytes::from_static(&ANSWER)));
             return Answer::Now(Some(answer));
         }
         Answer::Later(Box::pin(async move {
             // A body that breaks off ends its connection; there is nothing to say.
             let _ = request.into_body().collect().await;
-            let mut answer = Response::new(AnswerBody::default());
+            let mut answer = Response::new(ResponseBody::default());
             *answer.status_mut() = StatusCode::NO_CONTENT;
             answer
         }))
@@ -39,12 +39,12 @@ impl Service<Request<Incoming>> for Constant {
 }
 
 pub(crate) enum Answer {
-    Now(Option<Response<AnswerBody>>),
-    Later(Pin<Box<dyn Future<Output = Response<AnswerBody>> + Send>>),
+    Now(Option<Response<ResponseBody>>),
+    Later(Pin<Box<dyn Future<Output = Response<ResponseBody>> + Send>>),
 }
 
 impl Future for Answer {
-    type Output = Result<Response<AnswerBody>, Infallible>;
+    type Output = Result<Response<ResponseBody>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         match &mut *self {

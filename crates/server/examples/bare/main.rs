@@ -12,7 +12,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use ringwood_server::connection::{self, Stage};
-use ringwood_server::{Answers, Limits};
+use ringwood_server::{Limits, ResponseBudget};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -27,7 +27,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
     println!("listening on {}", listener.local_addr()?);
     let limits = Limits::default();
-    let answers = Arc::new(Answers::new(limits.answer_bytes));
+    let answers = Arc::new(ResponseBudget::new(limits.answer_bytes));
     let (_stage, watched) = watch::channel(Stage::Serving);
     loop {
         let (stream, _) = listener.accept().await?;

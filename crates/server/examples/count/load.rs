@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ringwood_node::{Node, NodeConfig};
 use ringwood_server::connection::{self, Application, Stage};
-use ringwood_server::{Answers, Limits, Tokens};
+use ringwood_server::{Limits, ResponseBudget, Tokens};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -57,7 +57,7 @@ pub(crate) struct Bench {
     /// With a directory that is removed with it.
     node: Option<(Node, TempDir)>,
     limits: Arc<Limits>,
-    answers: Arc<Answers>,
+    answers: Arc<ResponseBudget>,
     stage: watch::Sender<Stage>,
     /// Whether somebody must write the log.
     writes: bool,
@@ -113,7 +113,7 @@ impl Bench {
             clients: Arc::default(),
             node,
             limits: Arc::new(Limits::default()),
-            answers: Arc::new(Answers::new(Limits::default().answer_bytes)),
+            answers: Arc::new(ResponseBudget::new(Limits::default().answer_bytes)),
             stage: watch::Sender::new(Stage::Serving),
             writes: true,
         }

@@ -1,11 +1,66 @@
-//! The request handlers.
+//! The request handlers. Each decodes a request, calls one service operation and encodes its result.
 
 pub(crate) mod batch;
 pub(crate) mod call;
-pub(crate) mod counters;
-pub(crate) mod kv;
-pub(crate) mod meta;
-pub(crate) mod namespaces;
-pub(crate) mod node;
+mod cluster;
+mod counters;
+mod kv;
+mod meta;
+mod namespaces;
+mod node;
 pub(crate) mod raw;
-pub(crate) mod sets;
+mod sets;
+
+use self::call::Call;
+use super::response::FullResponse;
+use super::response::problem::Result;
+use super::routes::Action;
+
+/// Runs the handler for the route of `call`.
+pub(crate) async fn dispatch(call: Call<'_>) -> Result<FullResponse> {
+    match call.route.action {
+        Action::RawGet => raw::get(call).await,
+        Action::RawPut => raw::put(call).await,
+        Action::RawDelete => raw::delete(call).await,
+        Action::JsonGet => kv::get(call).await,
+        Action::JsonPut => kv::put(call).await,
+        Action::JsonDelete => kv::delete(call).await,
+        Action::Scan => kv::scan(call).await,
+        Action::Batch => batch::run(call).await,
+        Action::CounterGet => counters::get(call).await,
+        Action::CounterIncrement => counters::increment(call).await,
+        Action::CounterDelete => counters::delete(call).await,
+        Action::SetGet => sets::get(call).await,
+        Action::SetChange => sets::change(call).await,
+        Action::NamespaceList => namespaces::list(call).await,
+        Action::NamespaceCreate => namespaces::create(call).await,
+        Action::NamespaceGet => namespaces::get(call).await,
+        Action::NamespaceSet => namespaces::update(call).await,
+        Action::NamespaceDrop => namespaces::remove(call).await,
+        Action::ClusterGet => cluster::summary(call).await,
+        Action::ClusterNodes => cluster::nodes(call).await,
+        Action::ClusterPartitions => cluster::partitions(call).await,
+        Action::ClusterMoves => cluster::moves(call).await,
+        Action::ClusterWhere => cluster::locate(call).await,
+        Action::ClusterPlan => cluster::plan(call).await,
+        Action::ClusterApply => cluster::apply(call).await,
+        Action::ClusterLeave => cluster::leave(call).await,
+        Action::ClusterRemove => cluster::remove(call).await,
+        Action::ClusterReplace => cluster::replace(call).await,
+        Action::ClusterAcceptLoss => cluster::accept_loss(call).await,
+        Action::ClusterRebalance => cluster::rebalance(call).await,
+        Action::ClusterCancel => cluster::cancel(call).await,
+        Action::ClusterRepair => cluster::repair(call).await,
+        Action::ClusterStay => cluster::stay(call).await,
+        Action::ClusterSettings => cluster::settings(call).await,
+        Action::ClusterSet => cluster::update_settings(call).await,
+        Action::NodeGet => node::get(call),
+        Action::NodeCheckpoint => node::checkpoint(call).await,
+        Action::NodeVerify => node::verify(call).await,
+        Action::Live => meta::live(call),
+        Action::Ready => meta::ready(call).await,
+        Action::Metrics => meta::metrics(call).await,
+        Action::OpenApi => meta::openapi(call),
+        Action::Welcome => meta::welcome(call),
+    }
+}

@@ -1,7 +1,7 @@
-//! Counting requests: what it costs on the hot path, and how Prometheus reads it.
+//! The Prometheus metrics of HTTP requests, errors and connections.
 //!
-//! Every thread counts in one of a few stripes, so that counting is an uncontended addition; a
-//! scrape adds the stripes up.
+//! Counters are striped by thread, so that recording a request is an uncontended addition. A scrape
+//! sums the stripes.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -9,21 +9,20 @@ use std::time::Duration;
 use ringwood_env::Striped;
 use ringwood_service::telemetry::{Histogram, Page};
 
-use crate::http::response::problem::Code;
 use crate::http::routes::Action;
+use ringwood_api::error::Code;
 
 const ACTIONS: usize = Action::ALL.len();
 const CODES: usize = Code::ALL.len();
 /// 2xx, 3xx, 4xx, 5xx.
 const CLASSES: usize = 4;
 
-/// What the server counts.
+/// The counters of one server.
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
     stripes: Striped<Stripe>,
     pub(crate) connections: AtomicUsize,
     pub(crate) connections_refused: AtomicU64,
-    pub(crate) requests_at_work: AtomicUsize,
 }
 
 #[derive(Debug)]
@@ -44,22 +43,22 @@ impl Default for Stripe {
 }
 
 impl Metrics {
-    /// Counts a request that was answered with `status`.
-    pub(crate) fn request(&self, action: Action, status: u16, took: Duration) {
+    /// Records a completed request.
+    pub(crate) fn record_request(&self, action: Action, status: u16, took: Duration) {
         let stripe = self.stripes.own();
         let class = usize::from(status / 100).clamp(2, 5) - 2;
         stripe.requests[action as usize][class].fetch_add(1, Relaxed);
         stripe.latency[action as usize].add(took);
     }
 
-    /// Counts a problem that was told to a client.
-    pub(crate) fn problem(&self, code: Code) {
+    /// Records an error response.
+    pub(crate) fn record_error(&self, code: Code) {
         self.stripes.own().errors[code as usize].fetch_add(1, Relaxed);
     }
 
-    /// How often a problem was told to clients.
+    /// Returns the number of error responses with `code`.
     #[cfg(fuzzing)]
-    pub(crate) fn problems(&self, code: Code) -> u64 {
+    pub(crate) fn errors(&self, code: Code) -> u64 {
         self.sum(|stripe| &stripe.errors[code as usize])
     }
 
@@ -71,12 +70,12 @@ impl Metrics {
             .sum()
     }
 
-    /// Writes what was counted in Prometheus' text format.
+    /// Appends the metrics to `page`.
     pub(crate) fn render(&self, page: &mut Page) {
         page.family(
             "ringwood_http_requests_total",
             "counter",
-            "Requests answered, by operation and class of status.",
+            "HTTP requests completed, by operation and status class.",
         );
         for action in Action::ALL {
             for class in 0..CLASSES {
@@ -91,7 +90,7 @@ impl Metrics {
         page.family(
             "ringwood_http_request_duration_seconds",
             "histogram",
-            "From the whole head of a request to its answer.",
+            "Time from the end of the request head until the response is ready.",
         );
         for action in Action::ALL {
             let parts = self
@@ -103,7 +102,7 @@ impl Metrics {
         page.family(
             "ringwood_http_errors_total",
             "counter",
-            "Errors told to clients, by code.",
+            "Error responses, by error code.",
         );
         for &code in Code::ALL {
             let count = self.sum(|stripe| &stripe.errors[code as usize]);
@@ -114,20 +113,14 @@ impl Metrics {
         page.single(
             "ringwood_http_connections",
             "gauge",
-            "Connections open.",
+            "Open client connections.",
             self.connections.load(Relaxed),
         );
         page.single(
             "ringwood_http_connections_refused_total",
             "counter",
-            "Connections turned away at the limit.",
+            "Client connections refused because the connection limit was reached.",
             self.connections_refused.load(Relaxed),
-        );
-        page.single(
-            "ringwood_http_requests_at_work",
-            "gauge",
-            "Requests at work that did not get their answer from memory at once.",
-            self.requests_at_work.load(Relaxed),
         );
     }
 }
@@ -141,10 +134,12 @@ mod tests {
         let metrics = Metrics::default();
         std::thread::scope(|scope| {
             for _ in 0..4 {
-                scope.spawn(|| metrics.request(Action::RawGet, 200, Duration::from_micros(12)));
+                scope.spawn(|| {
+                    metrics.record_request(Action::RawGet, 200, Duration::from_micros(12))
+                });
             }
         });
-        metrics.problem(Code::KeyNotFound);
+        metrics.record_error(Code::KeyNotFound);
         let mut page = Page::default();
         metrics.render(&mut page);
         let text = page.into_text();

@@ -1,4 +1,7 @@
-//! The API's description, made of the route table and the shapes of its bodies.
+//! Generates the OpenAPI document from the route table and the body types of `ringwood-api`.
+
+mod operations;
+mod schemas;
 
 use std::sync::OnceLock;
 
@@ -6,347 +9,18 @@ use bytes::Bytes;
 use hyper::Method;
 use utoipa::openapi::path::{OperationBuilder, Parameter, ParameterBuilder, ParameterIn};
 use utoipa::openapi::request_body::{RequestBody, RequestBodyBuilder};
-use utoipa::openapi::schema::{ComponentsBuilder, KnownFormat, Schema, SchemaFormat, Type};
-use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
+use utoipa::openapi::schema::{KnownFormat, Schema, SchemaFormat, Type};
+use utoipa::openapi::security::SecurityRequirement;
 use utoipa::openapi::{
     ContentBuilder, HttpMethod, InfoBuilder, ObjectBuilder, OpenApiBuilder, Paths, Ref, RefOr,
     Required, Response, ResponseBuilder,
 };
-use utoipa::{PartialSchema, ToSchema};
 
-use crate::cluster::shapes::{
-    ApplyBody, ChangeReply, ClusterReply, MovesReply, NodeBody, NodesReply, PartitionsReply,
-    PlanReply, RepairReply, ReplaceBody, SettingsBody, SettingsReply, WhereReply,
-};
-use crate::http::handlers::counters::{CountBody, CounterReply};
-use crate::http::handlers::namespaces::{
-    CreateBody, DropReply, NamespaceList, NamespaceReply, PolicyChangeShape, PolicyShape,
-};
-use crate::http::handlers::node::{CheckpointBody, CheckpointReply, NodeReply, VerifyReply};
-use crate::http::handlers::sets::{SetBody, SetReply};
-use crate::http::response::json::{
-    BatchBody, BatchReply, EntryReply, PageReply, PutBody, WriteReply,
-};
-use crate::http::response::problem::ProblemBody;
-use crate::http::routes::{Action, RESOURCES};
+use self::operations::{Shape, describe};
+use self::schemas::{TOKEN, components};
+use super::routes::{Action, RESOURCES};
 
-/// What a body is made of.
-#[derive(Clone, Copy)]
-enum Shape {
-    /// JSON, by the name of its schema.
-    Json(&'static str),
-    /// Any bytes.
-    Bytes,
-    Text,
-    Nothing,
-}
-
-/// What the description says about an action beside its routes.
-struct Described {
-    summary: &'static str,
-    query: &'static [&'static str],
-    body: Shape,
-    status: &'static str,
-    reply: Shape,
-}
-
-/// How the description calls the server's tokens.
-const TOKEN: &str = "token";
-const READ: &[&str] = &["key64", "r", "w", "sloppy"];
-const WRITE: &[&str] = &["key64", "r", "w", "sloppy", "durability"];
-
-const fn describe(action: Action) -> Described {
-    use Shape::{Bytes, Json, Nothing, Text};
-    let (summary, query, body, status, reply): (_, &'static [&'static str], _, _, _) = match action
-    {
-        Action::RawGet => ("Reads a value as it is", READ, Nothing, "200", Bytes),
-        Action::RawPut => (
-            "Sets a key to the body",
-            &["key64", "r", "w", "sloppy", "durability", "ttl"],
-            Bytes,
-            "204",
-            Nothing,
-        ),
-        Action::RawDelete => ("Removes a key", WRITE, Nothing, "204", Nothing),
-        Action::JsonGet => (
-            "Reads a key",
-            &["key64", "r", "w", "sloppy", "encoding"],
-            Nothing,
-            "200",
-            Json("EntryReply"),
-        ),
-        Action::JsonPut => (
-            "Sets a key",
-            &["key64", "r", "w", "sloppy", "durability", "ttl", "encoding"],
-            Json("PutBody"),
-            "200",
-            Json("WriteReply"),
-        ),
-        Action::JsonDelete => ("Removes a key", WRITE, Nothing, "200", Json("WriteReply")),
-        Action::Scan => (
-            "Lists a range in key order, page by page",
-            &[
-                "start",
-                "end",
-                "prefix",
-                "limit",
-                "cursor",
-                "reverse",
-                "keys_only",
-                "encoding",
-                "r",
-                "w",
-                "sloppy",
-            ],
-            Nothing,
-            "200",
-            Json("PageReply"),
-        ),
-        Action::Batch => (
-            "Puts, gets and deletes several keys, each with a result of its own",
-            &["r", "w", "sloppy", "durability", "encoding"],
-            Json("BatchBody"),
-            "200",
-            Json("BatchReply"),
-        ),
-        Action::CounterGet => (
-            "Tells what a counter says",
-            READ,
-            Nothing,
-            "200",
-            Json("CounterReply"),
-        ),
-        Action::CounterCount => (
-            "Counts more, or less",
-            WRITE,
-            Json("CountBody"),
-            "200",
-            Json("CounterReply"),
-        ),
-        Action::CounterDelete => (
-            "Removes a counter",
-            WRITE,
-            Nothing,
-            "200",
-            Json("WriteReply"),
-        ),
-        Action::SetGet => (
-            "Lists the elements of a set",
-            &["key64", "r", "w", "sloppy", "limit", "cursor"],
-            Nothing,
-            "200",
-            Json("SetReply"),
-        ),
-        Action::SetChange => (
-            "Adds elements to a set, and removes some",
-            WRITE,
-            Json("SetBody"),
-            "200",
-            Json("SetReply"),
-        ),
-        Action::NamespaceList => (
-            "Lists the namespaces by name, page by page",
-            &["limit", "cursor"],
-            Nothing,
-            "200",
-            Json("NamespaceList"),
-        ),
-        Action::NamespaceCreate => (
-            "Makes a namespace",
-            &[],
-            Json("CreateBody"),
-            "201",
-            Json("NamespaceReply"),
-        ),
-        Action::NamespaceGet => (
-            "Tells a namespace's policy",
-            &[],
-            Nothing,
-            "200",
-            Json("NamespaceReply"),
-        ),
-        Action::NamespaceSet => (
-            "Changes a namespace's policy",
-            &[],
-            Json("PolicyChange"),
-            "200",
-            Json("NamespaceReply"),
-        ),
-        Action::NamespaceDrop => (
-            "Drops a namespace with all its keys",
-            &[],
-            Nothing,
-            "200",
-            Json("DropReply"),
-        ),
-        Action::ClusterGet => (
-            "Tells the cluster in numbers",
-            &[],
-            Nothing,
-            "200",
-            Json("ClusterReply"),
-        ),
-        Action::ClusterNodes => (
-            "Lists the nodes, as this one sees them",
-            &[],
-            Nothing,
-            "200",
-            Json("NodesReply"),
-        ),
-        Action::ClusterPartitions => (
-            "Lists the partitions with their replicas",
-            &[],
-            Nothing,
-            "200",
-            Json("PartitionsReply"),
-        ),
-        Action::ClusterMoves => (
-            "Lists what moves, or is to",
-            &[],
-            Nothing,
-            "200",
-            Json("MovesReply"),
-        ),
-        Action::ClusterWhere => (
-            "Tells which nodes have a key",
-            &["key", "key64", "namespace", "versions"],
-            Nothing,
-            "200",
-            Json("WhereReply"),
-        ),
-        Action::ClusterPlan => (
-            "Shows what would move for all nodes to hold their shares",
-            &[],
-            Nothing,
-            "200",
-            Json("PlanReply"),
-        ),
-        Action::ClusterApply => (
-            "Does what was shown, unless the ring has changed",
-            &[],
-            Json("ApplyBody"),
-            "200",
-            Json("ChangeReply"),
-        ),
-        Action::ClusterLeave => (
-            "Has a node that lives hand over what it holds, and go",
-            &[],
-            Json("NodeBody"),
-            "200",
-            Json("ChangeReply"),
-        ),
-        Action::ClusterRemove => (
-            "Removes a node that is down",
-            &[],
-            Json("NodeBody"),
-            "200",
-            Json("ChangeReply"),
-        ),
-        Action::ClusterReplace => (
-            "Has one node take the place of another",
-            &[],
-            Json("ReplaceBody"),
-            "200",
-            Json("ChangeReply"),
-        ),
-        Action::ClusterAcceptLoss => (
-            "Goes on with what is left where too many replicas are lost",
-            &[],
-            Nothing,
-            "200",
-            Json("ChangeReply"),
-        ),
-        Action::ClusterRebalance => (
-            "Has all nodes hold their shares",
-            &[],
-            Nothing,
-            "200",
-            Json("ChangeReply"),
-        ),
-        Action::ClusterCancel => (
-            "Calls off moves that nothing depends on",
-            &[],
-            Nothing,
-            "200",
-            Json("ChangeReply"),
-        ),
-        Action::ClusterRepair => (
-            "Has all replicas get what they lack from each other now",
-            &[],
-            Nothing,
-            "200",
-            Json("RepairReply"),
-        ),
-        Action::ClusterStay => (
-            "Keeps a node that was to leave",
-            &[],
-            Json("NodeBody"),
-            "200",
-            Json("ChangeReply"),
-        ),
-        Action::ClusterSettings => (
-            "Tells what is set for the whole cluster",
-            &[],
-            Nothing,
-            "200",
-            Json("SettingsReply"),
-        ),
-        Action::ClusterSet => (
-            "Sets it otherwise, while it runs",
-            &[],
-            Json("SettingsBody"),
-            "200",
-            Json("SettingsReply"),
-        ),
-        Action::NodeGet => (
-            "Tells about this node",
-            &[],
-            Nothing,
-            "200",
-            Json("NodeReply"),
-        ),
-        Action::NodeCheckpoint => (
-            "Copies this node's store by links, while it serves",
-            &[],
-            Json("CheckpointBody"),
-            "200",
-            Json("CheckpointReply"),
-        ),
-        Action::NodeVerify => (
-            "Checks every checksum of this node's store, while it serves",
-            &[],
-            Nothing,
-            "200",
-            Json("VerifyReply"),
-        ),
-        Action::Live => ("Whether the process runs", &[], Nothing, "200", Text),
-        Action::Ready => (
-            "Whether requests can be sent here",
-            &[],
-            Nothing,
-            "200",
-            Text,
-        ),
-        Action::Metrics => (
-            "Metrics in Prometheus' text format",
-            &[],
-            Nothing,
-            "200",
-            Text,
-        ),
-        Action::OpenApi => ("This description", &[], Nothing, "200", Json("OpenApi")),
-        Action::Welcome => ("What to try first", &[], Nothing, "200", Text),
-    };
-    Described {
-        summary,
-        query,
-        body,
-        status,
-        reply,
-    }
-}
-
-/// The description, as JSON.
+/// Returns the document as JSON. It is built on first use.
 pub(crate) fn document() -> Bytes {
     static DOCUMENT: OnceLock<Bytes> = OnceLock::new();
     let make = || {
@@ -380,7 +54,7 @@ fn build() -> utoipa::openapi::OpenApi {
     OpenApiBuilder::new()
         .info(info)
         .paths(paths)
-        // Either, as the server is configured.
+        // A token is required only if the server is configured with tokens.
         .security(Some([
             SecurityRequirement::new(TOKEN, [""; 0]),
             SecurityRequirement::default(),
@@ -405,7 +79,7 @@ fn add(paths: &mut Paths, path: &str, method: &Method, action: Action) {
     for name in described.query {
         operation = operation.parameter(parameter(name, ParameterIn::Query));
     }
-    if action.tells_health() {
+    if action.is_health_check() {
         operation = operation.security(SecurityRequirement::default());
     }
     if described.query.contains(&"r") {
@@ -421,7 +95,7 @@ fn add(paths: &mut Paths, path: &str, method: &Method, action: Action) {
     paths.add_path_operation(path, vec![method], operation);
 }
 
-/// Unique, as the standard wants: most actions are served on several paths.
+/// Returns a unique id. It includes the path, because most actions have several paths.
 fn operation_id(path: &str, method: &Method, action: Action) -> String {
     let place: String = path
         .chars()
@@ -440,31 +114,43 @@ fn parameter(name: &str, place: ParameterIn) -> Parameter {
         "key" if place == ParameterIn::Query => (Type::String, "The key"),
         "key" => (
             Type::String,
-            "The key: all that is left of the path, percent-encoded",
+            "The key: the rest of the path, percent-encoded",
         ),
         "key64" => (
             Type::String,
-            "The key in base64url, with nothing in the path",
+            "The key in base64url, instead of the plain key",
         ),
-        "r" => (Type::Integer, "Replicas that a read hears"),
-        "w" => (Type::Integer, "Replicas that acknowledge a write"),
+        "r" => (
+            Type::Integer,
+            "The number of replicas that must respond to a read",
+        ),
+        "w" => (
+            Type::Integer,
+            "The number of replicas that must acknowledge a write",
+        ),
         "sloppy" => (
             Type::Boolean,
-            "Whether copies may count that other nodes keep for replicas",
+            "Whether hints count towards the write quorum (sloppy quorum)",
         ),
-        "Ringwood-Consistency" => (Type::String, "Replicas that take part: one, quorum or all"),
-        "ttl" => (Type::String, "Seconds to live, or never"),
-        "durability" => (Type::String, "When it is acknowledged: synced or buffered"),
-        "encoding" => (Type::String, "How values stand in JSON: base64 or utf8"),
-        "start" => (Type::String, "First key"),
-        "end" => (Type::String, "The key before which the range ends"),
-        "prefix" => (Type::String, "Only keys that begin like this"),
-        "limit" => (Type::Integer, "Most items in the page"),
-        "cursor" => (Type::String, "As the page before gave it"),
-        "reverse" => (Type::Boolean, "From the end to the start"),
+        "Ringwood-Consistency" => (Type::String, "The consistency level: one, quorum or all"),
+        "ttl" => (Type::String, "The time to live in seconds, or never"),
+        "durability" => (
+            Type::String,
+            "When the write is acknowledged: synced or buffered",
+        ),
+        "encoding" => (
+            Type::String,
+            "The encoding of values in JSON: base64 or utf8",
+        ),
+        "start" => (Type::String, "The first key of the range (inclusive)"),
+        "end" => (Type::String, "The end of the range (exclusive)"),
+        "prefix" => (Type::String, "Return only keys with this prefix"),
+        "limit" => (Type::Integer, "The maximum number of items in the page"),
+        "cursor" => (Type::String, "The cursor from the previous page"),
+        "reverse" => (Type::Boolean, "Scan in descending key order"),
         "namespace" => (Type::String, "The namespace, if not the default one"),
-        "versions" => (Type::Boolean, "Ask each replica what it holds"),
-        "keys_only" => (Type::Boolean, "Leave the values out"),
+        "versions" => (Type::Boolean, "Read the stored version from each replica"),
+        "keys_only" => (Type::Boolean, "Omit the values"),
         _ => unreachable!("every parameter of the table is described"),
     };
     ParameterBuilder::new()
@@ -488,7 +174,7 @@ fn request_body(shape: Shape) -> Option<RequestBody> {
 }
 
 fn reply(shape: Shape) -> Response {
-    let response = ResponseBuilder::new().description("Done");
+    let response = ResponseBuilder::new().description("Success");
     match content(shape) {
         None => response.build(),
         Some((kind, schema)) => {
@@ -501,7 +187,7 @@ fn reply(shape: Shape) -> Response {
 fn problem() -> Response {
     let schema = RefOr::<Schema>::Ref(Ref::from_schema_name("Problem"));
     ResponseBuilder::new()
-        .description("Not done; the code says why")
+        .description("An error; see the field `code`")
         .content(
             "application/problem+json",
             ContentBuilder::new().schema(Some(schema)).build(),
@@ -529,59 +215,6 @@ fn content(shape: Shape) -> Option<(&'static str, RefOr<Schema>)> {
     }
 }
 
-fn components() -> utoipa::openapi::Components {
-    fn with<T: ToSchema>(mut all: Vec<(String, RefOr<Schema>)>) -> Vec<(String, RefOr<Schema>)> {
-        all.push((T::name().into_owned(), <T as PartialSchema>::schema()));
-        T::schemas(&mut all);
-        all
-    }
-    let mut all = Vec::new();
-    all = with::<ProblemBody>(all);
-    all = with::<PutBody>(all);
-    all = with::<WriteReply>(all);
-    all = with::<EntryReply>(all);
-    all = with::<PageReply>(all);
-    all = with::<BatchBody>(all);
-    all = with::<BatchReply>(all);
-    all = with::<CountBody>(all);
-    all = with::<CounterReply>(all);
-    all = with::<SetBody>(all);
-    all = with::<SetReply>(all);
-    all = with::<CreateBody>(all);
-    all = with::<NamespaceReply<'_>>(all);
-    all = with::<NamespaceList<'_>>(all);
-    all = with::<DropReply<'_>>(all);
-    all = with::<NodeReply>(all);
-    all = with::<CheckpointBody>(all);
-    all = with::<CheckpointReply>(all);
-    all = with::<VerifyReply>(all);
-    all = with::<ClusterReply>(all);
-    all = with::<NodesReply>(all);
-    all = with::<PartitionsReply>(all);
-    all = with::<MovesReply>(all);
-    all = with::<WhereReply>(all);
-    all = with::<PlanReply>(all);
-    all = with::<ApplyBody>(all);
-    all = with::<NodeBody>(all);
-    all = with::<ReplaceBody>(all);
-    all = with::<ChangeReply>(all);
-    all = with::<RepairReply>(all);
-    all = with::<SettingsReply>(all);
-    all = with::<SettingsBody>(all);
-    all = with::<PolicyShape>(all);
-    all = with::<PolicyChangeShape>(all);
-    let scheme = HttpBuilder::new()
-        .scheme(HttpAuthScheme::Bearer)
-        .description(Some("One of the server's tokens, if it wants one"));
-    let components =
-        ComponentsBuilder::new().security_scheme(TOKEN, SecurityScheme::Http(scheme.build()));
-    all.into_iter()
-        .fold(components, |components, (name, schema)| {
-            components.schema(name, schema)
-        })
-        .build()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -591,7 +224,7 @@ mod tests {
         serde_json::from_slice(&document()).unwrap()
     }
 
-    /// Every `$ref` below a value.
+    /// Collects every `$ref` inside `value`.
     fn references(value: &Value, found: &mut Vec<String>) {
         match value {
             Value::Object(fields) => {

@@ -1,8 +1,9 @@
-//! The one table of routes: requests are matched against it, and the API description is made of it.
+//! The route table. The router matches requests against it, and the OpenAPI document is generated
+//! from it.
 
 use hyper::Method;
 
-/// What a route does.
+/// The operation that a route performs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     RawPut,
@@ -14,7 +15,7 @@ pub(crate) enum Action {
     Scan,
     Batch,
     CounterGet,
-    CounterCount,
+    CounterIncrement,
     CounterDelete,
     SetGet,
     SetChange,
@@ -51,7 +52,7 @@ pub(crate) enum Action {
 }
 
 impl Action {
-    /// Every action, in the order of its number.
+    /// Every action, in order of declaration.
     pub(crate) const ALL: [Self; 43] = [
         Self::RawPut,
         Self::RawGet,
@@ -62,7 +63,7 @@ impl Action {
         Self::Scan,
         Self::Batch,
         Self::CounterGet,
-        Self::CounterCount,
+        Self::CounterIncrement,
         Self::CounterDelete,
         Self::SetGet,
         Self::SetChange,
@@ -98,7 +99,7 @@ impl Action {
         Self::Welcome,
     ];
 
-    /// Its name in metrics, logs and the API description.
+    /// Returns the name used in metrics and in the OpenAPI document.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::RawPut => "raw_put",
@@ -110,7 +111,7 @@ impl Action {
             Self::Scan => "scan",
             Self::Batch => "batch",
             Self::CounterGet => "counter_get",
-            Self::CounterCount => "counter_count",
+            Self::CounterIncrement => "counter_count",
             Self::CounterDelete => "counter_delete",
             Self::SetGet => "set_get",
             Self::SetChange => "set_change",
@@ -147,8 +148,8 @@ impl Action {
         }
     }
 
-    /// Whether it changes anything, so that its errors tell the outcome.
-    pub(crate) const fn writes(self) -> bool {
+    /// Returns whether the action changes state, in which case its errors report an outcome.
+    pub(crate) const fn is_write(self) -> bool {
         matches!(
             self,
             Self::RawPut
@@ -156,7 +157,7 @@ impl Action {
                 | Self::JsonPut
                 | Self::JsonDelete
                 | Self::Batch
-                | Self::CounterCount
+                | Self::CounterIncrement
                 | Self::CounterDelete
                 | Self::SetChange
                 | Self::NamespaceCreate
@@ -175,13 +176,15 @@ impl Action {
         )
     }
 
-    /// Whether it tells health: balancers and supervisors have no token.
-    pub(crate) const fn tells_health(self) -> bool {
+    /// Returns whether the action is a health check. These need no token, because load balancers
+    /// and supervisors have none.
+    pub(crate) const fn is_health_check(self) -> bool {
         matches!(self, Self::Live | Self::Ready)
     }
 
-    /// Whether it answers for the data, and so counts against the limit of requests at work.
-    pub(crate) const fn serves_data(self) -> bool {
+    /// Returns whether the action counts against the limit on requests in flight. Monitoring is
+    /// exempt, so that it works under overload.
+    pub(crate) const fn needs_permit(self) -> bool {
         !matches!(
             self,
             Self::ClusterGet
@@ -199,16 +202,16 @@ impl Action {
     }
 }
 
-/// The paths that one set of methods is served on, and what each method does.
+/// A group of paths that support the same methods.
 ///
-/// A path is made of literal segments, `{ns}` for one segment, and `{key}` for all that is left,
-/// slashes too.
+/// A path consists of literal segments, `{ns}` for one segment, and `{key}` for the rest of the
+/// path including slashes.
 pub(crate) struct Resource {
     pub(crate) paths: &'static [&'static str],
     pub(crate) methods: &'static [(Method, Action)],
 }
 
-/// More specific ones first: the first that matches wins.
+/// The first match wins, so more specific paths come first.
 pub(crate) const RESOURCES: &[Resource] = &[
     Resource {
         paths: &["/kv/{key}", "/v1/namespaces/{ns}/raw/{key}"],
@@ -227,7 +230,8 @@ pub(crate) const RESOURCES: &[Resource] = &[
         ],
         methods: &[(Method::GET, Action::Scan)],
     },
-    // Words of the alias: with other methods they are keys, below.
+    // Under `/api/v1/kv`, `range` and `batch` are special for one method each. For the other
+    // methods they are ordinary keys.
     Resource {
         paths: &["/api/v1/kv/range"],
         methods: &[
@@ -266,7 +270,7 @@ pub(crate) const RESOURCES: &[Resource] = &[
         paths: &["/v1/counters/{key}", "/v1/namespaces/{ns}/counters/{key}"],
         methods: &[
             (Method::GET, Action::CounterGet),
-            (Method::POST, Action::CounterCount),
+            (Method::POST, Action::CounterIncrement),
             (Method::DELETE, Action::CounterDelete),
         ],
     },
@@ -393,7 +397,7 @@ pub(crate) const RESOURCES: &[Resource] = &[
     },
 ];
 
-/// A request's place in the table. Parts of the path are as they came, percent-encoded.
+/// A matched route. The path segments are still percent-encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Route<'a> {
     pub(crate) action: Action,
@@ -401,15 +405,15 @@ pub(crate) struct Route<'a> {
     pub(crate) key: &'a str,
 }
 
-/// Why a request has no place in the table.
+/// The reason why a request matches no route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum NoRoute {
     Path,
-    /// The path takes these methods only.
+    /// The path exists but accepts only these methods.
     Method(String),
 }
 
-/// Finds what a request asks for. `HEAD` is `GET` without the body, everywhere.
+/// Finds the route of a request. `HEAD` matches wherever `GET` does.
 pub(crate) fn find<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, NoRoute> {
     let wanted = match *method {
         Method::HEAD => &Method::GET,
@@ -438,7 +442,7 @@ pub(crate) fn find<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, NoRo
     })
 }
 
-/// The methods of a resource, as `Allow` lists them.
+/// Lists the methods of a resource for the `Allow` header.
 fn allowed(resource: &Resource) -> String {
     let mut names: Vec<&str> = Vec::new();
     for (method, _) in resource.methods {
@@ -476,7 +480,7 @@ fn capture<'a>(pattern: &str, path: &'a str) -> Option<Captured<'a>> {
         match segment {
             "{ns}" if !found.is_empty() => captured.namespace = Some(found),
             literal if literal == found => {
-                // `/api/v1/kv/range` stands for a key as well.
+                // The last literal can also be a key, as in `PUT /api/v1/kv/range`.
                 captured.key = found;
             }
             _ => return None,

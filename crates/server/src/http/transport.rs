@@ -1,7 +1,7 @@
-//! HTTP connections.
+//! HTTP connections: protocol setup, timeouts for slow clients, and memory for unsent responses.
 
 pub mod connection;
-pub(crate) mod frames;
+mod frames;
 pub(crate) mod response_body;
 pub(crate) mod response_budget;
-pub(crate) mod timeouts;
+mod timeouts;

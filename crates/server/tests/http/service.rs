@@ -121,7 +121,7 @@ async fn check_known(client: &mut Client, method: &str, path: &str) {
         assert_ne!(body["code"], "ROUTE_NOT_FOUND", "{method} {path}");
         let detail = body["detail"].as_str().unwrap();
         assert!(
-            !detail.contains("is not known here"),
+            !detail.contains("is not supported by this route"),
             "{method} {path}: {detail}"
         );
     }

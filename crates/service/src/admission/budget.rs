@@ -1,6 +1,8 @@
-//! A number of bytes that many requests share: whoever holds some gives them back when it lets go.
+//! A memory budget that many requests share.
 //!
-//! Nobody is given bytes for what a client claims, only for what is there or is being made.
+//! A request reserves bytes and returns them by dropping the reservation. Waiters are served in
+//! FIFO order. Callers reserve only for data that has arrived or is being produced, and never for
+//! a size that a client merely announces.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -10,50 +12,53 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::admission::Counted;
 
-/// Bytes to be shared.
+/// A fixed number of bytes from which requests reserve.
 #[derive(Debug)]
 pub struct Budget {
     bytes: Arc<Semaphore>,
-    most: u32,
+    capacity: u32,
     waiting: AtomicUsize,
 }
 
-/// Some bytes of a budget, until it is dropped.
+/// Bytes reserved from a [`Budget`] until this value is dropped.
 #[derive(Debug)]
+// rename: Reservation
 pub struct Share(OwnedSemaphorePermit);
 
 impl Budget {
-    /// `most` bytes.
-    pub fn new(most: usize) -> Self {
-        let most = u32::try_from(most.min(Semaphore::MAX_PERMITS)).unwrap_or(u32::MAX);
+    /// Creates a budget of `capacity` bytes, capped at `u32::MAX`.
+    #[must_use]
+    pub fn new(capacity: usize) -> Self {
+        let capacity = u32::try_from(capacity.min(Semaphore::MAX_PERMITS)).unwrap_or(u32::MAX);
         Self {
-            bytes: Arc::new(Semaphore::new(most as usize)),
-            most,
+            bytes: Arc::new(Semaphore::new(capacity as usize)),
+            capacity,
             waiting: AtomicUsize::new(0),
         }
     }
 
-    /// So many bytes, or all there are where that is fewer; `None`: not now.
+    /// Reserves `len` bytes, or the whole budget if `len` exceeds it. Returns `None` if the bytes
+    /// are not free.
     pub fn try_take(&self, len: usize) -> Option<Share> {
-        let taken = Arc::clone(&self.bytes).try_acquire_many_owned(self.within(len));
+        let taken = Arc::clone(&self.bytes).try_acquire_many_owned(self.clamp(len));
         taken.ok().map(Share)
     }
 
-    /// As [`Budget::try_take`], in turn; `None`: not in time.
+    /// Like [`Budget::try_take`], but waits for the bytes. Returns `None` if `until` passes first.
     pub async fn take(&self, len: usize, until: Instant) -> Option<Share> {
         if let Some(share) = self.try_take(len) {
             return Some(share);
         }
         let _waiting = Counted::below(&self.waiting, usize::MAX);
-        let taken = Arc::clone(&self.bytes).acquire_many_owned(self.within(len));
+        let taken = Arc::clone(&self.bytes).acquire_many_owned(self.clamp(len));
         timeout_at(until, taken).await.ok()?.ok().map(Share)
     }
 
-    /// Makes a share longer, waiting for it in turn. Whether it did.
+    /// Enlarges a reservation by `by` bytes. Returns `false` if `until` passes first.
     pub async fn grow(&self, share: &mut Option<Share>, by: usize, until: Instant) -> bool {
-        // Who has all that there is has enough.
+        // A reservation never grows beyond the whole budget.
         let held = share.as_ref().map_or(0, Share::len);
-        let by = by.min((self.most as usize).saturating_sub(held));
+        let by = by.min((self.capacity as usize).saturating_sub(held));
         match (self.take(by, until).await, share) {
             (None, _) => false,
             (Some(more), Some(share)) => {
@@ -67,27 +72,30 @@ impl Budget {
         }
     }
 
-    /// How many wait for bytes that others hold.
+    /// Returns the number of requests that are waiting for bytes.
     pub fn waiting(&self) -> usize {
         self.waiting.load(Relaxed)
     }
 
-    /// Bytes that are held.
+    /// Returns the number of reserved bytes.
     pub fn held(&self) -> usize {
-        (self.most as usize).saturating_sub(self.bytes.available_permits())
+        (self.capacity as usize).saturating_sub(self.bytes.available_permits())
     }
 
-    fn within(&self, len: usize) -> u32 {
-        u32::try_from(len).map_or(self.most, |len| len.min(self.most))
+    fn clamp(&self, len: usize) -> u32 {
+        u32::try_from(len).map_or(self.capacity, |len| len.min(self.capacity))
     }
 }
 
 impl Share {
+    /// Returns the number of reserved bytes.
+    #[must_use]
+    #[allow(clippy::len_without_is_empty, reason = "a size, not a collection")]
     pub fn len(&self) -> usize {
         self.0.num_permits()
     }
 
-    /// Gives back what is held beyond `len`.
+    /// Returns the bytes beyond `len` to the budget.
     pub fn shrink_to(&mut self, len: usize) {
         drop(self.0.split(self.len().saturating_sub(len)));
     }
@@ -107,7 +115,10 @@ mod tests {
         let budget = Budget::new(100);
         let mut first = budget.try_take(70).unwrap();
         assert!(budget.try_take(31).is_none());
-        assert!(budget.take(31, soon()).await.is_none(), "nobody lets go");
+        assert!(
+            budget.take(31, soon()).await.is_none(),
+            "no bytes are released"
+        );
         first.shrink_to(60);
         assert_eq!((first.len(), budget.held()), (60, 60));
         let second = budget.take(40, soon()).await.unwrap();
@@ -115,7 +126,11 @@ mod tests {
         drop(second);
         assert_eq!(budget.held(), 0);
         let all = budget.try_take(1000).unwrap();
-        assert_eq!(all.len(), 100, "what is longer than the budget goes alone");
+        assert_eq!(
+            all.len(),
+            100,
+            "an oversized request takes the whole budget"
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -134,7 +149,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_waits_is_counted_and_served_in_turn() {
+    async fn waiters_are_counted_and_served_in_order() {
         let budget = Arc::new(Budget::new(10));
         let all = budget.try_take(10).unwrap();
         let waiting = tokio::spawn({
@@ -145,7 +160,10 @@ mod tests {
             tokio::task::yield_now().await;
         }
         drop(all);
-        assert!(budget.try_take(1).is_none(), "it goes to who waited");
+        assert!(
+            budget.try_take(1).is_none(),
+            "the waiter gets the bytes first"
+        );
         assert!(waiting.await.unwrap());
         assert_eq!((budget.waiting(), budget.held()), (0, 0));
     }

@@ -1,15 +1,16 @@
-//! Counts of what is there now.
+//! A guard that increments a gauge and decrements it again when dropped.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// One more in a count, until it is dropped.
+/// Adds one to a gauge for as long as it exists.
+// rename: GaugeGuard
 pub struct Counted<'a>(&'a AtomicUsize);
 
 impl<'a> Counted<'a> {
-    /// `None` when the count is at its limit.
-    pub fn below(count: &'a AtomicUsize, limit: usize) -> Option<Self> {
-        let counted = Self(count);
-        (count.fetch_add(1, Relaxed) < limit).then_some(counted)
+    /// Increments `gauge`. Returns `None`, and undoes the increment, if it had reached `limit`.
+    pub fn below(gauge: &'a AtomicUsize, limit: usize) -> Option<Self> {
+        let guard = Self(gauge);
+        (gauge.fetch_add(1, Relaxed) < limit).then_some(guard)
     }
 }
 

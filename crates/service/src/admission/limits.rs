@@ -3,10 +3,29 @@
 /// Limits on the resources that requests may use.
 #[derive(Clone, Debug)]
 pub struct Limits {
+    /// Maximum size of a value, in bytes. Adapters enforce it while they read a request.
+    pub value_len: usize,
+    /// Maximum encoded size of a batch, in bytes. Adapters enforce it while they read a request.
+    pub batch_len: usize,
+    /// Maximum number of requests in flight.
+    pub requests: usize,
     /// Maximum number of reads that block on the disk at the same time.
     pub blocking_reads: usize,
     /// Maximum number of blocking reads that are running or queued.
     pub blocking_queue: usize,
     /// Memory, in bytes, for replication and read repair that continue after the response.
     pub behind_bytes: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            value_len: 1 << 20,
+            batch_len: 8 << 20,
+            requests: 4096,
+            blocking_reads: 32,
+            blocking_queue: 2048,
+            behind_bytes: 64 << 20,
+        }
+    }
 }

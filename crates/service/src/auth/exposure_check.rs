@@ -1,49 +1,53 @@
-//! Ports that other machines reach: whoever asks there must know something, unless the configuration says otherwise.
+//! The start-up check that refuses to expose an unauthenticated port to other machines.
+//!
+//! The client port needs a token and the peer port needs a shared secret, unless the port is bound
+//! to a loopback address or the operator passed `--insecure`.
 
 use std::net::SocketAddr;
 
-/// A port on which everybody who reaches it could do everything.
+/// A port that would give other machines full access without authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+// rename: ExposedPort
 pub enum OpenPort {
-    /// Clients use it.
+    /// The port for clients.
     #[error(
-        "refusing to serve on {0}: whoever reaches it from other machines could read and write everything. Have \
-         clients send a token (--token-file), listen on a loopback address (127.0.0.1, [::1]), or say --insecure"
+        "refusing to serve on {0} without authentication: other machines could read and write all \
+         data. Require a token (--token-file), listen on a loopback address (127.0.0.1, [::1]), or \
+         pass --insecure"
     )]
     Clients(SocketAddr),
-    /// Other nodes use it.
+    /// The port for other nodes.
     #[error(
-        "refusing to listen to nodes on {0}: whoever reaches it from other machines could join the cluster, and read \
-         and write everything. Give all nodes a secret (--peer-secret-file), listen on a loopback address (127.0.0.1, \
-         [::1]), or say --insecure"
+        "refusing to listen for peers on {0} without authentication: other machines could join the \
+         cluster and read and write all data. Give all nodes a secret (--peer-secret-file), listen \
+         on a loopback address (127.0.0.1, [::1]), or pass --insecure"
     )]
     Peers(SocketAddr),
 }
 
 impl OpenPort {
-    /// Lets a port be open if only this machine reaches it, or if it `asks` for what only friends know; or because
-    /// somebody said that it may be `insecure`.
+    /// Checks that the port may be opened.
     ///
     /// # Errors
-    /// The port.
-    pub fn check(self, asks: bool, insecure: bool) -> Result<(), Self> {
+    /// Returns the port unless it is authenticated, on a loopback address, or declared `insecure`.
+    pub fn check(self, is_authenticated: bool, insecure: bool) -> Result<(), Self> {
         let (Self::Clients(address) | Self::Peers(address)) = self;
-        match asks || insecure || address.ip().is_loopback() {
+        match is_authenticated || insecure || address.ip().is_loopback() {
             true => Ok(()),
             false => Err(self),
         }
     }
 
-    /// Warns of a port that is open only because somebody said that it may be.
-    pub fn warn(self, asks: bool) {
-        match self.check(asks, false) {
+    /// Logs a warning if the port is allowed only because of `--insecure`.
+    pub fn warn(self, is_authenticated: bool) {
+        match self.check(is_authenticated, false) {
             Ok(()) => {}
             Err(Self::Clients(address)) => tracing::warn!(
-                "insecure: everybody who reaches {address}, the port of clients, can read and write everything"
+                "insecure: any machine that can reach the client port {address} can read and write all data"
             ),
             Err(Self::Peers(address)) => tracing::warn!(
-                "insecure: everybody who reaches {address}, the port of nodes, can join the cluster, and read and \
-                 write everything"
+                "insecure: any machine that can reach the peer port {address} can join the cluster \
+                 and read and write all data"
             ),
         }
     }

@@ -1,63 +1,59 @@
-//! `POST /v1/batch`: several puts, gets and deletes, each with a result of its own.
+//! Handler for `POST /v1/batch`: several gets, puts and deletes, each with its own result.
+//!
+//! An item that cannot be decoded fails alone, and the other items still run. Items that fail with
+//! a retryable error are returned as a batch that the client can send retry unchanged.
 
 use bytes::Bytes;
-use hyper::StatusCode;
+use ringwood_api::error::Code;
+use ringwood_api::json::{
+    BatchBody, BatchReply, Encoding, Item, ItemFailure, ItemReply, KeyText, Operation,
+    base64_decode,
+};
 use ringwood_env::UnixMillis;
-use ringwood_node::{BatchItem, KeyReply, Put, Reply, Request};
+use ringwood_node::{BatchItem, Put};
+use ringwood_service::admission::Share;
+use ringwood_service::data::{BatchResults, ItemResult, Lookup};
 use tokio::time::Instant;
 
-use crate::encoding::{Encoding, base64_decode};
-use crate::http::app::{App, FullResponse, no_room};
-use crate::http::handlers::call::{Call, misfit};
-use crate::http::request::params as request;
-use crate::http::response::json::{
-    self, BatchBody, BatchReply, EntryReply, Item, ItemReply, KeyText, Operation, WriteReply,
-};
-use crate::http::response::problem::{Code, Problem, Result};
-use crate::http::transport::response_budget::SHORT;
-use ringwood_service::admission::Share;
+use super::call::Call;
+use crate::http::app::{App, response_memory_exhausted};
+use crate::http::request::json::{decode_value, parse};
+use crate::http::request::params;
+use crate::http::response::json::{self, LazyText};
+use crate::http::response::problem::{Problem, Result};
+use crate::http::response::{FullResponse, entries};
+use crate::http::transport::response_budget::SMALL_LEN_MAX;
 
-pub(crate) async fn run(mut call: Call<'_>) -> Result<FullResponse> {
-    let terms = call.terms()?;
-    let encoding = request::encoding(&mut call.query)?;
+pub(super) async fn run(mut call: Call<'_>) -> Result<FullResponse> {
+    let options = call.write_options()?;
+    let encoding = params::encoding(&mut call.query)?;
     call.query.finish()?;
-    let namespace = call.app.namespace(&call.route)?;
+    let namespace = call.namespace()?;
     let received = call.read_json().await?;
-    let mut body: BatchBody = json::parse(&received.bytes)?;
-    say_encoding(&mut body, encoding);
+    let mut body: BatchBody = parse(&received.bytes)?;
+    apply_encoding(&mut body, encoding);
     let decoded: Vec<Result<BatchItem>> = body.items.iter().map(decode).collect();
-    let share = make_room(call.app, &body, received.bytes.len()).await?;
-    let items = decoded.iter().flatten().cloned().collect();
-    let request = Request::Batch {
-        namespace,
-        items,
-        durability: terms.durability,
-    };
-    let held_back = call.app.slow_down().await;
-    call.count_from_here(held_back);
-    let now = call.app.node.now();
-    let step = call.app.node.step(now, terms.consistency, request);
-    let Reply::Batch(replies) = call.finish(step).await? else {
-        return Err(misfit());
-    };
-    let mut replies = replies.into_iter();
-    let mut results = Vec::with_capacity(decoded.len());
-    for item in decoded {
-        let result = match item {
-            Err(problem) => Err(problem),
-            Ok(_) => replies.next().ok_or_else(misfit)?.map_err(Into::into),
-        };
-        results.push(result);
-    }
-    let mut response = json::respond(StatusCode::OK, &report(body, results, now));
-    if let Some(share) = share {
-        response.body_mut().hold(share);
+    let reservation = reserve_response(call.app, &body, received.bytes.len()).await?;
+    let valid = decoded.iter().flatten().cloned().collect();
+    let kv = call.app.service.kv();
+    let BatchResults { items, now } = kv.batch(&call.context, namespace, valid, options).await?;
+    let mut executed = items.into_iter();
+    let results = decoded.into_iter().map(|item| {
+        item?;
+        Ok(executed
+            .next()
+            .expect("the service returns one result per item")?)
+    });
+    let mut response = json::ok(&report(body, results.collect(), now));
+    if let Some(reservation) = reservation {
+        response.body_mut().hold(reservation);
     }
     Ok(response)
 }
 
-/// Items say themselves how their values stand: those to be sent again come back without the parameter.
-fn say_encoding(body: &mut BatchBody, encoding: Encoding) {
+/// Copies the `encoding` parameter into the items, so that the unprocessed items can be sent retry
+/// without the parameter.
+fn apply_encoding(body: &mut BatchBody, encoding: Encoding) {
     if encoding == Encoding::default() {
         return;
     }
@@ -67,34 +63,30 @@ fn say_encoding(body: &mut BatchBody, encoding: Encoding) {
     }
 }
 
-/// What it answers cannot be refused once its writes are done: it takes its share of the memory for
-/// answers before.
-async fn make_room(app: &App, body: &BatchBody, body_len: usize) -> Result<Option<Share>> {
-    let is_get = |item: &&Item| matches!(item.op, Operation::Get);
-    let gets = body.items.iter().filter(is_get).count();
-    let values = gets.saturating_mul(app.limits.value_len);
-    let values = values.min(app.node.page_len_max() + app.limits.value_len);
-    // Items come back by their keys, and those to be sent again as they were.
-    let len = json::memory_for(values, body.items.len()) + body_len;
-    if len <= SHORT {
+/// Reserves response memory before the batch runs, because the request cannot be rejected once its
+/// writes are applied.
+async fn reserve_response(app: &App, body: &BatchBody, body_len: usize) -> Result<Option<Share>> {
+    let gets = body.items.iter().filter(|item| item.op == Operation::Get);
+    let values = gets.count().saturating_mul(app.limits.value_len);
+    let values = values.min(app.service.kv().page_len_max() + app.limits.value_len);
+    // The response repeats every key, and the unprocessed items in full.
+    let len = entries::memory_for(values, body.items.len()) + body_len;
+    if len <= SMALL_LEN_MAX {
         return Ok(None);
     }
     let until = Instant::now() + app.limits.answer_wait;
-    let share = app.answers.long.take(len, until).await;
-    share.map(Some).ok_or_else(no_room)
+    let reservation = app.responses.large.take(len, until).await;
+    reservation.map(Some).ok_or_else(response_memory_exhausted)
 }
 
-/// What an item asks for.
-///
-/// # Errors
-/// What is wrong with it; other items are done all the same.
+/// Decodes and validates one item.
 pub(crate) fn decode(item: &Item) -> Result<BatchItem> {
     let key = key(item)?;
     let context = item.context.clone();
     let only_put = |given: bool| match given {
         true => Err(Problem::new(
             Code::ParameterInvalid,
-            "value, encoding, ttl and content_type belong to put",
+            "value, encoding, ttl and content_type are valid only in a put",
         )),
         false => Ok(()),
     };
@@ -103,12 +95,12 @@ pub(crate) fn decode(item: &Item) -> Result<BatchItem> {
             let value = item
                 .value
                 .clone()
-                .ok_or_else(|| Problem::new(Code::ParameterInvalid, "put needs a value"))?;
+                .ok_or_else(|| Problem::new(Code::ParameterInvalid, "a put needs a value"))?;
             Ok(BatchItem::Put(Put {
                 key,
-                value: json::decode_value(value, item.encoding.unwrap_or_default())?,
+                value: decode_value(value, item.encoding.unwrap_or_default())?,
                 content_type: item.content_type.clone(),
-                ttl: request::json_ttl(item.ttl.as_ref())?,
+                ttl: params::json_ttl(item.ttl.as_ref())?,
                 context,
             }))
         }
@@ -136,12 +128,16 @@ fn key(item: &Item) -> Result<Bytes> {
             .ok_or_else(|| Problem::new(Code::KeyInvalid, "key64 is not base64url")),
         _ => Err(Problem::new(
             Code::KeyInvalid,
-            "an item has a key or a key64",
+            "an item needs exactly one of key and key64",
         )),
     }
 }
 
-fn report(body: BatchBody, results: Vec<Result<KeyReply>>, now: UnixMillis) -> BatchReply {
+fn report(
+    body: BatchBody,
+    results: Vec<Result<ItemResult>>,
+    now: UnixMillis,
+) -> BatchReply<LazyText> {
     let mut reply = BatchReply {
         results: Vec::with_capacity(results.len()),
         succeeded: 0,
@@ -153,76 +149,54 @@ fn report(body: BatchBody, results: Vec<Result<KeyReply>>, now: UnixMillis) -> B
             Ok(_) => reply.succeeded += 1,
             Err(_) => reply.failed += 1,
         }
-        let again = matches!(&result, Err(problem) if problem.code.retryable());
+        let retry = matches!(&result, Err(problem) if problem.code().retryable());
         reply.results.push(describe(&item, result, now));
-        if again {
+        if retry {
             reply.unprocessed.items.push(item);
         }
     }
     reply
 }
 
-fn describe(item: &Item, result: Result<KeyReply>, now: UnixMillis) -> ItemReply {
-    let text = KeyText {
-        key: item.key.clone(),
-        key64: item.key64.clone(),
-    };
-    let problem = match (key(item), result) {
-        (_, Err(problem)) | (Err(problem), _) => problem,
-        (Ok(key), Ok(reply)) => match reply {
-            KeyReply::Missing { .. } => {
-                return ItemReply::Missing {
-                    status: "missing",
-                    key: text.key,
-                    key64: text.key64,
-                };
-            }
-            KeyReply::Entry(entry) => {
-                let wanted = item.encoding.unwrap_or(Encoding::Base64);
-                return ItemReply::Found {
-                    status: "found",
-                    entry: EntryReply::new(&key, entry, wanted, now),
-                };
-            }
-            KeyReply::Siblings(entries) => {
-                let wanted = item.encoding.unwrap_or(Encoding::Base64);
-                return ItemReply::Found {
-                    status: "found",
-                    entry: EntryReply::of_all(&key, entries, wanted, now),
-                };
-            }
-            written => match WriteReply::new(&key, written) {
-                Some(reply) => return ItemReply::Written(reply),
-                None => misfit(),
-            },
-        },
-    };
-    ItemReply::Failed {
-        status: "failed",
-        key: text.key,
-        key64: text.key64,
-        code: problem.code.as_str(),
-        detail: problem.detail().to_owned(),
-        retryable: problem.code.retryable(),
-        outcome: match item.op {
-            Operation::Get => None,
-            Operation::Put | Operation::Delete => Some(problem.outcome.unwrap_or_default()),
-        },
+fn describe(item: &Item, result: Result<ItemResult>, now: UnixMillis) -> ItemReply<LazyText> {
+    let encoding = item.encoding.unwrap_or_default();
+    match result.and_then(|result| Ok((key(item)?, result))) {
+        Ok((key, ItemResult::Read(Lookup::Found(entry)))) => {
+            ItemReply::Found(entries::single(&key, entry, encoding, now))
+        }
+        Ok((key, ItemResult::Read(Lookup::Siblings(siblings)))) => {
+            ItemReply::Found(entries::all(&key, siblings, encoding, now))
+        }
+        Ok((_, ItemResult::Read(Lookup::Missing(_)))) => ItemReply::Missing(KeyText {
+            key: item.key.clone(),
+            key64: item.key64.clone(),
+        }),
+        Ok((key, ItemResult::Written(written))) => {
+            ItemReply::Written(entries::written(&key, written))
+        }
+        Err(problem) => ItemReply::Failed(ItemFailure {
+            key: item.key.clone(),
+            key64: item.key64.clone(),
+            code: problem.code().as_str().to_owned(),
+            detail: problem.error.detail().to_owned(),
+            retryable: problem.code().retryable(),
+            outcome: (item.op != Operation::Get).then(|| problem.error.outcome()),
+        }),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringwood_node::Answered;
+    use ringwood_service::data::Missing;
 
     fn item(json: &str) -> Item {
         serde_json::from_str(json).unwrap()
     }
 
     #[test]
-    fn what_is_wrong_with_an_item_is_told_by_its_code() {
-        let code = |json: &str| decode(&item(json)).err().map(|problem| problem.code);
+    fn invalid_items_get_specific_codes() {
+        let code = |json: &str| decode(&item(json)).err().map(|problem| problem.code());
         assert_eq!(code(r#"{"op":"put","key":"k","value":"aGk="}"#), None);
         assert_eq!(code(r#"{"op":"get","key":"k","encoding":"utf8"}"#), None);
         assert_eq!(code(r#"{"op":"delete","key64":"_w"}"#), None);
@@ -246,15 +220,15 @@ mod tests {
     }
 
     #[test]
-    fn items_to_be_sent_again_say_how_their_values_stand() {
+    fn unprocessed_items_carry_their_encoding() {
         let text = r#"{"items":[{"op":"put","key":"a","value":"hi"},{"op":"delete","key":"b"}]}"#;
         let mut body: BatchBody = serde_json::from_str(text).unwrap();
-        say_encoding(&mut body, Encoding::Utf8);
+        apply_encoding(&mut body, Encoding::Utf8);
         let failed = || Err(Problem::new(Code::DiskFull, "no"));
         let reply = report(body, vec![failed(), failed()], 0);
-        let again = serde_json::to_value(&reply.unprocessed).unwrap();
-        assert_eq!(again["items"][0]["encoding"], "utf8");
-        assert!(again["items"][1].get("encoding").is_none());
+        let retry = serde_json::to_value(&reply.unprocessed).unwrap();
+        assert_eq!(retry["items"][0]["encoding"], "utf8");
+        assert!(retry["items"][1].get("encoding").is_none());
         let decode = |item: &Item| decode(item).map(drop);
         assert!(
             reply
@@ -266,23 +240,20 @@ mod tests {
     }
 
     #[test]
-    fn items_to_be_sent_again_come_back_as_they_were() {
+    fn unprocessed_items_are_returned_unchanged() {
         let text = r#"{"items":[{"op":"put","key":"a","value":"aGk=","ttl":3},{"op":"get","key64":"_w"},{"op":"delete","key":"b"}]}"#;
         let body: BatchBody = serde_json::from_str(text).unwrap();
         let problem = |code| Err(Problem::new(code, "no"));
         let results = vec![
             problem(Code::DiskFull),
-            Ok(KeyReply::Missing {
-                context: None,
-                answered: Answered::default(),
-            }),
+            Ok(ItemResult::Read(Lookup::Missing(Missing::default()))),
             problem(Code::KeyEmpty),
         ];
         let reply = report(body, results, 0);
         assert_eq!((reply.succeeded, reply.failed), (1, 2));
-        let again = serde_json::to_string(&reply.unprocessed).unwrap();
+        let retry = serde_json::to_string(&reply.unprocessed).unwrap();
         assert_eq!(
-            again,
+            retry,
             r#"{"items":[{"op":"put","key":"a","value":"aGk=","ttl":3}]}"#
         );
         let results = serde_json::to_value(&reply.results).unwrap();

@@ -1,138 +1,85 @@
-//! `/v1/counters/…`: numbers that many count at once, whatever nodes they ask.
-
-use std::sync::Arc;
+//! Handlers for `/v1/counters`: read, increment and delete a counter.
 
 use bytes::Bytes;
-use hyper::StatusCode;
-use ringwood_node::{ConflictPolicy, KeyReply, Namespace, Request};
+use hyper::header::HeaderName;
+use ringwood_api::error::Code;
+use ringwood_api::json::{CountBody, CounterReply};
+use ringwood_service::data::{Counter, Increment};
 use ringwood_types::Incarnation;
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
-use crate::http::app::FullResponse;
-use crate::http::handlers::call::{Call, key_reply, misfit, not_found};
-use crate::http::handlers::namespaces;
-use crate::http::request::params as request;
-use crate::http::response::json;
-use crate::http::response::problem::{Code, Outcome, Problem, Result};
+use super::call::Call;
+use crate::http::request::json::parse;
+use crate::http::response::headers::replica_headers;
+use crate::http::response::problem::{Problem, Result};
+use crate::http::response::{FullResponse, entries, json};
 
-/// What they are, and where they are that are asked for without a namespace.
-const NAMESPACE: &str = "counters";
+const ACTOR: HeaderName = HeaderName::from_static("ringwood-actor");
 
-/// What to count.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct CountBody {
-    /// How much more, or less; 1 if it is not said.
-    #[serde(default = "one")]
-    by: i64,
-    /// Names it: sent again with the same id within an hour, it counts once while the replicas stay the same.
-    id: Option<String>,
-    /// Who is to count it, as the header `Ringwood-Actor` has said: then it counts once also where replicas change.
-    actor: Option<String>,
-}
-
-const fn one() -> i64 {
-    1
-}
-
-/// What a counter says.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct CounterReply {
-    #[schema(value_type = i64)]
-    value: i128,
-}
-
-/// The namespace of a counter; the one that is there for all is made when somebody writes.
-async fn namespace(call: &Call<'_>, writes: bool) -> Result<Option<Arc<Namespace>>> {
-    namespaces::of_kind(call, NAMESPACE, ConflictPolicy::PnCounter, writes).await
-}
-
-pub(crate) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
-    let key = request::key(call.route.key, &mut call.query)?;
-    let consistency = request::consistency(&call.head, &mut call.query)?;
+pub(super) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
+    let key = call.key()?;
+    let consistency = call.consistency()?;
     call.query.finish()?;
-    let Some(namespace) = namespace(&call, false).await? else {
-        return Err(not_found(None, &Default::default()));
-    };
-    let node = &call.app.node;
-    let step = node.get(consistency, &namespace, &key);
-    let actor = node.actor(&namespace, &key);
-    tell(key_reply(call.finish(step).await?)?, actor)
+    let (counters, namespace) = (call.app.service.counters(), call.namespace_name()?);
+    respond(
+        counters
+            .get(&call.context, namespace.as_deref(), &key, consistency)
+            .await?,
+    )
 }
 
-pub(crate) async fn count(mut call: Call<'_>) -> Result<FullResponse> {
-    let key = Bytes::copy_from_slice(&request::key(call.route.key, &mut call.query)?);
-    let terms = call.terms()?;
+pub(super) async fn increment(mut call: Call<'_>) -> Result<FullResponse> {
+    let key = Bytes::copy_from_slice(&call.key()?);
+    let options = call.write_options()?;
     call.query.finish()?;
     let received = call.read_json().await?;
-    let body: CountBody = match received.bytes.is_empty() {
-        true => CountBody {
-            by: one(),
-            id: None,
-            actor: None,
-        },
-        false => json::parse(&received.bytes)?,
+    let body = match received.bytes.is_empty() {
+        true => CountBody::default(),
+        false => parse(&received.bytes)?,
     };
-    if body.id.as_ref().is_some_and(String::is_empty) {
-        let detail = "an empty id names nothing: leave it out, or give each count one of its own";
-        return Err(Problem::new(Code::JsonInvalid, detail));
-    }
     let actor = body.actor.map(|actor| actor.parse().map(Incarnation::new));
     let actor = actor.transpose().map_err(|_| {
-        Problem::new(
-            Code::JsonInvalid,
-            "an actor is what the header Ringwood-Actor has said",
-        )
+        let detail = "the field `actor` must be the value of a Ringwood-Actor response header";
+        Problem::new(Code::JsonInvalid, detail)
     })?;
-    let namespace = namespace(&call, true).await?.ok_or_else(misfit)?;
-    let next = call.app.node.actor(&namespace, &key);
-    let may_be_repeated = body.id.is_some();
-    let request = Request::Count {
-        namespace,
-        key,
+    let increment = Increment {
         by: body.by,
         id: body.id.map(Bytes::from),
         actor,
-        durability: terms.durability,
     };
-    match call.write(terms.consistency, request).await {
-        // Its actor alone knows whether an earlier try was counted (CAUSALITY rule 21).
-        Err(problem) if may_be_repeated && problem.code == Code::InsufficientReplicas => {
-            Err(problem.with_outcome(Some(Outcome::Unknown)))
-        }
-        counted => tell(counted?, next),
-    }
+    let (counters, namespace) = (call.app.service.counters(), call.namespace_name()?);
+    respond(
+        counters
+            .increment(&call.context, namespace.as_deref(), key, increment, options)
+            .await?,
+    )
 }
 
-pub(crate) async fn delete(mut call: Call<'_>) -> Result<FullResponse> {
-    let namespace = namespace(&call, true).await?.ok_or_else(misfit)?;
-    let target = call.target_in(namespace)?;
+pub(super) async fn delete(mut call: Call<'_>) -> Result<FullResponse> {
+    let namespace = call.namespace_name()?;
+    let write = call.key_write()?;
     call.query.finish()?;
-    let key = target.key.clone();
-    let reply = call.delete(target).await?;
-    let reply = json::WriteReply::new(&key, reply).ok_or_else(misfit)?;
-    Ok(json::respond(StatusCode::OK, &reply))
+    let (counters, key) = (call.app.service.counters(), write.key.clone());
+    let written = counters
+        .delete(
+            &call.context,
+            namespace.as_deref(),
+            key,
+            write.causal_context,
+            write.options,
+        )
+        .await?;
+    Ok(json::ok(&entries::written(&write.key, written)))
 }
 
-fn tell(reply: KeyReply, actor: Option<Incarnation>) -> Result<FullResponse> {
-    let entry = match reply {
-        KeyReply::Entry(entry) => entry,
-        KeyReply::Missing { context, answered } => return Err(not_found(context, &answered)),
-        _ => return Err(misfit()),
-    };
-    let value = std::str::from_utf8(entry.value()).ok();
-    let value = value.and_then(|text| text.parse().ok());
-    let reply = CounterReply {
-        value: value.ok_or_else(misfit)?,
-    };
-    let mut response = json::respond(StatusCode::OK, &reply);
-    let headers = crate::http::response::headers::headers(entry.answered());
-    response.headers_mut().extend(headers);
-    if let Some(actor) = actor {
-        response
-            .headers_mut()
-            .insert("ringwood-actor", actor.get().into());
+fn respond(counter: Counter) -> Result<FullResponse> {
+    match counter {
+        Counter::Missing(missing) => Err(Problem::key_not_found(&missing)),
+        Counter::Found { value, actor, acks } => {
+            let mut response = json::ok(&CounterReply { value });
+            let headers = response.headers_mut();
+            headers.extend(replica_headers(&acks));
+            headers.extend(actor.map(|actor| (ACTOR, actor.get().into())));
+            Ok(response)
+        }
     }
-    Ok(response)
 }

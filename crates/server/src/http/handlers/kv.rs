@@ -1,99 +1,113 @@
-//! `/v1/kv…`: keys and ranges in JSON.
+//! Handlers for `/v1/kv`: get, put, delete and scan with JSON bodies.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use ringwood_node::{KeyReply, Put, Reply, Request, Scan};
-
-use crate::encoding::Encoding;
-use crate::http::app::{App, FullResponse};
-use crate::http::handlers::call::{Call, key_reply, misfit, not_found};
-use crate::http::request::headers::Head;
-use crate::http::request::params as request;
-use crate::http::response::json::{self, EntryReply, PageReply, PutBody, WriteReply};
-use crate::http::response::problem::{Code, Problem, Result};
-use crate::http::transport::response_budget::SHORT;
+use ringwood_api::error::Code;
+use ringwood_api::json::{Encoding, PageReply, PutBody};
+use ringwood_node::{PageEntry, Put, Scan};
 use ringwood_service::admission::Share;
+use ringwood_service::data::{Lookup, ScanPage, Written};
 
-/// A page ends at its limit, or at so many bytes for each item it might have had; at no less than this.
-const ITEM_LEN: usize = 16 << 10;
-const PAGE_LEN_LEAST: usize = 256 << 10;
-/// What a page may have more of is refused, or cut by its length.
-const ITEMS_COUNTED: usize = 10_000;
+use super::call::Call;
+use crate::http::app::App;
+use crate::http::request::headers::KnownHeaders;
+use crate::http::request::json::{decode_value, parse};
+use crate::http::request::params;
+use crate::http::response::entries::{self, ENTRY_OVERHEAD};
+use crate::http::response::problem::{Problem, Result};
+use crate::http::response::{FullResponse, json};
+use crate::http::transport::response_budget::SMALL_LEN_MAX;
 
-pub(crate) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
-    let key = request::key(call.route.key, &mut call.query)?;
-    let wanted = request::encoding(&mut call.query)?;
-    let consistency = request::consistency(&call.head, &mut call.query)?;
+/// A page may have this many bytes for each requested entry, but at least [`PAGE_LEN_MIN`].
+const BYTES_PER_ENTRY: usize = 16 << 10;
+const PAGE_LEN_MIN: usize = 256 << 10;
+/// The most entries for which a page reserves memory. The node rejects a larger limit or ends the
+/// page at its size limit.
+const RESERVED_ENTRIES_MAX: usize = 10_000;
+
+pub(super) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
+    let key = call.key()?;
+    let encoding = params::encoding(&mut call.query)?;
+    let consistency = call.consistency()?;
     call.query.finish()?;
-    let request = Request::Get {
-        namespace: call.app.namespace(&call.route)?,
-        key: Bytes::copy_from_slice(&key),
-    };
-    let now = call.app.node.now();
-    let step = call.app.node.step(now, consistency, request);
-    match key_reply(call.finish(step).await?)? {
-        KeyReply::Missing { context, answered } => Err(not_found(context, &answered)),
-        KeyReply::Siblings(entries) => {
-            let reply = EntryReply::of_all(&key, entries, wanted, now);
-            Ok(json::respond(StatusCode::OK, &reply))
-        }
-        KeyReply::Entry(entry) => {
-            if wanted == Encoding::Utf8 && std::str::from_utf8(entry.value()).is_err() {
-                let detail = "ask for it without encoding=utf8, or raw below /kv/";
+    let namespace = call.namespace_name()?;
+    let (kv, now) = (call.app.service.kv(), call.app.service.now());
+    let reply = match kv
+        .get(&call.context, namespace.as_deref(), &key, consistency)
+        .await?
+    {
+        Lookup::Missing(missing) => return Err(Problem::key_not_found(&missing)),
+        Lookup::Siblings(siblings) => entries::all(&key, siblings, encoding, now),
+        Lookup::Found(entry) => {
+            if encoding == Encoding::Utf8 && std::str::from_utf8(entry.value()).is_err() {
+                let detail =
+                    "the value is not UTF-8 text; omit encoding=utf8, or read it raw from /kv/";
                 return Err(Problem::new(Code::ValueNotUtf8, detail));
             }
-            let reply = EntryReply::new(&key, entry, wanted, now);
-            Ok(json::respond(StatusCode::OK, &reply))
+            entries::single(&key, entry, encoding, now)
         }
-        _ => Err(misfit()),
-    }
+    };
+    Ok(json::ok(&reply))
 }
 
-pub(crate) async fn put(mut call: Call<'_>) -> Result<FullResponse> {
-    let target = call.target()?;
-    let ttl = request::ttl(&mut call.query)?;
-    let wanted = request::encoding(&mut call.query)?;
+pub(super) async fn put(mut call: Call<'_>) -> Result<FullResponse> {
+    let namespace = call.namespace()?;
+    let write = call.key_write()?;
+    let ttl = params::ttl(&mut call.query)?;
+    let encoding = params::encoding(&mut call.query)?;
     call.query.finish()?;
-    // Base64 is a third longer than what it stands for; and the other fields need room.
-    let room = call.app.limits.value_len / 3 + (16 << 10);
-    let received = call.read_value(room).await?;
+    // Base64 adds a third to the value, and the other fields need space too.
+    let overhead = call.app.limits.value_len / 3 + (16 << 10);
+    let received = call.read_value(overhead).await?;
     let mut put = Put {
-        key: target.key.clone(),
+        key: write.key.clone(),
         ttl,
-        context: target.context.clone(),
+        context: write.causal_context,
         ..Put::default()
     };
-    match as_json(&call.head, &received.bytes)? {
-        Some(body) => fill(&mut put, body, wanted)?,
+    match as_json(&call.headers, &received.bytes)? {
+        Some(body) => apply_body(&mut put, body, encoding)?,
         None => {
             put.value = received.bytes.clone();
-            put.content_type = request::content_type(&call.head)?;
+            put.content_type = params::content_type(&call.headers)?;
         }
     }
-    let key = target.key.clone();
-    written(&key, call.put(target, put).await?)
+    let kv = call.app.service.kv();
+    let written = kv.put(&call.context, namespace, put, write.options).await?;
+    Ok(json::ok(&entries::written(&write.key, written)))
 }
 
-pub(crate) async fn delete(mut call: Call<'_>) -> Result<FullResponse> {
-    let target = call.target()?;
+pub(super) async fn delete(call: Call<'_>) -> Result<FullResponse> {
+    let (key, written) = delete_key(call).await?;
+    Ok(json::ok(&entries::written(&key, written)))
+}
+
+/// Decodes and runs a delete. The raw and JSON routes differ only in their responses.
+pub(super) async fn delete_key(mut call: Call<'_>) -> Result<(Bytes, Written)> {
+    let namespace = call.namespace()?;
+    let write = call.key_write()?;
     call.query.finish()?;
-    let key = target.key.clone();
-    written(&key, call.delete(target).await?)
+    let (kv, key) = (call.app.service.kv(), write.key.clone());
+    let written = kv
+        .delete(
+            &call.context,
+            namespace,
+            key,
+            write.causal_context,
+            write.options,
+        )
+        .await?;
+    Ok((write.key, written))
 }
 
-fn written(key: &[u8], reply: KeyReply) -> Result<FullResponse> {
-    let reply = WriteReply::new(key, reply).ok_or_else(misfit)?;
-    Ok(json::respond(StatusCode::OK, &reply))
-}
-
-/// Takes from a JSON body what it says about a write; it has the last word.
-fn fill(put: &mut Put, body: PutBody, wanted: Encoding) -> Result<()> {
-    put.value = json::decode_value(body.value, body.encoding.unwrap_or(wanted))?;
+/// Copies the fields of a JSON body into `put`. They override query parameters and headers.
+fn apply_body(put: &mut Put, body: PutBody, default_encoding: Encoding) -> Result<()> {
+    put.value = decode_value(body.value, body.encoding.unwrap_or(default_encoding))?;
     put.content_type = body.content_type;
     if body.ttl.is_some() {
-        put.ttl = request::json_ttl(body.ttl.as_ref())?;
+        put.ttl = params::json_ttl(body.ttl.as_ref())?;
     }
     if body.context.is_some() {
         put.context = body.context;
@@ -101,28 +115,30 @@ fn fill(put: &mut Put, body: PutBody, wanted: Encoding) -> Result<()> {
     Ok(())
 }
 
-/// Reads a body as JSON if it is that; `None`: it is the value itself.
+/// Parses the body of a put as JSON. Returns `None` if the body is the value itself.
 ///
-/// Who says JSON must send what this route takes. Who says nothing (or form, as curl does unasked)
-/// may mean either, and a body that is not exactly ours is taken as it is.
-fn as_json(head: &Head<'_>, body: &[u8]) -> Result<Option<PutBody>> {
-    let given = head.content_type.map_or(&b""[..], |value| value.as_bytes());
+/// A body declared as JSON must be a valid [`PutBody`]. A body without a content type, or with the
+/// form type that `curl` sends by default, is the value itself unless it is a valid [`PutBody`].
+fn as_json(headers: &KnownHeaders<'_>, body: &[u8]) -> Result<Option<PutBody>> {
+    let given = headers
+        .content_type
+        .map_or(&b""[..], |value| value.as_bytes());
     let kind = given
         .split(|&byte| byte == b';')
         .next()
         .unwrap_or_default()
         .trim_ascii();
     if kind.eq_ignore_ascii_case(b"application/json") {
-        return json::parse(body).map(Some);
+        return parse(body).map(Some);
     }
-    let unsaid = kind.is_empty() || kind == b"application/x-www-form-urlencoded";
-    Ok(unsaid.then(|| json::parse(body).ok()).flatten())
+    let is_untyped = kind.is_empty() || kind == b"application/x-www-form-urlencoded";
+    Ok(is_untyped.then(|| parse(body).ok()).flatten())
 }
 
-pub(crate) async fn scan(mut call: Call<'_>) -> Result<FullResponse> {
+pub(super) async fn scan(mut call: Call<'_>) -> Result<FullResponse> {
+    let limit = call.page_limit()?;
     let query = &mut call.query;
     let owned = |key: Option<Cow<'_, [u8]>>| key.map(|key| Bytes::from(key.into_owned()));
-    let limit = request::limit(query, call.app.node.page_entries_max())?;
     let mut scan = Scan {
         start: owned(query.take_bytes("start")?),
         end: owned(query.take_bytes("end")?),
@@ -133,51 +149,48 @@ pub(crate) async fn scan(mut call: Call<'_>) -> Result<FullResponse> {
         cursor: query.take("cursor")?.map(Cow::into_owned),
         len_max: None,
     };
-    let wanted = request::encoding(query)?;
-    let consistency = request::consistency(&call.head, query)?;
+    let encoding = params::encoding(query)?;
+    let consistency = call.consistency()?;
     call.query.finish()?;
-    let namespace = call.app.namespace(&call.route)?;
-    let now = call.app.node.now();
-    let share = make_room(call.app, &mut scan);
-    let request = Request::Scan { namespace, scan };
-    let step = call.app.node.step(now, consistency, request);
-    let Reply::Page(page) = call.finish(step).await? else {
-        return Err(misfit());
-    };
-    let item = |found: ringwood_node::PageEntry| match found.entry {
-        Some(entry) if found.siblings.is_empty() => EntryReply::new(&found.key, entry, wanted, now),
+    let namespace = call.namespace()?;
+    let reservation = reserve_page(call.app, &mut scan);
+    let kv = call.app.service.kv();
+    let ScanPage { page, now } = kv.scan(&call.context, namespace, scan, consistency).await?;
+    let item = |found: PageEntry| match found.entry {
+        Some(entry) if found.siblings.is_empty() => {
+            entries::single(&found.key, entry, encoding, now)
+        }
         entry => {
-            let entries = entry.into_iter().chain(found.siblings).collect();
-            EntryReply::of_all(&found.key, entries, wanted, now)
+            let siblings = entry.into_iter().chain(found.siblings).collect();
+            entries::all(&found.key, siblings, encoding, now)
         }
     };
     let reply = PageReply {
         items: page.entries.into_iter().map(item).collect(),
         cursor: page.cursor,
     };
-    let mut response = json::respond_of_len(StatusCode::OK, &reply, reply.text_len());
-    if let Some(share) = share {
-        response.body_mut().hold(share);
+    let len = ENTRY_OVERHEAD + reply.items.iter().map(entries::json_len).sum::<usize>();
+    let mut response = json::respond(StatusCode::OK, &reply, len);
+    if let Some(reservation) = reservation {
+        response.body_mut().hold(reservation);
     }
     Ok(response)
 }
 
-/// A page takes its share of the memory for answers before it is made. Where there is none left, it is
-/// made so short that it needs none.
-fn make_room(app: &App, scan: &mut Scan) -> Option<Share> {
-    let len_max = scan.limit.saturating_mul(ITEM_LEN).max(PAGE_LEN_LEAST);
-    let len_max = len_max.min(app.node.page_len_max());
-    let share = app
-        .answers
-        .long
-        .try_take(json::memory_for(len_max, scan.limit.min(ITEMS_COUNTED)));
-    if share.is_some() {
+/// Reserves response memory for a page before it is read. If none is free, it shrinks the page to a
+/// size that needs no reservation.
+fn reserve_page(app: &App, scan: &mut Scan) -> Option<Share> {
+    let len_max = scan.limit.saturating_mul(BYTES_PER_ENTRY).max(PAGE_LEN_MIN);
+    let len_max = len_max.min(app.service.kv().page_len_max());
+    let memory = entries::memory_for(len_max, scan.limit.min(RESERVED_ENTRIES_MAX));
+    let reservation = app.responses.large.try_take(memory);
+    if reservation.is_some() {
         scan.len_max = Some(len_max);
     } else {
-        scan.len_max = Some(SHORT / 4);
-        scan.limit = scan.limit.min(SHORT / 2 / json::ENTRY_FRAME_LEN);
+        scan.len_max = Some(SMALL_LEN_MAX / 4);
+        scan.limit = scan.limit.min(SMALL_LEN_MAX / 2 / ENTRY_OVERHEAD);
     }
-    share
+    reservation
 }
 
 #[cfg(test)]
@@ -186,14 +199,14 @@ mod tests {
     use hyper::header::HeaderValue;
 
     #[test]
-    fn who_says_json_must_send_it_and_others_may() {
+    fn declared_json_must_be_valid_and_untyped_bodies_may_be_raw() {
         let read = |kind: Option<&'static str>, body: &str| {
             let kind = kind.map(HeaderValue::from_static);
-            let head = Head {
+            let headers = KnownHeaders {
                 content_type: kind.as_ref(),
-                ..Head::default()
+                ..KnownHeaders::default()
             };
-            as_json(&head, body.as_bytes())
+            as_json(&headers, body.as_bytes())
         };
         let json = Some("application/json; charset=utf-8");
         let form = Some("application/x-www-form-urlencoded");
@@ -212,7 +225,7 @@ mod tests {
             r#"{"ttl":1}"#,
         ] {
             assert_eq!(
-                read(json, bad).unwrap_err().code,
+                read(json, bad).unwrap_err().code(),
                 Code::JsonInvalid,
                 "{bad}"
             );

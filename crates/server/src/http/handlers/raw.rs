@@ -1,161 +1,152 @@
-//! `/kv/…`: bytes in, bytes out; what is known about them travels in headers.
+//! Handlers for `/kv/{key}`: the body is the value itself, and its metadata is in headers.
+//!
+//! Reads support `ETag` validation (`If-None-Match`) and a single byte range. [`begin`] is
+//! synchronous, so that the router can complete a cached read without a future.
 
 use std::mem::take;
 use std::ops::Range;
 
 use bytes::Bytes;
-use hyper::body::{Body, Incoming};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
-use hyper::{Request, Response, StatusCode};
+use hyper::{Response, StatusCode};
+use ringwood_api::error::Code;
+use ringwood_api::json::Encoding;
 use ringwood_env::UnixMillis;
-use ringwood_node::{Answered, Entry, KeyReply, Put, Reply, Step};
+use ringwood_node::{Answered, Entry, Put};
+use ringwood_service::RequestContext;
+use ringwood_service::data::{self, Lookup, PendingRead};
 use ringwood_types::{ContextToken, Version};
 
-use crate::http::app::{App, Deadline, FullResponse};
-use crate::http::handlers::call::{Call, key_reply, misfit, not_found};
-use crate::http::request::headers::Head;
-use crate::http::request::params::{self as request, CONTEXT, Query};
-use crate::http::response::headers as replicas;
-use crate::http::response::json;
-use crate::http::response::problem::{Code, Problem, Result};
+use super::call::Call;
+use crate::http::app::App;
+use crate::http::request::headers::KnownHeaders;
+use crate::http::request::params;
+use crate::http::request::query::{Query, number};
+use crate::http::response::headers::{CONTEXT, replica_headers};
+use crate::http::response::problem::{Problem, Result};
+use crate::http::response::{FullResponse, entries, json};
 use crate::http::routes::Route;
-use crate::http::transport::response_body::AnswerBody;
+use crate::http::transport::response_body::ResponseBody;
 
 const EXPIRES_AT: HeaderName = HeaderName::from_static("ringwood-expires-at");
-/// What was stored may be a page: opened in a browser, it is of no origin and runs no script.
+/// A stored value may be a web page. In a browser, this policy gives it no origin and no scripts.
 const SANDBOX: HeaderValue = HeaderValue::from_static("default-src 'none'; sandbox");
 const UNTYPED: HeaderValue = HeaderValue::from_static("application/octet-stream");
-/// Shorter values are asked for as a whole: it is not worth saying that parts of them are to be had.
-const WORTH_PARTS_LEN: usize = 16 << 10;
+/// Only responses with larger values advertise `Accept-Ranges`.
+const ACCEPT_RANGES_LEN: usize = 16 << 10;
 
 const ETAG_LEN: usize = Version::TEXT_LEN + 2;
 const CONTEXT_LEN: usize = ContextToken::TIME_LEN;
 
-/// How a raw read begins.
-pub(crate) enum Begun {
-    /// It took no waiting: here is what was found.
-    Answered(Result<Found>),
-    /// It waits for the disk: [`finish`] it.
-    Waiting(Step),
-    /// It is not of the common kind: ask [`get`].
-    Uncommon,
+/// A raw read that [`begin`] has started.
+pub(crate) enum Read {
+    /// The read completed from memory.
+    Ready(Found),
+    /// The read needs the disk or other replicas. Pass it to [`finish`].
+    Pending(PendingRead),
 }
 
-/// Begins a `GET` or `HEAD` on the connection's own thread.
+/// Starts a `GET` or `HEAD`, and completes it if that needs no waiting.
 pub(crate) fn begin(
     app: &App,
-    head: &Head<'_>,
-    request: &Request<Incoming>,
+    context: &RequestContext<'_>,
+    headers: &KnownHeaders<'_>,
     route: Route<'_>,
-) -> Begun {
-    // Strangers, pages of other origins, foreign hosts, bodies and the like are answered by the careful path.
-    if head.origin.is_some()
-        || head.transfer_encoding.is_some()
-        || app.answers.are_full()
-        || !request.body().is_end_stream()
-        || app
-            .hosts
-            .check(request.version(), request.uri(), head)
-            .is_err()
-        || app.is_stranger(head)
-    {
-        return Begun::Uncommon;
-    }
-    match read(app, head, route, Query::new(request.uri().query())) {
-        Ok(Step::Reply(Ok(reply))) => Begun::Answered(Found::of(reply, head)),
-        Ok(Step::Reply(Err(error))) => Begun::Answered(Err(error.into())),
-        Ok(step) => Begun::Waiting(step),
-        Err(problem) => Begun::Answered(Err(problem)),
+    mut query: Query<'_>,
+) -> Result<Read> {
+    let key = params::key(route.key, &mut query)?;
+    let consistency = params::consistency(headers, &mut query)?;
+    query.finish()?;
+    let namespace = params::namespace(route.namespace)?;
+    let kv = app.service.kv();
+    match kv.begin_get(context, namespace.as_deref(), &key, consistency)? {
+        data::Read::Ready(lookup) => Found::of(lookup, headers).map(Read::Ready),
+        data::Read::Pending(read) => Ok(Read::Pending(read)),
     }
 }
 
-/// Waits for a read that [`begin`] began.
+/// Waits for a read that [`begin`] could not complete.
 pub(crate) async fn finish(
     app: &App,
-    head: &Head<'_>,
-    step: Step,
-    deadline: Deadline,
+    context: &RequestContext<'_>,
+    headers: &KnownHeaders<'_>,
+    read: PendingRead,
 ) -> Result<FullResponse> {
-    let found = Found::of(app.finish(step, deadline).await?, head)?;
-    Ok(found.into_response(HeaderMap::new()))
+    let lookup = app.service.kv().finish_get(context, read).await?;
+    Ok(Found::of(lookup, headers)?.into_response(HeaderMap::new()))
 }
 
-pub(crate) async fn get(call: Call<'_>) -> Result<FullResponse> {
-    let step = read(call.app, &call.head, call.route, call.query)?;
-    finish(call.app, &call.head, step, call.deadline).await
+pub(super) async fn get(call: Call<'_>) -> Result<FullResponse> {
+    let read = match begin(
+        call.app,
+        &call.context,
+        &call.headers,
+        call.route,
+        call.query,
+    )? {
+        Read::Ready(found) => return Ok(found.into_response(HeaderMap::new())),
+        Read::Pending(read) => read,
+    };
+    finish(call.app, &call.context, &call.headers, read).await
 }
 
-fn read(app: &App, head: &Head<'_>, route: Route<'_>, mut query: Query<'_>) -> Result<Step> {
-    let key = request::key(route.key, &mut query)?;
-    let consistency = request::consistency(head, &mut query)?;
-    query.finish()?;
-    app.in_namespace(&route, |namespace| {
-        app.node.get(consistency, namespace, &key)
-    })
-}
-
-pub(crate) async fn put(mut call: Call<'_>) -> Result<FullResponse> {
-    let mut target = call.target()?;
-    let ttl = request::ttl(&mut call.query)?;
+pub(super) async fn put(mut call: Call<'_>) -> Result<FullResponse> {
+    let namespace = call.namespace()?;
+    let write = call.key_write()?;
+    let ttl = params::ttl(&mut call.query)?;
     call.query.finish()?;
-    let content_type = request::content_type(&call.head)?;
+    let content_type = params::content_type(&call.headers)?;
+    // `received` keeps its memory reservation until the write is done.
     let mut received = call.read_value(0).await?;
     let put = Put {
-        key: take(&mut target.key),
+        key: write.key,
         value: take(&mut received.bytes),
         content_type,
         ttl,
-        context: target.context.take(),
+        context: write.causal_context,
     };
-    let KeyReply::Stored {
-        version,
-        context,
-        deadline,
-        answered,
-    } = call.put(target, put).await?
-    else {
-        return Err(misfit());
-    };
+    let kv = call.app.service.kv();
+    let written = kv.put(&call.context, namespace, put, write.options).await?;
     let mut response = no_content();
     let headers = response.headers_mut();
     headers.reserve(8);
-    describe(headers, &Etag::of(version), &context, deadline, &answered);
+    let etag = Etag::of(written.version);
+    describe(
+        headers,
+        &etag,
+        &written.context,
+        written.expires_at,
+        &written.acks,
+    );
     Ok(response)
 }
 
-pub(crate) async fn delete(mut call: Call<'_>) -> Result<FullResponse> {
-    let target = call.target()?;
-    call.query.finish()?;
-    let KeyReply::Deleted {
-        context, answered, ..
-    } = call.delete(target).await?
-    else {
-        return Err(misfit());
-    };
+pub(super) async fn delete(call: Call<'_>) -> Result<FullResponse> {
+    let (_, written) = super::kv::delete_key(call).await?;
     let mut response = no_content();
     let headers = response.headers_mut();
-    let context = Bytes::copy_from_slice(context.as_ref());
-    let context = HeaderValue::from_maybe_shared(context).expect("base64 fits a header");
+    let context = Bytes::copy_from_slice(written.context.as_ref());
+    let context = HeaderValue::from_maybe_shared(context).expect("base64 is valid in a header");
     headers.insert(CONTEXT, context);
-    headers.extend(replicas::headers(&answered));
+    headers.extend(replica_headers(&written.acks));
     Ok(response)
 }
 
 fn no_content() -> FullResponse {
-    let mut response = Response::new(AnswerBody::default());
+    let mut response = Response::new(ResponseBody::default());
     *response.status_mut() = StatusCode::NO_CONTENT;
     response
 }
 
-/// A key with several values has no bytes of its own: all of them are told, and what resolves them.
-fn unresolved(entries: Vec<Entry>) -> Box<Problem> {
+/// Returns the 409 for a key with siblings. It lists them, with the context that resolves them.
+fn siblings_conflict(siblings: Vec<Entry>) -> Box<Problem> {
     let detail = format!(
-        "concurrent writes have left {} values; put one with this {CONTEXT}, and it takes the place of all",
-        entries.len()
+        "concurrent writes have left {} values; put one value with this {CONTEXT} to replace them all",
+        siblings.len()
     );
-    let context = entries.first().map(Entry::context);
+    let context = siblings.first().map(Entry::context);
     let context = context.and_then(|context| HeaderValue::from_str(context.as_str()).ok());
-    let values = json::values(entries);
+    let values = json::to_vec(&entries::all(b"", siblings, Encoding::Base64, 0).values, 0);
     let problem = Problem::new(Code::Siblings, detail).with_values(values);
     match context {
         Some(context) => problem.header(CONTEXT, context),
@@ -163,7 +154,7 @@ fn unresolved(entries: Vec<Entry>) -> Box<Problem> {
     }
 }
 
-/// A value, and how much of it a client wants.
+/// A value, and the part of it that the client requested.
 pub(crate) struct Found {
     entry: Entry,
     etag: Etag,
@@ -172,19 +163,18 @@ pub(crate) struct Found {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Wanted {
-    /// It has this version already.
+    /// The client already has this version.
     Nothing,
     Whole,
     Part(Range<usize>),
 }
 
 impl Found {
-    fn of(reply: Reply, head: &Head<'_>) -> Result<Self> {
-        let entry = match key_reply(reply)? {
-            KeyReply::Entry(entry) => entry,
-            KeyReply::Missing { context, answered } => return Err(not_found(context, &answered)),
-            KeyReply::Siblings(entries) => return Err(unresolved(entries)),
-            _ => return Err(misfit()),
+    fn of(lookup: Lookup, head: &KnownHeaders<'_>) -> Result<Self> {
+        let entry = match lookup {
+            Lookup::Found(entry) => entry,
+            Lookup::Missing(missing) => return Err(Problem::key_not_found(&missing)),
+            Lookup::Siblings(siblings) => return Err(siblings_conflict(siblings)),
         };
         let etag = Etag::of(entry.version());
         let wanted = wanted(head, &etag, entry.value().len())?;
@@ -195,7 +185,7 @@ impl Found {
         })
     }
 
-    /// The response; `headers`, an empty map, is memory for it.
+    /// Builds the response. `headers` must be empty; its allocation is reused.
     pub(crate) fn into_response(self, mut headers: HeaderMap) -> FullResponse {
         let Self {
             entry,
@@ -211,7 +201,7 @@ impl Found {
             entry.deadline(),
             answered,
         );
-        let mut response = Response::new(AnswerBody::default());
+        let mut response = Response::new(ResponseBody::default());
         if wanted == Wanted::Nothing {
             *response.headers_mut() = headers;
             *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -220,7 +210,7 @@ impl Found {
         headers.insert(header::CONTENT_TYPE, content_type_of(&entry));
         headers.insert(header::CONTENT_SECURITY_POLICY, SANDBOX);
         let len = entry.value().len();
-        if len > WORTH_PARTS_LEN {
+        if len > ACCEPT_RANGES_LEN {
             headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
         }
         let value = entry.into_value();
@@ -229,16 +219,16 @@ impl Found {
             let content_range = HeaderValue::from_str(&content_range).expect("digits fit a header");
             headers.insert(header::CONTENT_RANGE, content_range);
             *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-            AnswerBody::from(Bytes::from_owner(value).slice(part))
+            ResponseBody::from(Bytes::from_owner(value).slice(part))
         } else {
-            AnswerBody::from(value)
+            ResponseBody::from(value)
         };
         *response.headers_mut() = headers;
         response
     }
 }
 
-/// A version as `ETag` has it: in quotes.
+/// A version in the form of an `ETag`, with quotes.
 struct Etag([u8; ETAG_LEN]);
 
 impl Etag {
@@ -249,7 +239,7 @@ impl Etag {
     }
 }
 
-/// Says in headers which version a value is.
+/// Adds the headers with the version, context, replicas and expiry time of a value.
 fn describe(
     headers: &mut HeaderMap,
     etag: &Etag,
@@ -257,7 +247,7 @@ fn describe(
     deadline: Option<UnixMillis>,
     answered: &Answered,
 ) {
-    // One piece of memory for both.
+    // The ETag and the context share one allocation.
     let mut etag = match context.as_ref() {
         context if context.len() == CONTEXT_LEN => {
             let mut texts = [0; ETAG_LEN + CONTEXT_LEN];
@@ -271,7 +261,7 @@ fn describe(
     let text = |text| HeaderValue::from_maybe_shared(text).expect("versions are plain ASCII");
     headers.insert(header::ETAG, text(etag));
     headers.insert(CONTEXT, text(context));
-    headers.extend(replicas::headers(answered));
+    headers.extend(replica_headers(answered));
     if let Some(deadline) = deadline {
         headers.insert(EXPIRES_AT, HeaderValue::from(deadline));
     }
@@ -282,7 +272,7 @@ fn content_type_of(entry: &Entry) -> HeaderValue {
     given.and_then(std::result::Result::ok).unwrap_or(UNTYPED)
 }
 
-fn wanted(head: &Head<'_>, etag: &Etag, len: usize) -> Result<Wanted> {
+fn wanted(head: &KnownHeaders<'_>, etag: &Etag, len: usize) -> Result<Wanted> {
     if head
         .if_none_match
         .is_some_and(|known| is_known(known, etag))
@@ -298,7 +288,7 @@ fn wanted(head: &Head<'_>, etag: &Etag, len: usize) -> Result<Wanted> {
     })
 }
 
-/// Whether a version is among those that the client has already.
+/// Returns whether an `If-None-Match` header lists `etag`.
 fn is_known(known: &HeaderValue, etag: &Etag) -> bool {
     known.as_bytes().split(|&byte| byte == b',').any(|one| {
         let one = one.trim_ascii();
@@ -306,7 +296,7 @@ fn is_known(known: &HeaderValue, etag: &Etag) -> bool {
     })
 }
 
-/// The one range of bytes that a client asks for. Several ranges, other units and nonsense are
+/// Parses a `Range` header with one byte range. Multiple ranges, other units and invalid syntax are
 /// ignored, as RFC 9110 allows.
 fn wanted_part(
     range: &HeaderValue,
@@ -325,10 +315,7 @@ fn wanted_part(
     else {
         return Ok(None);
     };
-    let part = match (
-        request::number::<usize>(first),
-        request::number::<usize>(last),
-    ) {
+    let part = match (number::<usize>(first), number::<usize>(last)) {
         (Some(first), Some(last)) if first <= last => first..last.saturating_add(1).min(len),
         (Some(first), None) if last.is_empty() => first..len,
         (None, Some(suffix)) if first.is_empty() => len.saturating_sub(suffix)..len,
@@ -340,7 +327,7 @@ fn wanted_part(
     let content_range = HeaderValue::from_str(&format!("bytes */{len}")).expect("digits fit");
     Err(Problem::new(
         Code::RangeNotSatisfiable,
-        format!("the value has {len} bytes"),
+        format!("the requested range is outside the value, which has {len} bytes"),
     )
     .header(header::CONTENT_RANGE, content_range))
 }
@@ -387,7 +374,7 @@ mod tests {
             assert_eq!(part(ignored).unwrap(), None, "{ignored}");
         }
         for refused in ["bytes=10-", "bytes=10-12", "bytes=-0"] {
-            assert_eq!(part(refused).unwrap_err().code, Code::RangeNotSatisfiable);
+            assert_eq!(part(refused).unwrap_err().code(), Code::RangeNotSatisfiable);
         }
     }
 

@@ -1,39 +1,40 @@
-//! Which hosts a server answers for.
+//! Checks the host that a request names, to prevent DNS rebinding.
 //!
-//! The owner of any web page can have its own name resolved to this machine (DNS rebinding): to the
-//! browser the server is then of the page's own origin, and nothing but the host that a request names
-//! tells. So a request that does not name one of ours is not looked at any further.
+//! The owner of a web page can make its domain resolve to this machine. The browser then treats the
+//! server as the page's own origin, and only the host in the request reveals the attack. A request
+//! for any other host is therefore rejected before it is processed.
 //!
 //! # Invariants
-//! - `host-1`: no handler sees a request unless it names one host, and one that is ours: a loopback
-//!   address, `localhost`, the address that is listened on, or a name that was configured.
+//! - `host-1`: no handler sees a request unless it names exactly one host, and that host is a
+//!   loopback address, `localhost`, the listen address, or a configured name.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use hyper::header::HeaderValue;
 use hyper::{Uri, Version};
 
-use crate::http::request::headers::Head;
-use crate::http::response::problem::{Code, Problem, Result};
+use crate::http::request::headers::KnownHeaders;
+use crate::http::response::problem::{Problem, Result};
+use ringwood_api::error::Code;
 
-/// What of a foreign host is shown, in characters.
+/// The number of characters of a rejected host that an error shows.
 const SHOWN_LEN: usize = 64;
 const LOCALHOST: &[u8] = b"localhost";
 
-/// The hosts that a server answers for, whatever the port.
+/// The hosts that a server accepts, on any port.
 #[derive(Debug, Default)]
-pub(crate) struct Hosts {
+pub(crate) struct AllowedHosts {
     addresses: Vec<IpAddr>,
     names: Vec<String>,
-    /// What nearly all requests name, letter for letter.
+    /// The listen address as text, which nearly all requests name exactly.
     usual: Option<String>,
 }
 
-impl Hosts {
-    /// Loopback, the address listened on, and these names and addresses.
+impl AllowedHosts {
+    /// Allows loopback addresses, the listen address, and the `allowed` names and addresses.
     ///
     /// # Errors
-    /// The one that is neither a name nor an address (`host:port`, say, or a URL).
+    /// Returns the first entry that is not a plain name or address, such as `host:port` or a URL.
     pub(crate) fn new(listen: IpAddr, allowed: &[String]) -> std::result::Result<Self, String> {
         let mut hosts = Self {
             addresses: vec![listen],
@@ -52,31 +53,31 @@ impl Hosts {
         Ok(hosts)
     }
 
-    /// Knows requests at once that name the address that is listened on.
-    pub(crate) fn expect(&mut self, address: SocketAddr) {
+    /// Enables the fast path for requests that name the listen address.
+    pub(crate) fn set_listen_address(&mut self, address: SocketAddr) {
         self.usual = Some(address.to_string());
     }
 
-    /// The host (and port) that a request names, if it is one of ours.
+    /// Returns the host and port of a request if the host is allowed.
     ///
     /// # Errors
-    /// [`Code::HostInvalid`], [`Code::HostForbidden`].
+    /// [`Code::HostInvalid`] or [`Code::HostForbidden`].
     pub(crate) fn check<'a>(
         &self,
         version: Version,
         uri: &'a Uri,
-        head: &Head<'a>,
+        headers: &KnownHeaders<'a>,
     ) -> Result<&'a [u8]> {
         // INVARIANT host-1
         let named =
-            named(version, uri, head).map_err(|why| Problem::new(Code::HostInvalid, why))?;
-        match self.is_ours(named) {
+            named(version, uri, headers).map_err(|why| Problem::new(Code::HostInvalid, why))?;
+        match self.is_allowed(named) {
             true => Ok(named),
             false => Err(forbidden(named)),
         }
     }
 
-    fn is_ours(&self, authority: &[u8]) -> bool {
+    fn is_allowed(&self, authority: &[u8]) -> bool {
         let is_usual = |usual: &String| usual.as_bytes() == authority;
         if self.usual.as_ref().is_some_and(is_usual) {
             return true;
@@ -101,35 +102,35 @@ fn forbidden(named: &[u8]) -> Box<Problem> {
     Problem::new(
         Code::HostForbidden,
         format!(
-            "the request was sent to {shown:?}, which this server does not answer for: under a name \
-             of its own, any web page could reach it. Ask localhost or 127.0.0.1, or have the name \
-             listed in http.allowed_hosts (load balancers that check health by name need that too)"
+            "the host {shown:?} is not allowed (this check prevents DNS rebinding); use localhost or \
+             127.0.0.1, or add the name to http.allowed_hosts, also for load balancer health checks"
         ),
     )
 }
 
-/// The one host that a request names: in `Host`, in its target, or the same in both.
+/// Returns the host from the `Host` header or the request target. If both are present, they must
+/// match.
 fn named<'a>(
     version: Version,
     uri: &'a Uri,
-    head: &Head<'a>,
+    headers: &KnownHeaders<'a>,
 ) -> std::result::Result<&'a [u8], &'static str> {
-    if head.host_repeated {
-        return Err("the request has more than one Host");
+    if headers.host_repeated {
+        return Err("the request has more than one Host header");
     }
-    let host = head.host.map(HeaderValue::as_bytes);
+    let host = headers.host.map(HeaderValue::as_bytes);
     let target = uri.authority().map(|target| target.as_str().as_bytes());
     match (host, target) {
         (Some(host), None) => Ok(host),
         (Some(host), Some(target)) if host.eq_ignore_ascii_case(target) => Ok(host),
         (Some(_), Some(_)) => Err("Host and the request's target name different hosts"),
-        // HTTP/2 has `:authority` in its place.
+        // HTTP/2 uses `:authority` instead of `Host`.
         (None, Some(target)) if version >= Version::HTTP_2 => Ok(target),
-        (None, _) => Err("the request names no Host"),
+        (None, _) => Err("the request has no Host header"),
     }
 }
 
-/// `None` where what follows the host is no port.
+/// Strips the port. Returns `None` if the text after the host is not a valid port.
 fn without_port(authority: &[u8]) -> Option<&[u8]> {
     let end = match authority.first()? {
         b'[' => authority.iter().position(|&byte| byte == b']')? + 1,
@@ -148,7 +149,7 @@ fn without_port(authority: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// An address as it stands in a URL: IPv6 in brackets.
+/// Parses an IP address in URL form, with IPv6 in brackets.
 fn address(host: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(host).ok()?;
     match text.strip_prefix('[') {
@@ -165,16 +166,16 @@ mod tests {
     use super::*;
     use hyper::header::{self, HeaderMap};
 
-    fn hosts() -> Hosts {
+    fn hosts() -> AllowedHosts {
         let allowed = ["ring.example", "192.0.2.7", "[2001:db8::7]", "2001:db8::8"];
         let listen = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
-        let mut hosts = Hosts::new(listen, &allowed.map(str::to_owned)).unwrap();
-        hosts.expect(SocketAddr::new(listen, 7400));
+        let mut hosts = AllowedHosts::new(listen, &allowed.map(str::to_owned)).unwrap();
+        hosts.set_listen_address(SocketAddr::new(listen, 7400));
         hosts
     }
 
     #[test]
-    fn host_1_only_ours_are_ours() {
+    fn host_1_only_allowed_hosts_are_accepted() {
         let hosts = hosts();
         for ours in [
             "localhost",
@@ -191,7 +192,7 @@ mod tests {
             "[2001:db8::7]",
             "[2001:db8:0::8]:80",
         ] {
-            assert!(hosts.is_ours(ours.as_bytes()), "{ours}");
+            assert!(hosts.is_allowed(ours.as_bytes()), "{ours}");
         }
         for foreign in [
             "",
@@ -218,15 +219,15 @@ mod tests {
             "localhost evil",
             "\u{7f}",
         ] {
-            assert!(!hosts.is_ours(foreign.as_bytes()), "{foreign}");
+            assert!(!hosts.is_allowed(foreign.as_bytes()), "{foreign}");
         }
     }
 
     #[test]
-    fn what_is_configured_is_a_name_or_an_address() {
+    fn allowed_hosts_must_be_names_or_addresses() {
         for bad in ["", "a:80", "http://a", "a/b", "*", "a b", "[::1]:80", "ä"] {
             let given = [bad.to_owned()];
-            let refused = Hosts::new(IpAddr::V4(Ipv4Addr::LOCALHOST), &given);
+            let refused = AllowedHosts::new(IpAddr::V4(Ipv4Addr::LOCALHOST), &given);
             assert_eq!(refused.unwrap_err(), bad);
         }
     }
@@ -241,8 +242,10 @@ mod tests {
             }
             let uri: Uri = target.parse().unwrap();
             let hosts = hosts();
-            let checked = hosts.check(version, &uri, &Head::of(&headers));
-            checked.map(<[u8]>::to_vec).map_err(|problem| problem.code)
+            let checked = hosts.check(version, &uri, &KnownHeaders::of(&headers));
+            checked
+                .map(<[u8]>::to_vec)
+                .map_err(|problem| problem.code())
         };
         let (one, two) = (Version::HTTP_11, Version::HTTP_2);
         let ours = Ok(b"localhost".to_vec());

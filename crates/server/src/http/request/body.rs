@@ -1,4 +1,7 @@
-//! Reading request bodies: within a length, not slower than a rate, whole or not at all.
+//! Reads a request body into memory, subject to a size limit, a minimum rate and a memory budget.
+//!
+//! Memory is reserved as bytes arrive, not for the announced length, so a client cannot occupy the
+//! budget without sending data.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -11,61 +14,61 @@ use hyper::Version;
 use hyper::body::{Body, Frame, Incoming};
 use tokio::time::{Instant, timeout_at};
 
-use crate::config::Limits;
-use crate::http::request::headers::Head;
-use crate::http::response::problem::{Code, Problem, Result};
+use crate::http::limits::Limits;
+use crate::http::request::headers::KnownHeaders;
+use crate::http::response::problem::{Problem, Result};
+use ringwood_api::error::Code;
 use ringwood_service::admission::{Budget, Share};
 
-/// Bodies up to this length need no share of the budget: their connection accounts for them.
+/// A body up to this size needs no reservation. The connection limit bounds their total.
 const SMALL: usize = 16 << 10;
-/// Longer ones get their share in pieces of this length.
+/// A larger body reserves memory in steps of this size.
 const PIECE: usize = 64 << 10;
-/// How long a body waits for its next piece, at most.
+/// The longest wait for one step of memory.
 const WAIT: Duration = Duration::from_secs(2);
-/// What a body that holds a share is held to while others wait for one.
-const PRESSED_RATE: u32 = 64 << 10;
-const PRESSED_SLACK: Duration = Duration::from_secs(2);
-/// How often a body is looked at that holds a share.
-const LOOK: Duration = Duration::from_secs(1);
-/// What is read and thrown away so that a client that is still sending gets to see its error.
+/// The stricter rate for a body that holds memory while other requests wait for it.
+const CONTENDED_RATE: u32 = 64 << 10;
+const CONTENDED_SLACK: Duration = Duration::from_secs(2);
+/// The check interval for a body that holds memory.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Limits on discarding the body of a rejected request.
 const DISCARD_LEN: u64 = 32 << 20;
 const DISCARD_TIME: Duration = Duration::from_secs(5);
 
 type Next = Option<std::result::Result<Frame<Bytes>, hyper::Error>>;
 
-/// A request's body, not read yet.
+/// A request body that has not been read yet.
 pub(crate) struct RequestBody {
     incoming: Incoming,
-    /// Whether it is one of HTTP/2.
+    /// Whether the request uses HTTP/2.
     is_multiplexed: bool,
     expects_continue: bool,
     given_up: bool,
 }
 
-/// A body that was read, and its share of the memory for bodies.
+/// A complete body with its memory reservation.
 pub(crate) struct Received {
     pub(crate) bytes: Bytes,
-    /// Whether it took waiting.
+    /// Whether reading may have involved waiting.
     pub(crate) was_awaited: bool,
-    _share: Option<Share>,
+    _reservation: Option<Share>,
 }
 
 impl RequestBody {
-    pub(crate) fn new(incoming: Incoming, version: Version, head: &Head<'_>) -> Self {
+    pub(crate) fn new(incoming: Incoming, version: Version, headers: &KnownHeaders<'_>) -> Self {
         Self {
             incoming,
             is_multiplexed: version == Version::HTTP_2,
-            expects_continue: head.expect.is_some(),
+            expects_continue: headers.expect.is_some(),
             given_up: false,
         }
     }
 
-    /// The whole body, if it is at most `limit` bytes. What it announces to be gets it no memory: its
-    /// share grows as it comes.
+    /// Reads the whole body, which may have at most `limit` bytes.
     ///
     /// # Errors
-    /// `too_large`; 400 when it is cut short, 408 when it comes too slowly, 503 when bodies hold all
-    /// the memory they may.
+    /// `too_large` beyond the limit, 400 if the body is truncated, 408 if it is too slow, or 503 if
+    /// the memory for bodies is used up.
     pub(crate) async fn read(
         &mut self,
         limit: usize,
@@ -76,15 +79,15 @@ impl RequestBody {
         let refuse = |len: u64| {
             Problem::new(
                 too_large,
-                format!("a body of {len} bytes or more; the limit is {limit}"),
+                format!("the request body has at least {len} bytes; the limit is {limit}"),
             )
         };
         let hint = self.incoming.size_hint();
         if hint.lower() > limit as u64 {
             return Err(refuse(hint.lower()));
         }
-        let most = usize::try_from(hint.exact().unwrap_or(limit as u64)).unwrap_or(limit);
-        let mut share = None;
+        let max_len = usize::try_from(hint.exact().unwrap_or(limit as u64)).unwrap_or(limit);
+        let mut reservation = None;
         let mut pace = None;
         let mut first = Bytes::new();
         let mut rest: Option<BytesMut> = None;
@@ -96,7 +99,7 @@ impl RequestBody {
             }
             if received > SMALL {
                 let begun = Instant::now();
-                cover(&mut share, received, most, limits, budget).await?;
+                cover(&mut reservation, received, max_len, limits, budget).await?;
                 if let Some(pace) = &mut pace {
                     pace.waited(begun.elapsed());
                 }
@@ -105,7 +108,7 @@ impl RequestBody {
                 Some(rest) => rest.extend_from_slice(&data),
                 None if first.is_empty() => first = data,
                 None => {
-                    let room = most.min(2 * received).max(received);
+                    let room = max_len.min(2 * received).max(received);
                     let mut joined = BytesMut::with_capacity(room);
                     joined.extend_from_slice(&first);
                     joined.extend_from_slice(&data);
@@ -115,15 +118,16 @@ impl RequestBody {
         }
         Ok(Received {
             bytes: rest.map_or(first, BytesMut::freeze),
-            was_awaited: share.is_some() || pace.is_some(),
-            _share: share,
+            was_awaited: reservation.is_some() || pace.is_some(),
+            _reservation: reservation,
         })
     }
 
-    /// Reads, while the answer goes out already, what a refused client is still sending, so that closing
-    /// the connection does not make its system throw the answer away. Gives up on endless and slow ones.
+    /// Drains the body of a rejected request in the background, up to a size and time limit.
+    /// Closing with unread input would reset the connection, and the client could lose the error
+    /// response.
     pub(crate) fn discard(mut self) {
-        // Whoever waits for `100 Continue` sends nothing, and must not be asked to.
+        // A client that waits for `100 Continue` sends nothing, and reading would make it start.
         if self.expects_continue || self.given_up || self.incoming.is_end_stream() {
             return;
         }
@@ -140,7 +144,7 @@ impl RequestBody {
         });
     }
 
-    /// What comes next, if it comes in time; who `holds` memory is looked at more often.
+    /// Waits for the next frame. A body that `holds` memory is checked more often.
     async fn awaited(
         &mut self,
         pace: &Pace,
@@ -148,7 +152,7 @@ impl RequestBody {
         budget: &Budget,
     ) -> Result<Next, TooSlow> {
         loop {
-            match timeout_at(pace.look(holds), self.incoming.frame()).await {
+            match timeout_at(pace.next_check(holds), self.incoming.frame()).await {
                 Ok(next) => return Ok(next),
                 Err(_) if pace.is_over(holds && budget.waiting() > 0) => return Err(TooSlow),
                 Err(_) => {}
@@ -156,8 +160,8 @@ impl RequestBody {
         }
     }
 
-    /// The next piece. What has come already is taken without a look at the clock: the pace counts
-    /// from the first wait.
+    /// Returns the next data. Buffered data is taken without reading the clock; the rate is
+    /// measured from the first wait.
     async fn frame(
         &mut self,
         pace: &mut Option<Pace>,
@@ -180,10 +184,13 @@ impl RequestBody {
                     self.given_up = true;
                     return Err(Problem::new(
                         Code::BodyTimeout,
-                        format!("only {received} bytes of the body came in time"),
+                        format!(
+                            "the request body arrived too slowly: timed out after {received} bytes"
+                        ),
                     ));
                 }
-                // Of HTTP/2 the end is said, and a stream that is given up without an error only looks like one.
+                // An HTTP/2 stream that was reset without an error also yields `None`, so require
+                // the end-of-stream flag.
                 Ok(None) if !self.is_multiplexed || self.incoming.is_end_stream() => {
                     return Ok(None);
                 }
@@ -195,12 +202,12 @@ impl RequestBody {
                 }
                 Ok(Some(Ok(frame))) => frame,
             };
-            // Trailers carry nothing for us.
+            // Trailers are ignored.
             if let Ok(data) = frame.into_data()
                 && !data.is_empty()
             {
                 if let Some(pace) = pace {
-                    pace.came(data.len());
+                    pace.record(data.len());
                 }
                 return Ok(Some(data));
             }
@@ -208,37 +215,38 @@ impl RequestBody {
     }
 }
 
-/// A body that does not keep its pace.
+/// The body fell behind its minimum rate.
 struct TooSlow;
 
-/// Makes a body's share as long as what came of it, a piece at a time.
+/// Grows the reservation of a body, in steps, to cover the bytes received.
 async fn cover(
-    share: &mut Option<Share>,
+    reservation: &mut Option<Share>,
     received: usize,
-    most: usize,
+    max_len: usize,
     limits: &Limits,
     budget: &Budget,
 ) -> Result<()> {
-    let held = share.as_ref().map_or(0, Share::len);
+    let held = reservation.as_ref().map_or(0, Share::len);
     if received <= SMALL.max(held) {
         return Ok(());
     }
-    let by = (received - held).max(PIECE.min(most.saturating_sub(held)));
+    let by = (received - held).max(PIECE.min(max_len.saturating_sub(held)));
     let until = Instant::now() + limits.request_timeout.min(WAIT);
-    match budget.grow(share, by, until).await {
+    match budget.grow(reservation, by, until).await {
         true => Ok(()),
         false => Err(Problem::new(
             Code::Overloaded,
-            "the memory for request bodies is taken",
+            "the memory for request bodies is used up",
         )),
     }
 }
 
-/// When the next byte of a body must have come: at a rate, which it may fall behind by some time, however
-/// far ahead it was before. There is a second rate, for who holds memory that others wait for.
+/// The deadline for the next bytes of a body. A body may fall behind the minimum rate by a fixed
+/// allowance, and being ahead earns no more than that. The second deadline applies while other
+/// requests wait for memory.
 struct Pace {
-    calm: Deadline,
-    pressed: Deadline,
+    normal: Deadline,
+    contended: Deadline,
 }
 
 struct Deadline {
@@ -250,34 +258,34 @@ struct Deadline {
 impl Pace {
     fn new(limits: &Limits) -> Self {
         Self {
-            calm: Deadline::new(limits.body_timeout, limits.body_rate),
-            pressed: Deadline::new(PRESSED_SLACK, PRESSED_RATE),
+            normal: Deadline::new(limits.body_timeout, limits.body_rate),
+            contended: Deadline::new(CONTENDED_SLACK, CONTENDED_RATE),
         }
     }
 
-    fn came(&mut self, len: usize) {
+    fn record(&mut self, len: usize) {
         let now = Instant::now();
-        self.calm.came(len, now);
-        self.pressed.came(len, now);
+        self.normal.record(len, now);
+        self.contended.record(len, now);
     }
 
-    /// It was us who took this long.
+    /// Extends the deadlines by time that the server spent waiting for memory.
     fn waited(&mut self, time: Duration) {
-        self.calm.at += time;
-        self.pressed.at += time;
+        self.normal.at += time;
+        self.contended.at += time;
     }
 
-    /// When to look again, whoever `holds` memory more often.
-    fn look(&self, holds: bool) -> Instant {
+    /// Returns the time of the next check, which is sooner if the body `holds` memory.
+    fn next_check(&self, holds: bool) -> Instant {
         match holds {
-            true => self.calm.at.min(Instant::now() + LOOK),
-            false => self.calm.at,
+            true => self.normal.at.min(Instant::now() + CHECK_INTERVAL),
+            false => self.normal.at,
         }
     }
 
-    fn is_over(&self, pressed: bool) -> bool {
+    fn is_over(&self, contended: bool) -> bool {
         let now = Instant::now();
-        now >= self.calm.at || pressed && now >= self.pressed.at
+        now >= self.normal.at || contended && now >= self.contended.at
     }
 }
 
@@ -291,7 +299,7 @@ impl Deadline {
     }
 
     #[allow(clippy::cast_precision_loss)] // a few bytes more or less in 2^53
-    fn came(&mut self, len: usize, now: Instant) {
+    fn record(&mut self, len: usize, now: Instant) {
         let earned = Duration::from_secs_f64(len as f64 / self.bytes_per_second);
         self.at = (self.at + earned).min(now + self.slack);
     }
@@ -314,9 +322,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_that_came_quickly_may_not_rest_on_that() {
+    async fn fast_start_earns_no_extra_time() {
         let mut pace = Pace::new(&limits());
-        pace.came(1 << 20);
+        pace.record(1 << 20);
         wait(9_900).await;
         assert!(!pace.is_over(false));
         wait(200).await;
@@ -331,13 +339,13 @@ mod tests {
         let mut pace = Pace::new(&limits());
         for _ in 0..100 {
             wait(500).await;
-            pace.came(500);
+            pace.record(500);
         }
         assert!(!pace.is_over(false));
         assert!(pace.is_over(true));
         for _ in 0..30 {
             wait(500).await;
-            pace.came(200);
+            pace.record(200);
         }
         assert!(!pace.is_over(false), "behind, but by less than ten seconds");
         wait(1500).await;
@@ -354,23 +362,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_share_grows_with_what_came_and_not_with_what_is_claimed() {
+    async fn reservation_follows_received_bytes_not_the_announced_length() {
         let (limits, budget) = (limits(), Budget::new(1 << 20));
-        let mut share = None;
-        cover(&mut share, SMALL, 1 << 20, &limits, &budget)
+        let mut reservation = None;
+        cover(&mut reservation, SMALL, 1 << 20, &limits, &budget)
             .await
             .unwrap();
         assert_eq!(budget.held(), 0);
-        cover(&mut share, SMALL + 1, 1 << 20, &limits, &budget)
+        cover(&mut reservation, SMALL + 1, 1 << 20, &limits, &budget)
             .await
             .unwrap();
         assert_eq!(budget.held(), PIECE);
-        cover(&mut share, PIECE + 1, PIECE + 10, &limits, &budget)
+        cover(&mut reservation, PIECE + 1, PIECE + 10, &limits, &budget)
             .await
             .unwrap();
         assert_eq!(budget.held(), PIECE + 10);
         let _others = budget.try_take(budget.held().abs_diff(1 << 20));
-        let full = cover(&mut share, 3 * PIECE, 1 << 20, &limits, &budget).await;
-        assert_eq!(full.unwrap_err().code, Code::Overloaded);
+        let full = cover(&mut reservation, 3 * PIECE, 1 << 20, &limits, &budget).await;
+        assert_eq!(full.unwrap_err().code(), Code::Overloaded);
     }
 }

@@ -1,25 +1,26 @@
-//! What a request's head says that means something here, found in one pass over its headers.
+//! Extracts the request headers that the server understands, in one pass.
 //!
-//! A map of headers is asked by hashing a name, and a request that has two headers would be asked for
-//! a dozen. Of a header that is given several times the first counts, as in the map.
+//! A typical request has two headers, and looking up a dozen names would hash each of them. If a
+//! header is repeated, the first value counts, as it does in a `HeaderMap` lookup.
 
 use hyper::header::{self, HeaderMap, HeaderValue};
 
 macro_rules! head {
     ($($(#[$doc:meta])* $field:ident $name:literal,)*) => {
-        /// The headers of a request that are known here, as they came.
+        /// The unparsed values of the headers that the server understands.
         #[derive(Clone, Copy, Default)]
-        pub(crate) struct Head<'a> {
+        pub(crate) struct KnownHeaders<'a> {
             $($(#[$doc])* pub(crate) $field: Option<&'a HeaderValue>,)*
-            /// Whether `host` is given several times.
+            /// Whether `Host` is repeated.
             pub(crate) host_repeated: bool,
-            /// Whether `authorization` is.
+            /// Whether `Authorization` is repeated.
             pub(crate) authorization_repeated: bool,
-            /// Whether a coding of the body is: what the first one says is not all that was done to it.
+            /// Whether `Content-Encoding` or `Transfer-Encoding` is repeated, so that the first
+            /// value does not name all codings.
             pub(crate) coding_repeated: bool,
         }
 
-        impl<'a> Head<'a> {
+        impl<'a> KnownHeaders<'a> {
             pub(crate) fn of(headers: &'a HeaderMap) -> Self {
                 let mut head = Self::default();
                 for (name, value) in headers {
@@ -52,7 +53,7 @@ head! {
     authorization "authorization",
     request_id "x-request-id",
     consistency "ringwood-consistency",
-    /// Another name of it.
+    /// An alias of `Ringwood-Consistency`.
     consistency_alias "x-consistency-level",
     context "ringwood-context",
     content_type "content-type",
@@ -81,19 +82,19 @@ mod tests {
         ] {
             headers.append(name, HeaderValue::from_static(value));
         }
-        let head = Head::of(&headers);
+        let head = KnownHeaders::of(&headers);
         assert_eq!(head.range.unwrap(), "bytes=0-1");
         assert_eq!(head.host.unwrap(), "here");
         assert!(head.origin.is_none() && head.if_range.is_none() && !head.host_repeated);
         headers.append(header::HOST, HeaderValue::from_static("here"));
-        let head = Head::of(&headers);
+        let head = KnownHeaders::of(&headers);
         assert!(head.host_repeated && !head.coding_repeated);
         for name in [header::CONTENT_ENCODING, header::TRANSFER_ENCODING] {
             let mut headers = HeaderMap::new();
             headers.append(&name, HeaderValue::from_static("gzip"));
-            assert!(!Head::of(&headers).coding_repeated);
+            assert!(!KnownHeaders::of(&headers).coding_repeated);
             headers.append(&name, HeaderValue::from_static("chunked"));
-            assert!(Head::of(&headers).coding_repeated, "{name}");
+            assert!(KnownHeaders::of(&headers).coding_repeated, "{name}");
         }
     }
 }

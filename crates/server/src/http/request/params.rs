@@ -1,68 +1,50 @@
-//! What a request says besides its body: namespace, key, parameters, consistency, time to live.
+//! Decodes the request parameters that several routes share: namespace, key, consistency level,
+//! durability, TTL, causal context, content type, encoding and page limit.
 
 use std::borrow::Cow;
-use std::str::FromStr;
 
 use hyper::header::{self, HeaderName, HeaderValue};
-
+use ringwood_api::error::Code;
+use ringwood_api::json::{Encoding, base64_decode};
 use ringwood_node::{Consistency, Durability, TTL_SECONDS_MAX, Ttl};
-use ringwood_protocol::coordinator::Level;
+use ringwood_protocol::quorum::Level;
+use ringwood_service::data::WriteOptions;
 
-use crate::encoding::{Encoding, base64_decode};
-use crate::http::request::headers::Head;
-use crate::http::response::problem::{Code, Problem, Result};
+use super::headers::KnownHeaders;
+use super::query::{Query, invalid_parameter, number, percent_decode};
+use crate::http::response::headers::CONTEXT;
+use crate::http::response::problem::{Problem, Result};
 
-pub(crate) const CONSISTENCY: HeaderName = HeaderName::from_static("ringwood-consistency");
-pub(crate) const CONSISTENCY_ALIAS: HeaderName = HeaderName::from_static("x-consistency-level");
-pub(crate) const CONTEXT: HeaderName = HeaderName::from_static("ringwood-context");
+const CONSISTENCY: HeaderName = HeaderName::from_static("ringwood-consistency");
+const CONSISTENCY_ALIAS: HeaderName = HeaderName::from_static("x-consistency-level");
+/// The number of entries in a page if the request has no `limit`.
+pub(crate) const DEFAULT_PAGE_LEN: usize = 100;
 
-/// Undoes percent-encoding; every `%` must be followed by two hexadecimal digits.
-pub(crate) fn percent_decode(text: &str, plus_is_space: bool) -> Option<Cow<'_, [u8]>> {
-    let bytes = text.as_bytes();
-    let plain = |byte: &u8| *byte != b'%' && !(plus_is_space && *byte == b'+');
-    if bytes.iter().all(plain) {
-        return Some(Cow::Borrowed(bytes));
-    }
-    let digit = |at: usize| char::from(*bytes.get(at)?).to_digit(16);
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while at < bytes.len() {
-        match bytes[at] {
-            b'%' => {
-                out.push(u8::try_from(digit(at + 1)? << 4 | digit(at + 2)?).ok()?);
-                at += 2;
-            }
-            b'+' if plus_is_space => out.push(b' '),
-            byte => out.push(byte),
-        }
-        at += 1;
-    }
-    Some(Cow::Owned(out))
-}
-
-/// The name of a namespace in a path.
-///
-/// # Errors
-/// [`Code::NamespaceNotFound`] for what can be no name.
-pub(crate) fn decode_name(segment: &str) -> Result<Cow<'_, str>> {
+/// Decodes the namespace segment of a path, if the route has one.
+pub(crate) fn namespace(segment: Option<&str>) -> Result<Option<Cow<'_, str>>> {
+    let Some(segment) = segment else {
+        return Ok(None);
+    };
     let name = match percent_decode(segment, false) {
         Some(Cow::Borrowed(_)) => Some(Cow::Borrowed(segment)),
         Some(Cow::Owned(bytes)) => String::from_utf8(bytes).ok().map(Cow::Owned),
         None => None,
     };
-    name.ok_or_else(|| Problem::new(Code::NamespaceNotFound, "no namespace has such a name"))
+    name.map(Some).ok_or_else(|| {
+        Problem::new(
+            Code::NamespaceNotFound,
+            "the namespace name is not percent-encoded UTF-8",
+        )
+    })
 }
 
-/// The key a request names in its path, or in `key64`.
-///
-/// # Errors
-/// [`Code::KeyInvalid`].
+/// Decodes the key from the path or from the parameter `key64`.
 pub(crate) fn key<'a>(path: &'a str, query: &mut Query<'_>) -> Result<Cow<'a, [u8]>> {
     let invalid = |detail: &'static str| Problem::new(Code::KeyInvalid, detail);
     match query.take("key64")? {
-        Some(_) if !path.is_empty() => {
-            Err(invalid("the key stands in the path and in key64; give one"))
-        }
+        Some(_) if !path.is_empty() => Err(invalid(
+            "the key is given both in the path and in key64; use only one",
+        )),
         Some(key) => base64_decode(&key)
             .map(Cow::Owned)
             .ok_or_else(|| invalid("key64 is not base64url")),
@@ -72,125 +54,15 @@ pub(crate) fn key<'a>(path: &'a str, query: &mut Query<'_>) -> Result<Cow<'a, [u
     }
 }
 
-/// The query parameters of a request; each is taken once, and none may be left.
-pub(crate) struct Query<'a> {
-    pairs: Vec<(&'a str, &'a str)>,
-}
-
-impl<'a> Query<'a> {
-    pub(crate) fn new(query: Option<&'a str>) -> Self {
-        let pairs = query.unwrap_or_default().split('&');
-        Self {
-            pairs: pairs
-                .filter(|pair| !pair.is_empty())
-                .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-                .collect(),
-        }
-    }
-
-    /// Takes a parameter as bytes.
-    ///
-    /// # Errors
-    /// [`Code::ParameterInvalid`] when it is given twice or cannot be decoded.
-    pub(crate) fn take_bytes(&mut self, name: &str) -> Result<Option<Cow<'a, [u8]>>> {
-        let Some(at) = self.pairs.iter().position(|pair| pair.0 == name) else {
-            return Ok(None);
-        };
-        let (_, value) = self.pairs.swap_remove(at);
-        if self.pairs.iter().any(|pair| pair.0 == name) {
-            return Err(invalid_parameter(name, "is given twice"));
-        }
-        percent_decode(value, true)
-            .map(Some)
-            .ok_or_else(|| invalid_parameter(name, "has a % without two hexadecimal digits"))
-    }
-
-    /// Takes a parameter as text.
-    ///
-    /// # Errors
-    /// As [`Query::take_bytes`]; and when it is not UTF-8.
-    pub(crate) fn take(&mut self, name: &str) -> Result<Option<Cow<'a, str>>> {
-        let text = match self.take_bytes(name)? {
-            None => return Ok(None),
-            Some(Cow::Borrowed(bytes)) => std::str::from_utf8(bytes).ok().map(Cow::Borrowed),
-            Some(Cow::Owned(bytes)) => String::from_utf8(bytes).ok().map(Cow::Owned),
-        };
-        text.map(Some)
-            .ok_or_else(|| invalid_parameter(name, "is not UTF-8"))
-    }
-
-    /// Takes a number.
-    ///
-    /// # Errors
-    /// As [`Query::take`]; and when it is not a whole number within the bounds.
-    pub(crate) fn take_number(&mut self, name: &str, least: u64, most: u64) -> Result<Option<u64>> {
-        let Some(text) = self.take(name)? else {
-            return Ok(None);
-        };
-        match number(&text) {
-            Some(number) if (least..=most).contains(&number) => Ok(Some(number)),
-            _ => Err(invalid_parameter(
-                name,
-                &format!("must be a whole number from {least} to {most}"),
-            )),
-        }
-    }
-
-    /// Takes a switch: `true`, `1` or nothing for on, `false` or `0` for off.
-    ///
-    /// # Errors
-    /// As [`Query::take`]; and when it is none of these.
-    pub(crate) fn take_flag(&mut self, name: &str) -> Result<bool> {
-        Ok(self.take_switch(name)? == Some(true))
-    }
-
-    /// The same, which tells off from not given.
-    ///
-    /// # Errors
-    /// The same.
-    pub(crate) fn take_switch(&mut self, name: &str) -> Result<Option<bool>> {
-        match self.take(name)?.as_deref() {
-            None => Ok(None),
-            Some("false" | "0") => Ok(Some(false)),
-            Some("true" | "1" | "") => Ok(Some(true)),
-            Some(_) => Err(invalid_parameter(name, "must be true or false")),
-        }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.pairs.is_empty()
-    }
-
-    /// # Errors
-    /// [`Code::ParameterInvalid`] names a parameter that nobody took.
-    pub(crate) fn finish(&self) -> Result<()> {
-        match self.pairs.first() {
-            None => Ok(()),
-            Some((name, _)) => Err(invalid_parameter(name, "is not known here")),
-        }
-    }
-}
-
-/// A whole number as requests write it; Rust would also take `+5`.
-pub(crate) fn number<T: FromStr>(text: &str) -> Option<T> {
-    let text = (!text.starts_with('+')).then_some(text)?;
-    text.parse().ok()
-}
-
-pub(crate) fn invalid_parameter(name: &str, why: &str) -> Box<Problem> {
-    let shown: String = name.chars().take(64).collect();
-    Problem::new(Code::ParameterInvalid, format!("parameter {shown:?} {why}"))
-}
-
-/// Takes how many replicas a request wants to hear from: a level, or numbers, which have the last word.
-///
-/// # Errors
-/// [`Code::HeaderInvalid`], [`Code::ParameterInvalid`].
-pub(crate) fn consistency(head: &Head<'_>, query: &mut Query<'_>) -> Result<Consistency> {
+/// Decodes the consistency level. The parameters `r` and `w` override the headers.
+pub(crate) fn consistency(
+    headers: &KnownHeaders<'_>,
+    query: &mut Query<'_>,
+) -> Result<Consistency> {
     let mut wanted = Consistency::default();
     for (name, given) in [
-        (CONSISTENCY_ALIAS, head.consistency_alias),
-        (CONSISTENCY, head.consistency),
+        (CONSISTENCY_ALIAS, headers.consistency_alias),
+        (CONSISTENCY, headers.consistency),
     ] {
         if let Some(given) = given {
             let level = level(given).ok_or_else(|| {
@@ -222,30 +94,62 @@ fn level(given: &HeaderValue) -> Option<Level> {
     }
 }
 
-/// # Errors
-/// [`Code::ConditionUnsupported`]: an eventual namespace does not serialise writes, so a condition
-/// would promise what it cannot keep.
-pub(crate) fn refuse_conditions(head: &Head<'_>) -> Result<()> {
+/// Decodes the options that all data writes share, and rejects headers that writes do not support.
+pub(crate) fn write_options(
+    headers: &KnownHeaders<'_>,
+    query: &mut Query<'_>,
+) -> Result<WriteOptions> {
+    let consistency = consistency(headers, query)?;
+    reject_conditions(headers)?;
+    reject_content_encoding(headers)?;
+    Ok(WriteOptions {
+        consistency,
+        durability: durability(query)?,
+    })
+}
+
+/// Rejects a conditional write. An eventually consistent namespace does not serialize writes, so it
+/// cannot guarantee the condition.
+fn reject_conditions(headers: &KnownHeaders<'_>) -> Result<()> {
     let conditions = [
-        (header::IF_MATCH, head.if_match),
-        (header::IF_NONE_MATCH, head.if_none_match),
-        (header::IF_UNMODIFIED_SINCE, head.if_unmodified_since),
+        (header::IF_MATCH, headers.if_match),
+        (header::IF_NONE_MATCH, headers.if_none_match),
+        (header::IF_UNMODIFIED_SINCE, headers.if_unmodified_since),
     ];
     match conditions.iter().find(|(_, given)| given.is_some()) {
         None => Ok(()),
         Some((name, _)) => {
             let detail = format!(
-                "{name} on a write: this namespace is eventual and does not put writes in one order"
+                "{name} is not supported on writes, because the namespace is eventually consistent"
             );
             Err(Problem::new(Code::ConditionUnsupported, detail))
         }
     }
 }
 
-/// Takes the time to live: seconds, or `never`.
-///
-/// # Errors
-/// [`Code::TtlInvalid`]; the node checks the bounds.
+/// Rejects a compressed body, which would otherwise be stored and served as if it were plain.
+pub(crate) fn reject_content_encoding(headers: &KnownHeaders<'_>) -> Result<()> {
+    let is_plain = |encoding: &HeaderValue| encoding.as_bytes().eq_ignore_ascii_case(b"identity");
+    if headers.content_encoding.is_none_or(is_plain) && !headers.coding_repeated {
+        return Ok(());
+    }
+    let detail = "Content-Encoding is not supported; send the body uncompressed, or store the \
+                  compressed bytes with their own Content-Type";
+    Err(Problem::new(Code::EncodingUnsupported, detail))
+}
+
+/// Returns the causal context in the headers of a write.
+pub(crate) fn causal_context(headers: &KnownHeaders<'_>) -> Result<Option<String>> {
+    let context = headers
+        .context
+        .map(|context| context.to_str().map(str::to_owned));
+    context.transpose().map_err(|_| {
+        let detail = format!("the {CONTEXT} header is not a context that this cluster issued");
+        Problem::new(Code::ContextInvalid, detail)
+    })
+}
+
+/// Decodes the parameter `ttl`: seconds, or `never`. The node checks the range.
 pub(crate) fn ttl(query: &mut Query<'_>) -> Result<Ttl> {
     match query.take("ttl")?.as_deref() {
         None => Ok(Ttl::Default),
@@ -254,10 +158,7 @@ pub(crate) fn ttl(query: &mut Query<'_>) -> Result<Ttl> {
     }
 }
 
-/// As [`ttl`], of a JSON body.
-///
-/// # Errors
-/// As there.
+/// Decodes the field `ttl` of a JSON body.
 pub(crate) fn json_ttl(ttl: Option<&serde_json::Value>) -> Result<Ttl> {
     match ttl {
         None | Some(serde_json::Value::Null) => Ok(Ttl::Default),
@@ -272,12 +173,10 @@ fn invalid_ttl() -> Box<Problem> {
     Problem::new(Code::TtlInvalid, detail)
 }
 
-/// What the client says its bytes are. `curl --data` does not know and says form.
-///
-/// # Errors
-/// [`Code::HeaderInvalid`]; the node checks the length.
-pub(crate) fn content_type(head: &Head<'_>) -> Result<Option<String>> {
-    match head.content_type.map(HeaderValue::to_str) {
+/// Returns the media type to store. The form type is ignored, because `curl --data` sends it by
+/// default. The node checks the length.
+pub(crate) fn content_type(headers: &KnownHeaders<'_>) -> Result<Option<String>> {
+    match headers.content_type.map(HeaderValue::to_str) {
         None | Some(Ok("" | "application/x-www-form-urlencoded")) => Ok(None),
         Some(Ok(text)) => Ok(Some(text.to_owned())),
         Some(Err(_)) => {
@@ -287,10 +186,7 @@ pub(crate) fn content_type(head: &Head<'_>) -> Result<Option<String>> {
     }
 }
 
-/// Takes how values stand in JSON.
-///
-/// # Errors
-/// [`Code::ParameterInvalid`].
+/// Decodes the parameter `encoding`, which selects the form of values in JSON.
 pub(crate) fn encoding(query: &mut Query<'_>) -> Result<Encoding> {
     match query.take("encoding")?.as_deref() {
         None | Some("base64") => Ok(Encoding::Base64),
@@ -299,24 +195,13 @@ pub(crate) fn encoding(query: &mut Query<'_>) -> Result<Encoding> {
     }
 }
 
-/// Entries of a page that does not say how many, unless the node allows fewer.
-const PAGE_LEN: usize = 100;
-
-/// Takes how many entries a page may have, on a node that allows `most`.
-///
-/// # Errors
-/// [`Code::ParameterInvalid`]; the node knows the most.
-pub(crate) fn limit(query: &mut Query<'_>, most: usize) -> Result<usize> {
-    Ok(match query.take_number("limit", 1, u64::from(u32::MAX))? {
-        Some(limit) => usize::try_from(limit).unwrap_or(usize::MAX),
-        None => PAGE_LEN.min(most),
-    })
+/// Decodes the parameter `limit`. The node checks it against its maximum.
+pub(crate) fn limit(query: &mut Query<'_>) -> Result<Option<usize>> {
+    let limit = query.take_number("limit", 1, u64::from(u32::MAX))?;
+    Ok(limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX)))
 }
 
-/// Takes when a write is acknowledged.
-///
-/// # Errors
-/// [`Code::ParameterInvalid`].
+/// Decodes the parameter `durability`.
 pub(crate) fn durability(query: &mut Query<'_>) -> Result<Option<Durability>> {
     match query.take("durability")?.as_deref() {
         None => Ok(None),
@@ -334,21 +219,11 @@ mod tests {
     use super::*;
 
     fn code<T>(result: Result<T>) -> Option<Code> {
-        result.err().map(|problem| problem.code)
+        result.err().map(|problem| problem.code())
     }
 
     #[test]
-    fn percent_encoding_is_strict_and_gives_any_bytes() {
-        let decode = |text| percent_decode(text, false).map(Cow::into_owned);
-        assert_eq!(decode("a%2Fb%00%ff+"), Some(b"a/b\0\xff+".to_vec()));
-        for bad in ["%", "a%2", "%zz", "%+1", "%%20"] {
-            assert_eq!(decode(bad), None, "{bad}");
-        }
-        assert_eq!(percent_decode("a+b", true).as_deref(), Some(&b"a b"[..]));
-    }
-
-    #[test]
-    fn keys_stand_in_one_place() {
+    fn key_is_given_in_the_path_or_in_key64() {
         let parse = |path, query| key(path, &mut Query::new(query)).map(Cow::into_owned);
         assert_eq!(parse("abcd", None).unwrap(), b"abcd");
         assert_eq!(parse("", None).unwrap(), b"", "refused by the node");
@@ -357,26 +232,6 @@ mod tests {
         assert_eq!(parse("", Some("key64=_-8%3D")).unwrap(), b"\xff\xef");
         assert_eq!(code(parse("a", Some("key64=_w"))), Some(Code::KeyInvalid));
         assert_eq!(code(parse("", Some("key64=!"))), Some(Code::KeyInvalid));
-    }
-
-    #[test]
-    fn parameters_are_known_given_once_and_within_bounds() {
-        let mut query = Query::new(Some("limit=7&reverse&x=%ff&y=1&y=2"));
-        assert_eq!(query.take_number("limit", 1, 9).unwrap(), Some(7));
-        assert!(query.take_flag("reverse").unwrap());
-        assert!(!query.take_flag("keys_only").unwrap());
-        assert_eq!(code(query.take("x")), Some(Code::ParameterInvalid));
-        assert_eq!(code(query.take("y")), Some(Code::ParameterInvalid));
-        assert_eq!(code(query.finish()), Some(Code::ParameterInvalid));
-        for bad in ["0", "10", "-1", "1.0", "%2B5", "99999999999999999999", ""] {
-            let text = format!("limit={bad}");
-            let mut query = Query::new(Some(&text));
-            assert_eq!(
-                code(query.take_number("limit", 1, 9)),
-                Some(Code::ParameterInvalid),
-                "{bad}"
-            );
-        }
     }
 
     #[test]
@@ -410,19 +265,19 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_replicas_have_the_last_word() {
+    fn replica_counts_override_consistency_headers() {
         let take = |own: Option<&'static str>, alias: Option<&'static str>, query| {
             let (own, alias) = (
                 own.map(HeaderValue::from_static),
                 alias.map(HeaderValue::from_static),
             );
-            let head = Head {
+            let headers = KnownHeaders {
                 consistency: own.as_ref(),
                 consistency_alias: alias.as_ref(),
-                ..Head::default()
+                ..KnownHeaders::default()
             };
             let mut query = Query::new(query);
-            let wanted = consistency(&head, &mut query)?;
+            let wanted = consistency(&headers, &mut query)?;
             query.finish()?;
             Ok((wanted.read, wanted.write))
         };

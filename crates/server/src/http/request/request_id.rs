@@ -1,4 +1,4 @@
-//! Names for requests, so that a client's error and the server's log can be matched.
+//! Request ids (`X-Request-Id`), which link a client's error to the server's log.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -6,32 +6,32 @@ use hyper::header::{HeaderName, HeaderValue};
 use ringwood_env::UnixMillis;
 use ringwood_types::hexadecimal;
 
-use crate::http::request::headers::Head;
+use crate::http::request::headers::KnownHeaders;
 
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const LEN_MAX: usize = 64;
 
-/// A short text of letters, digits and a few signs.
+/// The id of a request: supplied by the client, or generated.
 #[derive(Clone, Debug)]
 pub(crate) enum RequestId {
     Given(HeaderValue),
     Made([u8; 16]),
 }
 
-/// Gives out ids: the start's time and a count.
+/// Generates ids from the server's start time and a counter.
 #[derive(Debug)]
 pub(crate) struct RequestIds(AtomicU64);
 
 impl RequestIds {
-    /// Ids of servers started at different times differ for the first 16 million requests a
-    /// millisecond of the difference.
+    /// Starts the counter at `now << 24`. After a restart, ids repeat only if the earlier run
+    /// averaged more than 16 million requests per millisecond.
     pub(crate) fn new(now: UnixMillis) -> Self {
         Self(AtomicU64::new(now << 24))
     }
 
-    /// The id that the client sent, if it is fit for logs; a new one otherwise.
-    pub(crate) fn of(&self, head: &Head<'_>) -> RequestId {
-        match head.request_id {
+    /// Returns the client's id if it is safe to log, and a new id otherwise.
+    pub(crate) fn of(&self, headers: &KnownHeaders<'_>) -> RequestId {
+        match headers.request_id {
             Some(given) if is_sane(given.as_bytes()) => RequestId::Given(given.clone()),
             _ => RequestId::Made(hexadecimal(self.0.fetch_add(1, Relaxed))),
         }
@@ -69,16 +69,19 @@ mod tests {
         let ids = RequestIds::new(1);
         let of = |given: &[u8]| {
             let given = HeaderValue::from_bytes(given).unwrap();
-            let head = Head {
+            let headers = KnownHeaders {
                 request_id: Some(&given),
-                ..Head::default()
+                ..KnownHeaders::default()
             };
-            ids.of(&head).as_str().to_owned()
+            ids.of(&headers).as_str().to_owned()
         };
         assert_eq!(of(b"abc-1.2:3/4_5"), "abc-1.2:3/4_5");
         assert_eq!(of(b"a b"), "0000000001000000");
         assert_eq!(of(b"\xff"), "0000000001000001");
         assert_eq!(of(&[b'a'; 65]), "0000000001000002");
-        assert_eq!(ids.of(&Head::default()).as_str(), "0000000001000003");
+        assert_eq!(
+            ids.of(&KnownHeaders::default()).as_str(),
+            "0000000001000003"
+        );
     }
 }

@@ -1,154 +1,88 @@
-//! Which clients may ask: those that send one of the server's tokens (RFC 6750).
+//! Bearer tokens in HTTP (RFC 6750): the `Authorization` header and the 401 challenge.
+//!
+//! This module only handles the header syntax. The service compares the tokens.
 //!
 //! # Invariants
-//! - `token-1`: where a server has tokens, no handler sees a request that does not bear one of them, but for those
-//!   that tell health.
-//! - `token-2`: how long it takes to refuse a token tells nothing of the right ones but their lengths.
+//! - `token-1`: if a server has tokens, no handler sees a request without one of them, except for
+//!   the health checks.
 
 use std::fmt;
-use std::sync::Arc;
 
-use arc_swap::ArcSwap;
-use hyper::header::HeaderValue;
-use subtle::{Choice, ConstantTimeEq};
+use bytes::Bytes;
+use hyper::header::{self, HeaderValue};
+use ringwood_service::ServiceError;
+use ringwood_service::auth::{Credentials, InvalidTokens, TokenStore};
 
-use crate::http::request::headers::Head;
+use super::headers::KnownHeaders;
+use crate::http::response::problem::Problem;
 
 const SCHEME: &[u8] = b"Bearer ";
 
-/// Tokens of which clients must send one, as `Authorization: Bearer …`. Clones are the same ones, also after
-/// [`Tokens::replace`].
+/// The tokens of which a client must send one, as `Authorization: Bearer TOKEN`. Clones share the
+/// tokens and see the effect of [`Tokens::replace`].
 #[derive(Clone)]
-pub struct Tokens(Arc<ArcSwap<Vec<Box<[u8]>>>>);
-
-/// Why a text holds no tokens.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum InvalidTokens {
-    /// It has nothing but space.
-    #[error("it holds no token; write one on a line, such as `openssl rand -hex 32` makes")]
-    Empty,
-    /// It could be guessed.
-    #[error(
-        "the token on line {line} has {len} characters and could be guessed; it needs {}, best 32 random bytes as \
-         `openssl rand -hex 32` makes them",
-        Tokens::LEN_MIN
-    )]
-    TooShort {
-        /// Its line, from 1 on.
-        line: usize,
-        /// Its length.
-        len: usize,
-    },
-    /// No header could carry it as it is.
-    #[error(
-        "line {line} is no token, which has letters, digits and punctuation of ASCII, and no spaces"
-    )]
-    NotPlain {
-        /// The line, from 1 on.
-        line: usize,
-    },
-}
+pub struct Tokens(TokenStore);
 
 impl Tokens {
-    /// Shortest token, in characters.
-    pub const LEN_MIN: usize = 16;
+    /// The minimum length of a token, in characters.
+    pub const LEN_MIN: usize = TokenStore::LEN_MIN;
 
-    /// Those that stand in a text, one on each line. Empty lines are nothing.
+    /// Parses one token per line. Blank lines are ignored.
     ///
     /// # Errors
-    /// [`InvalidTokens`], which tells nothing of what stands there.
+    /// Fails if there is no token, or if a token is too short or has invalid characters.
     pub fn parse(text: &[u8]) -> Result<Self, InvalidTokens> {
-        let mut tokens = Vec::new();
-        for (token, line) in text.split(|&byte| byte == b'\n').zip(1..) {
-            let token = token.trim_ascii();
-            match token.len() {
-                0 => continue,
-                _ if !token.iter().all(u8::is_ascii_graphic) => {
-                    return Err(InvalidTokens::NotPlain { line });
-                }
-                len @ ..Self::LEN_MIN => return Err(InvalidTokens::TooShort { line, len }),
-                _ => tokens.push(token.into()),
-            }
-        }
-        match tokens.is_empty() {
-            true => Err(InvalidTokens::Empty),
-            false => Ok(Self(Arc::new(ArcSwap::from_pointee(tokens)))),
-        }
+        TokenStore::parse(text).map(Self)
     }
 
-    /// From now on these count and no others; whether they are others than before.
+    /// Atomically replaces the tokens with those of `with`. Returns whether they changed.
     pub fn replace(&self, with: &Self) -> bool {
-        let new = with.0.load_full();
-        let old = self.0.swap(Arc::clone(&new));
-        old != new
+        self.0.replace(&with.0)
     }
 
-    /// What a client sends that has them: the first, in an `Authorization` that is not shown in logs.
-    ///
-    /// # Panics
-    /// Never: every token fits a header.
+    /// Returns the `Authorization` header for a client. It has the first token and is marked as
+    /// sensitive, so that it does not appear in logs.
     #[must_use]
     pub fn authorization(&self) -> HeaderValue {
-        let value = [SCHEME, &self.0.load()[0]].concat();
-        let mut value = HeaderValue::from_maybe_shared(bytes::Bytes::from(value))
-            .expect("tokens are plain ASCII");
+        let value = Bytes::from([SCHEME, &self.0.first()].concat());
+        let mut value = HeaderValue::from_maybe_shared(value).expect("tokens are printable ASCII");
         value.set_sensitive(true);
         value
     }
 
-    /// Whether a request bears one.
-    ///
-    /// # Errors
-    /// What it has instead.
-    pub(crate) fn check(&self, head: &Head<'_>) -> Result<(), &'static str> {
-        let Some(given) = head.authorization else {
-            return Err("this one has none");
-        };
-        if head.authorization_repeated {
-            return Err("this one has more than one Authorization");
-        }
-        match token_of(given.as_bytes()) {
-            None => Err("the Authorization of this one is of another scheme"),
-            Some(token) if self.has(token) => Ok(()),
-            Some(_) => Err("that of this one is not, or is no longer, among them"),
-        }
-    }
-
-    fn has(&self, given: &[u8]) -> bool {
-        // INVARIANT token-2: all of them are looked at, whichever it is.
-        let mut found = Choice::from(0);
-        for token in self.0.load().iter() {
-            found |= is_same(token, given);
-        }
-        found.into()
+    pub(crate) fn into_store(self) -> TokenStore {
+        self.0
     }
 }
 
-/// As [`ConstantTimeEq`] of slices, which takes each byte by itself: eight of them at once.
-fn is_same(token: &[u8], given: &[u8]) -> Choice {
-    if token.len() != given.len() {
-        return Choice::from(0);
-    }
-    let (words, rest) = token.as_chunks::<8>();
-    let (given_words, given_rest) = given.as_chunks::<8>();
-    let words = words.iter().zip(given_words);
-    let same = words.map(|(a, b)| u64::from_ne_bytes(*a).ct_eq(&u64::from_ne_bytes(*b)));
-    same.fold(rest.ct_eq(given_rest), |all, one| all & one)
-}
-
-/// Says that there are some, and nothing of them.
 impl fmt::Debug for Tokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Tokens(…)")
+        self.0.fmt(f)
     }
 }
 
-/// What stands behind the scheme, which may be written in capitals or not (RFC 9110, 11.1).
-fn token_of(authorization: &[u8]) -> Option<&[u8]> {
-    let (scheme, token) = authorization.split_at_checked(SCHEME.len())?;
-    let is_ours = scheme.eq_ignore_ascii_case(SCHEME);
-    is_ours.then(|| token.trim_ascii_start())
+/// Extracts the bearer token. The name of the scheme is case-insensitive (RFC 9110, section 11.1).
+pub(crate) fn credentials<'a>(headers: &KnownHeaders<'a>) -> Credentials<'a> {
+    let Some(authorization) = headers.authorization else {
+        return Credentials::Missing;
+    };
+    if headers.authorization_repeated {
+        return Credentials::Malformed("the request has more than one Authorization header");
+    }
+    match authorization.as_bytes().split_at_checked(SCHEME.len()) {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case(SCHEME) => {
+            Credentials::Token(token.trim_ascii_start())
+        }
+        _ => Credentials::Malformed("the Authorization header does not contain a bearer token"),
+    }
+}
+
+/// Extends an authentication error with instructions for sending a token over HTTP.
+pub(crate) fn challenge(error: &ServiceError) -> Box<Problem> {
+    let detail =
+        format!("{error}; send `Authorization: Bearer TOKEN` (with `ringwood`, pass --token-file)");
+    let scheme = HeaderValue::from_static("Bearer");
+    Problem::new(error.code(), detail).header(header::WWW_AUTHENTICATE, scheme)
 }
 
 #[cfg(test)]
@@ -168,7 +102,8 @@ mod tests {
         for value in given {
             headers.append(AUTHORIZATION, HeaderValue::from_str(value).unwrap());
         }
-        tokens.check(&Head::of(&headers)).is_ok()
+        let credentials = credentials(&KnownHeaders::of(&headers));
+        ringwood_service::auth::authenticate(Some(&tokens.0), credentials).is_ok()
     }
 
     #[test]
@@ -201,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_that_are_replaced_are_so_for_everybody() {
+    fn replacing_tokens_affects_all_clones() {
         let (tokens, bearer) = (tokens(), format!("Bearer {OLD}"));
         let elsewhere = tokens.clone();
         assert!(!tokens.replace(&self::tokens()) && admits(&elsewhere, &[&bearer]));
@@ -214,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_named_by_its_line_and_never_shown() {
+    fn invalid_tokens_are_reported_by_line_and_never_shown() {
         let refused = |text: &[u8]| Tokens::parse(text).unwrap_err();
         assert_eq!(refused(b""), InvalidTokens::Empty);
         assert_eq!(refused(b" \n\r\n"), InvalidTokens::Empty);

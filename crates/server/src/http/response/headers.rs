@@ -1,41 +1,42 @@
-//! Which replicas have answered, as clients are told.
+//! The response headers that report which replicas took part in a request.
 
 use std::borrow::Cow;
 
 use hyper::header::{HeaderName, HeaderValue};
 use ringwood_node::Answered;
 
+/// The header that carries the causal context, in responses and in requests.
+pub(crate) const CONTEXT: HeaderName = HeaderName::from_static("ringwood-context");
 const REPLICAS: HeaderName = HeaderName::from_static("ringwood-replicas");
 const HINTS: HeaderName = HeaderName::from_static("ringwood-hints");
 const NODES: HeaderName = HeaderName::from_static("ringwood-replica-nodes");
 const ONE: &str = "1/1";
 
-/// How many, of how many.
-pub(crate) fn text(answered: &Answered) -> Cow<'static, str> {
-    match answered.counts() {
+/// Formats the number of replicas that responded and the total, such as `2/3`.
+pub(crate) fn replica_count(acks: &Answered) -> Cow<'static, str> {
+    match acks.counts() {
         (1, 1) => ONE.into(),
-        (some, all) => format!("{some}/{all}").into(),
+        (responded, total) => format!("{responded}/{total}").into(),
     }
 }
 
-/// Copies that others keep for replicas, where there are any that count.
-pub(crate) fn hints(answered: &Answered) -> Option<usize> {
-    Some(answered.hints()).filter(|&hints| hints > 0)
+/// Returns the number of hints that counted towards a sloppy quorum, if there were any.
+pub(crate) fn hint_count(acks: &Answered) -> Option<usize> {
+    Some(acks.hints()).filter(|&hints| hints > 0)
 }
 
-/// The headers that say so.
-pub(crate) fn headers(answered: &Answered) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
-    let counts = match text(answered) {
-        Cow::Borrowed(text) => Ok(HeaderValue::from_static(text)),
-        Cow::Owned(text) => HeaderValue::try_from(text),
+/// Returns the headers with the replica count, the replica names and the hint count.
+pub(crate) fn replica_headers(acks: &Answered) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+    let count = match replica_count(acks) {
+        Cow::Borrowed(text) => HeaderValue::from_static(text),
+        Cow::Owned(text) => HeaderValue::try_from(text).expect("digits are valid in a header"),
     };
-    let names = answered.names().map(|names| names.join(","));
-    // People name nodes; what is no header is left out.
-    let names = names.and_then(|names| HeaderValue::try_from(names).ok());
-    let counts = counts.expect("digits fit a header");
-    let names = names.map(|names| (NODES, names));
-    let hints = hints(answered).map(|hints| (HINTS, HeaderValue::from(hints)));
-    std::iter::once((REPLICAS, counts))
-        .chain(names)
+    // Operators choose node names. The header is omitted if the names are not valid in one.
+    let names = acks
+        .names()
+        .and_then(|names| HeaderValue::try_from(names.join(",")).ok());
+    let hints = hint_count(acks).map(|hints| (HINTS, HeaderValue::from(hints)));
+    std::iter::once((REPLICAS, count))
+        .chain(names.map(|names| (NODES, names)))
         .chain(hints)
 }

@@ -1,12 +1,12 @@
-//! One connection: HTTP/1.1 or HTTP/2 over a stream, watched for clients that take too long.
+//! Serves one HTTP/1.1 or HTTP/2 connection and closes it if the client is too slow.
 //!
-//! [`serve`] is a function of a stream and an application, so that the way connections are spread
-//! over threads can change without it.
+//! [`serve`] takes any stream and any application, so it does not depend on how connections are
+//! accepted or spread over threads.
 //!
-//! A connection has ONE timer that looks at what happened lately, rather than one that is set anew
-//! for every request: a late look costs nothing while requests flow. So every timeout is kept to
-//! within [`Limits::head_timeout`]. It also has requests polled again, which then look at their own
-//! deadlines, so that a request that is quick sets no timer either.
+//! A connection has a single timer that periodically checks its recent activity. No timer is reset
+//! for each request, so a timeout is accurate only to within [`Limits::head_timeout`]. The timer
+//! also polls the request in flight, which then checks its own deadline. A fast request therefore
+//! needs no timer either.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -25,29 +25,23 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::config::Limits;
-use crate::http::transport::response_body::AnswerBody;
-use crate::http::transport::response_budget::Answers;
-use crate::http::transport::timeouts::{Activity, Verdict, look_interval};
+use crate::http::limits::Limits;
+use crate::http::transport::response_body::ResponseBody;
+use crate::http::transport::response_budget::ResponseBudget;
+use crate::http::transport::timeouts::{ConnectionMonitor, Verdict, check_interval};
 
-/// What the server wants of its connections.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
-    /// Go on.
-    Serving,
-    /// Answer what was asked, then close.
-    Draining,
-    /// Close.
-    Closed,
-}
+pub use ringwood_service::Stage;
 
-/// What answers the requests of a connection.
+/// A `hyper` service that produces the responses of a connection.
 pub trait Application:
     Service<
         Request<Incoming>,
-        Response = Response<AnswerBody>,
+        Response = Response<ResponseBody>,
         Error = Infallible,
-        Future: Future<Output = Result<Response<AnswerBody>, Infallible>> + Send + Unpin + 'static,
+        Future: Future<Output = Result<Response<ResponseBody>, Infallible>>
+                    + Send
+                    + Unpin
+                    + 'static,
     > + Clone
     + Send
     + 'static
@@ -57,9 +51,9 @@ pub trait Application:
 impl<S> Application for S where
     S: Service<
             Request<Incoming>,
-            Response = Response<AnswerBody>,
+            Response = Response<ResponseBody>,
             Error = Infallible,
-            Future: Future<Output = Result<Response<AnswerBody>, Infallible>>
+            Future: Future<Output = Result<Response<ResponseBody>, Infallible>>
                         + Send
                         + Unpin
                         + 'static,
@@ -69,34 +63,34 @@ impl<S> Application for S where
 {
 }
 
-/// What is read and thrown away after an answer that ends a connection, so that closing it does not
-/// make the client's system throw the answer away.
+/// Limits on the input that is read and discarded after a final error response (lingering close).
+/// Closing with unread input would reset the connection, and the client could lose the response.
 const LINGER_LEN: usize = 1 << 20;
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
-/// Requests at once on an HTTP/2 connection, and what it may send of bodies that nobody reads yet.
+/// The HTTP/2 limit on concurrent streams, and the flow control windows for unread request bodies.
 const STREAMS: u32 = 32;
 const CONNECTION_WINDOW: u32 = 256 << 10;
 const STREAM_WINDOW: u32 = 128 << 10;
 
-/// Serves requests from `stream` with `application` until either side is done. `answers` is the memory
-/// that all connections share.
+/// Serves requests from `stream` with `application` until either side closes the connection.
+/// `responses` is the response memory that all connections share.
 pub async fn serve<T>(
     stream: T,
     application: impl Application,
     limits: &Limits,
-    answers: &Arc<Answers>,
+    responses: &Arc<ResponseBudget>,
     mut stage: watch::Receiver<Stage>,
 ) where
     T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let left_over = Arc::new(Mutex::new(None));
-    let stream = Watched {
+    let stream = MonitoredStream {
         stream: Some(stream),
-        activity: Arc::new(Activity::new(limits, answers)),
+        monitor: Arc::new(ConnectionMonitor::new(limits, responses)),
         left_over: Arc::clone(&left_over),
     };
-    if let End::Refused = converse(stream, application, limits, &mut stage).await {
+    if let End::Refused = serve_requests(stream, application, limits, &mut stage).await {
         let stream = left_over
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -109,14 +103,14 @@ pub async fn serve<T>(
 
 /// How a connection ended.
 enum End {
-    /// Nothing is left to say or hear.
+    /// No further I/O is needed.
     Done,
-    /// With what is no HTTP, and an answer that says so; the client may be sending still.
+    /// A protocol error was reported to the client, which may still be sending.
     Refused,
 }
 
-async fn converse<T>(
-    stream: Watched<T>,
+async fn serve_requests<T>(
+    stream: MonitoredStream<T>,
     application: impl Application,
     limits: &Limits,
     stage: &mut watch::Receiver<Stage>,
@@ -124,14 +118,14 @@ async fn converse<T>(
 where
     T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let activity = Arc::clone(&stream.activity);
-    let service = Observed {
+    let monitor = Arc::clone(&stream.monitor);
+    let service = MonitoredService {
         application,
-        activity: Arc::clone(&activity),
+        monitor: Arc::clone(&monitor),
     };
     let builder = protocol(limits);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
-    let mut alarm = pin!(sleep_until(Instant::now() + look_interval(limits)));
+    let mut alarm = pin!(sleep_until(Instant::now() + check_interval(limits)));
     let mut retired = false;
     loop {
         tokio::select! {
@@ -147,20 +141,20 @@ where
                 }
                 connection.as_mut().graceful_shutdown();
             }
-            () = alarm.as_mut() => match activity.verdict(limits) {
-                Verdict::GoOn(wait) => alarm.as_mut().reset(Instant::now() + wait),
-                Verdict::Retire if !retired => {
+            () = alarm.as_mut() => match monitor.verdict(limits) {
+                Verdict::Continue(wait) => alarm.as_mut().reset(Instant::now() + wait),
+                Verdict::CloseIdle if !retired => {
                     retired = true;
                     connection.as_mut().graceful_shutdown();
                     alarm.as_mut().reset(Instant::now() + LINGER_TIME);
                 }
-                Verdict::Retire | Verdict::Cut => return End::Done,
+                Verdict::CloseIdle | Verdict::Abort => return End::Done,
             },
         }
     }
 }
 
-/// Hears a client out, for a while, that was told goodbye.
+/// Reads and discards input for a limited time before the connection closes.
 async fn linger(mut stream: impl AsyncRead + Unpin) {
     let until = Instant::now() + LINGER_TIME;
     let mut sink = vec![0; 16 << 10];
@@ -173,8 +167,8 @@ async fn linger(mut stream: impl AsyncRead + Unpin) {
     }
 }
 
-/// `pipeline_flush` stays off: it holds an answer back for as long as anything of a next request has
-/// been read, be it a stray line break, and swallows the answer to what is no HTTP.
+/// Configures `hyper`. `pipeline_flush` stays off: it delays a response while any byte of a next
+/// request is buffered, even a stray line break, and it drops the response to malformed input.
 fn protocol(limits: &Limits) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
@@ -194,21 +188,22 @@ fn protocol(limits: &Limits) -> auto::Builder<TokioExecutor> {
     builder
 }
 
-/// The stream, telling when bytes move, and left for others when the protocol is done with it.
-struct Watched<T> {
-    /// Taken when it is dropped.
+/// A stream that reports its I/O to the monitor. When `hyper` drops it, the inner stream is handed
+/// back for the lingering close.
+struct MonitoredStream<T> {
+    /// `None` only during drop.
     stream: Option<T>,
-    activity: Arc<Activity>,
+    monitor: Arc<ConnectionMonitor>,
     left_over: Arc<Mutex<Option<T>>>,
 }
 
-impl<T: Unpin> Watched<T> {
+impl<T: Unpin> MonitoredStream<T> {
     fn stream(&mut self) -> Pin<&mut T> {
         Pin::new(self.stream.as_mut().expect("taken only when dropped"))
     }
 }
 
-impl<T> Drop for Watched<T> {
+impl<T> Drop for MonitoredStream<T> {
     fn drop(&mut self) {
         *self
             .left_over
@@ -217,7 +212,7 @@ impl<T> Drop for Watched<T> {
     }
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Watched<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for MonitoredStream<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -226,20 +221,20 @@ impl<T: AsyncRead + Unpin> AsyncRead for Watched<T> {
         let before = buffer.filled().len();
         let polled = self.stream().poll_read(context, buffer);
         if buffer.filled().len() > before {
-            self.activity.read(&buffer.filled()[before..]);
+            self.monitor.read(&buffer.filled()[before..]);
         }
         polled
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Watched<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for MonitoredStream<T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let polled = self.stream().poll_write(context, bytes);
-        self.activity.wrote(polled.is_pending());
+        self.monitor.wrote(polled.is_pending());
         polled
     }
 
@@ -249,7 +244,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Watched<T> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = self.stream().poll_write_vectored(context, slices);
-        self.activity.wrote(polled.is_pending());
+        self.monitor.wrote(polled.is_pending());
         polled
     }
 
@@ -268,49 +263,49 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Watched<T> {
     }
 }
 
-/// The application, telling when requests begin and end.
-struct Observed<S> {
+/// An application that reports the start and end of each request to the monitor.
+struct MonitoredService<S> {
     application: S,
-    activity: Arc<Activity>,
+    monitor: Arc<ConnectionMonitor>,
 }
 
-impl<S: Application> Service<Request<Incoming>> for Observed<S> {
-    type Response = Response<AnswerBody>;
+impl<S: Application> Service<Request<Incoming>> for MonitoredService<S> {
+    type Response = Response<ResponseBody>;
     type Error = Infallible;
     type Future = InFlight<S::Future>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        self.activity.request_begins(request.version());
+        self.monitor.request_begins(request.version());
         InFlight {
-            activity: Arc::clone(&self.activity),
+            monitor: Arc::clone(&self.monitor),
             answer: self.application.call(request),
         }
     }
 }
 
 struct InFlight<F> {
-    activity: Arc<Activity>,
+    monitor: Arc<ConnectionMonitor>,
     answer: F,
 }
 
 impl<F> Future for InFlight<F>
 where
-    F: Future<Output = Result<Response<AnswerBody>, Infallible>> + Unpin,
+    F: Future<Output = Result<Response<ResponseBody>, Infallible>> + Unpin,
 {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        if self.activity.holds_back(context.waker()) {
+        if self.monitor.must_wait(context.waker()) {
             return Poll::Pending;
         }
         let mut answer = std::task::ready!(Pin::new(&mut self.answer).poll(context))?;
-        answer.body_mut().owe(&self.activity);
+        answer.body_mut().track(&self.monitor);
         Poll::Ready(Ok(answer))
     }
 }
 
 impl<F> Drop for InFlight<F> {
     fn drop(&mut self) {
-        self.activity.request_ends();
+        self.monitor.request_ends();
     }
 }

@@ -1,42 +1,44 @@
-//! Where the frames of HTTP/2 begin and end in what a client sends, so far as to know whether it owes the
-//! rest of one.
+//! Tracks HTTP/2 frame boundaries in the client's input, to detect an unfinished frame or header
+//! block.
 //!
-//! The protocol's own reader keeps what has come of a frame, and of a head in several, for as long as
-//! the rest takes. A piece of a body is no concern here: bodies have deadlines of their own.
+//! `hyper` buffers a partial frame or header block for as long as the rest takes to arrive, so the
+//! head timeout must be enforced here. `DATA` payloads are ignored, because bodies have their own
+//! timeouts.
 //!
-//! *Format* (RFC 9113, 4.1): length (3 bytes), type, flags, stream (4), then so many bytes of payload.
+//! *Format* (RFC 9113, section 4.1): length (3 bytes), type, flags, stream id (4 bytes), then the
+//! payload.
 
-/// Length of what stands before each payload.
+/// The size of a frame header.
 const FRAME_HEAD: usize = 9;
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
 const END_HEADERS: u8 = 4;
 
-/// Follows the frames of a connection from behind its preface.
+/// Follows the frames of a connection, starting after the preface.
 #[derive(Debug, Default)]
-pub(crate) struct Frames {
+pub(crate) struct FrameTracker {
     head: [u8; FRAME_HEAD],
-    /// Bytes of it that have come.
+    /// The number of bytes of the frame header received so far.
     head_len: usize,
     payload_left: usize,
-    /// Whether a head has begun that goes on in the next frame.
-    goes_on: bool,
+    /// Whether the current header block continues in the next frame.
+    continues: bool,
 }
 
-/// What the client owes after some bytes.
+/// The state of the input after some bytes were consumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Owed {
-    /// Whether it was done with all that it had begun, at the end or on the way.
-    pub(crate) was_done: bool,
-    /// Whether it has begun what it has to finish.
+pub(crate) struct FrameProgress {
+    /// Whether nothing was unfinished at some point before, within or after these bytes.
+    pub(crate) was_complete: bool,
+    /// Whether a frame or header block is unfinished after these bytes.
     pub(crate) rest: bool,
 }
 
-impl Frames {
-    /// Passes over the bytes that come next.
-    pub(crate) fn pass(&mut self, mut bytes: &[u8]) -> Owed {
-        let mut was_done = !self.is_open();
+impl FrameTracker {
+    /// Consumes the next bytes of input.
+    pub(crate) fn pass(&mut self, mut bytes: &[u8]) -> FrameProgress {
+        let mut was_complete = !self.is_open();
         while !bytes.is_empty() {
             bytes = match self.head_len < FRAME_HEAD {
                 true => self.pass_head(bytes),
@@ -45,10 +47,10 @@ impl Frames {
             if self.head_len == FRAME_HEAD && self.payload_left == 0 {
                 self.end();
             }
-            was_done |= !self.is_open();
+            was_complete |= !self.is_open();
         }
-        Owed {
-            was_done,
+        FrameProgress {
+            was_complete,
             rest: self.is_open(),
         }
     }
@@ -71,13 +73,13 @@ impl Frames {
 
     fn end(&mut self) {
         let [.., kind, flags, _, _, _, _] = self.head;
-        self.goes_on = matches!(kind, HEADERS | CONTINUATION) && flags & END_HEADERS == 0;
+        self.continues = matches!(kind, HEADERS | CONTINUATION) && flags & END_HEADERS == 0;
         self.head_len = 0;
     }
 
     fn is_open(&self) -> bool {
         let is_body = self.head_len == FRAME_HEAD && self.head[3] == DATA;
-        self.goes_on || (self.head_len > 0 && !is_body)
+        self.continues || (self.head_len > 0 && !is_body)
     }
 }
 
@@ -92,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_owes_the_rest_of_what_it_began() {
+    fn unfinished_frames_and_header_blocks_are_detected() {
         let done = (true, false);
         for (bytes, expected) in [
             (vec![], done),
@@ -115,10 +117,10 @@ mod tests {
             (frame(DATA, 0, 100)[..9].to_vec(), done),
             (frame(DATA, 0, 100)[..50].to_vec(), done),
         ] {
-            let mut whole = Frames::default();
+            let mut whole = FrameTracker::default();
             let owed = whole.pass(&bytes);
-            assert_eq!((owed.was_done, owed.rest), expected, "{bytes:?}");
-            let mut bytewise = Frames::default();
+            assert_eq!((owed.was_complete, owed.rest), expected, "{bytes:?}");
+            let mut bytewise = FrameTracker::default();
             for byte in &bytes {
                 bytewise.pass(&[*byte]);
             }
@@ -128,21 +130,21 @@ mod tests {
 
     #[test]
     fn a_head_that_is_finished_and_followed_by_another_was_done() {
-        let mut frames = Frames::default();
+        let mut frames = FrameTracker::default();
         let head = frame(HEADERS, END_HEADERS, 20);
         assert!(frames.pass(&head[..10]).rest);
         assert_eq!(
             frames.pass(&head[10..15]),
-            Owed {
-                was_done: false,
+            FrameProgress {
+                was_complete: false,
                 rest: true
             }
         );
         let next = [&head[15..], &head[..3]].concat();
         assert_eq!(
             frames.pass(&next),
-            Owed {
-                was_done: true,
+            FrameProgress {
+                was_complete: true,
                 rest: true
             }
         );

@@ -1,4 +1,7 @@
-//! An answer in the hands of the transport: bytes that carry what was charged for them.
+//! A response body that carries its memory accounting with it.
+//!
+//! `hyper` drops the bytes when they are sent or the connection ends. The reservation is released
+//! by the same drop, so it cannot leak or end early.
 
 use std::convert::Infallible;
 use std::mem::{replace, take};
@@ -11,22 +14,22 @@ use bytes::{Buf, Bytes};
 use hyper::body::{Body, Frame, SizeHint};
 use ringwood_lsm::Slice;
 
-use crate::http::transport::response_budget::SHORT;
-use crate::http::transport::timeouts::Activity;
+use crate::http::transport::response_budget::SMALL_LEN_MAX;
+use crate::http::transport::timeouts::ConnectionMonitor;
 use ringwood_service::admission::Share;
 
-/// The body of an answer: all of it is there.
+/// A response body that is complete in memory.
 #[derive(Debug, Default)]
-pub struct AnswerBody {
+pub struct ResponseBody {
     bytes: Content,
     hold: Hold,
 }
 
-/// The bytes of an answer.
+/// The bytes of a response.
 #[derive(Debug)]
 enum Content {
     Made(Bytes),
-    /// A value where the engine has it: to make [`Bytes`] of it would take an allocation.
+    /// A value that is still in the engine's memory. Converting it to [`Bytes`] would allocate.
     Found(Slice),
 }
 
@@ -48,7 +51,7 @@ impl Deref for Content {
 }
 
 impl Content {
-    /// Leaves the first `count` bytes behind.
+    /// Skips the first `count` bytes.
     fn advance(&mut self, count: usize) {
         match self {
             Self::Made(bytes) => bytes.advance(count),
@@ -57,30 +60,30 @@ impl Content {
     }
 }
 
-/// What an answer holds on to until it is gone.
+/// The accounting that is released when the response is dropped.
 #[derive(Debug, Default)]
 struct Hold {
-    share: Option<Share>,
-    debt: Option<Debt>,
+    reservation: Option<Share>,
+    unsent: Option<Unsent>,
 }
 
-/// Bytes that a connection has to take.
+/// Bytes that a connection has not sent yet.
 #[derive(Debug)]
-struct Debt {
-    activity: Arc<Activity>,
+struct Unsent {
+    monitor: Arc<ConnectionMonitor>,
     len: usize,
-    /// Its place among the long answers of the connection.
-    place: Option<usize>,
+    /// The slot of this response among the large responses of the connection.
+    slot: Option<usize>,
 }
 
-impl Drop for Debt {
+impl Drop for Unsent {
     fn drop(&mut self) {
         // INVARIANT answers-2
-        self.activity.answer_gone(self.len, self.place);
+        self.monitor.response_dropped(self.len, self.slot);
     }
 }
 
-impl From<Content> for AnswerBody {
+impl From<Content> for ResponseBody {
     fn from(bytes: Content) -> Self {
         Self {
             bytes,
@@ -89,63 +92,64 @@ impl From<Content> for AnswerBody {
     }
 }
 
-impl From<Bytes> for AnswerBody {
+impl From<Bytes> for ResponseBody {
     fn from(bytes: Bytes) -> Self {
         Content::Made(bytes).into()
     }
 }
 
-impl From<Slice> for AnswerBody {
+impl From<Slice> for ResponseBody {
     fn from(value: Slice) -> Self {
         Content::Found(value).into()
     }
 }
 
-impl AnswerBody {
+impl ResponseBody {
     pub(crate) fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Whether it must have a share and has none.
-    pub(crate) fn needs_share(&self) -> bool {
-        self.len() > SHORT && self.hold.share.is_none()
+    /// Returns whether the body is large and has no reservation yet.
+    pub(crate) fn needs_reservation(&self) -> bool {
+        self.len() > SMALL_LEN_MAX && self.hold.reservation.is_none()
     }
 
-    /// Gives it its share, of which it keeps as much as it is long.
-    pub(crate) fn hold(&mut self, mut share: Share) {
-        share.shrink_to(self.len());
-        self.hold.share = Some(share);
+    /// Attaches a reservation and shrinks it to the size of the body.
+    pub(crate) fn hold(&mut self, mut reservation: Share) {
+        reservation.shrink_to(self.len());
+        self.hold.reservation = Some(reservation);
     }
 
-    /// From here on a connection owes it to its client.
-    pub(crate) fn owe(&mut self, activity: &Arc<Activity>) {
+    /// Registers the body as unsent on a connection.
+    pub(crate) fn track(&mut self, monitor: &Arc<ConnectionMonitor>) {
         let len = self.len();
         if len == 0 {
             return;
         }
-        let is_long = self.hold.share.is_some();
-        if !is_long && activity.is_multiplexed() {
-            // A stream that nobody reads would pin the block or memtable that the value lies in.
+        let is_large = self.hold.reservation.is_some();
+        if !is_large && monitor.is_multiplexed() {
+            // Copy the value, because a stream that the client does not read would pin its block or
+            // memtable.
             self.bytes = Content::Made(Bytes::copy_from_slice(&self.bytes));
         }
-        self.hold.debt = Some(Debt {
-            place: activity.answer_made(len, is_long),
-            activity: Arc::clone(activity),
+        self.hold.unsent = Some(Unsent {
+            slot: monitor.response_queued(len, is_large),
+            monitor: Arc::clone(monitor),
             len,
         });
     }
 }
 
-impl Body for AnswerBody {
-    type Data = Portion;
+impl Body for ResponseBody {
+    type Data = Chunk;
     type Error = Infallible;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         _context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Portion>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Chunk>, Infallible>>> {
         let Self { bytes, hold } = take(&mut *self);
-        let frame = (!bytes.is_empty()).then(|| Ok(Frame::data(Portion { bytes, hold })));
+        let frame = (!bytes.is_empty()).then(|| Ok(Frame::data(Chunk { bytes, hold })));
         Poll::Ready(frame)
     }
 
@@ -158,14 +162,14 @@ impl Body for AnswerBody {
     }
 }
 
-/// The bytes of an answer in the hands of the transport, which drops them when they are sent.
+/// The bytes of a response while `hyper` is sending them.
 #[derive(Debug)]
-pub struct Portion {
+pub struct Chunk {
     bytes: Content,
     hold: Hold,
 }
 
-impl Buf for Portion {
+impl Buf for Chunk {
     fn remaining(&self) -> usize {
         self.bytes.len()
     }
@@ -176,8 +180,8 @@ impl Buf for Portion {
 
     fn advance(&mut self, count: usize) {
         self.bytes.advance(count);
-        if let Some(debt) = &self.hold.debt {
-            debt.activity.answer_moved(count);
+        if let Some(unsent) = &self.hold.unsent {
+            unsent.monitor.bytes_sent(count);
         }
     }
 }
@@ -185,14 +189,14 @@ impl Buf for Portion {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Limits;
-    use crate::http::transport::response_budget::Answers;
+    use crate::http::limits::Limits;
+    use crate::http::transport::response_budget::ResponseBudget;
 
-    fn answer(len: usize) -> AnswerBody {
-        AnswerBody::from(Bytes::from(vec![7; len]))
+    fn answer(len: usize) -> ResponseBody {
+        ResponseBody::from(Bytes::from(vec![7; len]))
     }
 
-    fn portion(body: AnswerBody) -> Portion {
+    fn portion(body: ResponseBody) -> Chunk {
         let mut body = std::pin::pin!(body);
         let mut context = Context::from_waker(std::task::Waker::noop());
         match body.as_mut().poll_frame(&mut context) {
@@ -202,44 +206,44 @@ mod tests {
     }
 
     #[test]
-    fn a_value_leaves_where_it_lies_piece_by_piece() {
+    fn value_is_sent_without_a_copy() {
         let value = Slice::from(b"hello world".to_vec());
         let at = value.as_ptr();
-        let mut portion = portion(AnswerBody::from(value));
+        let mut portion = portion(ResponseBody::from(value));
         assert_eq!(portion.chunk().as_ptr(), at, "no copy");
         portion.advance(6);
         assert_eq!((portion.chunk(), portion.remaining()), (&b"world"[..], 5));
         portion.advance(5);
         assert!(!portion.has_remaining());
-        assert!(AnswerBody::from(Slice::empty()).is_end_stream());
+        assert!(ResponseBody::from(Slice::empty()).is_end_stream());
     }
 
     #[tokio::test]
-    async fn answers_2_what_is_charged_comes_back_when_the_last_byte_is_gone() {
-        let answers = Arc::new(Answers::new(4 << 20));
-        let activity = Arc::new(Activity::new(&Limits::default(), &answers));
+    async fn answers_2_charge_is_released_with_the_last_byte() {
+        let responses = Arc::new(ResponseBudget::new(4 << 20));
+        let monitor = Arc::new(ConnectionMonitor::new(&Limits::default(), &responses));
         let mut long = answer(1 << 20);
-        assert!(long.needs_share());
-        long.hold(answers.long.try_take(2 << 20).unwrap());
-        assert_eq!(answers.held(), 1 << 20);
+        assert!(long.needs_reservation());
+        long.hold(responses.large.try_take(2 << 20).unwrap());
+        assert_eq!(responses.held(), 1 << 20);
         let mut short = [answer(4 << 10), answer(1000)];
-        long.owe(&activity);
-        short.iter_mut().for_each(|short| short.owe(&activity));
-        assert_eq!(answers.held(), (1 << 20) + 1000);
+        long.track(&monitor);
+        short.iter_mut().for_each(|short| short.track(&monitor));
+        assert_eq!(responses.held(), (1 << 20) + 1000);
         let mut long = portion(long);
         long.advance(1000);
         assert_eq!(
-            answers.held(),
+            responses.held(),
             (1 << 20) + 1000,
             "it is one piece of memory"
         );
         long.advance(long.remaining());
         drop(long);
-        assert_eq!(answers.held(), 1000);
+        assert_eq!(responses.held(), 1000);
         let [first, second] = short;
         drop(portion(first));
-        assert_eq!(answers.held(), 0, "what is left is free");
+        assert_eq!(responses.held(), 0, "what is left is free");
         drop(second);
-        assert_eq!(answers.held(), 0);
+        assert_eq!(responses.held(), 0);
     }
 }

@@ -1,18 +1,18 @@
-//! Answers on their way: the memory that they may hold, until the network has taken them.
+//! The memory budget for responses that clients have not read yet.
 //!
-//! An answer is charged from when it is made to when the transport lets go of its last byte, be that
-//! because it was sent, or because the connection ended: what is charged is carried by the bytes
-//! themselves. A client that does not take its answers keeps them in memory, and is cut off by its
-//! connection (see `activity`).
+//! A response is charged from its creation until the transport drops its last byte, whether it was
+//! sent or the connection ended. A client that does not read its responses is disconnected (see
+//! `timeouts`).
 //!
-//! Long answers have a [`Share`] of their own, taken before they are made or, where they are there
-//! already (a value that a memtable holds), before they are given to the connection. Short ones are
-//! counted by connection, and have room of their own: however many long ones nobody takes, short ones go on.
+//! A large response needs a reservation. It is taken before the response is built or, if the bytes
+//! already exist (a value in a memtable), before they are passed to the connection. Small responses
+//! are counted per connection against a separate part of the budget, so unread large responses
+//! cannot block them.
 //!
 //! # Invariants
-//! - `answers-1`: all long answers together hold no more than their part of the budget, but for those few
-//!   that wait for it.
-//! - `answers-2`: what is charged is given back exactly when the bytes are gone (see `answer_body`).
+//! - `answers-1`: all large responses together stay within their part of the budget, except for a
+//!   bounded number that are waiting for a reservation.
+//! - `answers-2`: a charge is released exactly when its bytes are dropped (see `response_body`).
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -20,59 +20,61 @@ use tokio::time::Instant;
 
 use ringwood_service::admission::{Budget, Share};
 
-/// Answers up to this length need no share.
-pub(crate) const SHORT: usize = 16 << 10;
-/// What a connection's short answers may hold without anybody counting.
+/// A response up to this size needs no reservation.
+pub(crate) const SMALL_LEN_MAX: usize = 16 << 10;
+/// The bytes of small responses that each connection may hold without being charged.
 const FREE: usize = 4 << 10;
-/// Answers that are made and wait for their share: few, for they hold memory already.
-const MADE_WAITING: usize = 32;
+/// How many built responses may wait for a reservation. The limit is low because they already use
+/// memory.
+const BUILT_WAITERS_MAX: usize = 32;
 
-/// The memory of all answers.
+/// The memory for the unsent responses of all connections.
 #[derive(Debug)]
-pub struct Answers {
-    pub(crate) long: Budget,
-    short: AtomicUsize,
-    short_most: usize,
+pub struct ResponseBudget {
+    pub(crate) large: Budget,
+    small: AtomicUsize,
+    small_limit: usize,
 }
 
-impl Answers {
-    /// `bytes` for all of them: a quarter is kept for short ones.
+impl ResponseBudget {
+    /// Creates a budget of `bytes`, a quarter of which is kept for small responses.
     #[must_use]
     pub fn new(bytes: usize) -> Self {
-        let short_most = bytes / 4;
+        let small_limit = bytes / 4;
         Self {
-            long: Budget::new(bytes - short_most),
-            short: AtomicUsize::new(0),
-            short_most,
+            large: Budget::new(bytes - small_limit),
+            small: AtomicUsize::new(0),
+            small_limit,
         }
     }
 
-    /// A share for an answer of `len` bytes that is there already; `None`: not in time.
-    pub(crate) async fn share_for_made(&self, len: usize, until: Instant) -> Option<Share> {
+    /// Reserves `len` bytes for a response that is already built. Returns `None` if `until` passes
+    /// first, or if too many responses are waiting.
+    pub(crate) async fn reserve_for_built(&self, len: usize, until: Instant) -> Option<Share> {
         // INVARIANT answers-1
-        match self.long.waiting() < MADE_WAITING {
-            true => self.long.take(len, until).await,
-            false => self.long.try_take(len),
+        match self.large.waiting() < BUILT_WAITERS_MAX {
+            true => self.large.take(len, until).await,
+            false => self.large.try_take(len),
         }
     }
 
-    /// Whether not even short answers have room.
-    pub(crate) fn are_full(&self) -> bool {
-        self.short.load(Relaxed) >= self.short_most
+    /// Returns whether the memory for small responses is used up.
+    pub(crate) fn is_full(&self) -> bool {
+        self.small.load(Relaxed) >= self.small_limit
     }
 
-    /// Bytes of answers that are held.
+    /// Returns the bytes that are charged.
     pub(crate) fn held(&self) -> usize {
-        self.long.held() + self.short.load(Relaxed)
+        self.large.held() + self.small.load(Relaxed)
     }
 
-    /// A connection's short answers hold `after` bytes now, and held `before`.
+    /// Records that the small responses of a connection changed from `before` to `after` bytes.
     pub(crate) fn charge(&self, before: usize, after: usize) {
         let (before, after) = (before.saturating_sub(FREE), after.saturating_sub(FREE));
         if after > before {
-            self.short.fetch_add(after - before, Relaxed);
+            self.small.fetch_add(after - before, Relaxed);
         } else if before > after {
-            self.short.fetch_sub(before - after, Relaxed);
+            self.small.fetch_sub(before - after, Relaxed);
         }
     }
 }
@@ -83,13 +85,13 @@ mod tests {
 
     #[test]
     fn long_answers_leave_room_for_short_ones() {
-        let answers = Answers::new(4000);
-        let _all = answers.long.try_take(usize::MAX).unwrap();
-        assert_eq!(answers.held(), 3000);
-        assert!(!answers.are_full());
-        answers.charge(0, FREE + 1000);
-        assert!(answers.are_full());
-        answers.charge(FREE + 1000, FREE + 999);
-        assert!(!answers.are_full());
+        let responses = ResponseBudget::new(4000);
+        let _all = responses.large.try_take(usize::MAX).unwrap();
+        assert_eq!(responses.held(), 3000);
+        assert!(!responses.is_full());
+        responses.charge(0, FREE + 1000);
+        assert!(responses.is_full());
+        responses.charge(FREE + 1000, FREE + 999);
+        assert!(!responses.is_full());
     }
 }

@@ -1,8 +1,8 @@
-//! What happened on a connection lately, and whether its client takes too long.
+//! Detects slow clients: tracks the activity of a connection and decides when to close it.
 //!
-//! Whoever makes us wait is cut off: with a head, with silence, and with answers that it does not
-//! take. Those are held to two rates at once: the bytes taken over the connection while it owes any, and the
-//! time that each long answer has lasted. One answer that flows is no excuse for others that stand still.
+//! A connection is closed if a request head takes too long, if it is idle for too long, or if the
+//! client reads responses too slowly. The minimum read rate applies to the connection as a whole
+//! and to each large response, so that one flowing HTTP/2 stream cannot keep stalled streams alive.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,63 +12,65 @@ use std::time::Duration;
 use hyper::Version;
 use tokio::time::Instant;
 
-use crate::config::Limits;
-use crate::http::transport::frames::Frames;
-use crate::http::transport::response_budget::Answers;
+use crate::http::limits::Limits;
+use crate::http::transport::frames::FrameTracker;
+use crate::http::transport::response_budget::ResponseBudget;
 
-/// What every HTTP/2 connection begins with.
+/// The first bytes of every HTTP/2 connection.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// How far a client may fall behind while others wait for the memory that its answers hold.
-const PRESSED: Duration = Duration::from_secs(3);
-/// How often a connection is looked at that owes answers.
-const LOOK: Duration = Duration::from_secs(1);
+/// How far a client may fall behind while other requests wait for response memory.
+const CONTENDED_SLACK: Duration = Duration::from_secs(3);
+/// The check interval for a connection with unsent responses.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What happened on a connection lately. Times are in milliseconds since its start, plus one; 0: none.
+/// The recent activity of a connection. Times are milliseconds since its start plus one; 0 means
+/// unset.
 #[derive(Debug)]
-pub(crate) struct Activity {
+pub(crate) struct ConnectionMonitor {
     start: Instant,
-    answers: Arc<Answers>,
+    responses: Arc<ResponseBudget>,
     bytes_per_second: u64,
     in_flight: AtomicU32,
-    /// HTTP/2: heads come while requests are at work, in frames.
+    /// Whether this is HTTP/2, where heads can arrive while other requests are in flight.
     multiplexed: AtomicBool,
-    /// Bytes of HTTP/2's preface that have come; more: it is no HTTP/2.
+    /// The number of preface bytes matched so far. A value beyond its length means HTTP/1.
     preface: AtomicUsize,
-    /// What follows HTTP/2's preface.
-    frames: Mutex<Frames>,
-    /// HTTP/1: a head that has begun; HTTP/2: likewise, or any frame but a body's.
+    /// The frame boundaries after the preface.
+    frames: Mutex<FrameTracker>,
+    /// When the unfinished request head began. On HTTP/2, any frame other than `DATA` counts.
     head_since: AtomicU64,
     idle_since: AtomicU64,
     write_blocked_since: AtomicU64,
-    /// Answers that wait until what was written before them has left.
-    held_back: Mutex<Vec<Waker>>,
-    /// Bytes of answers that the transport has and has not sent; of those without a share.
-    owed: AtomicUsize,
-    owed_short: AtomicUsize,
-    /// The first look at which it owed, without a break: no request reads the clock for this.
-    owed_since: AtomicU64,
-    /// Bytes of answers that left since then.
-    moved: AtomicU64,
-    /// When each long answer must have left, had it left at its rate from the start.
+    /// The requests that wait until the socket accepts writes again.
+    waiters: Mutex<Vec<Waker>>,
+    /// The unsent bytes of all responses. The next field counts those without a reservation.
+    unsent: AtomicUsize,
+    unsent_small: AtomicUsize,
+    /// The first of the consecutive checks that found unsent bytes. Setting it during checks saves
+    /// a clock read per request.
+    unsent_since: AtomicU64,
+    /// The response bytes sent since then.
+    sent: AtomicU64,
+    /// For each large response, the time at which it would be fully sent at the minimum rate.
     due: Mutex<Vec<Option<u64>>>,
 }
 
-/// What is to be done about a connection.
+/// The result of checking a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Nothing; look again after this time.
-    GoOn(Duration),
-    /// It has been silent for long: say goodbye.
-    Retire,
-    /// Its client takes too long.
-    Cut,
+    /// Check again after this time.
+    Continue(Duration),
+    /// The connection is idle: shut it down gracefully.
+    CloseIdle,
+    /// The client is too slow: close the connection immediately.
+    Abort,
 }
 
-impl Activity {
-    pub(crate) fn new(limits: &Limits, answers: &Arc<Answers>) -> Self {
+impl ConnectionMonitor {
+    pub(crate) fn new(limits: &Limits, responses: &Arc<ResponseBudget>) -> Self {
         Self {
             start: Instant::now(),
-            answers: Arc::clone(answers),
+            responses: Arc::clone(responses),
             bytes_per_second: u64::from(limits.answer_rate.max(1)),
             in_flight: AtomicU32::new(0),
             multiplexed: AtomicBool::new(false),
@@ -77,11 +79,11 @@ impl Activity {
             head_since: AtomicU64::new(0),
             idle_since: AtomicU64::new(1),
             write_blocked_since: AtomicU64::new(0),
-            held_back: Mutex::default(),
-            owed: AtomicUsize::new(0),
-            owed_short: AtomicUsize::new(0),
-            owed_since: AtomicU64::new(0),
-            moved: AtomicU64::new(0),
+            waiters: Mutex::default(),
+            unsent: AtomicUsize::new(0),
+            unsent_small: AtomicUsize::new(0),
+            unsent_since: AtomicU64::new(0),
+            sent: AtomicU64::new(0),
             due: Mutex::default(),
         }
     }
@@ -90,7 +92,7 @@ impl Activity {
         u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX - 1) + 1
     }
 
-    /// Notes bytes that came from the client.
+    /// Records bytes received from the client.
     pub(crate) fn read(&self, bytes: &[u8]) {
         let preface = self.preface.load(Relaxed);
         let bytes = match preface < PREFACE.len() {
@@ -104,7 +106,7 @@ impl Activity {
         }
     }
 
-    /// Gives what is behind it.
+    /// Matches input against the HTTP/2 preface and returns the remaining bytes.
     fn read_preface<'a>(&self, before: usize, bytes: &'a [u8]) -> &'a [u8] {
         let rest = &PREFACE[before..];
         let len = rest.len().min(bytes.len());
@@ -121,11 +123,11 @@ impl Activity {
     }
 
     fn read_frames(&self, bytes: &[u8]) {
-        let owed = lock(&self.frames).pass(bytes);
-        if owed.was_done {
+        let progress = lock(&self.frames).pass(bytes);
+        if progress.was_complete {
             self.head_since.store(0, Relaxed);
         }
-        if owed.rest && self.head_since.load(Relaxed) == 0 {
+        if progress.rest && self.head_since.load(Relaxed) == 0 {
             self.head_since.store(self.now(), Relaxed);
         }
     }
@@ -134,30 +136,30 @@ impl Activity {
         self.multiplexed.load(Relaxed)
     }
 
-    /// Notes whether the network took what was written.
+    /// Records a write, and whether the socket was full.
     pub(crate) fn wrote(&self, pending: bool) {
         let blocked = self.write_blocked_since.load(Relaxed) != 0;
         if pending && !blocked {
             self.write_blocked_since.store(self.now(), Relaxed);
         } else if !pending && blocked {
             self.write_blocked_since.store(0, Relaxed);
-            lock(&self.held_back).drain(..).for_each(Waker::wake);
+            lock(&self.waiters).drain(..).for_each(Waker::wake);
         }
     }
 
-    /// Whether an answer must wait for those before it, of which the network takes no more: otherwise
-    /// a client that sends requests and reads nothing has us keep all their answers.
-    pub(crate) fn holds_back(&self, waker: &Waker) -> bool {
+    /// Returns whether a request must wait because the socket is full. Without this backpressure, a
+    /// client that pipelines requests and never reads would make the server buffer all responses.
+    pub(crate) fn must_wait(&self, waker: &Waker) -> bool {
         if self.write_blocked_since.load(Relaxed) == 0 {
             return false;
         }
-        let mut held_back = lock(&self.held_back);
-        // It may have gone on meanwhile, and have woken those it found.
+        let mut waiters = lock(&self.waiters);
+        // Check again under the lock: the socket may have drained and woken the waiters in between.
         if self.write_blocked_since.load(Relaxed) == 0 {
             return false;
         }
-        if !held_back.iter().any(|held| held.will_wake(waker)) {
-            held_back.push(waker.clone());
+        if !waiters.iter().any(|held| held.will_wake(waker)) {
+            waiters.push(waker.clone());
         }
         true
     }
@@ -165,7 +167,7 @@ impl Activity {
     pub(crate) fn request_begins(&self, version: Version) {
         self.in_flight.fetch_add(1, Relaxed);
         match version {
-            // Its head has ended, and another may have begun.
+            // Keep `head_since`: the head of another stream may already have begun.
             Version::HTTP_2 => self.multiplexed.store(true, Relaxed),
             _ => self.head_since.store(0, Relaxed),
         }
@@ -176,60 +178,60 @@ impl Activity {
         self.in_flight.fetch_sub(1, Relaxed);
     }
 
-    /// Notes an answer that is given to the transport; gives its place among the long ones.
-    pub(crate) fn answer_made(&self, len: usize, is_long: bool) -> Option<usize> {
-        self.owed.fetch_add(len, Relaxed);
-        if !is_long {
-            let before = self.owed_short.fetch_add(len, Relaxed);
-            self.answers.charge(before, before + len);
+    /// Records a response that was passed to the transport. Returns its slot if it is large.
+    pub(crate) fn response_queued(&self, len: usize, is_large: bool) -> Option<usize> {
+        self.unsent.fetch_add(len, Relaxed);
+        if !is_large {
+            let before = self.unsent_small.fetch_add(len, Relaxed);
+            self.responses.charge(before, before + len);
             return None;
         }
         let due = self.now() + self.time_for(len as u64);
-        let mut places = lock(&self.due);
-        let place = places.iter().position(Option::is_none);
-        let place = place.unwrap_or_else(|| {
-            places.push(None);
-            places.len() - 1
+        let mut slots = lock(&self.due);
+        let slot = slots.iter().position(Option::is_none);
+        let slot = slot.unwrap_or_else(|| {
+            slots.push(None);
+            slots.len() - 1
         });
-        places[place] = Some(due);
-        Some(place)
+        slots[slot] = Some(due);
+        Some(slot)
     }
 
-    /// Notes bytes of answers that left.
-    pub(crate) fn answer_moved(&self, len: usize) {
-        self.moved.fetch_add(len as u64, Relaxed);
+    /// Records that response bytes were sent.
+    pub(crate) fn bytes_sent(&self, len: usize) {
+        self.sent.fetch_add(len as u64, Relaxed);
     }
 
-    /// Notes that nothing is left of an answer.
-    pub(crate) fn answer_gone(&self, len: usize, place: Option<usize>) {
-        match place {
-            Some(place) => lock(&self.due)[place] = None,
+    /// Records that the transport dropped a response.
+    pub(crate) fn response_dropped(&self, len: usize, slot: Option<usize>) {
+        match slot {
+            Some(slot) => lock(&self.due)[slot] = None,
             None => {
-                let before = self.owed_short.fetch_sub(len, Relaxed);
-                self.answers.charge(before, before - len);
+                let before = self.unsent_small.fetch_sub(len, Relaxed);
+                self.responses.charge(before, before - len);
             }
         }
-        if self.owed.fetch_sub(len, Relaxed) == len {
-            self.owed_since.store(0, Relaxed);
+        if self.unsent.fetch_sub(len, Relaxed) == len {
+            self.unsent_since.store(0, Relaxed);
         }
     }
 
-    /// Milliseconds in which so many bytes must have been taken.
+    /// Returns the milliseconds that `bytes` take at the minimum rate.
     fn time_for(&self, bytes: u64) -> u64 {
         bytes.saturating_mul(1000) / self.bytes_per_second
     }
 
-    /// When the client must have taken what is owed, but for the time that it may fall behind.
+    /// Returns the earliest time by which the client must have read more, before the allowance.
     fn due(&self) -> u64 {
-        let flowing = self.owed_since.load(Relaxed) + self.time_for(self.moved.load(Relaxed));
-        let places = lock(&self.due);
-        places
+        let flowing = self.unsent_since.load(Relaxed) + self.time_for(self.sent.load(Relaxed));
+        let slots = lock(&self.due);
+        slots
             .iter()
             .flatten()
             .fold(flowing, |due, &one| due.min(one))
     }
 
-    /// Whether the client may go on.
+    /// Decides whether the connection may continue.
     pub(crate) fn verdict(&self, limits: &Limits) -> Verdict {
         let now = self.now();
         let time_left = |since: u64, limit: Duration| {
@@ -237,51 +239,52 @@ impl Activity {
         };
         let blocked = self.write_blocked_since.load(Relaxed);
         let head = self.head_since.load(Relaxed);
-        let owes = self.owed.load(Relaxed) > 0;
-        if owes {
+        let has_unsent = self.unsent.load(Relaxed) > 0;
+        if has_unsent {
             self.idle_since.store(now, Relaxed);
-            if self.owed_since.load(Relaxed) == 0 {
-                self.owed_since.store(now, Relaxed);
-                self.moved.store(0, Relaxed);
+            if self.unsent_since.load(Relaxed) == 0 {
+                self.unsent_since.store(now, Relaxed);
+                self.sent.store(0, Relaxed);
             }
         }
-        let left = if owes {
-            let slack = match self.answers.long.waiting() > 0 {
-                true => limits.write_timeout.min(PRESSED),
+        let left = if has_unsent {
+            let slack = match self.responses.large.waiting() > 0 {
+                true => limits.write_timeout.min(CONTENDED_SLACK),
                 false => limits.write_timeout,
             };
             time_left(self.due(), slack)
         } else if blocked != 0 {
             time_left(blocked, limits.write_timeout)
         } else if self.in_flight.load(Relaxed) > 0 {
-            Some(look_interval(limits)) // bodies and requests have deadlines of their own
+            Some(check_interval(limits)) // bodies and requests have deadlines of their own
         } else if head != 0 {
             time_left(head, limits.head_timeout)
         } else {
             match time_left(self.idle_since.load(Relaxed), limits.idle_timeout) {
-                None => return Verdict::Retire,
+                None => return Verdict::CloseIdle,
                 left => left,
             }
         };
-        // No request at work and no answer excuses a head that does not end. While the network takes nothing
-        // of what is written, nothing is read either.
+        // On HTTP/2 the head timeout also applies while other streams are active. It is suspended
+        // while the socket is full, because the server does not read then either.
         let left = match head != 0 && self.is_multiplexed() && blocked == 0 {
             true => left.and_then(|other| Some(other.min(time_left(head, limits.head_timeout)?))),
             false => left,
         };
         let soon = Duration::from_millis(1);
-        let longest = match owes {
-            true => LOOK.min(look_interval(limits)),
-            false => look_interval(limits),
+        let longest = match has_unsent {
+            true => CHECK_INTERVAL.min(check_interval(limits)),
+            false => check_interval(limits),
         };
-        left.map_or(Verdict::Cut, |left| {
-            Verdict::GoOn(left.clamp(soon, longest.max(soon)))
+        left.map_or(Verdict::Abort, |left| {
+            Verdict::Continue(left.clamp(soon, longest.max(soon)))
         })
     }
 }
 
-/// The longest time between two looks: one falls into every request that takes too long.
-pub(crate) fn look_interval(limits: &Limits) -> Duration {
+/// Returns the longest time between two checks. At least one check falls within any request that
+/// exceeds its timeout.
+pub(crate) fn check_interval(limits: &Limits) -> Duration {
     limits.head_timeout.min(limits.request_timeout)
 }
 
@@ -303,10 +306,10 @@ mod tests {
         }
     }
 
-    fn started() -> (Activity, Limits) {
+    fn started() -> (ConnectionMonitor, Limits) {
         let limits = limits();
         (
-            Activity::new(&limits, &Arc::new(Answers::new(1 << 20))),
+            ConnectionMonitor::new(&limits, &Arc::new(ResponseBudget::new(1 << 20))),
             limits,
         )
     }
@@ -315,49 +318,49 @@ mod tests {
         tokio::time::advance(Duration::from_millis(ms)).await;
     }
 
-    fn goes_on(activity: &Activity) -> bool {
-        matches!(activity.verdict(&limits()), Verdict::GoOn(_))
+    fn continues(monitor: &ConnectionMonitor) -> bool {
+        matches!(monitor.verdict(&limits()), Verdict::Continue(_))
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_head_ends_patience_and_silence_does_so_later() {
-        let (activity, limits) = started();
+    async fn a_slow_head_closes_the_connection_and_silence_does_so_later() {
+        let (monitor, limits) = started();
         wait(40).await;
-        assert!(goes_on(&activity), "idle");
-        activity.read(b"GET ");
+        assert!(continues(&monitor), "idle");
+        monitor.read(b"GET ");
         wait(15).await;
-        activity.read(b"/");
+        monitor.read(b"/");
         wait(15).await;
         assert_eq!(
-            activity.verdict(&limits),
-            Verdict::Cut,
+            monitor.verdict(&limits),
+            Verdict::Abort,
             "counts from the first byte"
         );
-        activity.request_begins(Version::HTTP_11);
+        monitor.request_begins(Version::HTTP_11);
         wait(500).await;
-        assert!(goes_on(&activity), "requests have their own deadlines");
-        activity.request_ends();
+        assert!(continues(&monitor), "requests have their own deadlines");
+        monitor.request_ends();
         wait(59).await;
-        assert!(goes_on(&activity));
+        assert!(continues(&monitor));
         wait(2).await;
         assert_eq!(
-            activity.verdict(&limits),
-            Verdict::Retire,
+            monitor.verdict(&limits),
+            Verdict::CloseIdle,
             "idle for too long"
         );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_takes_nothing_ends_patience() {
-        let (activity, limits) = started();
-        activity.wrote(true);
+    async fn a_client_that_takes_nothing_closes_the_connection() {
+        let (monitor, limits) = started();
+        monitor.wrote(true);
         wait(15).await;
-        activity.wrote(false);
-        activity.wrote(true);
+        monitor.wrote(false);
+        monitor.wrote(true);
         wait(15).await;
-        assert!(goes_on(&activity), "it took some");
+        assert!(continues(&monitor), "it took some");
         wait(15).await;
-        assert_eq!(activity.verdict(&limits), Verdict::Cut);
+        assert_eq!(monitor.verdict(&limits), Verdict::Abort);
     }
 
     #[tokio::test(start_paused = true)]
@@ -369,135 +372,135 @@ mod tests {
             (vec![&PREFACE[..23]], false),
             (vec![b"PRI * HTTP/1.1\r\n\r\nSM\r\n\r\n"], false),
         ] {
-            let (activity, _) = started();
-            pieces.iter().for_each(|piece| activity.read(piece));
+            let (monitor, _) = started();
+            pieces.iter().for_each(|piece| monitor.read(piece));
             wait(40).await;
-            assert_eq!(goes_on(&activity), verdict, "{pieces:?}");
+            assert_eq!(continues(&monitor), verdict, "{pieces:?}");
         }
     }
 
     const PING: &[u8] = b"\0\0\x08\x06\0\0\0\0\0nobody's";
-    /// Their heads go on in the next frame.
+    /// These frames lack `END_HEADERS`, so their header block continues.
     const HEADERS: &[u8] = b"\0\0\x01\x01\0\0\0\0\x01\x82";
     const CONTINUATION: &[u8] = b"\0\0\x01\x09\0\0\0\0\x01\x84";
 
     #[tokio::test(start_paused = true)]
     async fn between_http2_requests_whole_frames_are_no_head() {
-        let (activity, _) = started();
-        activity.read(PREFACE);
-        activity.request_begins(Version::HTTP_2);
-        activity.request_ends();
-        activity.read(PING);
+        let (monitor, _) = started();
+        monitor.read(PREFACE);
+        monitor.request_begins(Version::HTTP_2);
+        monitor.request_ends();
+        monitor.read(PING);
         wait(40).await;
-        assert!(goes_on(&activity));
+        assert!(continues(&monitor));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_http2_head_that_does_not_end_ends_patience() {
+    async fn an_http2_head_that_does_not_end_closes_the_connection() {
         for begun in [HEADERS, &HEADERS[..4], &PING[..10]] {
             for at_work in [false, true] {
-                let (activity, limits) = started();
-                activity.read(&[PREFACE, PING].concat());
+                let (monitor, limits) = started();
+                monitor.read(&[PREFACE, PING].concat());
                 if at_work {
-                    activity.request_begins(Version::HTTP_2);
-                    activity.answer_made(1000, true);
+                    monitor.request_begins(Version::HTTP_2);
+                    monitor.response_queued(1000, true);
                 }
-                activity.read(begun);
+                monitor.read(begun);
                 wait(15).await;
-                assert!(goes_on(&activity));
+                assert!(continues(&monitor));
                 if begun == HEADERS {
-                    activity.read(CONTINUATION);
+                    monitor.read(CONTINUATION);
                 }
                 wait(15).await;
-                let verdict = activity.verdict(&limits);
-                assert_eq!(verdict, Verdict::Cut, "{begun:?}, at work: {at_work}");
+                let verdict = monitor.verdict(&limits);
+                assert_eq!(verdict, Verdict::Abort, "{begun:?}, at work: {at_work}");
             }
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn answers_are_taken_at_a_rate_or_patience_ends() {
-        let (activity, limits) = started();
-        let place = activity.answer_made(1000, false);
-        assert!(goes_on(&activity));
+    async fn answers_are_taken_at_a_rate_or_the_connection_closes() {
+        let (monitor, limits) = started();
+        let slot = monitor.response_queued(1000, false);
+        assert!(continues(&monitor));
         for _ in 0..10 {
             wait(15).await;
-            activity.answer_moved(15);
+            monitor.bytes_sent(15);
         }
-        assert!(goes_on(&activity), "15 bytes in 15 ms");
+        assert!(continues(&monitor), "15 bytes in 15 ms");
         wait(18).await;
-        activity.answer_moved(1);
-        assert!(goes_on(&activity), "behind by less than it may");
+        monitor.bytes_sent(1);
+        assert!(continues(&monitor), "behind by less than it may");
         wait(10).await;
-        activity.answer_moved(1);
+        monitor.bytes_sent(1);
         assert_eq!(
-            activity.verdict(&limits),
-            Verdict::Cut,
+            monitor.verdict(&limits),
+            Verdict::Abort,
             "some bytes are not enough"
         );
-        activity.answer_gone(1000, place);
-        assert!(goes_on(&activity), "nothing is owed");
+        monitor.response_dropped(1000, slot);
+        assert!(continues(&monitor), "nothing is owed");
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_answer_that_flows_does_not_excuse_one_that_stands_still() {
-        let (activity, limits) = started();
-        let stuck = activity.answer_made(50, true);
-        let flowing = activity.answer_made(10_000, true);
-        assert!(goes_on(&activity));
+        let (monitor, limits) = started();
+        let stuck = monitor.response_queued(50, true);
+        let flowing = monitor.response_queued(10_000, true);
+        assert!(continues(&monitor));
         for _ in 0..6 {
             wait(10).await;
-            activity.answer_moved(100);
-            assert!(goes_on(&activity));
+            monitor.bytes_sent(100);
+            assert!(continues(&monitor));
         }
         wait(15).await;
-        activity.answer_moved(100);
-        assert_eq!(activity.verdict(&limits), Verdict::Cut);
-        activity.answer_gone(50, stuck);
-        assert!(goes_on(&activity));
-        activity.answer_gone(10_000, flowing);
+        monitor.bytes_sent(100);
+        assert_eq!(monitor.verdict(&limits), Verdict::Abort);
+        monitor.response_dropped(50, stuck);
+        assert!(continues(&monitor));
+        monitor.response_dropped(10_000, flowing);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn while_others_wait_for_memory_patience_is_shorter() {
-        let answers = Arc::new(Answers::new(100));
+    async fn while_others_wait_for_memory_the_timeout_is_shorter() {
+        let responses = Arc::new(ResponseBudget::new(100));
         let limits = Limits {
             write_timeout: Duration::from_secs(60),
             ..limits()
         };
-        let activity = Activity::new(&limits, &answers);
-        let all = answers.long.try_take(1000);
-        let place = activity.answer_made(75, true);
+        let monitor = ConnectionMonitor::new(&limits, &responses);
+        let all = responses.large.try_take(1000);
+        let slot = monitor.response_queued(75, true);
         wait(5000).await;
-        assert_ne!(activity.verdict(&limits), Verdict::Cut);
+        assert_ne!(monitor.verdict(&limits), Verdict::Abort);
         let waiting = tokio::spawn({
-            let answers = Arc::clone(&answers);
+            let responses = Arc::clone(&responses);
             async move {
-                answers
-                    .long
+                responses
+                    .large
                     .take(1, Instant::now() + Duration::from_secs(9))
                     .await
             }
         });
-        while answers.long.waiting() == 0 {
+        while responses.large.waiting() == 0 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(activity.verdict(&limits), Verdict::Cut);
-        activity.answer_gone(75, place);
+        assert_eq!(monitor.verdict(&limits), Verdict::Abort);
+        monitor.response_dropped(75, slot);
         drop(all);
         assert!(waiting.await.unwrap().is_some());
     }
 
     #[tokio::test(start_paused = true)]
     async fn answers_wait_while_the_network_takes_nothing() {
-        let (activity, _) = started();
+        let (monitor, _) = started();
         let waker = Waker::noop();
-        assert!(!activity.holds_back(waker));
-        activity.wrote(true);
-        assert!(activity.holds_back(waker) && activity.holds_back(waker));
-        assert_eq!(lock(&activity.held_back).len(), 1);
-        activity.wrote(false);
-        assert!(!activity.holds_back(waker));
-        assert!(lock(&activity.held_back).is_empty(), "all were woken");
+        assert!(!monitor.must_wait(waker));
+        monitor.wrote(true);
+        assert!(monitor.must_wait(waker) && monitor.must_wait(waker));
+        assert_eq!(lock(&monitor.waiters).len(), 1);
+        monitor.wrote(false);
+        assert!(!monitor.must_wait(waker));
+        assert!(lock(&monitor.waiters).is_empty(), "all were woken");
     }
 }

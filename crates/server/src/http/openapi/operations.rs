@@ -1,0 +1,152 @@
+//! The table that gives each action its OpenAPI summary, query parameters and bodies.
+
+use crate::http::routes::Action;
+
+/// The type of a request or response body.
+#[derive(Clone, Copy)]
+pub(super) enum Shape {
+    /// JSON with the named schema.
+    Json(&'static str),
+    Bytes,
+    Text,
+    Nothing,
+}
+
+/// The description of an action, apart from its paths and methods.
+#[derive(Clone, Copy)]
+pub(super) struct Operation {
+    pub(super) summary: &'static str,
+    pub(super) query: &'static [&'static str],
+    pub(super) body: Shape,
+    pub(super) status: &'static str,
+    pub(super) reply: Shape,
+}
+
+const READ: &[&str] = &["key64", "r", "w", "sloppy"];
+const WRITE: &[&str] = &["key64", "r", "w", "sloppy", "durability"];
+const RAW_PUT: &[&str] = &["key64", "r", "w", "sloppy", "durability", "ttl"];
+const JSON_GET: &[&str] = &["key64", "r", "w", "sloppy", "encoding"];
+const JSON_PUT: &[&str] = &["key64", "r", "w", "sloppy", "durability", "ttl", "encoding"];
+const SCAN: &[&str] = &[
+    "start",
+    "end",
+    "prefix",
+    "limit",
+    "cursor",
+    "reverse",
+    "keys_only",
+    "encoding",
+    "r",
+    "w",
+    "sloppy",
+];
+const BATCH: &[&str] = &["r", "w", "sloppy", "durability", "encoding"];
+const SET_GET: &[&str] = &["key64", "r", "w", "sloppy", "limit", "cursor"];
+const PAGE: &[&str] = &["limit", "cursor"];
+const WHERE: &[&str] = &["key", "key64", "namespace", "versions"];
+
+pub(super) const fn describe(action: Action) -> Operation {
+    use Shape::{Bytes, Json, Nothing, Text};
+    match action {
+        Action::RawGet => op("Read a value as raw bytes", Bytes).query(READ),
+        Action::RawPut => op("Store the request body as a value", Nothing)
+            .query(RAW_PUT)
+            .body(Bytes)
+            .status("204"),
+        Action::RawDelete => op("Delete a key", Nothing).query(WRITE).status("204"),
+        Action::JsonGet => op("Read a key", Json("EntryReply")).query(JSON_GET),
+        Action::JsonPut => op("Store a value", Json("WriteReply"))
+            .query(JSON_PUT)
+            .body(Json("PutBody")),
+        Action::JsonDelete => op("Delete a key", Json("WriteReply")).query(WRITE),
+        Action::Scan => op("Scan one page of a key range", Json("PageReply")).query(SCAN),
+        Action::Batch => op("Run several gets, puts and deletes", Json("BatchReply"))
+            .query(BATCH)
+            .body(Json("BatchBody")),
+        Action::CounterGet => op("Read a counter", Json("CounterReply")).query(READ),
+        Action::CounterIncrement => op("Increment or decrement a counter", Json("CounterReply"))
+            .query(WRITE)
+            .body(Json("CountBody")),
+        Action::CounterDelete => op("Delete a counter", Json("WriteReply")).query(WRITE),
+        Action::SetGet => op("List the elements of a set", Json("SetReply")).query(SET_GET),
+        Action::SetChange => op("Add and remove set elements", Json("SetReply"))
+            .query(WRITE)
+            .body(Json("SetBody")),
+        Action::NamespaceList => op("List namespaces", Json("NamespaceList")).query(PAGE),
+        Action::NamespaceCreate => op("Create a namespace", Json("NamespaceReply"))
+            .body(Json("CreateBody"))
+            .status("201"),
+        Action::NamespaceGet => op("Read the policy of a namespace", Json("NamespaceReply")),
+        Action::NamespaceSet => op("Change the policy of a namespace", Json("NamespaceReply"))
+            .body(Json("PolicyChange")),
+        Action::NamespaceDrop => op("Drop a namespace and all its keys", Json("DropReply")),
+        Action::ClusterGet => op("Summarize the cluster", Json("ClusterReply")),
+        Action::ClusterNodes => op("List the nodes and their states", Json("NodesReply")),
+        Action::ClusterPartitions => op(
+            "List the partitions and their replicas",
+            Json("PartitionsReply"),
+        ),
+        Action::ClusterMoves => op("List running and planned moves", Json("MovesReply")),
+        Action::ClusterWhere => op("Find the replicas of a key", Json("WhereReply")).query(WHERE),
+        Action::ClusterPlan => op("Compute a rebalancing plan", Json("PlanReply")),
+        Action::ClusterApply => {
+            op("Apply a plan if the ring is unchanged", Json("ChangeReply")).body(Json("ApplyBody"))
+        }
+        Action::ClusterLeave => {
+            op("Decommission a running node", Json("ChangeReply")).body(Json("NodeBody"))
+        }
+        Action::ClusterRemove => {
+            op("Remove a node that is down", Json("ChangeReply")).body(Json("NodeBody"))
+        }
+        Action::ClusterReplace => {
+            op("Replace one node with another", Json("ChangeReply")).body(Json("ReplaceBody"))
+        }
+        Action::ClusterAcceptLoss => {
+            op("Accept data loss in stuck partitions", Json("ChangeReply"))
+        }
+        Action::ClusterRebalance => op("Compute and apply a rebalancing plan", Json("ChangeReply")),
+        Action::ClusterCancel => op("Cancel rebalancing moves", Json("ChangeReply")),
+        Action::ClusterRepair => op("Start an anti-entropy repair", Json("RepairReply")),
+        Action::ClusterStay => {
+            op("Cancel the decommissioning of a node", Json("ChangeReply")).body(Json("NodeBody"))
+        }
+        Action::ClusterSettings => op("Read the cluster settings", Json("SettingsReply")),
+        Action::ClusterSet => {
+            op("Change the cluster settings", Json("SettingsReply")).body(Json("SettingsBody"))
+        }
+        Action::NodeGet => op("Read the status of this node", Json("NodeReply")),
+        Action::NodeCheckpoint => op("Take a checkpoint of this node", Json("CheckpointReply"))
+            .body(Json("CheckpointBody")),
+        Action::NodeVerify => op("Verify all checksums on this node", Json("VerifyReply")),
+        Action::Live => op("Liveness probe", Text),
+        Action::Ready => op("Readiness probe", Text),
+        Action::Metrics => op("Metrics in Prometheus text format", Text),
+        Action::OpenApi => op("This OpenAPI document", Json("OpenApi")),
+        Action::Welcome => op("A start page with examples", Text),
+    }
+}
+
+/// Returns an operation with status 200, no query parameters and no request body.
+const fn op(summary: &'static str, reply: Shape) -> Operation {
+    Operation {
+        summary,
+        query: &[],
+        body: Shape::Nothing,
+        status: "200",
+        reply,
+    }
+}
+
+impl Operation {
+    const fn query(self, query: &'static [&'static str]) -> Self {
+        Self { query, ..self }
+    }
+
+    const fn body(self, body: Shape) -> Self {
+        Self { body, ..self }
+    }
+
+    const fn status(self, status: &'static str) -> Self {
+        Self { status, ..self }
+    }
+}

@@ -1,0 +1,35 @@
+//! The administrative operations: namespaces, the cluster, and the node itself.
+//!
+//! | Handle | Operations |
+//! |---|---|
+//! | [`Namespaces`] | Create, list, change and drop namespaces |
+//! | [`ClusterView`] | Report nodes, partitions, moves, settings and the location of a key |
+//! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; start a repair |
+//! | [`Status`] | Report this node's state, readiness and metrics |
+//! | [`Maintenance`] | Verify this node's store and take a checkpoint |
+//!
+//! A cluster operation starts from a `ClusterSnapshot`, an immutable copy of this node's view of
+//! the cluster. A standalone node presents itself as a cluster of one.
+
+mod cluster_metrics;
+mod commit;
+mod control;
+mod locate;
+mod maintenance;
+mod namespaces;
+mod plan;
+mod progress;
+mod repair;
+mod settings;
+mod snapshot;
+mod status;
+mod view;
+
+pub use control::ClusterControl;
+pub(crate) use maintenance::MaintenanceSlot;
+pub use maintenance::{Maintenance, damage, verify_reply};
+pub(crate) use namespaces::DataType;
+pub use namespaces::Namespaces;
+pub(crate) use plan::LatestPlan;
+pub use status::Status;
+pub use view::ClusterView;

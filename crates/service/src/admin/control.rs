@@ -1,0 +1,294 @@
+//! Operator changes to the cluster: rebalancing, decommissioning, removal, replacement and settings.
+//!
+//! One operation can consist of several topology commands, which are committed one at a time. They
+//! are first tried on a copy of the topology, so that an invalid operation is rejected before
+//! anything changes. If the cluster changes in between and rejects a later command, the error has
+//! the outcome `unknown`.
+
+use std::time::Duration;
+
+use ringwood_api::error::{Code, Outcome};
+use ringwood_api::json::{ChangeReply, PlanReply, RepairReply, SettingsBody, SettingsReply};
+use ringwood_protocol::swim::State;
+use ringwood_protocol::topology::{self, Command, CommandId, Refused, Request};
+use ringwood_types::{Epoch, NodeId};
+
+use super::commit::commit;
+use super::plan::{self, LatestPlan};
+use super::snapshot::ClusterSnapshot;
+use super::{repair, settings};
+use crate::backend::Backend;
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+
+/// The operations that change the cluster. Nodes are identified by name or id.
+///
+/// A change fails with `NODE_ALONE` on a standalone node, and with `CLUSTER_UNDECIDED` if the
+/// metadata group does not commit it in time. The methods list their other errors.
+#[derive(Clone, Copy)]
+pub struct ClusterControl<'a> {
+    backend: &'a Backend,
+    latest_plan: &'a LatestPlan,
+}
+
+impl<'a> ClusterControl<'a> {
+    pub(crate) fn new(backend: &'a Backend, latest_plan: &'a LatestPlan) -> Self {
+        Self {
+            backend,
+            latest_plan,
+        }
+    }
+
+    /// Computes the moves that would balance the cluster, without starting them.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has no topology.
+    pub async fn plan(self, context: &RequestContext<'_>) -> Result<PlanReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let plan = plan::compute(self.backend, context, &snapshot).await?;
+        self.latest_plan.set(plan.based_on);
+        Ok(plan::describe(&snapshot, &plan))
+    }
+
+    /// Starts the plan identified by `based_on`, or else the latest plan that this node returned.
+    ///
+    /// # Errors
+    /// `PLAN_MISSING`, or `RING_CHANGED` if the plan is out of date.
+    pub async fn apply(
+        self,
+        context: &RequestContext<'_>,
+        based_on: Option<u64>,
+    ) -> Result<ChangeReply> {
+        let planned = based_on.map_or_else(|| self.latest_plan.get(), Epoch::new);
+        if planned.get() == 0 {
+            let detail = "this node has not produced a plan since it started; run `plan` first";
+            return Err(ServiceError::new(Code::PlanMissing, detail));
+        }
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let now = snapshot.topology.layout();
+        if planned != now {
+            return Err(snapshot.rejection(&Refused::RingChanged { planned, now }));
+        }
+        // Planning is deterministic, so the same ring gives the plan that the operator saw.
+        let plan = plan::compute(self.backend, context, &snapshot).await?;
+        self.execute(context, &snapshot, vec![plan.command()]).await
+    }
+
+    /// Computes a plan and starts it. If the ring changes in between, it plans again.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has no topology.
+    pub async fn rebalance(self, context: &RequestContext<'_>) -> Result<ChangeReply> {
+        loop {
+            let snapshot = ClusterSnapshot::take(self.backend).await?;
+            let plan = plan::compute(self.backend, context, &snapshot).await?;
+            match self.execute(context, &snapshot, vec![plan.command()]).await {
+                Err(error) if error.code() == Code::RingChanged => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// Cancels the moves that are not needed for redundancy or for a departing node.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has no topology.
+    pub async fn cancel(self, context: &RequestContext<'_>) -> Result<ChangeReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        self.execute(context, &snapshot, vec![Command::Cancel { from: None }])
+            .await
+    }
+
+    /// Decommissions a running node: its partitions move to other nodes, and then it leaves.
+    ///
+    /// # Errors
+    /// `NODE_NOT_FOUND`, `NODE_FAILED` if the node is down, or `TOO_FEW_NODES`.
+    pub async fn leave(
+        self,
+        context: &RequestContext<'_>,
+        node: &str,
+        allow_under_replication: bool,
+    ) -> Result<ChangeReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let node = snapshot.find(node)?;
+        if snapshot.state(node) == State::Down {
+            let detail = format!(
+                "{} is down and cannot stream its data to other nodes; use `remove` for a node that is down",
+                node.name
+            );
+            return Err(ServiceError::new(Code::NodeFailed, detail));
+        }
+        let leave = Command::Leave {
+            node: node.id,
+            fewer: allow_under_replication,
+        };
+        self.execute(context, &snapshot, vec![leave]).await
+    }
+
+    /// Cancels the decommissioning of a node and the moves away from it.
+    ///
+    /// # Errors
+    /// `NODE_NOT_FOUND`.
+    pub async fn stay(self, context: &RequestContext<'_>, node: &str) -> Result<ChangeReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let node = snapshot.find(node)?.id;
+        let commands = vec![Command::Stay { node }, Command::Cancel { from: Some(node) }];
+        self.execute(context, &snapshot, commands).await
+    }
+
+    /// Removes a node that is down. Its partitions are re-replicated from the other replicas.
+    ///
+    /// # Errors
+    /// `NODE_NOT_FOUND`, `NODE_LIVES` if the node is not down, `TOO_FEW_NODES` or `LAST_COPY`.
+    pub async fn remove(
+        self,
+        context: &RequestContext<'_>,
+        node: &str,
+        allow_under_replication: bool,
+    ) -> Result<ChangeReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let node = snapshot.find(node)?;
+        if snapshot.state(node) == State::Suspicious {
+            let threshold = Duration::from_millis(snapshot.topology.settings().down_threshold_ms);
+            let detail = format!(
+                "{} is not responding but is not down yet; it can be removed after {threshold:?} without a response",
+                node.name
+            );
+            return Err(ServiceError::new(Code::NodeLives, detail));
+        }
+        let remove = Command::Remove {
+            node: node.id,
+            fewer: allow_under_replication,
+        };
+        let commands = mark_failed_if_down(&snapshot, node)
+            .into_iter()
+            .chain([remove]);
+        self.execute(context, &snapshot, commands.collect()).await
+    }
+
+    /// Gives the partitions of `old` to `new`, which must have joined already.
+    ///
+    /// # Errors
+    /// `NODE_NOT_FOUND`, or a code for the state of either node.
+    pub async fn replace(
+        self,
+        context: &RequestContext<'_>,
+        old: &str,
+        new: &str,
+    ) -> Result<ChangeReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let (old, new) = (snapshot.find(old)?, snapshot.find(new)?);
+        let replace = Command::Replace {
+            old: old.id,
+            new: new.id,
+        };
+        let commands = mark_failed_if_down(&snapshot, old)
+            .into_iter()
+            .chain([replace]);
+        self.execute(context, &snapshot, commands.collect()).await
+    }
+
+    /// Lets all stuck partitions continue with their remaining data, which may lose writes.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has no topology.
+    pub async fn accept_loss(self, context: &RequestContext<'_>) -> Result<ChangeReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let stuck = snapshot
+            .partitions()
+            .filter(|(_, partition)| snapshot.topology.is_stuck(partition));
+        let partitions = stuck.map(|(id, _)| id).collect();
+        self.execute(context, &snapshot, vec![Command::AcceptLoss { partitions }])
+            .await
+    }
+
+    /// Changes cluster-wide settings and returns the new settings.
+    ///
+    /// # Errors
+    /// `SETTINGS_INVALID`, or `CHANGED_MEANWHILE` after a concurrent change.
+    pub async fn update_settings(
+        self,
+        context: &RequestContext<'_>,
+        changes: &SettingsBody,
+    ) -> Result<SettingsReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let before = *snapshot.topology.settings();
+        let after = settings::with_changes(before, changes)?;
+        self.execute(
+            context,
+            &snapshot,
+            vec![Command::SetSettings { before, after }],
+        )
+        .await?;
+        Ok(settings::describe(&after))
+    }
+
+    /// Schedules an anti-entropy repair of every replica, without waiting for it to finish.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has no topology.
+    pub async fn repair(self, context: &RequestContext<'_>) -> Result<RepairReply> {
+        repair::start(self.backend, context).await
+    }
+
+    /// Checks `commands` against the snapshot, then commits them in order.
+    async fn execute(
+        self,
+        context: &RequestContext<'_>,
+        snapshot: &ClusterSnapshot,
+        commands: Vec<Command>,
+    ) -> Result<ChangeReply> {
+        // A cluster member commits even a command that has no local effect, because its snapshot
+        // may be stale.
+        if !dry_run(snapshot, &commands)? && !snapshot.is_clustered {
+            return Ok(change_reply(snapshot, "unchanged"));
+        }
+        let mut epoch = snapshot.topology.epoch();
+        let mut outcome = Outcome::NotApplied;
+        for command in commands {
+            match commit(self.backend, context, command).await? {
+                Ok(applied) => (epoch, outcome) = (applied.epoch, Outcome::Unknown),
+                Err(refused) => return Err(snapshot.rejection(&refused).with_outcome(outcome)),
+            }
+        }
+        if epoch == snapshot.topology.epoch() {
+            return Ok(change_reply(snapshot, "unchanged"));
+        }
+        match ClusterSnapshot::take(self.backend).await {
+            Ok(snapshot) => Ok(change_reply(&snapshot, "decided")),
+            Err(error) => Err(error.with_outcome(Outcome::Applied)),
+        }
+    }
+}
+
+/// Returns the command that must precede the removal or replacement of a node that is down but
+/// has not been declared permanently failed.
+fn mark_failed_if_down(snapshot: &ClusterSnapshot, node: &topology::Node) -> Option<Command> {
+    let is_down = snapshot.state(node) == State::Down;
+    is_down.then_some(Command::MarkPermanentlyFailed {
+        node: node.id,
+        by_operator: true,
+    })
+}
+
+/// Applies `commands` to a copy of the topology. Returns whether they changed it, or the first
+/// rejection.
+fn dry_run(snapshot: &ClusterSnapshot, commands: &[Command]) -> Result<bool> {
+    let mut topology = snapshot.topology.clone();
+    // No node has this id, so no command is dropped as a duplicate.
+    let proposer = NodeId::new(0);
+    for (number, command) in (1..).zip(commands.iter().cloned()) {
+        let id = CommandId { proposer, number };
+        let outcome = topology.apply(&Request { id, command });
+        outcome.map_err(|refused| snapshot.rejection(&refused))?;
+    }
+    Ok(topology.epoch() != snapshot.topology.epoch())
+}
+
+fn change_reply(snapshot: &ClusterSnapshot, status: &str) -> ChangeReply {
+    ChangeReply {
+        status: status.to_owned(),
+        epoch: snapshot.topology.epoch().get(),
+        moves: snapshot.moving_partitions().count(),
+    }
+}

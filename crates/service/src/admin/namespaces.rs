@@ -1,0 +1,311 @@
+//! Creates, lists, changes and drops namespaces.
+//!
+//! A standalone node changes its local catalog. In a cluster, the metadata Raft group commits the
+//! change, and the operation then waits briefly until the other nodes have applied it.
+//!
+//! Counters and sets each have a built-in namespace, which this module creates on first use.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringwood_api::error::Code;
+use ringwood_api::json::{NamespaceList, NamespaceReply};
+use ringwood_node::{
+    Cluster, ConflictPolicy, DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange,
+};
+use ringwood_protocol::topology::{Command, Settings};
+use tokio::time::{Instant, sleep};
+
+use super::commit::{commit, wait_for_peers};
+use crate::backend::Backend;
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+use crate::runtime::Member;
+
+/// How often to check whether a committed namespace has reached the local catalog.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The operations on namespaces.
+#[derive(Clone, Copy)]
+pub struct Namespaces<'a> {
+    backend: &'a Backend,
+}
+
+/// A data type that needs a namespace with a matching conflict policy.
+#[derive(Clone, Copy)]
+pub(crate) struct DataType {
+    /// The plural name of the type, which is also the name of its built-in namespace.
+    pub(crate) name: &'static str,
+    /// The conflict policy of the built-in namespace.
+    pub(crate) conflicts: ConflictPolicy,
+}
+
+impl<'a> Namespaces<'a> {
+    pub(crate) fn new(backend: &'a Backend) -> Self {
+        Self { backend }
+    }
+
+    /// Looks up a namespace for a data operation. `None` means the default namespace.
+    ///
+    /// # Errors
+    /// `NAMESPACE_NOT_FOUND`, or `UNAVAILABLE` if the node has not received the topology yet.
+    #[inline]
+    pub fn resolve(self, name: Option<&str>) -> Result<Arc<Namespace>> {
+        let name = name.unwrap_or(DEFAULT_NAMESPACE);
+        Ok(self.backend.node.in_namespace(name, Arc::clone)?)
+    }
+
+    /// Returns the name and policy of a namespace.
+    pub async fn describe(
+        self,
+        _context: &RequestContext<'_>,
+        namespace: &Namespace,
+    ) -> NamespaceReply<Policy> {
+        reply(namespace, self.replication_factor().await)
+    }
+
+    /// Returns up to `limit` namespaces in name order, starting at `cursor`.
+    ///
+    /// # Errors
+    /// Fails if the limit or the cursor is invalid.
+    pub async fn list(
+        self,
+        _context: &RequestContext<'_>,
+        limit: usize,
+        cursor: Option<&str>,
+    ) -> Result<NamespaceList<Policy>> {
+        let page = self.backend.node.namespaces(limit, cursor)?;
+        let replicas = self.replication_factor().await;
+        let namespaces = page
+            .namespaces
+            .iter()
+            .map(|namespace| reply(namespace, replicas));
+        Ok(NamespaceList {
+            namespaces: namespaces.collect(),
+            cursor: page.cursor,
+        })
+    }
+
+    /// Creates a namespace. `requested_replicas` is the replication factor if the client gave one.
+    ///
+    /// # Errors
+    /// `NAMESPACE_EXISTS`, `NAMESPACE_INVALID`, `NAMESPACES_EXHAUSTED` or `CLUSTER_UNDECIDED`.
+    pub async fn create(
+        self,
+        context: &RequestContext<'_>,
+        name: String,
+        mut policy: Policy,
+        requested_replicas: Option<u8>,
+    ) -> Result<NamespaceReply<Policy>> {
+        let replicas = self.replication_factor().await;
+        if let Some(requested) = requested_replicas {
+            check_replicas(requested, replicas, self.backend.member().is_none())?;
+            // The replication factor is a cluster setting and is not stored in the policy.
+            policy.replicas = Policy::default().replicas;
+        }
+        let namespace = self.add(context, name, policy).await?;
+        Ok(reply(&namespace, replicas))
+    }
+
+    /// Changes the policy of a namespace.
+    ///
+    /// # Errors
+    /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_INVALID`, `CHANGED_MEANWHILE` or `CLUSTER_UNDECIDED`.
+    pub async fn update(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        change: PolicyChange,
+    ) -> Result<NamespaceReply<Policy>> {
+        let (node, owned_name) = (self.backend.node.clone(), name.to_owned());
+        let namespace = match self.backend.member() {
+            None => {
+                self.change_locally(context, move || node.update_namespace(&owned_name, &change))
+                    .await?
+            }
+            Some(member) => {
+                let command =
+                    move |cluster: &Cluster| cluster.update_namespace(&owned_name, &change);
+                self.change_in_cluster(context, member, command).await?;
+                node.namespace(name)?
+            }
+        };
+        Ok(self.describe(context, &namespace).await)
+    }
+
+    /// Drops a namespace and all its keys.
+    ///
+    /// # Errors
+    /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_PROTECTED` or `CLUSTER_UNDECIDED`.
+    pub async fn remove(self, context: &RequestContext<'_>, name: &str) -> Result<()> {
+        let (node, name) = (self.backend.node.clone(), name.to_owned());
+        match self.backend.member() {
+            None => {
+                self.change_locally(context, move || node.drop_namespace(&name))
+                    .await
+            }
+            Some(member) => {
+                let command = move |cluster: &Cluster| cluster.drop_namespace(&name);
+                self.change_in_cluster(context, member, command).await
+            }
+        }
+    }
+
+    /// Resolves the namespace for a read of `data_type`. Returns `None` if the node is standalone
+    /// and the built-in namespace does not exist yet.
+    ///
+    /// In a cluster, a read creates the built-in namespace as a write does. Another node may have
+    /// created it and written to it already, and only the metadata group can rule that out.
+    pub(crate) async fn for_read(
+        self,
+        context: &RequestContext<'_>,
+        name: Option<&str>,
+        data_type: DataType,
+    ) -> Result<Option<Arc<Namespace>>> {
+        if name.is_none()
+            && self.backend.member().is_none()
+            && let Err(NodeError::NoSuchNamespace { .. }) =
+                self.backend.node.namespace(data_type.name)
+        {
+            return Ok(None);
+        }
+        self.for_write(context, name, data_type).await.map(Some)
+    }
+
+    /// Resolves the namespace for a write of `data_type`. Without a name, it returns the built-in
+    /// namespace and creates it if necessary.
+    pub(crate) async fn for_write(
+        self,
+        context: &RequestContext<'_>,
+        name: Option<&str>,
+        data_type: DataType,
+    ) -> Result<Arc<Namespace>> {
+        let namespace = match name {
+            Some(_) => self.resolve(name)?,
+            None => match self.backend.node.namespace(data_type.name) {
+                Err(NodeError::NoSuchNamespace { .. }) => {
+                    self.add_built_in(context, data_type).await?
+                }
+                found => found?,
+            },
+        };
+        let family = |conflicts: ConflictPolicy| (conflicts.counts(), conflicts.has_sets());
+        if family(namespace.policy().conflicts) == family(data_type.conflicts) {
+            return Ok(namespace);
+        }
+        let detail = format!(
+            "namespace {:?} does not store {}; its conflict policy was fixed when it was created",
+            namespace.name(),
+            data_type.name
+        );
+        Err(ServiceError::new(Code::OtherKind, detail))
+    }
+
+    async fn add_built_in(
+        self,
+        context: &RequestContext<'_>,
+        data_type: DataType,
+    ) -> Result<Arc<Namespace>> {
+        let policy = Policy {
+            conflicts: data_type.conflicts,
+            ..Policy::default()
+        };
+        match self.add(context, data_type.name.to_owned(), policy).await {
+            Err(error) if error.code() == Code::NamespaceExists => {}
+            created => return created,
+        }
+        // A concurrent request created the namespace. Wait until it reaches the local catalog.
+        while Instant::now() < context.deadline.expires_at() {
+            match self.backend.node.namespace(data_type.name) {
+                Err(NodeError::NoSuchNamespace { .. }) => sleep(POLL_INTERVAL).await,
+                found => return Ok(found?),
+            }
+        }
+        Err(NodeError::NoView.into())
+    }
+
+    async fn add(
+        self,
+        context: &RequestContext<'_>,
+        name: String,
+        policy: Policy,
+    ) -> Result<Arc<Namespace>> {
+        let node = self.backend.node.clone();
+        let Some(member) = self.backend.member() else {
+            return self
+                .change_locally(context, move || node.create_namespace(&name, policy))
+                .await;
+        };
+        let new_name = name.clone();
+        let command = move |cluster: &Cluster| cluster.create_namespace(&new_name, &policy);
+        self.change_in_cluster(context, member, command).await?;
+        Ok(node.namespace(&name)?)
+    }
+
+    /// Changes the catalog of a standalone node, which blocks on the disk.
+    async fn change_locally<T: Send + 'static>(
+        self,
+        context: &RequestContext<'_>,
+        work: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
+    ) -> Result<T> {
+        self.backend
+            .run_blocking(&context.deadline.restarted(), work)
+            .await
+    }
+
+    /// Builds a command from the current topology and commits it through the metadata group.
+    async fn change_in_cluster(
+        self,
+        context: &RequestContext<'_>,
+        member: &Member,
+        command: impl FnOnce(&Cluster) -> Result<Command, NodeError> + Send + 'static,
+    ) -> Result<()> {
+        let stopping = || ServiceError::new(Code::Unavailable, "this node is stopping");
+        let command = member.look(command).await.ok_or_else(stopping)??;
+        let context = RequestContext {
+            deadline: context.deadline.restarted(),
+            ..*context
+        };
+        let applied = commit(self.backend, &context, command).await??;
+        wait_for_peers(self.backend, applied.epoch).await;
+        Ok(())
+    }
+
+    /// Returns the replication factor of the cluster, or 1 on a standalone node.
+    async fn replication_factor(self) -> u8 {
+        let Some(member) = self.backend.member() else {
+            return 1;
+        };
+        let replicas = |cluster: &Cluster| Some(cluster.topology()?.settings().replicas);
+        member.look(replicas).await.flatten().unwrap_or(1)
+    }
+}
+
+/// Describes a namespace, with the cluster's replication factor filled into its policy.
+fn reply(namespace: &Namespace, replicas: u8) -> NamespaceReply<Policy> {
+    NamespaceReply {
+        name: namespace.name().to_owned(),
+        policy: Policy {
+            replicas,
+            ..namespace.policy().clone()
+        },
+    }
+}
+
+/// Checks a requested replication factor. All namespaces share the same partitions, so it must
+/// equal that of the cluster (decision 63). A standalone node also accepts the default factor,
+/// which applies once the node forms a cluster.
+fn check_replicas(requested: u8, replicas: u8, is_standalone: bool) -> Result<()> {
+    let default = Settings::default().replicas;
+    let actual = match is_standalone {
+        _ if requested == replicas => return Ok(()),
+        true if requested == default => return Ok(()),
+        true => format!("1 on a standalone node and {default} once it forms a cluster"),
+        false => format!("{replicas} (change it with `ringwood cluster settings --replicas`)"),
+    };
+    let detail = format!(
+        "policy replicas: {requested} is not supported, because all namespaces share one \
+         replication factor, which is {actual}; omit the field"
+    );
+    Err(ServiceError::new(Code::NamespaceInvalid, detail))
+}

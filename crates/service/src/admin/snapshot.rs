@@ -1,0 +1,237 @@
+//! An immutable copy of this node's view of the cluster.
+//!
+//! The cluster state belongs to one task. An administrative operation copies it once and then works
+//! on the copy, so that all figures in a response describe the same moment. The snapshot combines
+//! the committed topology with the local failure detector's view of each member.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringwood_api::error::Code;
+use ringwood_env::UnixMillis;
+use ringwood_node::{Awaited, Backlog, Cluster, Report, Site};
+use ringwood_protocol::Time;
+use ringwood_protocol::raft::Members;
+use ringwood_protocol::swim::{Brake, State};
+use ringwood_protocol::topology::{self, NodeState, Partition, Refused, Topology};
+use ringwood_types::{NodeId, PartitionId};
+
+use crate::backend::Backend;
+use crate::error::{Result, ServiceError, code_of_refused};
+
+/// The cluster as this node saw it at one moment.
+pub(super) struct ClusterSnapshot {
+    pub(super) topology: Topology,
+    /// The leader of the metadata Raft group, if this node knows one.
+    pub(super) leader: Option<NodeId>,
+    /// The latest known voters and learners of the metadata group.
+    pub(super) raft_members: Members,
+    /// The condition that keeps this node from serving data after a start.
+    pub(super) startup_blocker: Option<Awaited>,
+    /// The reason why this node has suspended automatic failure declaration.
+    pub(super) failure_guard: Option<Brake>,
+    /// The pending hints, repairs and scrubs of this node.
+    pub(super) backlog: Backlog,
+    /// The time since the latest anti-entropy repair of each local partition.
+    pub(super) repair_ages: BTreeMap<PartitionId, Duration>,
+    /// The number of keys that this node received through anti-entropy repair.
+    pub(super) keys_repaired: u64,
+    /// The failure detector's view of each current member, including this node.
+    pub(super) liveness: BTreeMap<NodeId, MemberLiveness>,
+    /// `false` on a standalone node.
+    pub(super) is_clustered: bool,
+}
+
+/// The local failure detector's view of one member.
+#[derive(Debug)]
+pub(super) struct MemberLiveness {
+    pub(super) state: State,
+    pub(super) since: UnixMillis,
+    pub(super) reason: String,
+}
+
+impl ClusterSnapshot {
+    /// Copies the current state.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has not received the topology yet, or has left the cluster.
+    pub(super) async fn take(backend: &Backend) -> Result<Self> {
+        let local = MemberLiveness {
+            state: State::Healthy,
+            since: backend.started_at(),
+            reason: "this is the responding node".to_owned(),
+        };
+        let Some(member) = backend.member() else {
+            return Ok(Self::of_standalone(backend, local));
+        };
+        let (now, time) = (backend.node.now(), member.time());
+        let snapshot = member.look(move |cluster| Self::of_member(cluster, now, time, local));
+        snapshot.await.flatten().ok_or_else(|| {
+            let detail = "this node has not received the cluster topology, or has left the cluster";
+            ServiceError::new(Code::Unavailable, detail)
+        })
+    }
+
+    /// `now` and `time` are the same moment on the wall clock and on the protocol's clock.
+    fn of_member(
+        cluster: &Cluster,
+        now: UnixMillis,
+        time: Time,
+        local: MemberLiveness,
+    ) -> Option<Self> {
+        let wall_time = |then| {
+            let ago = u64::try_from(time.since(then).as_millis()).unwrap_or(u64::MAX);
+            now.saturating_sub(ago)
+        };
+        let others = cluster.members().map(|member| {
+            let liveness = MemberLiveness {
+                state: member.state,
+                since: wall_time(member.since),
+                reason: member.why.to_string(),
+            };
+            (member.node, liveness)
+        });
+        let status = cluster.status();
+        Some(Self {
+            topology: cluster.topology()?.clone(),
+            leader: status.leader,
+            raft_members: status.members,
+            startup_blocker: cluster.awaits(),
+            failure_guard: cluster.brake(),
+            backlog: cluster.backlog(time),
+            repair_ages: cluster.repair_ages(time).collect(),
+            keys_repaired: cluster.keys_repaired(),
+            liveness: others.chain([(cluster.id(), local)]).collect(),
+            is_clustered: true,
+        })
+    }
+
+    fn of_standalone(backend: &Backend, local: MemberLiveness) -> Self {
+        let me = backend.node.identity().node;
+        let site = Site {
+            name: format!("node-{me}"),
+            peer_address: String::new(),
+            client_address: String::new(),
+            zone: String::new(),
+            weight: 100,
+        };
+        Self {
+            topology: Cluster::of_one(&backend.node, &site),
+            leader: Some(me),
+            raft_members: Members::of_voters([me]),
+            startup_blocker: None,
+            failure_guard: None,
+            backlog: Backlog::default(),
+            repair_ages: BTreeMap::new(),
+            keys_repaired: 0,
+            liveness: BTreeMap::from([(me, local)]),
+            is_clustered: false,
+        }
+    }
+
+    /// Requests a status report from each healthy node. A standalone node has no reports.
+    pub(super) async fn reports(&self, backend: &Backend) -> BTreeMap<NodeId, Report> {
+        let Some(member) = backend.member() else {
+            return BTreeMap::new();
+        };
+        let healthy = self
+            .liveness
+            .iter()
+            .filter(|(_, liveness)| liveness.state == State::Healthy);
+        let healthy: Vec<NodeId> = healthy.map(|(&node, _)| node).collect();
+        member.reports(&healthy).await
+    }
+
+    /// Returns the state of a node. The committed state takes precedence over the failure detector.
+    pub(super) fn state(&self, node: &topology::Node) -> State {
+        match node.state {
+            NodeState::Removed => State::Removed,
+            NodeState::PermanentlyFailed | NodeState::Removing => State::PermanentlyFailed,
+            NodeState::Joined | NodeState::Leaving => {
+                let liveness = self.liveness.get(&node.id);
+                liveness.map_or(State::Healthy, |liveness| liveness.state)
+            }
+        }
+    }
+
+    /// Returns the name of a node, or its id if it is unknown.
+    pub(super) fn name(&self, node: NodeId) -> String {
+        let known = self.topology.node(node);
+        known.map_or_else(|| node.to_string(), |known| known.name.clone())
+    }
+
+    /// Finds a member by name or id.
+    ///
+    /// # Errors
+    /// `NODE_NOT_FOUND`, with the names of all members.
+    pub(super) fn find(&self, name: &str) -> Result<&topology::Node> {
+        let members = || {
+            let nodes = self.topology.nodes();
+            nodes.filter(|node| node.state != NodeState::Removed)
+        };
+        let found = members().find(|node| node.name == name || node.id.to_string() == name);
+        found.ok_or_else(|| {
+            let names: Vec<&str> = members().map(|node| &*node.name).collect();
+            let detail = format!(
+                "there is no node {name:?}; the nodes are {}",
+                names.join(", ")
+            );
+            ServiceError::new(Code::NodeNotFound, detail)
+        })
+    }
+
+    pub(super) fn partitions(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
+        let ids = self.topology.ring().partitions().iter();
+        ids.zip(self.topology.partitions())
+    }
+
+    /// Returns the partitions that are moving or waiting to move. A partition on a departing node
+    /// counts as soon as the departure is committed, before its move is planned.
+    pub(super) fn moving_partitions(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
+        self.partitions().filter(|(_, partition)| {
+            let departs = |node| self.topology.node(node).is_some_and(is_departing);
+            partition.transition.is_some()
+                || !partition.wanted.is_empty()
+                || partition
+                    .replicas
+                    .iter()
+                    .any(|replica| departs(replica.node))
+        })
+    }
+
+    /// Returns whether a partition has fewer in-sync replicas on reachable nodes than it should.
+    pub(super) fn is_under_replicated(&self, partition: &Partition) -> bool {
+        let is_reachable = |node| {
+            let node = self.topology.node(node);
+            node.is_some_and(|node| self.state(node) < State::Down)
+        };
+        let in_sync = partition
+            .replicas
+            .iter()
+            .filter(|replica| !replica.rebuilding);
+        let count = in_sync.filter(|replica| is_reachable(replica.node)).count();
+        count < usize::from(self.topology.settings().replicas)
+    }
+
+    /// Replaces the node ids in `text` with node names.
+    pub(super) fn with_names(&self, text: &str) -> String {
+        let nodes = self.topology.nodes();
+        nodes.fold(text.to_owned(), |text, node| {
+            text.replace(&node.id.to_string(), &node.name)
+        })
+    }
+
+    /// Converts the rejection of a command into an error that refers to nodes by name.
+    pub(super) fn rejection(&self, refused: &Refused) -> ServiceError {
+        ServiceError::new(
+            code_of_refused(refused),
+            self.with_names(&refused.to_string()),
+        )
+    }
+}
+
+/// Returns whether a node is being decommissioned or removed. A permanently failed node is not
+/// departing, because it may return.
+pub(super) fn is_departing(node: &topology::Node) -> bool {
+    matches!(node.state, NodeState::Leaving | NodeState::Removing)
+}

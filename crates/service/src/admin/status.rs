@@ -1,0 +1,129 @@
+//! Reports on this node: its state and limits, its readiness, and its metrics.
+
+use ringwood_api::error::Code;
+use ringwood_api::json::{CheckpointState, LimitsReply, NodeReply, NodeState};
+use ringwood_node::NodeError;
+
+use super::cluster_metrics;
+use super::snapshot::ClusterSnapshot;
+use crate::backend::Backend;
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+use crate::telemetry::{Page, engine_metrics};
+
+/// The operations that report this node's health and metrics.
+#[derive(Clone, Copy)]
+pub struct Status<'a> {
+    backend: &'a Backend,
+}
+
+impl<'a> Status<'a> {
+    pub(crate) fn new(backend: &'a Backend) -> Self {
+        Self { backend }
+    }
+
+    /// Returns the identity, state and limits of this node.
+    #[must_use]
+    pub fn node(self, _context: &RequestContext<'_>) -> NodeReply {
+        let (node, limits) = (&self.backend.node, &self.backend.admission.limits);
+        let (state, state_since) = self.backend.state();
+        let data_dir = node.data_dir();
+        let checkpoint = node.engine().checkpoint_progress();
+        NodeReply {
+            node: node.identity().node.to_string(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            // An absolute path is usable by other processes on the machine.
+            data_dir: std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned()),
+            state,
+            state_since,
+            failure: node.engine().failure().map(|failure| failure.to_string()),
+            started_at: self.backend.started_at(),
+            limits: LimitsReply {
+                page_items: node.page_entries_max(),
+                batch_items: node.batch_items_max(),
+                batch_len: limits.batch_len,
+                value_len: limits.value_len,
+            },
+            checkpoint: checkpoint.map(|progress| CheckpointState {
+                tables: progress.tables,
+                tables_done: progress.tables_done,
+                bytes: progress.bytes,
+                bytes_done: progress.bytes_done,
+            }),
+        }
+    }
+
+    /// Checks whether a load balancer should send requests to this node, and returns its state.
+    ///
+    /// A node with a full disk is ready. Taking it out of service would also stop the deletes that
+    /// free its disk.
+    ///
+    /// # Errors
+    /// `STORE_FAILED` after a disk failure. `UNAVAILABLE` while the node is starting or stopping.
+    pub async fn readiness(self, _context: &RequestContext<'_>) -> Result<NodeState> {
+        match self.backend.state().0 {
+            state @ (NodeState::Ready | NodeState::DiskFull) => Ok(state),
+            NodeState::Failed => {
+                let failure = self.backend.node.engine().failure();
+                let detail = failure.map(|failure| failure.to_string());
+                Err(ServiceError::new(
+                    Code::StoreFailed,
+                    detail.unwrap_or_default(),
+                ))
+            }
+            NodeState::Waiting => {
+                let snapshot = ClusterSnapshot::take(self.backend).await.ok();
+                Err(match snapshot.as_ref().and_then(waiting_reason) {
+                    Some(reason) => ServiceError::new(Code::Unavailable, reason),
+                    None => NodeError::NoView.into(),
+                })
+            }
+            NodeState::Stopping | NodeState::Unknown => Err(ServiceError::new(
+                Code::Unavailable,
+                "the server is stopping",
+            )),
+        }
+    }
+
+    /// Appends the metrics of the service, the engine and the cluster to `page`.
+    pub async fn render_metrics(self, _context: &RequestContext<'_>, page: &mut Page) {
+        let backend = self.backend;
+        page.single(
+            "ringwood_http_requests_at_work",
+            "gauge",
+            "Requests in flight, not counting reads that were served directly from memory.",
+            backend.admission.in_flight(),
+        );
+        backend.replication.render(page);
+        page.single("ringwood_cluster_clock_ahead_milliseconds", "gauge", "How far this node's clock is ahead of most other nodes. Above 500, other replicas assign the versions of writes.", backend.node.lead().as_millis());
+        page.single(
+            "ringwood_cluster_clock_behind_milliseconds",
+            "gauge",
+            "How far this node's clock is behind most other nodes.",
+            backend.node.lag().as_millis(),
+        );
+        page.single(
+            "ringwood_start_time_seconds",
+            "gauge",
+            "Start time of the server, in seconds since the Unix epoch.",
+            backend.started_at() / 1000,
+        );
+        engine_metrics::render(&backend.node, page);
+        // A node that has left its cluster still reports the metrics above.
+        if let Ok(snapshot) = ClusterSnapshot::take(backend).await {
+            cluster_metrics::render(&snapshot, page);
+        }
+    }
+}
+
+/// Explains why a node that has started does not serve data yet, if the reason is known.
+fn waiting_reason(snapshot: &ClusterSnapshot) -> Option<String> {
+    const NO_LEADER: &str = "this node cannot register its start, because it knows of no metadata leader; \
+                             start a majority of the voting nodes";
+    match &snapshot.startup_blocker {
+        Some(blocker) => {
+            Some(snapshot.with_names(&format!("this node is not serving yet: {blocker}")))
+        }
+        None => snapshot.leader.is_none().then(|| NO_LEADER.to_owned()),
+    }
+}

@@ -1,0 +1,93 @@
+//! The time limit of one request.
+//!
+//! Tokio keeps the timers of all threads behind one lock, and a typical write takes a fraction of
+//! a millisecond. Registering a timer for each write would therefore be a large part of its cost.
+//! If the adapter already polls the request periodically, a [`Deadline`] registers its timer only
+//! once the request has turned out to be slow.
+
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+/// The age at which a periodically polled request registers its own timer.
+const TIMER_DELAY: Duration = Duration::from_millis(10);
+
+/// The time at which a request stops waiting.
+#[derive(Clone, Copy, Debug)]
+pub struct Deadline {
+    started_at: Instant,
+    timeout: Duration,
+    is_polled_periodically: bool,
+}
+
+impl Deadline {
+    /// Returns a deadline that expires `timeout` after `started_at`.
+    #[must_use]
+    pub fn new(started_at: Instant, timeout: Duration) -> Self {
+        Self {
+            started_at,
+            timeout,
+            is_polled_periodically: false,
+        }
+    }
+
+    /// Returns a deadline that expires `timeout` from now.
+    #[must_use]
+    pub fn after(timeout: Duration) -> Self {
+        Self::new(Instant::now(), timeout)
+    }
+
+    /// Declares that the caller polls the request at least once per timeout, even without a
+    /// wake-up. A fast request then registers no timer.
+    #[must_use]
+    pub fn polled_periodically(self) -> Self {
+        Self {
+            is_polled_periodically: true,
+            ..self
+        }
+    }
+
+    /// Returns a deadline with the same timeout, measured from now.
+    #[must_use]
+    pub fn restarted(self) -> Self {
+        Self {
+            started_at: Instant::now(),
+            ..self
+        }
+    }
+
+    /// Returns the time at which the deadline expires.
+    #[must_use]
+    pub fn expires_at(&self) -> Instant {
+        self.started_at + self.timeout
+    }
+
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// Waits for `future`. Returns `None` if the deadline expires first.
+    pub(crate) fn wait_for<F: Future + Unpin>(
+        &self,
+        mut future: F,
+    ) -> impl Future<Output = Option<F::Output>> {
+        let mut is_first_poll = true;
+        let mut timer = None;
+        poll_fn(move |context| {
+            if let Poll::Ready(output) = Pin::new(&mut future).poll(context) {
+                return Poll::Ready(Some(output));
+            }
+            // The first poll does not read the clock.
+            let is_young =
+                std::mem::take(&mut is_first_poll) || self.started_at.elapsed() < TIMER_DELAY;
+            if self.is_polled_periodically && is_young {
+                return Poll::Pending;
+            }
+            let timer = timer.get_or_insert_with(|| Box::pin(sleep_until(self.expires_at())));
+            timer.as_mut().poll(context).map(|()| None)
+        })
+    }
+}

@@ -1,0 +1,118 @@
+//! The bearer tokens that a server accepts: parsing, reloading and constant-time comparison.
+//!
+//! # Invariants
+//! - `token-2`: the time taken to reject a token reveals nothing about the valid tokens except
+//!   their lengths.
+
+use std::fmt;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use subtle::{Choice, ConditionallySelectable, ConstantTimeEq};
+
+/// A non-empty list of tokens. Clones share the list and see the effect of [`TokenStore::replace`].
+#[derive(Clone)]
+pub struct TokenStore(Arc<ArcSwap<Vec<Box<[u8]>>>>);
+
+/// The reason why a token file was rejected. The message never contains the file's contents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum InvalidTokens {
+    /// The file contains only whitespace.
+    #[error(
+        "the file contains no token; write one token per line, for example from `openssl rand -hex 32`"
+    )]
+    Empty,
+    /// A token is short enough to be guessed.
+    #[error(
+        "the token on line {line} has {len} characters and could be guessed; use at least {}, for \
+         example from `openssl rand -hex 32`",
+        TokenStore::LEN_MIN
+    )]
+    TooShort {
+        /// The line number, starting at 1.
+        line: usize,
+        /// The length of the token.
+        len: usize,
+    },
+    /// A token contains characters that a header cannot carry unchanged.
+    #[error(
+        "line {line} is not a valid token; use only ASCII letters, digits and punctuation, without spaces"
+    )]
+    NotPlain {
+        /// The line number, starting at 1.
+        line: usize,
+    },
+}
+
+impl TokenStore {
+    /// The minimum length of a token, in characters.
+    pub const LEN_MIN: usize = 16;
+
+    /// Parses one token per line. Blank lines are ignored.
+    ///
+    /// # Errors
+    /// Fails if there is no token, or if a token is too short or has invalid characters.
+    pub fn parse(text: &[u8]) -> Result<Self, InvalidTokens> {
+        let mut tokens = Vec::new();
+        for (token, line) in text.split(|&byte| byte == b'\n').zip(1..) {
+            let token = token.trim_ascii();
+            match token.len() {
+                0 => continue,
+                _ if !token.iter().all(u8::is_ascii_graphic) => {
+                    return Err(InvalidTokens::NotPlain { line });
+                }
+                len @ ..Self::LEN_MIN => return Err(InvalidTokens::TooShort { line, len }),
+                _ => tokens.push(token.into()),
+            }
+        }
+        match tokens.is_empty() {
+            true => Err(InvalidTokens::Empty),
+            false => Ok(Self(Arc::new(ArcSwap::from_pointee(tokens)))),
+        }
+    }
+
+    /// Atomically replaces the tokens with those of `with`. Returns whether they changed.
+    pub fn replace(&self, with: &Self) -> bool {
+        let new = with.0.load_full();
+        let old = self.0.swap(Arc::clone(&new));
+        old != new
+    }
+
+    /// Returns a copy of the first token, which is the one that a client sends.
+    #[must_use]
+    pub fn first(&self) -> Box<[u8]> {
+        self.0.load()[0].clone()
+    }
+
+    /// Returns the position of `given` in the list.
+    pub(super) fn position(&self, given: &[u8]) -> Option<u32> {
+        // INVARIANT token-2: compare every token, even after a match.
+        let (mut found, mut position) = (Choice::from(0), 0);
+        for (token, index) in self.0.load().iter().zip(0u32..) {
+            let matches = constant_time_eq(token, given);
+            position.conditional_assign(&index, matches);
+            found |= matches;
+        }
+        bool::from(found).then_some(position)
+    }
+}
+
+/// Compares eight bytes at a time, which is faster than [`ConstantTimeEq`] on slices.
+fn constant_time_eq(token: &[u8], given: &[u8]) -> Choice {
+    if token.len() != given.len() {
+        return Choice::from(0);
+    }
+    let (words, rest) = token.as_chunks::<8>();
+    let (given_words, given_rest) = given.as_chunks::<8>();
+    let words = words.iter().zip(given_words);
+    let same = words.map(|(a, b)| u64::from_ne_bytes(*a).ct_eq(&u64::from_ne_bytes(*b)));
+    same.fold(rest.ct_eq(given_rest), |all, one| all & one)
+}
+
+/// Hides the tokens.
+impl fmt::Debug for TokenStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Tokens(…)")
+    }
+}

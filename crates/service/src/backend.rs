@@ -1,0 +1,168 @@
+//! The state that all operations share, and the code that runs a request to completion.
+//!
+//! The node is sans-I/O: it returns either a reply or a description of the work that remains.
+//! [`Backend::complete`] does that work within the request's deadline. It runs a blocking read on
+//! a disk thread, waits for a write to become durable, or drives a quorum coordinator.
+
+use std::future::Future;
+use std::sync::{Arc, OnceLock};
+
+use ringwood_api::error::{Code, Outcome};
+use ringwood_api::json::NodeState;
+use ringwood_env::UnixMillis;
+use ringwood_node::{Coordinate, Node, NodeError, Reply, Step};
+use ringwood_protocol::Time;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::admission::{Admission, Deadline, Limits};
+use crate::error::{Result, ServiceError};
+use crate::runtime::{Member, Ring, Unfinished};
+use crate::telemetry::Health;
+
+/// The shutdown stage of a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// Connections accept new requests.
+    Serving,
+    /// Connections finish their requests in flight and then close.
+    Draining,
+    /// Connections close immediately.
+    Closed,
+}
+
+/// The node and the runtime that executes its requests.
+pub(crate) struct Backend {
+    pub(crate) node: Node,
+    pub(crate) replication: Arc<Ring>,
+    pub(crate) admission: Admission,
+    member: OnceLock<Member>,
+    health: Health,
+    stage: watch::Receiver<Stage>,
+}
+
+impl Backend {
+    pub(crate) fn new(
+        node: Node,
+        limits: Limits,
+        started_at: UnixMillis,
+        stage: watch::Receiver<Stage>,
+    ) -> Self {
+        Self {
+            replication: Arc::new(Ring::new(node.clone(), &limits)),
+            admission: Admission::new(limits),
+            member: OnceLock::new(),
+            health: Health::new(started_at),
+            node,
+            stage,
+        }
+    }
+
+    /// Returns the cluster membership, or `None` on a standalone node.
+    pub(crate) fn member(&self) -> Option<&Member> {
+        self.member.get()
+    }
+
+    pub(crate) fn set_member(&self, member: Member) {
+        let _ = self.member.set(member);
+    }
+
+    pub(crate) fn started_at(&self) -> UnixMillis {
+        self.health.started_at()
+    }
+
+    /// Returns the health state and the time at which it was first observed.
+    pub(crate) fn state(&self) -> (NodeState, UnixMillis) {
+        let engine = self.node.engine();
+        let state = if *self.stage.borrow() != Stage::Serving {
+            NodeState::Stopping
+        } else if engine.failure().is_some() {
+            NodeState::Failed
+        } else if !self.node.knows_its_cluster() {
+            NodeState::Waiting
+        } else if engine.is_disk_full() {
+            NodeState::DiskFull
+        } else {
+            NodeState::Ready
+        };
+        (state, self.health.since(state, self.node.now()))
+    }
+
+    /// Waits for the reply to a request that the node has started.
+    pub(crate) async fn complete(&self, step: Step, deadline: &Deadline) -> Result<Reply> {
+        let step = match step {
+            Step::Blocking(blocking) => {
+                self.run_blocking(deadline, move || Ok(blocking.run()))
+                    .await?
+            }
+            step => step,
+        };
+        let reply = match step {
+            Step::Reply(reply) => reply,
+            Step::Persisting(write) => match deadline.wait_for(write).await {
+                Some(reply) => reply,
+                None => return Err(timed_out("the write did not reach the disk", deadline)),
+            },
+            Step::Replicated(request) => {
+                self.coordinate(deadline, |now, until| request.begin(now, until))
+                    .await
+            }
+            Step::ReplicatedPage(page) => {
+                self.coordinate(deadline, |now, until| page.begin(now, until))
+                    .await
+            }
+            Step::ReplicatedBatch(batch) => {
+                self.coordinate(deadline, |now, until| batch.begin(now, until))
+                    .await
+            }
+            Step::Blocking(_) => unreachable!("a request blocks on the disk at most once"),
+        };
+        Ok(reply?)
+    }
+
+    /// Starts a quorum coordinator and returns the future that drives it.
+    fn coordinate<C>(
+        &self,
+        deadline: &Deadline,
+        begin: impl FnOnce(Time, Time) -> C,
+    ) -> impl Future<Output = C::Outcome>
+    where
+        C: Coordinate<Outcome = Result<Reply, NodeError>> + Send + 'static,
+    {
+        let (now, until) = (Instant::now(), deadline.expires_at());
+        let coordinator = begin(self.replication.time(now), self.replication.time(until));
+        // Coordinators are large. Without the box, the future of every request would contain one.
+        Box::pin(self.replication.drive(coordinator, until))
+    }
+
+    /// Runs blocking `work` on a disk thread.
+    ///
+    /// # Errors
+    /// The error of `work`; `OVERLOADED` if it did not start; `DEADLINE_EXCEEDED` if it is still
+    /// running at the deadline, in which case it runs to its end.
+    pub(crate) async fn run_blocking<T: Send + 'static>(
+        &self,
+        deadline: &Deadline,
+        work: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
+    ) -> Result<T> {
+        let overloaded = |detail| Err(ServiceError::new(Code::Overloaded, detail));
+        match self.replication.disk.run(deadline.expires_at(), work).await {
+            Ok(result) => Ok(result?),
+            Err(Unfinished::Queue) => overloaded("too many requests are waiting for the disk"),
+            Err(Unfinished::NotBegun) => {
+                overloaded("the request timed out in the queue for the disk")
+            }
+            Err(Unfinished::Slow) => Err(timed_out("the disk operation did not finish", deadline)),
+            Err(Unfinished::Panicked) => {
+                let detail = "the request failed with an internal error; see the server log";
+                Err(ServiceError::new(Code::Internal, detail).with_outcome(Outcome::Unknown))
+            }
+        }
+    }
+}
+
+/// Reports work that missed its deadline and may still take effect.
+fn timed_out(cause: &str, deadline: &Deadline) -> ServiceError {
+    let detail = format!("{cause} within {:?}", deadline.timeout());
+    ServiceError::new(Code::DeadlineExceeded, detail).with_outcome(Outcome::Unknown)
+}

@@ -1,0 +1,176 @@
+//! Counters that clients can increment concurrently through any node.
+//!
+//! One replica, the *actor*, applies each increment to its own part of the counter. An increment
+//! may carry an id. The actor remembers recent ids, so that a retry is counted only once.
+//!
+//! A request that names no namespace uses the namespace `counters`, which is created on first use.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringwood_api::error::{Code, Outcome};
+use ringwood_node::{Answered, ConflictPolicy, Consistency, Namespace, Request};
+use ringwood_types::Incarnation;
+
+use super::kv::{Kv, WriteOptions};
+use super::results::{Lookup, Missing, Written};
+use crate::admin::{DataType, Namespaces};
+use crate::backend::Backend;
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+
+const COUNTERS: DataType = DataType {
+    name: "counters",
+    conflicts: ConflictPolicy::PnCounter,
+};
+
+/// The operations on counters.
+#[derive(Clone, Copy)]
+pub struct Counters<'a> {
+    backend: &'a Backend,
+}
+
+/// A change to a counter.
+#[derive(Clone, Debug)]
+pub struct Increment {
+    /// The amount to add, which may be negative.
+    pub by: i64,
+    /// An idempotency key. It must not be empty.
+    pub id: Option<Bytes>,
+    /// The replica that must apply the increment, from an earlier response.
+    pub actor: Option<Incarnation>,
+}
+
+/// The state of a counter.
+#[derive(Clone, Debug)]
+pub enum Counter {
+    /// The counter exists.
+    Found {
+        /// The sum of all increments.
+        value: i128,
+        /// The replica that a client should name in its next increment.
+        actor: Option<Incarnation>,
+        /// The replicas that responded.
+        acks: Answered,
+    },
+    /// The counter was never incremented, or was deleted.
+    Missing(Missing),
+}
+
+impl<'a> Counters<'a> {
+    pub(crate) fn new(backend: &'a Backend) -> Self {
+        Self { backend }
+    }
+
+    /// Reads a counter.
+    ///
+    /// # Errors
+    /// `OTHER_KIND` if the namespace does not store counters, or the errors of [`Kv::get`].
+    pub async fn get(
+        self,
+        context: &RequestContext<'_>,
+        namespace: Option<&str>,
+        key: &[u8],
+        consistency: Consistency,
+    ) -> Result<Counter> {
+        let namespaces = Namespaces::new(self.backend);
+        let Some(namespace) = namespaces.for_read(context, namespace, COUNTERS).await? else {
+            return Ok(Counter::Missing(Missing::default()));
+        };
+        let node = &self.backend.node;
+        let step = node.get(consistency, &namespace, key);
+        let actor = node.actor(&namespace, key);
+        let reply = self.backend.complete(step, &context.deadline).await?;
+        Counter::new(Lookup::from_reply(reply)?, actor)
+    }
+
+    /// Adds to a counter and returns its new state.
+    ///
+    /// # Errors
+    /// `OTHER_KIND`, `COUNTER_OVERFLOW`, `ACTOR_GONE`, or the errors of [`Kv::put`].
+    pub async fn increment(
+        self,
+        context: &RequestContext<'_>,
+        namespace: Option<&str>,
+        key: Bytes,
+        increment: Increment,
+        options: WriteOptions,
+    ) -> Result<Counter> {
+        let Increment { by, id, actor } = increment;
+        if id.as_ref().is_some_and(Bytes::is_empty) {
+            let detail =
+                "the id of the increment is empty; omit it, or give each increment a unique id";
+            return Err(ServiceError::new(Code::JsonInvalid, detail));
+        }
+        let namespace = self.namespace_for_write(context, namespace).await?;
+        let next_actor = self.backend.node.actor(&namespace, &key);
+        let may_be_retry = id.is_some();
+        let request = Request::Count {
+            namespace,
+            key,
+            by,
+            id,
+            actor,
+            durability: options.durability,
+        };
+        let mut deadline = context.deadline;
+        match Kv::new(self.backend)
+            .write(&mut deadline, options, request)
+            .await
+        {
+            Ok((reply, _)) => Counter::new(Lookup::from_reply(reply)?, next_actor),
+            // Only the actor knows whether an earlier attempt with this id was counted, and it may
+            // be among the unreachable replicas (`models/CAUSALITY.md`, rule 21).
+            Err(error) if may_be_retry && error.code() == Code::InsufficientReplicas => {
+                Err(error.with_outcome(Outcome::Unknown))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Deletes a counter.
+    ///
+    /// # Errors
+    /// `OTHER_KIND` if the namespace does not store counters, or the errors of [`Kv::delete`].
+    pub async fn delete(
+        self,
+        context: &RequestContext<'_>,
+        namespace: Option<&str>,
+        key: Bytes,
+        causal_context: Option<String>,
+        options: WriteOptions,
+    ) -> Result<Written> {
+        let namespace = self.namespace_for_write(context, namespace).await?;
+        Kv::new(self.backend)
+            .delete(context, namespace, key, causal_context, options)
+            .await
+    }
+
+    async fn namespace_for_write(
+        self,
+        context: &RequestContext<'_>,
+        name: Option<&str>,
+    ) -> Result<Arc<Namespace>> {
+        Namespaces::new(self.backend)
+            .for_write(context, name, COUNTERS)
+            .await
+    }
+}
+
+impl Counter {
+    /// Parses the entry of a counter, which the node returns as decimal text.
+    fn new(lookup: Lookup, actor: Option<Incarnation>) -> Result<Self> {
+        let entry = match lookup {
+            Lookup::Found(entry) => entry,
+            Lookup::Missing(missing) => return Ok(Self::Missing(missing)),
+            Lookup::Siblings(_) => return Err(ServiceError::unexpected_reply()),
+        };
+        let text = std::str::from_utf8(entry.value()).ok();
+        let value = text.and_then(|text| text.parse().ok());
+        Ok(Self::Found {
+            value: value.ok_or_else(ServiceError::unexpected_reply)?,
+            actor,
+            acks: entry.answered().clone(),
+        })
+    }
+}

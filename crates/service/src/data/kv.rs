@@ -1,0 +1,239 @@
+//! Get, put, delete, scan and batch.
+//!
+//! A read has a synchronous entry point, [`Kv::begin_get`]. If the value is in a memtable or in
+//! the block cache, the read completes there without a future, a timer or an allocation.
+//!
+//! The other operations take a namespace that the adapter has resolved beforehand. An adapter can
+//! therefore reject a request for an unknown namespace before it reads the request body.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_node::{
+    BatchItem, Consistency, DEFAULT_NAMESPACE, Durability, Namespace, Put, Reply, Request, Scan,
+    Step,
+};
+
+use super::results::{BatchResults, ItemResult, Lookup, ScanPage, Written};
+use crate::admission::{Admission, Deadline};
+use crate::backend::Backend;
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+
+/// The operations on keys.
+#[derive(Clone, Copy)]
+pub struct Kv<'a> {
+    backend: &'a Backend,
+}
+
+/// The conditions under which a write is acknowledged.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WriteOptions {
+    /// The number of replicas that must acknowledge the write.
+    pub consistency: Consistency,
+    /// Whether the write must be synced to disk. `None` uses the policy of the namespace.
+    pub durability: Option<Durability>,
+}
+
+/// A read that [`Kv::begin_get`] has started.
+pub enum Read {
+    /// The read completed from memory.
+    Ready(Lookup),
+    /// The read needs the disk or other replicas. Pass it to [`Kv::finish_get`].
+    Pending(PendingRead),
+}
+
+/// The remaining work of a read.
+pub struct PendingRead(Step);
+
+impl<'a> Kv<'a> {
+    pub(crate) fn new(backend: &'a Backend) -> Self {
+        Self { backend }
+    }
+
+    /// Reads a key. A `namespace` of `None` means the default namespace.
+    ///
+    /// # Errors
+    /// Fails if the namespace does not exist, the key is invalid, or the read quorum is not reached.
+    pub async fn get(
+        self,
+        context: &RequestContext<'_>,
+        namespace: Option<&str>,
+        key: &[u8],
+        consistency: Consistency,
+    ) -> Result<Lookup> {
+        match self.begin_get(context, namespace, key, consistency)? {
+            Read::Ready(lookup) => Ok(lookup),
+            Read::Pending(read) => self.finish_get(context, read).await,
+        }
+    }
+
+    /// Starts a read, and completes it if that needs no waiting.
+    ///
+    /// # Errors
+    /// Fails if the namespace does not exist, the key is invalid, or a rate limit is exceeded.
+    #[inline]
+    pub fn begin_get(
+        self,
+        _context: &RequestContext<'_>,
+        namespace: Option<&str>,
+        key: &[u8],
+        consistency: Consistency,
+    ) -> Result<Read> {
+        let node = &self.backend.node;
+        let name = namespace.unwrap_or(DEFAULT_NAMESPACE);
+        match node.in_namespace(name, |namespace| node.get(consistency, namespace, key))? {
+            Step::Reply(reply) => Ok(Read::Ready(Lookup::from_reply(reply?)?)),
+            step => Ok(Read::Pending(PendingRead(step))),
+        }
+    }
+
+    /// Waits for a read that [`Kv::begin_get`] could not complete.
+    ///
+    /// # Errors
+    /// Fails if the disk fails, the read quorum is not reached, or the deadline expires.
+    pub async fn finish_get(
+        self,
+        context: &RequestContext<'_>,
+        read: PendingRead,
+    ) -> Result<Lookup> {
+        Lookup::from_reply(self.backend.complete(read.0, &context.deadline).await?)
+    }
+
+    /// Stores a value.
+    ///
+    /// # Errors
+    /// Fails if the write is invalid, exceeds a quota, or is not acknowledged as `options` require.
+    /// [`ServiceError::outcome`] states whether it took effect.
+    pub async fn put(
+        self,
+        context: &RequestContext<'_>,
+        namespace: Arc<Namespace>,
+        put: Put,
+        options: WriteOptions,
+    ) -> Result<Written> {
+        let request = Request::Put {
+            namespace,
+            put,
+            durability: options.durability,
+        };
+        let mut deadline = context.deadline;
+        let (reply, _) = self.write(&mut deadline, options, request).await?;
+        Written::from_reply(reply)
+    }
+
+    /// Deletes a key. With a `causal_context`, only the versions that it covers are deleted.
+    ///
+    /// # Errors
+    /// The same as for [`Kv::put`].
+    pub async fn delete(
+        self,
+        context: &RequestContext<'_>,
+        namespace: Arc<Namespace>,
+        key: Bytes,
+        causal_context: Option<String>,
+        options: WriteOptions,
+    ) -> Result<Written> {
+        let request = Request::Delete {
+            namespace,
+            key,
+            context: causal_context,
+            durability: options.durability,
+        };
+        let mut deadline = context.deadline;
+        let (reply, _) = self.write(&mut deadline, options, request).await?;
+        Written::from_reply(reply)
+    }
+
+    /// Reads one page of a key range.
+    ///
+    /// # Errors
+    /// Fails if the range, limit or cursor is invalid, or if a part of the range has no read quorum.
+    pub async fn scan(
+        self,
+        context: &RequestContext<'_>,
+        namespace: Arc<Namespace>,
+        scan: Scan,
+        consistency: Consistency,
+    ) -> Result<ScanPage> {
+        let node = &self.backend.node;
+        let now = node.now();
+        let step = node.step(now, consistency, Request::Scan { namespace, scan });
+        match self.backend.complete(step, &context.deadline).await? {
+            Reply::Page(page) => Ok(ScanPage { page, now }),
+            _ => Err(ServiceError::unexpected_reply()),
+        }
+    }
+
+    /// Runs several gets, puts and deletes. Each item has its own result.
+    ///
+    /// # Errors
+    /// Fails if the batch as a whole is rejected, for example because it is too large.
+    pub async fn batch(
+        self,
+        context: &RequestContext<'_>,
+        namespace: Arc<Namespace>,
+        items: Vec<BatchItem>,
+        options: WriteOptions,
+    ) -> Result<BatchResults> {
+        let mut deadline = context.deadline;
+        self.write_batch(&mut deadline, namespace, items, options)
+            .await
+    }
+
+    /// Returns the maximum number of entries in a page.
+    #[must_use]
+    pub fn page_entries_max(self) -> usize {
+        self.backend.node.page_entries_max()
+    }
+
+    /// Returns the size, in bytes, at which a page or the values of a batch response end.
+    #[must_use]
+    pub fn page_len_max(self) -> usize {
+        self.backend.node.page_len_max()
+    }
+
+    /// Runs a batch. Backpressure may extend `deadline`.
+    pub(super) async fn write_batch(
+        self,
+        deadline: &mut Deadline,
+        namespace: Arc<Namespace>,
+        items: Vec<BatchItem>,
+        options: WriteOptions,
+    ) -> Result<BatchResults> {
+        let count = items.len();
+        let request = Request::Batch {
+            namespace,
+            items,
+            durability: options.durability,
+        };
+        match self.write(deadline, options, request).await? {
+            (Reply::Batch(replies), now) if replies.len() == count => {
+                let items = replies
+                    .into_iter()
+                    .map(|reply| Ok(ItemResult::from(reply?)));
+                Ok(BatchResults {
+                    items: items.collect(),
+                    now,
+                })
+            }
+            _ => Err(ServiceError::unexpected_reply()),
+        }
+    }
+
+    /// Applies backpressure, which may extend `deadline`, and then runs a write. Returns the reply
+    /// and the node's time when the write started.
+    pub(super) async fn write(
+        self,
+        deadline: &mut Deadline,
+        options: WriteOptions,
+        request: Request,
+    ) -> Result<(Reply, UnixMillis)> {
+        let node = &self.backend.node;
+        Admission::throttle_write(node, deadline).await;
+        let now = node.now();
+        let step = node.step(now, options.consistency, request);
+        Ok((self.backend.complete(step, deadline).await?, now))
+    }
+}

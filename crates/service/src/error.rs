@@ -1,0 +1,192 @@
+//! The transport-free error of all operations, and the mapping of lower-level errors to codes.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use ringwood_api::error::{Code, Outcome};
+use ringwood_lsm as lsm;
+use ringwood_node::{NodeError, ReplicasWhy};
+use ringwood_protocol::quorum::{read, write};
+use ringwood_protocol::topology::Refused;
+
+/// The result of an operation.
+pub type Result<T, E = ServiceError> = std::result::Result<T, E>;
+
+/// The suggested wait before retrying a temporary server-side failure.
+const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The reason why an operation failed, and whether it changed anything.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{detail}")]
+pub struct ServiceError {
+    code: Code,
+    detail: Cow<'static, str>,
+    outcome: Outcome,
+    retry_after: Option<Duration>,
+}
+
+impl ServiceError {
+    /// Creates an error with the outcome [`Outcome::NotApplied`].
+    ///
+    /// Clients may show `detail` without the title of the code, so it must be a complete statement.
+    #[must_use]
+    pub fn new(code: Code, detail: impl Into<Cow<'static, str>>) -> Self {
+        Self {
+            code,
+            detail: detail.into(),
+            outcome: Outcome::NotApplied,
+            retry_after: (code.retryable() && code.status() >= 500).then_some(DEFAULT_RETRY_AFTER),
+        }
+    }
+
+    /// Returns the stable error code.
+    #[must_use]
+    pub fn code(&self) -> Code {
+        self.code
+    }
+
+    /// Returns the cause, in words.
+    #[must_use]
+    pub fn detail(&self) -> &str {
+        &self.detail
+    }
+
+    /// Returns whether the operation took effect. The value has no meaning for reads.
+    #[must_use]
+    pub fn outcome(&self) -> Outcome {
+        self.outcome
+    }
+
+    /// Returns how long the client should wait before it retries.
+    #[must_use]
+    pub fn retry_after(&self) -> Option<Duration> {
+        self.retry_after
+    }
+
+    pub(crate) fn with_outcome(self, outcome: Outcome) -> Self {
+        Self { outcome, ..self }
+    }
+
+    /// Logs and reports a reply of the node that has the wrong type for its request, which is a bug.
+    pub(crate) fn unexpected_reply() -> Self {
+        const DETAIL: &str = "the node returned a reply of the wrong type for the request";
+        tracing::error!("{DETAIL}");
+        Self::new(Code::Internal, DETAIL)
+    }
+}
+
+impl From<NodeError> for ServiceError {
+    fn from(error: NodeError) -> Self {
+        let outcome = match error.outcome() {
+            ringwood_node::Outcome::NotApplied => Outcome::NotApplied,
+            ringwood_node::Outcome::Applied => Outcome::Applied,
+            ringwood_node::Outcome::Unknown => Outcome::Unknown,
+        };
+        let converted = Self::new(code_of(&error), error.to_string());
+        Self {
+            outcome,
+            retry_after: error.retry_after().or(converted.retry_after),
+            ..converted
+        }
+    }
+}
+
+impl From<Refused> for ServiceError {
+    fn from(refused: Refused) -> Self {
+        Self::new(code_of_refused(&refused), refused.to_string())
+    }
+}
+
+fn code_of(error: &NodeError) -> Code {
+    match error {
+        NodeError::EmptyKey => Code::KeyEmpty,
+        NodeError::KeyTooLarge { .. } => Code::KeyTooLarge,
+        NodeError::ValueTooLarge { .. } => Code::ValueTooLarge,
+        NodeError::InvalidContentType { .. } => Code::HeaderInvalid,
+        NodeError::InvalidTtl { .. } => Code::TtlInvalid,
+        NodeError::InvalidContext(_) => Code::ContextInvalid,
+        NodeError::NoSuchNamespace { .. } => Code::NamespaceNotFound,
+        NodeError::NamespaceInDoubt { .. } => Code::StoreFailed,
+        NodeError::NamespaceExists { .. } => Code::NamespaceExists,
+        NodeError::TooManyNamespaces { .. } | NodeError::NamespacesExhausted => {
+            Code::NamespacesExhausted
+        }
+        NodeError::DefaultNamespace => Code::NamespaceProtected,
+        NodeError::InvalidNamespaceName { .. } | NodeError::UnsupportedPolicy { .. } => {
+            Code::NamespaceInvalid
+        }
+        NodeError::InvertedRange => Code::RangeInverted,
+        NodeError::InvalidLimit { .. } => Code::ParameterInvalid,
+        NodeError::InvalidCursor(_) => Code::CursorInvalid,
+        NodeError::BatchTooLarge { .. } => Code::BatchTooLarge,
+        NodeError::Unprocessed => Code::Unprocessed,
+        NodeError::RateLimited { .. } => Code::RateLimited,
+        NodeError::QuotaExceeded { .. } => Code::QuotaExceeded,
+        NodeError::NoView => Code::Unavailable,
+        NodeError::HasReplicas | NodeError::TooFewReplicas => Code::InsufficientReplicas,
+        NodeError::Replicas(error) => code_of_replicas(error.why),
+        NodeError::DamagedRecord { .. } => Code::CorruptData,
+        NodeError::Engine(error) => code_of_engine(error),
+        NodeError::TooManySiblings => Code::TooManySiblings,
+        NodeError::ActorGone => Code::ActorGone,
+        NodeError::CounterOverflow => Code::CounterOverflow,
+        NodeError::OtherKind { .. } => Code::OtherKind,
+        _ => Code::Internal,
+    }
+}
+
+fn code_of_replicas(why: ReplicasWhy) -> Code {
+    match why {
+        ReplicasWhy::Read(read::Why::Deadline) | ReplicasWhy::Write(write::Why::Deadline) => {
+            Code::DeadlineExceeded
+        }
+        ReplicasWhy::Write(write::Why::Contended) => Code::Contended,
+        ReplicasWhy::Read(_) | ReplicasWhy::Write(_) => Code::InsufficientReplicas,
+    }
+}
+
+fn code_of_engine(error: &lsm::Error) -> Code {
+    match error {
+        _ if error.is_disk_full() => Code::DiskFull,
+        lsm::Error::Corruption(_) => Code::CorruptData,
+        lsm::Error::Failed { .. } => Code::StoreFailed,
+        lsm::Error::OutcomeUnknown { .. } => Code::OutcomeUnknown,
+        lsm::Error::Stalled | lsm::Error::Blocked { .. } => Code::WritesStalled,
+        lsm::Error::KeyTooLarge { .. } => Code::KeyTooLarge,
+        lsm::Error::ValueTooLarge { .. } => Code::ValueTooLarge,
+        lsm::Error::BatchTooLarge { .. } => Code::BatchTooLarge,
+        lsm::Error::InvertedRange => Code::RangeInverted,
+        lsm::Error::Closed => Code::Unavailable,
+        lsm::Error::CheckpointTarget {
+            problem: lsm::TargetProblem::NotEmpty,
+            ..
+        } => Code::TargetExists,
+        lsm::Error::CheckpointTarget { .. } => Code::PathInvalid,
+        lsm::Error::CheckpointNotMade { cause, .. } => code_of_engine(cause),
+        lsm::Error::Io { .. } => Code::IoError,
+        _ => Code::Internal,
+    }
+}
+
+/// Maps the rejection of a topology command to its error code.
+pub(crate) const fn code_of_refused(refused: &Refused) -> Code {
+    match refused {
+        Refused::UnknownNode { .. } => Code::NodeNotFound,
+        Refused::NodeRemoved { .. } => Code::NodeRemoved,
+        Refused::NameTaken { .. } | Refused::AddressTaken { .. } => Code::NodeExists,
+        Refused::NodeLives { .. } => Code::NodeLives,
+        Refused::NodeFailed { .. } => Code::NodeFailed,
+        Refused::NodeGoes { .. } => Code::NodeLeaving,
+        Refused::TooFewNodes { .. } | Refused::LastNode => Code::TooFewNodes,
+        Refused::LastCopy { .. } => Code::LastCopy,
+        Refused::RingChanged { .. } => Code::RingChanged,
+        Refused::InvalidNamespaceName => Code::NamespaceInvalid,
+        Refused::NamespaceExists { .. } => Code::NamespaceExists,
+        Refused::UnknownNamespace { .. } => Code::NamespaceNotFound,
+        Refused::DefaultNamespace => Code::NamespaceProtected,
+        Refused::NamespacesExhausted => Code::NamespacesExhausted,
+        Refused::NamespaceChanged { .. } | Refused::SettingsChanged => Code::ChangedMeanwhile,
+        Refused::InvalidSettings => Code::SettingsInvalid,
+        _ => Code::ClusterRefused,
+    }
+}

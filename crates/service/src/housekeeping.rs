@@ -1,0 +1,50 @@
+//! The periodic work of a serving node.
+//!
+//! Once a second the node samples its health state, checks its data directory, releases resources
+//! that clients have abandoned, and reclaims space if the disk is full. A cluster member also
+//! exchanges quota usage with its peers.
+
+use std::time::Duration;
+
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::MissedTickBehavior;
+
+use crate::backend::Backend;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until the future is dropped.
+pub(crate) async fn run(backend: &Backend) {
+    let share_quotas = async {
+        match backend.member() {
+            Some(member) => member.share_quotas().await,
+            None => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        () = sweep(backend) => {}
+        () = share_quotas => {}
+    }
+}
+
+async fn sweep(backend: &Backend) {
+    let mut ticks = tokio::time::interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut reclaiming: Option<JoinHandle<()>> = None;
+    loop {
+        ticks.tick().await;
+        // Sampling the state records when it changed, even if no client asks for it.
+        backend.state();
+        let node = backend.node.clone();
+        let sweep = move || {
+            node.engine().check_directory();
+            node.sweep(node.now());
+        };
+        // The only possible error is a panic, which the panic hook has already reported.
+        let _ = spawn_blocking(sweep).await;
+        if reclaiming.as_ref().is_none_or(JoinHandle::is_finished) {
+            let node = backend.node.clone();
+            reclaiming = Some(spawn_blocking(move || node.make_room()));
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! [`Service`], the entry point that protocol adapters share.
+//!
+//! The service owns the node and its runtime. It has no operations of its own: each accessor
+//! returns a small borrowed handle for one group of operations.
+
+use std::sync::Arc;
+
+use ringwood_env::{Clock, UnixMillis};
+use ringwood_node::Node;
+use tokio::sync::watch;
+
+use crate::admin::{
+    ClusterControl, ClusterView, LatestPlan, Maintenance, MaintenanceSlot, Namespaces, Status,
+};
+use crate::admission::{Limits, RequestPermit};
+use crate::auth::{self, Credentials, Principal, TokenStore};
+use crate::backend::{Backend, Stage};
+use crate::data::{Counters, Kv, Sets};
+use crate::error::Result;
+use crate::housekeeping;
+use crate::runtime::{Member, Ring};
+
+/// The operations of one node, independent of any protocol.
+pub struct Service {
+    backend: Backend,
+    /// `None` disables authentication.
+    tokens: Option<TokenStore>,
+    latest_plan: LatestPlan,
+    maintenance_slot: MaintenanceSlot,
+}
+
+impl Service {
+    /// Creates the service of a standalone node. [`Service::set_member`] attaches it to a cluster.
+    ///
+    /// Without `tokens`, every client is accepted. The health state follows `stage`.
+    #[must_use]
+    pub fn new(
+        node: Node,
+        limits: Limits,
+        tokens: Option<TokenStore>,
+        clock: &dyn Clock,
+        stage: watch::Receiver<Stage>,
+    ) -> Self {
+        Self {
+            backend: Backend::new(node, limits, clock.wall(), stage),
+            tokens,
+            latest_plan: LatestPlan::default(),
+            maintenance_slot: MaintenanceSlot::default(),
+        }
+    }
+
+    /// Attaches the node's cluster membership. Only the first call has an effect.
+    pub fn set_member(&self, member: Member) {
+        self.backend.set_member(member);
+    }
+
+    /// Runs the node's periodic work. The future never completes; drop it to stop the work.
+    pub async fn run_housekeeping(&self) {
+        housekeeping::run(&self.backend).await;
+    }
+
+    /// Identifies the client that sent `credentials`.
+    ///
+    /// # Errors
+    /// `UNAUTHORIZED` if the service has tokens and the credentials are not one of them.
+    #[inline]
+    pub fn authenticate(&self, credentials: Credentials<'_>) -> Result<Principal> {
+        auth::authenticate(self.tokens.as_ref(), credentials)
+    }
+
+    /// Counts a request as in flight until the permit is dropped.
+    ///
+    /// Call it before reading the request body, so that the limit also bounds uploads. Health
+    /// checks, cluster views and reads that complete synchronously need no permit.
+    ///
+    /// # Errors
+    /// `OVERLOADED` if [`Limits::requests`] requests are already in flight.
+    #[inline]
+    pub fn admit(&self) -> Result<RequestPermit<'_>> {
+        self.backend.admission.admit()
+    }
+
+    /// Returns the operations on keys.
+    #[must_use]
+    pub fn kv(&self) -> Kv<'_> {
+        Kv::new(&self.backend)
+    }
+
+    /// Returns the operations on counters.
+    #[must_use]
+    pub fn counters(&self) -> Counters<'_> {
+        Counters::new(&self.backend)
+    }
+
+    /// Returns the operations on sets.
+    #[must_use]
+    pub fn sets(&self) -> Sets<'_> {
+        Sets::new(&self.backend)
+    }
+
+    /// Returns the operations on namespaces.
+    #[must_use]
+    pub fn namespaces(&self) -> Namespaces<'_> {
+        Namespaces::new(&self.backend)
+    }
+
+    /// Returns the operations that report the state of the cluster.
+    #[must_use]
+    pub fn cluster_view(&self) -> ClusterView<'_> {
+        ClusterView::new(&self.backend)
+    }
+
+    /// Returns the operations that change the cluster.
+    #[must_use]
+    pub fn cluster_control(&self) -> ClusterControl<'_> {
+        ClusterControl::new(&self.backend, &self.latest_plan)
+    }
+
+    /// Returns the operations that verify and copy this node's store.
+    #[must_use]
+    pub fn maintenance(&self) -> Maintenance<'_> {
+        Maintenance::new(&self.backend, &self.maintenance_slot)
+    }
+
+    /// Returns the operations that report this node's health and metrics.
+    #[must_use]
+    pub fn status(&self) -> Status<'_> {
+        Status::new(&self.backend)
+    }
+
+    /// Returns the node's current time, against which TTLs are measured.
+    #[must_use]
+    pub fn now(&self) -> UnixMillis {
+        self.backend.node.now()
+    }
+
+    /// Returns the driver that runs quorum requests and serves this node as a replica.
+    #[must_use]
+    pub fn replication(&self) -> &Arc<Ring> {
+        &self.backend.replication
+    }
+}
+
+#[cfg(test)]
+mod tests;

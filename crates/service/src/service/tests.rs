@@ -1,0 +1,167 @@
+//! Tests that call the service directly, as a protocol adapter does.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_api::error::{Code, Outcome};
+use ringwood_api::json::SetBody;
+use ringwood_env::faulty::{Class, Delay, FaultPlan};
+use ringwood_env::{FaultyDisk, SystemClock};
+use ringwood_node::{Consistency, NodeConfig, Put};
+use ringwood_protocol::quorum::Level;
+
+use super::*;
+use crate::admission::Deadline;
+use crate::context::RequestContext;
+use crate::data::{Counter, Increment, Lookup, Read, SetKey, WriteOptions};
+
+fn service_on(disk: &FaultyDisk, tokens: Option<TokenStore>) -> Service {
+    let mut config = NodeConfig::new("store");
+    config.engine.disk = Arc::new(disk.clone());
+    config.engine.log_segment_len = 256 << 10;
+    config.engine.memory_budget = 2 << 20;
+    let (node, (_, stage)) = (Node::open(config).unwrap(), watch::channel(Stage::Serving));
+    Service::new(node, Limits::default(), tokens, &SystemClock, stage)
+}
+
+fn service() -> Service {
+    service_on(&FaultyDisk::new(1), None)
+}
+
+fn context(timeout_ms: u64) -> RequestContext<'static> {
+    RequestContext {
+        principal: Principal::Anonymous,
+        deadline: Deadline::after(Duration::from_millis(timeout_ms)),
+        request_id: "test",
+    }
+}
+
+async fn put(service: &Service, context: &RequestContext<'_>) -> Result<()> {
+    let put = Put {
+        key: "key".into(),
+        value: "value".into(),
+        ..Put::default()
+    };
+    let namespace = service.namespaces().resolve(None)?;
+    let written = service
+        .kv()
+        .put(context, namespace, put, WriteOptions::default());
+    written.await.map(drop)
+}
+
+#[tokio::test]
+async fn stored_value_is_read_back_synchronously() {
+    let (service, context) = (service(), context(60_000));
+    put(&service, &context).await.unwrap();
+    let read = service
+        .kv()
+        .begin_get(&context, None, b"key", Consistency::default());
+    assert!(matches!(read, Ok(Read::Ready(Lookup::Found(entry))) if entry.value() == b"value"));
+}
+
+#[tokio::test]
+async fn write_that_misses_its_deadline_has_an_unknown_outcome() {
+    let disk = FaultyDisk::new(1);
+    let service = service_on(&disk, None);
+    put(&service, &context(60_000)).await.unwrap();
+    disk.on_delay(std::thread::sleep);
+    let delay = Delay {
+        on: Class::Writes,
+        suffix: "",
+        chance: 1.0,
+        by: Duration::from_millis(500),
+    };
+    disk.set_plan(FaultPlan {
+        delays: vec![delay],
+        ..FaultPlan::default()
+    });
+    let error = put(&service, &context(0)).await.unwrap_err();
+    disk.set_plan(FaultPlan::default());
+    assert_eq!(
+        (error.code(), error.outcome()),
+        (Code::DeadlineExceeded, Outcome::Unknown)
+    );
+}
+
+#[tokio::test]
+async fn set_removal_keeps_an_element_that_was_added_concurrently() {
+    let (service, context) = (service(), context(60_000));
+    let key = SetKey::new(b"tags").unwrap();
+    let change = async |change: SetBody| {
+        let changed = service
+            .sets()
+            .change(&context, None, &key, &change, WriteOptions::default());
+        changed.await.unwrap()
+    };
+    let both = vec!["a".to_owned(), "b".to_owned()];
+    let observed = change(SetBody {
+        add: both.clone(),
+        ..SetBody::default()
+    })
+    .await;
+    change(SetBody {
+        add: vec!["a".to_owned()],
+        ..SetBody::default()
+    })
+    .await;
+    let left = change(SetBody {
+        add: Vec::new(),
+        remove: both,
+        context: observed.context,
+    })
+    .await;
+    assert_eq!(left.elements, ["a"]);
+}
+
+#[tokio::test]
+async fn increment_with_an_id_counts_once_and_is_unknown_without_a_quorum() {
+    let (service, context) = (service(), context(60_000));
+    let increment = async |id: Option<&'static str>, replicas| {
+        let increment = Increment {
+            by: 5,
+            id: id.map(Bytes::from),
+            actor: None,
+        };
+        let mut options = WriteOptions::default();
+        options.consistency.write = Level::Exactly(replicas);
+        let counters = service.counters();
+        counters
+            .increment(&context, None, "hits".into(), increment, options)
+            .await
+    };
+    for _ in 0..2 {
+        let counter = increment(Some("first"), 1).await;
+        assert!(matches!(counter, Ok(Counter::Found { value: 5, .. })));
+    }
+    for (id, outcome) in [
+        (Some("first"), Outcome::Unknown),
+        (None, Outcome::NotApplied),
+    ] {
+        let error = increment(id, 2).await.unwrap_err();
+        assert_eq!(
+            (error.code(), error.outcome()),
+            (Code::InsufficientReplicas, outcome)
+        );
+    }
+}
+
+#[tokio::test]
+async fn authentication_identifies_the_token() {
+    assert_eq!(
+        service().authenticate(Credentials::Missing).unwrap(),
+        Principal::Anonymous
+    );
+    let tokens = TokenStore::parse(b"0123456789abcdef\nfedcba9876543210").unwrap();
+    let service = service_on(&FaultyDisk::new(1), Some(tokens));
+    let principal = service.authenticate(Credentials::Token(b"fedcba9876543210"));
+    assert_eq!(principal.unwrap(), Principal::Token { index: 1 });
+    for rejected in [
+        Credentials::Missing,
+        Credentials::Token(b"0123456789abcdeX"),
+    ] {
+        assert_eq!(
+            service.authenticate(rejected).unwrap_err().code(),
+            Code::Unauthorized
+        );
+    }
+}
