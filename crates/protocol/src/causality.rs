@@ -1,18 +1,34 @@
-//! Which writes replace which, what a replica has seen of them, and when a delete may be forgotten:
-//! rules 1 to 16, 22 and 23 of CAUSALITY, as functions over what a replica holds.
+//! Causality tracking: versions, conflict resolution and tombstone GC.
 //!
-//! [`Clocks`] is what a replica keeps beside the data of a partition, and every rule is a method of it or
-//! stands beside: [`mint`] 1 to 3 and 6, [`store`] 4, 14 and 17's answer, [`purge`] 7, 15 and 16,
-//! [`exchange`] 8, 9 and 11, [`settle`] 14, [`start`] 22, [`audit`] 23. What is to be written comes out; whoever calls
-//! changes data and clocks in one record of its log, under the partition's lock.
+//! A replica must decide which versions supersede which, and when a tombstone can be purged without
+//! the deleted value coming back. This module implements rules 1 to 16, 22 and 23 of
+//! `models/CAUSALITY.md` as functions without I/O.
+//!
+//! A *dot* is an incarnation and a counter, and identifies one version. To *mint* a version is to
+//! assign it a dot and a hybrid timestamp. The replica that does so is the *origin*. Beside the
+//! data of a partition, each replica stores a [`CausalState`] with two sets of dots: the
+//! *seen-clock* and the *purged clock*.
+//!
+//! | Module | Subject | Rules |
+//! |---|---|---|
+//! | [`mint`] | Creating a version | 1 to 3, 6 |
+//! | [`store`] | Storing a replicated version | 4, 14, 17 |
+//! | [`purge`] | Tombstone GC | 7, 15, 16, 20 |
+//! | [`exchange`] | Anti-entropy | 8, 9, 11 |
+//! | [`settle`] | Incarnation GC | 14 |
+//! | [`start`] | Recovery after an unclean start | 22 |
+//! | [`scrub`] | Restoring lost versions | 23 |
+//!
+//! The functions return the changes to write. The caller holds the partition's lock and writes data
+//! and clocks in one log record. Storage layout, replica placement and messaging are also the
+//! caller's job.
 //!
 //! # Invariants
-//! - `causality-1`: what was acknowledged is held, or something that its writer had read it for.
-//! - `causality-2`: what was replaced or deleted never comes back, at whatever time which message arrives.
-//! - `causality-3`: replicas that have met hold the same.
-//! - `causality-4`: every tombstone is purged in the end.
-//!
-//! *Not here*: where objects lie, who is a replica, when what is sent to whom.
+//! - `causality-1`: an acknowledged version stays stored until a version whose writer had read it
+//!   supersedes it.
+//! - `causality-2`: a superseded or deleted version never returns, however late a message arrives.
+//! - `causality-3`: replicas store the same data after they have synchronised with each other.
+//! - `causality-4`: every tombstone is eventually purged.
 
 pub mod exchange;
 #[cfg(feature = "plant")]
@@ -40,8 +56,9 @@ pub use settle::Closed;
 pub use start::Start;
 pub use store::{Lww, Stored, Way};
 
-/// What a replica knows of the writes of a partition, beside the data.
+/// The causality metadata that a replica keeps for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: CausalState
 pub struct Clocks {
     incarnation: Incarnation,
     seen: Clock,
@@ -51,7 +68,7 @@ pub struct Clocks {
 }
 
 impl Clocks {
-    /// Of a replica that mints as `incarnation`, with its clocks as they were stored.
+    /// Restores the state of a replica that mints as `incarnation` from its stored clocks.
     #[must_use]
     pub fn new(incarnation: Incarnation, seen: Clock, purged: Clock) -> Self {
         Self {
@@ -63,7 +80,7 @@ impl Clocks {
         }
     }
 
-    /// With a defect, for the tests of the tests.
+    /// Builds an instance with an injected bug.
     #[cfg(feature = "plant")]
     #[must_use]
     pub fn with_plant(mut self, plant: Plant) -> Self {
@@ -71,42 +88,45 @@ impl Clocks {
         self
     }
 
-    /// Under which it mints.
+    /// Returns the incarnation under which this replica mints versions.
     #[must_use]
     pub const fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
 
-    /// Every dot that is held here, or is obsolete here.
+    /// Returns the seen-clock: every dot that is stored here or known to be obsolete.
     #[must_use]
     pub const fn seen(&self) -> &Clock {
         &self.seen
     }
 
-    /// Covers every tombstone that was purged here, or that a source of a full compare had purged. What it covers
-    /// beyond what was seen is on its way here.
+    /// Returns the purged clock.
+    ///
+    /// It covers every tombstone purged by this replica or by the source of a full comparison. Dots
+    /// that it covers beyond the seen-clock belong to a comparison that has not finished.
     #[must_use]
     pub const fn purged(&self) -> &Clock {
         &self.purged
     }
 
-    /// The incarnations that are closed in the epoch that is applied here.
+    /// Returns the incarnations that are closed in the locally applied epoch.
     #[must_use]
     pub const fn closed(&self) -> &Closed {
         &self.closed
     }
 
-    /// The same, to change them.
+    /// Returns the closed incarnations for modification.
     pub const fn closed_mut(&mut self) -> &mut Closed {
         &mut self.closed
     }
 
-    /// Takes note of dots that are held here, as whoever has looked at all that is held has found.
+    /// Adds dots to the seen-clock that a full scan of the partition found in local storage.
     pub fn merge(&mut self, held: &Clock) {
         self.seen.merge(held);
     }
 
-    /// Takes note of dots that were stored, in the record that stores them.
+    /// Adds dots to the seen-clock. The caller persists this in the record that stores their
+    /// versions.
     pub fn add(&mut self, dots: &[Dot]) {
         for &dot in dots {
             self.seen.add(dot);

@@ -1,15 +1,17 @@
-//! Hands over what was kept for replicas that did not take their writes: which of it is next, and when.
+//! Hinted handoff: schedules the delivery of stored hints to their target replicas.
 //!
-//! A *pile* is all that this node keeps for one replica. [`Handoff`] asks for one page of hints at a time to be handed
-//! to a node, the oldest first, and hears what became of it. What is in a pile, and how far it was taken, is kept with
-//! the hints, not here: so after a restart it goes on where it was.
+//! A [`HintQueue`] identifies the hints that this node stores for one replica. [`Handoff`] chooses
+//! the next queue for each target node and asks the caller to deliver one page of it, oldest hints
+//! first. It limits the throughput and backs off after a failure.
+//!
+//! The caller stores and deletes the hints and tracks the position in each queue, so delivery
+//! resumes at the same point after a restart.
 //!
 //! # Invariants
-//! - `handoff-1`: a node is handed one page at a time, so what is in a pile comes in its order.
-//! - `handoff-2`: no more bytes are handed over than its rate allows, but for one page for each node.
-//! - `handoff-3` (27): while a node answers, each of its piles has its turn, whatever becomes of the others.
-//!
-//! *Not here*: the hints, and who may drop them.
+//! - `handoff-1`: at most one page is in flight to a node, so the hints of a queue arrive in order.
+//! - `handoff-2`: delivery exceeds the rate limit by at most one page per node.
+//! - `handoff-3` (invariant 27): while a node responds, each of its queues gets a turn, even if the
+//!   others fail.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::time::Duration;
@@ -22,80 +24,82 @@ use crate::time::Time;
 const WAIT_MIN: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The hints for one replica.
+/// Identifies the hints stored for one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+// rename: HintQueue
 pub struct Pile {
-    /// The node that did not take them.
+    /// The node that missed the writes.
     pub target: NodeId,
-    /// Where their keys are.
+    /// The partition of the keys.
     pub partition: PartitionId,
 }
 
-/// What became of a page.
+/// The result of delivering one page of hints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: HandoffResult
 pub enum Handed {
-    /// So many bytes of the pile are gone from here; there may be more.
+    /// This many bytes were removed from the queue. More hints may remain.
     Some(u64),
-    /// Nothing is left in the pile.
+    /// The queue is empty.
     All,
-    /// The node did not take it now.
+    /// The target did not accept the page. It is retried later.
     NotNow,
 }
 
-/// What happens to it.
+/// An input to [`Handoff`].
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// The moment of [`Handoff::next_deadline`] has come.
+    /// The time of [`Handoff::next_deadline`] has been reached.
     Wake,
-    /// These are all the piles that can be handed over now.
+    /// Replaces the set of queues that are ready for delivery.
     Waiting(BTreeSet<Pile>),
-    /// What became of [`Effect::HandOver`].
+    /// An [`Effect::HandOver`] has completed.
     Handed {
-        /// As it was given.
+        /// The number of that effect.
         number: u64,
-        /// What became of it.
+        /// The result of the delivery.
         handed: Handed,
     },
-    /// What may be handed over, in bytes a second.
+    /// Sets the rate limit, in bytes per second.
     Throughput(u64),
 }
 
-/// What it wants done.
+/// An action that [`Handoff`] asks the caller to perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Hand the next page of this pile over: [`Input::Handed`], always.
+    /// Deliver the next page of a queue. The caller must always respond with [`Input::Handed`].
     HandOver {
-        /// Comes back.
+        /// Identifies this effect in the response.
         number: u64,
-        /// Which.
+        /// The queue to deliver from.
         pile: Pile,
     },
 }
 
-/// Hands one node's hints over.
+/// The hint delivery scheduler of one node.
 #[derive(Clone, Debug)]
 pub struct Handoff {
     waiting: BTreeSet<Pile>,
     turns: BTreeMap<NodeId, Turn>,
     rate: Rate,
-    /// When the next bytes may go.
+    /// The earliest time at which the rate limit allows another page.
     paid: Time,
     last_number: u64,
     effects: VecDeque<Effect>,
 }
 
-/// Where a node's piles are at.
+/// The delivery state for one target node.
 #[derive(Clone, Debug, Default)]
 struct Turn {
     asking: Option<(u64, Pile)>,
-    /// The next pile is this one, or the first behind it.
+    /// The partition at which the search for the next queue starts.
     next: u16,
     failures: u32,
     wait_until: Time,
 }
 
 impl Handoff {
-    /// Nothing waits yet.
+    /// Creates a scheduler without queues. `throughput` is in bytes per second.
     #[must_use]
     pub const fn new(now: Time, throughput: u64) -> Self {
         Self {
@@ -108,7 +112,7 @@ impl Handoff {
         }
     }
 
-    /// Takes what happened.
+    /// Handles one input.
     pub fn handle(&mut self, now: Time, input: Input) {
         match input {
             Input::Wake => {}
@@ -127,12 +131,12 @@ impl Handoff {
         self.go_on(now);
     }
 
-    /// What it wants done next, in order.
+    /// Returns the next effect to perform, in order.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }
 
-    /// When to wake it, if nothing happens before. `None`: when something does.
+    /// Returns when to send [`Input::Wake`], or `None` if no timer is needed.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let idle = self.turns.iter().filter(|(node, turn)| {
@@ -189,7 +193,7 @@ impl Handoff {
         }
     }
 
-    /// The first of a node's piles from `next` on, or of all.
+    /// Returns the first queue of `target` from partition `next` on, wrapping around at the end.
     fn next_pile(&self, target: NodeId, next: u16) -> Option<Pile> {
         let first_from = |partition| {
             let partition = PartitionId::new(partition);
@@ -239,7 +243,7 @@ mod tests {
                 .handle(self.now, Input::Handed { number, handed });
         }
 
-        /// Wakes it when it wants to be.
+        /// Advances to the next deadline and wakes the scheduler.
         fn wait(&mut self) -> Duration {
             let due = self.handoff.next_deadline().expect("something is left");
             let waited = due.since(self.now);
@@ -289,7 +293,7 @@ mod tests {
             let waited = trial.wait();
             assert_eq!(waited, WAIT_MIN * (1 << (number - 1)), "longer each time");
         }
-        // What waits is looked at anew, and what is asked stays so.
+        // A new set of queues does not affect the page in flight.
         trial
             .handoff
             .handle(trial.now, Input::Waiting(BTreeSet::new()));

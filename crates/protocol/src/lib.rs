@@ -1,15 +1,23 @@
-//! What nodes agree on and how, as plain state machines: no I/O, no clock, no threads.
+//! Ringwood's distributed protocols, as sans-I/O state machines.
 //!
-//! How to read it: [`time`] is what a deadline is counted in; [`consensus`] is a small Raft, on which
-//! the metadata of a cluster will stand; [`topology`] is that metadata, and [`replicas`] what it says of
-//! one partition; [`membership`] is how each node finds out how all others are; [`causality`]
-//! says which writes replace which; [`coordinator`] is a client's request, over the replicas of its
-//! partition. Replicas that missed something get it by [`handoff`] of what others kept for them, or by [`transfer`].
+//! | Module | Subject |
+//! |---|---|
+//! | [`raft`] | Raft consensus, used by the metadata group |
+//! | [`topology`] | Cluster metadata: nodes, partition placement, moves and namespaces |
+//! | [`replicas`] | The replica set of one partition |
+//! | [`swim`] | SWIM failure detection |
+//! | [`causality`] | Versions, conflict resolution and tombstone GC |
+//! | [`quorum`] | Coordinators of quorum reads and writes, including read repair |
+//! | [`handoff`] | Scheduling of hinted handoff |
+//! | [`streaming`] | Scheduling of partition streaming and anti-entropy |
+//! | [`time`] | Monotonic time for deadlines |
 //!
-//! Every machine is a struct with three methods: `handle(now, input)`, then `poll_effect()` until it
-//! gives nothing more, and `next_deadline()`. Time, randomness (a seed) and ids come in; completions
-//! come back as inputs. That the world stays out is held by the compiler: the crate has no `std`, so
-//! there is nothing here to ask for a time, a socket or a map in random order.
+//! A caller drives a state machine with three methods. It calls `handle(now, input)`, then calls
+//! `poll_effect()` until that returns `None`, and sets a timer for `next_deadline()`. Time, random
+//! seeds and ids are arguments, and completed I/O comes back as an input. The crate is `no_std`, so
+//! it cannot read a clock, open a socket or iterate a map in random order.
+//!
+//! "Rule N" refers to `models/CAUSALITY.md`, and "invariant N" to `docs/internals/invariants.md`.
 #![no_std]
 
 extern crate alloc;

@@ -1,8 +1,11 @@
-//! One request, over the replicas of its partition: a value that the task of the request owns, drives
-//! and drops.
+//! Coordinators of quorum reads and writes.
 //!
-//! [`replicas`] says who they are, [`Standing`] how they are, [`quorum`] how many answers are enough,
-//! [`Failure`] why one does not come. [`write`](mod@write) and [`read`] are the machines.
+//! A coordinator is a state machine for one request on one partition. The request's task creates
+//! it, drives it and drops it. [`write`](mod@write) replicates a write and stores hints. [`read`]
+//! merges the replicas' responses and performs read repair.
+//!
+//! Both start from [`ReplicaTargets`], which combines the [`replicas`] with their health. [`tally`]
+//! computes the quorum sizes, and [`Failure`] describes a failed request to one replica.
 
 mod failure;
 #[cfg(feature = "plant")]

@@ -1,33 +1,35 @@
-//! Agreement on one order of commands among a few nodes: a small Raft (Ongaro and Ousterhout, 2014),
-//! with pre-vote, check-quorum, learners, joint changes, snapshots, transfer and read-index.
+//! Raft consensus (Ongaro and Ousterhout, 2014), with PreVote, CheckQuorum, learners, joint
+//! consensus, snapshots, leadership transfer and ReadIndex.
 //!
-//! A [`Group`] is one member. It is driven through [`Input`]s and [`Effect`]s; [`seam`] says what
-//! each means, and `encode` how messages stand in bytes. Inside, `log` holds entries, `membership` who
-//! counts, and `group` is the machine, with a file for elections, replication, snapshots, reads and
-//! changes each.
+//! A [`RaftNode`] is one member of a group. The caller drives it with the [`Input`]s and
+//! [`Effect`]s defined in [`interface`]. Internally, `node` is the state machine, `log` holds the
+//! entries, `config` tracks voters and learners, and `encode` defines the wire format.
+//!
+//! The caller provides networking and log storage, and retries proposals. A rejected proposal was
+//! never appended. To retry a proposal whose outcome is unknown, the caller must include an id in
+//! the command and deduplicate by it. Idle groups are not quiesced.
 //!
 //! # Order
-//! 1. A [`Persist`] is one atomic batch; batches become durable in the order they are emitted, and
-//!    [`Input::Persisted`] covers all up to its number.
-//! 2. Whatever promises something (a vote, an answer to an append, the request for a vote) rides in
-//!    [`Persist::then_send`].
-//! 3. No message of a term leaves before that term is durable.
-//! 4. A leader's own copy, and a candidate's own vote, count only at [`Input::Persisted`].
-//! 5. [`Effect::Apply`] holds only what is committed *and* durable here; whoever applies it writes
-//!    state and applied index in one batch.
+//! 1. A [`Persist`] is one atomic batch. Batches become durable in the order they are emitted, and
+//!    [`Input::Persisted`] covers all batches up to its number.
+//! 2. A message that depends on durable state (a vote request, a vote or an append response) is
+//!    carried in [`Persist::then_send`].
+//! 3. No message of a term is sent before that term is durable.
+//! 4. A leader's own log entries and a candidate's own vote count only after [`Input::Persisted`].
+//! 5. [`Effect::Apply`] contains only entries that are committed *and* locally durable. The caller
+//!    writes the state and the applied index in one batch.
 //!
 //! # Invariants
 //! - `raft-1`: a term has at most one leader.
-//! - `raft-2`: what is committed at an index is the same entry everywhere, for ever.
-//! - `raft-3`: a leader commits an entry of its own term by counting copies, and earlier ones only
-//!   through it.
-//! - `raft-4`: members change by one voter at a time or jointly, one change after the other, and the
-//!   first of a term only behind a commit of that term. Voters change only to such of whom a majority is there.
-//! - `raft-5`: a read shows everything that was committed before it was asked; no clock vouches for it.
-//! - `raft-6`: a proposal is applied at most once; its outcome is said truly, or to be unknown.
-//!
-//! *Not here*: sockets, the log's place on a disk, retries (a proposal that is refused was
-//! not appended; who repeats one of unknown outcome needs an id inside it), rest for idle groups.
+//! - `raft-2`: the entry committed at an index is the same on all members and never changes.
+//! - `raft-3`: a leader commits by counting replicas only for entries of its own term. Earlier
+//!   entries are committed indirectly.
+//! - `raft-4`: a configuration change affects one voter or uses joint consensus. Changes happen one
+//!   at a time, and only after the leader has committed an entry in its term. A majority of the new
+//!   voters must be responsive and up to date.
+//! - `raft-5`: a read observes every entry committed before the read began, without relying on
+//!   clocks.
+//! - `raft-6`: a proposal is applied at most once. Its reported outcome is correct or "unknown".
 
 mod config;
 mod encode;

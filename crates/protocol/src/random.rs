@@ -1,8 +1,8 @@
-//! Chance from a seed that comes in: SplitMix64 (Steele et al., 2014).
+//! A deterministic pseudo-random number generator: SplitMix64 (Steele et al., 2014).
 
 use core::time::Duration;
 
-/// Numbers that look random and follow from the seed alone.
+/// A generator whose output depends only on its seed.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Random(u64);
 
@@ -19,13 +19,13 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `end`; 0 for none.
+    /// Returns a number below `end`, or 0 if `end` is 0.
     pub(crate) fn below(&mut self, end: usize) -> usize {
         let end = (end as u64).max(1);
         usize::try_from(self.next() % end).unwrap_or(0)
     }
 
-    /// A time shorter than `limit`, to the microsecond; nothing for no limit.
+    /// Returns a duration below `limit`, in whole microseconds, or zero if `limit` is zero.
     pub(crate) fn shorter_than(&mut self, limit: Duration) -> Duration {
         match u64::try_from(limit.as_micros()).unwrap_or(u64::MAX) {
             0 => Duration::ZERO,

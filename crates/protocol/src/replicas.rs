@@ -1,51 +1,54 @@
-//! The replicas of one partition in one epoch, as whoever coordinates a request sees them.
+//! The replica set of one partition in one epoch, as request coordinators use it.
 //!
-//! While a partition moves, some replicas leave and others join. Which of them are read and which are
-//! written to follows from the stage (CAUSALITY rule 13):
+//! While a partition moves, some replicas leave and others join. The stage of the move determines
+//! the read set and the write quorums (rule 13 of `models/CAUSALITY.md`):
+//!
 //! ```text
 //! stage         read set          a write needs its quorum in
 //! Settled       all               all
 //! WriteBoth     stay + leave      (stay + leave) and (stay + join)
 //! ReadNew       stay + join       (stay + leave) and (stay + join)
 //! ```
-//! A replica whose disk was lost or restored is *rebuilding*: it takes writes, which count, and is in
-//! no read set (rule 11).
 //!
-//! *Not here*: who decides all that (the topology), how many answers are enough ([`quorum`](crate::quorum::tally)).
+//! A replica whose disk was lost or restored is *rebuilding*. It accepts writes and counts towards
+//! their durability, but it is not read (rule 11).
+//!
+//! The [`topology`](crate::topology) assigns the replicas, and [`tally`](crate::quorum::tally)
+//! computes the quorum sizes.
 
 use core::fmt;
 
 use ringwood_types::{Epoch, NodeId};
 
-/// Replicas of one partition, those that join and those that leave together: seven, and one that
-/// takes another's place.
+/// Maximum size of a replica set: seven replicas and one that is joining.
 pub const REPLICAS_MAX: usize = 8;
 
-/// A replica's part in the move of its partition.
+/// A replica's role in the move of its partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Part {
-    /// None: it is a replica before and after.
+    /// It is a replica both before and after the move.
     Stays,
     /// It is a replica until the move is done.
     Leaves,
-    /// It is pending: it becomes one with this move.
+    /// It is pending, and becomes a replica when the move is done.
     Joins,
 }
 
 /// One replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Replica {
-    /// Where it is.
+    /// The node that hosts the replica.
     pub node: NodeId,
-    /// What the move does with it.
+    /// The replica's role in the current move.
     pub part: Part,
     /// Its disk was lost or restored, and it has not caught up.
     pub rebuilding: bool,
 }
 
 impl Replica {
-    /// A whole one that stays.
+    /// Returns an in-sync replica that is neither joining nor leaving.
     #[must_use]
+    // rename: in_sync
     pub const fn whole(node: NodeId) -> Self {
         Self {
             node,
@@ -55,18 +58,18 @@ impl Replica {
     }
 }
 
-/// How far the move of a partition has come, as far as reading and writing go.
+/// The stage of a partition move, reduced to its effect on reads and writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stage {
-    /// Nothing moves.
+    /// No move is in progress.
     Settled,
-    /// Writes go to both sets, the old one is read: from the join to the end of the stream.
+    /// Writes go to both sets, and reads to the old set.
     WriteBoth,
-    /// Writes go to both sets, the new one is read.
+    /// Writes go to both sets, and reads to the new set.
     ReadNew,
 }
 
-/// The replicas of one partition in one epoch. A small value: it is copied, and lies in no heap.
+/// The replicas of one partition in one epoch. The type is `Copy` and does not allocate.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ReplicaSet {
     epoch: Epoch,
@@ -78,11 +81,12 @@ pub struct ReplicaSet {
 }
 
 impl ReplicaSet {
-    /// `replicas` in the order of the partition table, which is the same for everybody: it decides
-    /// where a key's later mintings go.
+    /// Creates a replica set. `replicas` must be in the order of the partition table, so that all
+    /// coordinators choose the same replica for re-versioning.
     ///
     /// # Errors
-    /// [`NoReplicaSet`]: such a table is never committed.
+    /// [`InvalidReplicaSet`] if the list is inconsistent. A committed topology never contains such
+    /// a list.
     pub fn new(epoch: Epoch, stage: Stage, replicas: &[Replica]) -> Result<Self, NoReplicaSet> {
         let mut set = Self {
             epoch,
@@ -118,49 +122,49 @@ impl ReplicaSet {
         Ok(set)
     }
 
-    /// The epoch that says so.
+    /// Returns the epoch of this replica set.
     #[must_use]
     pub const fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// How far a move has come.
+    /// Returns the stage of the move.
     #[must_use]
     pub const fn stage(&self) -> Stage {
         self.stage
     }
 
-    /// All replicas, in the order of the table: the old set, and those that join.
+    /// Returns all replicas in table order: the old set, then the joining replicas.
     #[must_use]
     pub fn nodes(&self) -> &[NodeId] {
         self.nodes.as_slice()
     }
 
-    /// Whether `node` is one of them.
+    /// Returns whether `node` is a replica.
     #[must_use]
     pub fn contains(&self, node: NodeId) -> bool {
         self.place(node).is_some()
     }
 
-    /// Those that may be read from: what `held` and a read's answers are counted of.
+    /// Returns the readable replicas. Only they count for reads and for the order check of writes.
     #[must_use]
     pub fn readers(&self) -> Nodes {
         self.of(self.readable())
     }
 
-    /// Those that may mint: whole owners (rules 1 and 15).
+    /// Returns the replicas that may mint versions: the in-sync owners (rules 1 and 15).
     #[must_use]
     pub fn minters(&self) -> Nodes {
         self.of(self.minting())
     }
 
-    /// Those that are rebuilding.
+    /// Returns the rebuilding replicas.
     #[must_use]
     pub fn rebuilding(&self) -> Nodes {
         self.of(self.rebuilding)
     }
 
-    /// These, as members; whoever is none is left out.
+    /// Converts `nodes` to a subset of this set, ignoring nodes that are not replicas.
     #[must_use]
     pub fn members(&self, nodes: &[NodeId]) -> Members {
         nodes.iter().filter_map(|&node| self.place(node)).collect()
@@ -191,12 +195,12 @@ impl ReplicaSet {
         self.all().without(self.joining)
     }
 
-    /// The replicas behind the move.
+    /// The replicas after the move.
     pub(crate) fn new_set(&self) -> Members {
         self.all().without(self.leaving)
     }
 
-    /// The set that is read, rebuilding ones included: the size of a read's quorum follows from it.
+    /// The read set, including rebuilding replicas. Its size determines the read quorum.
     pub(crate) fn read_set(&self) -> Members {
         match self.stage {
             Stage::Settled | Stage::WriteBoth => self.old(),
@@ -204,12 +208,13 @@ impl ReplicaSet {
         }
     }
 
-    /// Whose answers count for a read, and whose `held` for the order of a write.
+    /// The replicas that count for reads and for the order check of writes.
     pub(crate) fn readable(&self) -> Members {
         self.read_set().without(self.rebuilding)
     }
 
-    /// Owners, and whole: not those that join, whose hybrid time may lag until the move is done.
+    /// The in-sync owners. Joining replicas are excluded, because their hybrid time may lag until
+    /// the move is done.
     pub(crate) fn minting(&self) -> Members {
         self.old().without(self.rebuilding)
     }
@@ -230,16 +235,17 @@ impl fmt::Debug for ReplicaSet {
     }
 }
 
-/// This is no table of replicas.
+/// The reason why a list of replicas is not a valid replica set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: InvalidReplicaSet
 pub enum NoReplicaSet {
-    /// Nobody is a replica before the move, or behind it.
+    /// The set before or after the move is empty.
     Empty,
-    /// More than [`REPLICAS_MAX`].
+    /// There are more than [`REPLICAS_MAX`] replicas.
     TooMany(usize),
     /// A node is named twice.
     Twice(NodeId),
-    /// Somebody leaves or joins though nothing moves, or the other way round.
+    /// Replicas join or leave without a move, or a move has no joining or leaving replica.
     StageAndParts,
 }
 
@@ -263,7 +269,7 @@ impl fmt::Display for NoReplicaSet {
 
 impl core::error::Error for NoReplicaSet {}
 
-/// A few nodes, in order.
+/// An ordered list of at most [`REPLICAS_MAX`] nodes, stored inline.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Nodes {
     nodes: [NodeId; REPLICAS_MAX],
@@ -271,7 +277,7 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// The first of `nodes`, as many as there is room for.
+    /// Collects the first [`REPLICAS_MAX`] of `nodes`.
     #[must_use]
     pub fn of(nodes: &[NodeId]) -> Self {
         let mut few = Self::default();
@@ -281,25 +287,25 @@ impl Nodes {
         few
     }
 
-    /// As a slice.
+    /// Returns the nodes as a slice.
     #[must_use]
     pub fn as_slice(&self) -> &[NodeId] {
         &self.nodes[..self.len()]
     }
 
-    /// How many.
+    /// Returns the number of nodes.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.len as usize
     }
 
-    /// Whether there are none.
+    /// Returns whether the list is empty.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Adds one behind the others and says where. There is room: nobody has more replicas.
+    /// Appends `node` and returns its index. The list must not be full.
     fn push(&mut self, node: NodeId) -> usize {
         let place = self.len();
         self.nodes[place] = node;
@@ -324,64 +330,64 @@ impl fmt::Debug for Nodes {
     }
 }
 
-/// Some of the replicas of a set, by their places in it.
+/// A subset of a [`ReplicaSet`], as a bit set of indexes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Members(u8);
 
 impl Members {
-    /// The first `count` places.
+    /// Returns the set of the first `count` indexes.
     #[must_use]
     pub fn first(count: usize) -> Self {
         (0..count).collect()
     }
 
-    /// Whether the one at `place` is among them.
+    /// Returns whether the set contains `index`.
     #[must_use]
     pub const fn contains(self, place: usize) -> bool {
         self.0 & (1 << place) != 0
     }
 
-    /// Adds the one at `place`.
+    /// Adds `index`.
     pub const fn insert(&mut self, place: usize) {
         self.0 |= 1 << place;
     }
 
-    /// Takes out the one at `place`.
+    /// Removes `index`.
     pub const fn remove(&mut self, place: usize) {
         self.0 &= !(1 << place);
     }
 
-    /// Whether there are none.
+    /// Returns whether the set is empty.
     #[must_use]
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// How many.
+    /// Returns the number of replicas in the set.
     #[must_use]
     pub const fn len(self) -> usize {
         self.0.count_ones() as usize
     }
 
-    /// Those in either.
+    /// Returns the union of both sets.
     #[must_use]
     pub const fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// Those in both.
+    /// Returns the intersection of both sets.
     #[must_use]
     pub const fn and(self, other: Self) -> Self {
         Self(self.0 & other.0)
     }
 
-    /// Those not in `other`.
+    /// Returns the replicas that are not in `other`.
     #[must_use]
     pub const fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
 
-    /// Their places, in the order of the table.
+    /// Iterates over the indexes in ascending order.
     pub fn iter(self) -> impl Iterator<Item = usize> {
         (0..REPLICAS_MAX).filter(move |&place| self.contains(place))
     }

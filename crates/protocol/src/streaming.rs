@@ -1,16 +1,17 @@
-//! Fills one partition's replica from others: one that joins, one that is rebuilt, or any, to repair.
+//! Partition streaming: schedules the copying of data to a replica from the other replicas.
 //!
-//! How to read it: a [`Task`] says from whom, and when that is enough; a [`Transfer`] does it: `handle(now, input)`,
-//! then `poll_effect()` until it gives nothing more, and `next_deadline()`. It asks one source for one page whenever the
-//! node's [`Throttle`] gives it a turn, and hears what became of it.
-//! How far a run has come is kept with the data, not here: so after a restart of either
-//! side a new transfer goes on behind the last page.
+//! The same mechanism fills a joining replica, rebuilds a lost one and runs anti-entropy repair. A
+//! [`Task`] lists the sources and how many of them are needed. A [`Transfer`] executes it by
+//! requesting one page from one source whenever the node's [`Throttle`] gives it a turn. It retries
+//! after failures and switches to another source if they persist.
+//!
+//! The caller stores the position of a session with the data, so a new transfer resumes after the
+//! last page when either side restarts. [`causality::exchange`](crate::causality::exchange) defines
+//! the contents of a page and how it is applied (rules 8 and 9).
 //!
 //! # Invariants
-//! - `transfer-1` (9): a source counts once the last page of a run from it was applied, and only if it had applied
-//!   the epoch that matters before the first.
-//!
-//! *Not here*: what is in a page, and what is done with it (CAUSALITY rules 8 and 9: `causality`).
+//! - `transfer-1` (invariant 9): a source counts only once the last page of its session is applied,
+//!   and only if it had applied the required epoch before the first page.
 
 mod rate;
 mod task;
@@ -30,9 +31,9 @@ pub(crate) use rate::Rate;
 pub use task::{Source, Task};
 pub use throttle::Throttle;
 
-/// A source that does not answer within that is asked again.
+/// A page request without a response is retried after this time.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
-/// A source that has failed for so long is left for another one.
+/// After a source has failed for this long, the transfer moves on to the next one.
 const PATIENCE: Duration = Duration::from_secs(30);
 const WAIT_MIN: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -40,40 +41,43 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 /// A page that was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Page {
-    /// Keys that came.
+    /// The number of keys received.
     pub keys: u64,
-    /// Bytes that came.
+    /// The number of bytes received.
     pub len: u64,
-    /// Bytes that it takes of the throttle: more than came, where much was read to find it.
+    /// The bytes charged to the throttle. This exceeds `len` if the source had to scan more than it
+    /// sent.
     pub cost: u64,
-    /// Bytes of the run that are still to come, where its source can guess that.
+    /// The source's estimate of the bytes remaining in the session, if it has one.
     pub left: Option<u64>,
-    /// How long the destination's disk wants to be left alone.
+    /// The pause that the destination's disk needs before the next page.
     pub rest: Duration,
-    /// With the last page of a run: who sent it, and what it had applied before the first.
+    /// Set on the last page of a session: the source's incarnation and the epoch that it had
+    /// applied before the first page.
     pub ended: Option<Witness>,
 }
 
-/// Why no page was applied.
+/// The reason why a page was not applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Failure {
-    /// One of the two has not applied what the other knows of the partition.
+    /// One side has not yet applied the other side's epoch of the partition.
     Behind,
-    /// The source is no replica.
+    /// The source is not a replica of the partition.
     NoReplica,
-    /// The source has purged what the destination has not seen: it needs all that the source holds.
+    /// The source has purged dots that the destination has not seen, so a full comparison is
+    /// needed.
     Purged,
-    /// It was for another stint of either, or came too late.
+    /// The page was for another incarnation of either side, or arrived too late.
     Void,
     /// The clocks of the two machines are too far apart.
     Skew,
     /// The source's disk has failed.
     Disk,
-    /// The destination's disk is full, has failed, or is behind with its work: another source is no help.
+    /// The destination's disk is full, failed or overloaded. Another source would not help.
     Destination,
-    /// What came is no page.
+    /// The response could not be decoded as a page.
     Malformed,
-    /// No answer came.
+    /// The source did not respond.
     Unreachable,
 }
 
@@ -89,63 +93,65 @@ encoded_variants!(Failure {
     9 => Unreachable {},
 });
 
-/// What happens to a transfer.
+/// An input to a [`Transfer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// The moment of [`Transfer::next_deadline`] has come.
+    /// The time of [`Transfer::next_deadline`] has been reached.
     Wake,
-    /// What became of [`Effect::Ask`].
+    /// An [`Effect::Ask`] has completed.
     Asked {
-        /// As it was given.
+        /// The number of that effect.
         number: u64,
-        /// What became of it.
+        /// The applied page, or the failure.
         result: Result<Page, Failure>,
     },
-    /// It may ask for a page: see [`Throttle::next`].
+    /// The throttle allows one page request. See [`Throttle::next`].
     Turn,
 }
 
-/// What it wants done.
+/// An action that a [`Transfer`] asks the caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Ask this source for the next page, and apply it: [`Input::Asked`].
+    /// Request the next page from a source, apply it, and respond with [`Input::Asked`].
     Ask {
-        /// Comes back.
+        /// Identifies this effect in the response.
         number: u64,
-        /// Whom.
+        /// The replica to read from.
         source: Source,
-        /// For what.
+        /// The kind of comparison.
         path: Path,
     },
-    /// It is over. These were pulled from, to the end: enough of them, or, to repair, all that could be.
+    /// The transfer has finished. Lists the sources that were read completely: enough for the task
+    /// or, for a repair, all that were available.
     Done(Vec<Witness>),
 }
 
-/// How far a transfer has come.
+/// The progress of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// When it asked first.
+    /// The time of the first request.
     pub since: Time,
-    /// Keys that came by now.
+    /// The number of keys received so far.
     pub keys: u64,
-    /// Bytes that came by now.
+    /// The number of bytes received so far.
     pub len: u64,
-    /// Bytes that are still to come, where that can be guessed. A further source sends only what differs.
+    /// The estimated bytes remaining from the current source. Further sources send only
+    /// differences.
     pub left: Option<u64>,
-    /// Whom it asks.
+    /// The source of the most recent request.
     pub from: Option<NodeId>,
 }
 
-/// Gets for one replica what others have.
+/// The state machine that streams one partition to one replica.
 #[derive(Clone, Debug)]
 pub struct Transfer {
     sources: Vec<Asked>,
-    /// Of the one that is asked now.
+    /// The index of the current source.
     at: usize,
     needed: usize,
     is_repair: bool,
     since: Epoch,
-    /// The question that is open, and since when.
+    /// The number and start time of the outstanding request.
     asking: Option<(u64, Time)>,
     last_number: u64,
     wait_until: Time,
@@ -154,7 +160,7 @@ pub struct Transfer {
     effects: VecDeque<Effect>,
 }
 
-/// A source, and what is known of it.
+/// The progress and failure history of one source.
 #[derive(Clone, Debug)]
 struct Asked {
     source: Source,
@@ -162,7 +168,7 @@ struct Asked {
     path: Path,
     failures: u32,
     failing_since: Option<Time>,
-    /// It was pulled from to the end.
+    /// Set once the source has been read completely.
     witness: Option<Witness>,
     is_left: bool,
 }
@@ -182,7 +188,7 @@ impl Asked {
 }
 
 impl Transfer {
-    /// Begins to do `task`. Its questions are numbered behind `last_number`.
+    /// Starts `task`. Requests are numbered from `last_number + 1`.
     #[must_use]
     pub fn new(now: Time, task: Task, last_number: u64) -> Self {
         let asked = |&(source, counts): &(Source, usize)| {
@@ -215,9 +221,12 @@ impl Transfer {
         transfer
     }
 
-    /// Goes on with what its task has become: sources come and go while it is under way, and where a person has
-    /// accepted a loss, more are needed once more are whole. What was pulled from those that stay is kept. Whether
-    /// anything is new to it.
+    /// Updates the sources and the required count from `task`, and returns whether anything
+    /// changed. Progress with the remaining sources is kept.
+    ///
+    /// Sources can come and go during a transfer. After an operator has accepted data loss, the
+    /// required count also grows as more replicas get back in sync.
+    // rename: update_task
     pub fn turn_to(&mut self, task: &Task) -> bool {
         let known = self.sources.iter().map(|one| (one.source, one.counts));
         if self.needed == task.needed && known.eq(task.sources.iter().copied()) {
@@ -240,7 +249,7 @@ impl Transfer {
         true
     }
 
-    /// Takes what happened.
+    /// Handles one input.
     pub fn handle(&mut self, now: Time, input: Input) {
         match input {
             Input::Wake => {
@@ -256,30 +265,31 @@ impl Transfer {
         self.go_on();
     }
 
-    /// What it wants done next, in order.
+    /// Returns the next effect to perform, in order.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }
 
-    /// When to wake it, if nothing happens before. `None` while no question is open.
+    /// Returns when to send [`Input::Wake`], or `None` if no request is outstanding.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         self.asking.map(|(_, since)| since.after(ANSWER_WITHIN))
     }
 
-    /// From when on it wants an [`Input::Turn`]. `None` while a question is open, and once it is over.
+    /// Returns the earliest time for the next [`Input::Turn`], or `None` if a request is
+    /// outstanding or the transfer has finished.
     #[must_use]
     pub fn ready_at(&self) -> Option<Time> {
         (!self.is_over && self.asking.is_none()).then_some(self.wait_until)
     }
 
-    /// How far it has come.
+    /// Returns the progress so far.
     #[must_use]
     pub const fn progress(&self) -> Progress {
         self.progress
     }
 
-    /// Who is asked, or next to be; while it is not over.
+    /// Returns the node of the current source. Valid only until the transfer has finished.
     fn source(&self) -> NodeId {
         self.sources[self.at].source.node
     }
@@ -321,7 +331,7 @@ impl Transfer {
         }
     }
 
-    /// Finds whom to ask next, or that it is over.
+    /// Selects the next source, or finishes the transfer.
     fn go_on(&mut self) {
         if self.is_over || self.asking.is_some() {
             return;
@@ -355,7 +365,8 @@ impl Transfer {
         });
     }
 
-    /// The one that is asked now, or the next behind it that is left to ask.
+    /// Returns the first source, starting at the current one, that is neither complete nor
+    /// abandoned.
     fn next_source(&self) -> Option<usize> {
         let count = self.sources.len();
         let mut places = (0..count).map(|step| (self.at + step) % count);

@@ -1,40 +1,42 @@
-//! Who is there: each node's own view of the health of all others.
+//! Failure detection with SWIM (Das et al., 2002) and Lifeguard (Dadgar et al., 2017).
 //!
-//! Who *belongs* to the cluster is committed and comes in ([`Input::Members`]); how they *are* is found
-//! here, by probes and by word of mouth: SWIM (Das et al., 2002) with Lifeguard's local health (Dadgar
-//! et al., 2017). A [`Detector`] is one node's. How to read it: [`states`] are the five states and the
-//! edges between them; [`seam`] is what goes in and comes out; [`message`] is what nodes say, `encode`
-//! how it stands in bytes; `rumors` is what is passed on, `members` what is known; `detector` is the
-//! machine.
+//! Each node runs a [`Detector`], which estimates the health of all other members through probes
+//! and gossip. Membership itself is committed by the metadata group and passed in as
+//! [`Input::Members`]. Health guides requests and repairs, but never moves data by itself. The
+//! caller handles addresses and sockets.
 //!
-//! # How a node comes to be suspicious, and down
-//! Each [gossip interval](Tuning::gossip_interval) a node pings the next of all others, in an order of
-//! chance. Who does not answer in half of it is pinged through three others, and again at once. Who is
-//! silent then too is reported: "silent for so long", with the reporter's name, rides on every message.
-//! Whoever is silent for [`Tuning::suspicion_threshold`] is suspicious, and down after
-//! [`Tuning::down_threshold`], up to twice as late while fewer than three reporters say so. Silence is
-//! always a duration, counted on each node's own clock: no two clocks are compared.
+//! [`states`] defines the five member states, [`interface`] the inputs and effects, and [`message`]
+//! the messages.
 //!
-//! A node that hears that it is silent refutes: it raises its [`Life`], and what was said of an earlier
-//! life is void. So does a restart, with a new generation.
+//! # Probing and suspicion
+//! In every [gossip interval](Tuning::gossip_interval), a node pings the next member in a random
+//! order. If no ack arrives within half an interval, it probes the member indirectly through three
+//! others. If that fails too, it repeats the probe once. It then gossips a report with its own id
+//! and the duration of the silence, piggybacked on its other messages.
 //!
-//! # A node suspects itself first
-//! Missed probes that helpers do not confirm, refutations and time in which this node did not run count
-//! against its own health; the worse it is, the longer it waits before it calls a probe missed. Time in
-//! which it did not run (it was stopped, or the machine slept) is nobody's silence.
+//! A member becomes suspicious after [`Tuning::suspicion_threshold`] of silence, and down after
+//! [`Tuning::down_threshold`]. With fewer than three reporters, the second threshold is extended by
+//! up to a factor of two. Silence is gossiped as a duration, so the clocks of different nodes are
+//! never compared.
+//!
+//! A node refutes a report about itself by increasing its [`Liveness`], which is SWIM's incarnation
+//! number. This invalidates all earlier reports. A restart does the same with a new generation.
+//!
+//! # Local health
+//! A node's own health score worsens when it misses probes that no helper confirms, when it must
+//! refute a report, and when its process is paused. A worse score lengthens its probe timeouts.
+//! Time during which the process was paused does not count as silence of other members.
 //!
 //! # Invariants
-//! - `member-1`: a member's state changes along legal edges only; permanently failed and removed are
-//!   committed elsewhere and only come in.
-//! - `member-2`: what was said of an earlier life of a node has no effect.
-//! - `member-3`: nobody is proposed as failed before it was silent for
-//!   [`Tuning::permanent_failure_threshold`] at a stretch, while most members were reachable, few were
-//!   down and this node was well: when many fail together, it is probably the network, or we.
-//! - `member-4`: a message takes at most [`MESSAGE_LEN_MAX`] bytes, and what is new is said a bounded
-//!   number of times by each node.
-//!
-//! *Not here*: addresses, sockets, who serves what. States guide requests and repairs; they move no
-//! data.
+//! - `member-1`: a member's state changes only along the legal transitions. The states "permanently
+//!   failed" and "removed" are only ever taken from the committed membership.
+//! - `member-2`: gossip about an earlier liveness of a node has no effect.
+//! - `member-3`: a member is proposed as permanently failed only after continuous silence of
+//!   [`Tuning::permanent_failure_threshold`], during which most members were reachable, few were
+//!   down, and this node was healthy. Many simultaneous failures suggest a fault in the network or
+//!   in this node.
+//! - `member-4`: a message has at most [`MESSAGE_LEN_MAX`] bytes, and each node retransmits an
+//!   update a bounded number of times.
 
 mod detector;
 mod encode;

@@ -1,35 +1,35 @@
-//! The time that protocols count in: a node's own, which only goes up.
+//! Monotonic node-local time, used for the timeouts and deadlines of all state machines.
 
 use core::time::Duration;
 
-/// A moment on a node's monotonic clock. Of no meaning to any other node.
+/// An instant on a node's monotonic clock. Instants of different nodes are not comparable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(u64);
 
 impl Time {
-    /// The clock's own beginning.
+    /// The origin of the clock.
     pub const ZERO: Self = Self(0);
 
-    /// This many microseconds after the clock's beginning.
+    /// Returns the instant `micros` microseconds after the origin.
     #[must_use]
     pub const fn from_micros(micros: u64) -> Self {
         Self(micros)
     }
 
-    /// Microseconds since the clock's beginning.
+    /// Returns the microseconds since the origin.
     #[must_use]
     pub const fn micros(self) -> u64 {
         self.0
     }
 
-    /// This much later. Ends at the end of time, 584,000 years on.
+    /// Returns the instant `wait` later. Saturates after about 584,000 years.
     #[must_use]
     pub fn after(self, wait: Duration) -> Self {
         let wait = u64::try_from(wait.as_micros()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(wait))
     }
 
-    /// How long ago `earlier` was; nothing for what is not earlier.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))

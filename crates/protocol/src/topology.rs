@@ -1,28 +1,28 @@
-//! What the metadata group decides: who the nodes are, which of them hold what, and which namespaces
-//! there are.
+//! The cluster metadata: nodes, partition placement, partition moves, namespaces and settings.
 //!
-//! Read in this order: [`placement`] computes which node should hold which partition; `model` is what
-//! is known, [`command`] how it changes, and [`Topology`] the state machine that
-//! the entries of the group's log are applied to; [`Plan`] says what would move, and [`View`] is what
-//! the data path sees.
+//! [`Topology`] is the replicated state machine of the metadata group. Each entry of its
+//! [Raft](crate::raft) log is a [`Command`]. [`placement`] assigns partitions to nodes, [`Plan`]
+//! describes the moves of a rebalance, and [`View`] is the read-only form used to route requests.
+//!
+//! This module only validates and applies commands. The caller decides when to propose them, and
+//! [`swim`](crate::swim) tracks node health.
 //!
 //! # Invariants
-//! Numbered as in the design.
-//! - `topology-3`: epochs never go back; a partition's is that of its last change, and replicas fence by
-//!   it.
-//! - `topology-4`: a partition has one transition at most; what was done for another one, or for an
-//!   earlier stint of its joiner, has no effect.
-//! - `topology-6`: a partition's replicas are on distinct nodes; what is short of the replicas or zones
-//!   that it should have is reported.
-//! - `topology-14`: who leaves is let go once it keeps nothing for others.
-//! - `topology-20`: nodes go from state to state along legal edges only, and only by committed commands.
-//! - `topology-21`: no command takes away the last whole replica of a partition; a disk may, and a person
-//!   may say that it has.
-//! - `topology-26`: an incarnation is one stint of one disk as a replica of one partition; none is issued
-//!   twice, and a disk that has lost anything gets another one.
+//! The numbers are those of `docs/internals/invariants.md`.
 //!
-//! *Not here*: agreement on the order of commands ([`consensus`](crate::raft)), who is healthy, and
-//! who proposes what when.
+//! - `topology-3`: epochs never decrease. A partition has the epoch of its last change, and its
+//!   replicas reject requests from earlier epochs.
+//! - `topology-4`: a partition has at most one move in progress. Work done for another move, or for
+//!   an earlier incarnation of the joining replica, has no effect.
+//! - `topology-6`: the replicas of a partition are on distinct nodes. A shortage of replicas or
+//!   zones is reported.
+//! - `topology-14`: a leaving node is removed only once it stores no hints.
+//! - `topology-20`: node states change only along the legal transitions, and only through committed
+//!   commands.
+//! - `topology-21`: no command removes the last in-sync replica of a partition. Only a disk failure
+//!   can, and an operator may then accept the loss.
+//! - `topology-26`: an incarnation identifies one period during which one disk is a replica of one
+//!   partition. None is issued twice, and a disk that has lost data gets a new one.
 
 pub mod command;
 mod dedup;

@@ -1,10 +1,12 @@
-//! Rules 8, 9 and 11: how replicas tell each other what they hold, and what absence says.
+//! Anti-entropy between two replicas: the fast path and the full comparison (rules 8, 9 and 11).
 //!
-//! A key may be applied as soon as all that the source sent of it is there: that is a message.
-//! The clocks are merged at the end, when every key of the partition was; a session that
-//! breaks off before merges none. A partition may come in pages, each with a session of its own: then what is
-//! merged is the clock of the first ([`Clocks::finish_run`]), for what came later was read from states that covered it
-//! too.
+//! The destination may apply a key as soon as it has all versions that the source sent for it, as
+//! it would a replication message. It merges the source's clocks only after the last key of the
+//! partition, so an interrupted session merges none.
+//!
+//! A partition may arrive in pages, each with its own [`Session`]. The destination then merges the
+//! seen-clock of the first page ([`CausalState::finish_run`]). That is safe because all later pages
+//! were read from states that also covered this clock.
 
 use ringwood_types::{Clock, Epoch, Hlc, Incarnation, Object, Version};
 use ringwood_wire::{encoded_fields, encoded_variants};
@@ -13,27 +15,28 @@ use super::injected_bugs::Plant;
 use super::store::{Stored, Way, dots};
 use super::{Clocks, Conflict};
 
-/// What a source sends.
+/// Selects the versions that a source sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Path {
-    /// What the destination has not seen (rule 8).
+    /// Only the versions that the destination has not seen (rule 8).
     Fast,
-    /// All that it holds: what it does not hold and has seen is gone (rule 9).
+    /// All versions. A version that the source has seen but does not send is obsolete (rule 9).
     Full,
 }
 
-/// What goes from a source to a destination beside the objects, as of one snapshot of the source.
+/// The metadata that a source sends with its objects, taken from the same snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// What is sent.
+    /// The kind of comparison.
     pub path: Path,
-    /// The stint that asked; for another one the session is void.
+    /// The incarnation that made the request. Any other incarnation ignores the session.
     pub destination: Incarnation,
-    /// What the source had seen.
+    /// The source's seen-clock.
     pub seen: Clock,
-    /// What it had purged.
+    /// The source's purged clock.
     pub purged: Clock,
-    /// Its hybrid time: to be merged with the clock, or a later version gets an earlier time.
+    /// The source's hybrid time. The destination must merge it together with the seen-clock, or a
+    /// later version could get an earlier timestamp.
     pub hybrid: Hlc,
 }
 
@@ -50,18 +53,19 @@ encoded_fields!(Session {
     hybrid
 });
 
-/// What becomes of a key in an exchange, where the last write wins.
+/// The effect of an exchange on a last-write-wins key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Received {
-    /// Nothing.
+    /// The key is unchanged.
     Stays,
-    /// What the source sent is written, in place of what is held.
+    /// The source's version replaces the local one.
     Written,
-    /// What is held goes: the source has seen it, and has it no more.
+    /// The local version is removed, because the source has seen it and does not store it.
     Removed,
 }
 
-/// What of `object` a source sends to someone who has seen `seen`; `None` for nothing.
+/// Returns the versions of `object` to send to a replica whose seen-clock is `seen`, or `None` if
+/// there are none.
 #[must_use]
 pub fn sent(object: &Object, path: Path, seen: &Clock) -> Option<Object> {
     let mut sent = object.clone();
@@ -71,8 +75,11 @@ pub fn sent(object: &Object, path: Path, seen: &Clock) -> Option<Object> {
     (!sent.is_empty()).then_some(sent)
 }
 
-/// Rule 11b, the serve fence: every other replica of the read set has applied the epoch of the newcomer,
-/// and the newcomer has seen all that it purged. `others` are (epoch applied, purged).
+/// Checks the serve fence (rule 11b).
+///
+/// Every other replica of the read set must have applied the new replica's epoch `since`, and the
+/// new replica must have seen all dots that they purged. `others` yields the applied epoch and the
+/// purged clock of each.
 #[must_use]
 pub fn may_serve<'a>(
     newcomer: &Clocks,
@@ -84,8 +91,9 @@ pub fn may_serve<'a>(
 }
 
 impl Clocks {
-    /// The purge fence: how this destination pulls from a source that has purged `purged`. Both have
-    /// applied the higher of their epochs.
+    /// Checks the purge fence: chooses how to pull from a source whose purged clock is `purged`.
+    ///
+    /// Both replicas must have applied the higher of their two epochs.
     #[must_use]
     pub fn path(&self, purged: &Clock) -> Path {
         if self.seen.contains(purged) || self.planted.has(Plant::NoFence) {
@@ -95,7 +103,7 @@ impl Clocks {
         }
     }
 
-    /// What this source says to `destination`.
+    /// Returns the session metadata that this source sends to `destination`.
     #[must_use]
     pub fn session(&self, path: Path, destination: Incarnation, hybrid: Hlc) -> Session {
         Session {
@@ -107,9 +115,11 @@ impl Clocks {
         }
     }
 
-    /// Keys of `session` are about to be received. Until it is finished, what its source had purged is taken from
-    /// nowhere else: a late message would bring it back where the source's absence was heard already. Durable
-    /// before any key.
+    /// Prepares to receive the keys of `session`. The caller persists the result before any key.
+    ///
+    /// Until the session finishes, replication messages with dots that the source has purged are
+    /// rejected. Otherwise a late message could restore a version in a key range that the
+    /// comparison has already passed.
     pub fn begin(&mut self, session: &Session) {
         if self.takes_purged(session) && !self.planted.has(Plant::LateMessageTaken) {
             self.purged.merge(&session.purged);
@@ -119,8 +129,9 @@ impl Clocks {
         }
     }
 
-    /// Applies all that the source sent of a key; an empty object for nothing. With a full compare every
-    /// key that is held here is to be asked for.
+    /// Applies all versions that the source sent for one key. `received` is empty if it sent none.
+    ///
+    /// In a full comparison the caller must call this for every locally stored key.
     #[must_use]
     pub fn receive(
         &self,
@@ -144,7 +155,7 @@ impl Clocks {
         stored
     }
 
-    /// As [`Clocks::receive`], where the last write wins.
+    /// Like [`CausalState::receive`], for a last-write-wins key.
     #[must_use]
     pub fn receive_lww(
         &self,
@@ -167,7 +178,8 @@ impl Clocks {
         }
     }
 
-    /// Merges the clocks of a session whose every key was received. False: it was for another stint.
+    /// Merges the clocks of a session after its last key. Returns `false`, and changes nothing, if
+    /// the session was for another incarnation.
     pub fn finish(&mut self, session: &Session) -> bool {
         if session.destination != self.incarnation {
             return false;
@@ -179,8 +191,8 @@ impl Clocks {
         true
     }
 
-    /// As [`Clocks::finish`], for a run of pages: `first` is what the source had seen before the first of them,
-    /// `last` came with the last.
+    /// Like [`CausalState::finish`], for a sequence of pages. `first` is the source's seen-clock
+    /// before the first page, and `last` is the session of the last page.
     pub fn finish_run(&mut self, first: &Clock, last: &Session) -> bool {
         let mut session = last.clone();
         if !self.planted.has(Plant::LastClockMerged) {

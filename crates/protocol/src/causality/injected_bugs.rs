@@ -1,43 +1,44 @@
-//! Defects planted on purpose, which show that the tests of causality find what they are there for: the
-//! refuted shortcuts of CAUSALITY, by the row of its table.
+//! Injected bugs in the causality rules. The tests must detect each of them.
 //!
-//! Without the feature `plant` the question is a constant, and nothing of it is in the program.
+//! "Row N" refers to the table of refuted shortcuts in `models/CAUSALITY.md`.
+//!
+//! Without the `plant` feature, every check is constant `false` and is compiled out.
 
-/// A defect of the rules.
-#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // the tests' way in is closed then
+/// A bug in the causality rules.
+#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // the module is private without the feature
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Plant {
     /// Row 1: a tombstone is purged when its own dot is stable.
     PurgedByDotAlone,
-    /// Row 2: a tombstone is purged whatever others have seen.
+    /// Row 2: a tombstone is purged regardless of the other replicas' seen-clocks.
     PurgedAtOnce,
-    /// Row 4: what a version replaces counts as seen.
+    /// Row 4: the causal history of a version is added to the seen-clock.
     ContextsSeen,
-    /// Row 5: the new version travels alone.
+    /// Row 5: a new version is replicated without its siblings.
     VersionAlone,
-    /// Row 6: a version names what it replaces here, and not what that had replaced.
+    /// Row 6: a causal history lists only the directly superseded versions.
     PastNotTransitive,
-    /// Row 7: the fast path is taken whatever was purged.
+    /// Row 7: the fast path ignores the purge fence.
     NoFence,
     /// Row 7: a full compare removes nothing.
     AbsenceIgnored,
-    /// Row 8: a full compare does not pass on what its source had purged.
+    /// Row 8: a full comparison does not pass on the source's purged clock.
     PurgedNotPassedOn,
-    /// Row 21: a newcomer counts all of a settled incarnation as seen.
+    /// Row 21: a new replica marks all dots of a settled incarnation as seen.
     SettledForNewcomers,
     /// Row 22: nothing is ever settled.
     NeverSettled,
-    /// Rows 58 and 59: what a crash leaves open below the mark stays open.
+    /// Rows 58 and 59: the counters that a crash skipped are never marked as seen.
     GapLeftOpen,
-    /// Row 18: a tombstone where the last write wins does not wait for earlier times.
+    /// Row 18: a last-write-wins tombstone does not wait for the horizon.
     NoHorizon,
-    /// Rule 4: what was seen and is not held is stored again.
+    /// Rule 4: a version that was seen and is absent is stored again.
     SeenStoredAgain,
-    /// Row 29: what was seen counts as held.
+    /// Row 29: a version that was only seen is reported as held.
     SkipIsHeld,
     /// Row 3: the clock of a source is merged, and not its data.
     DataNotStored,
-    /// While a partition comes in pages, messages bring back what its source had purged.
+    /// During a paged comparison, late messages restore versions that the source has purged.
     LateMessageTaken,
     /// The clock of a source is merged when its first page comes.
     ClockMergedFirst,
@@ -45,7 +46,7 @@ pub enum Plant {
     LastClockMerged,
 }
 
-/// A replica's defect, if it has one.
+/// The bug injected into one instance, if any.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Planted(#[cfg(feature = "plant")] pub(crate) Option<Plant>);
 
@@ -57,7 +58,7 @@ impl Planted {
 
     #[cfg(not(feature = "plant"))]
     #[inline]
-    #[allow(clippy::unused_self)] // as with the feature
+    #[allow(clippy::unused_self)] // same signature as with the feature
     pub(crate) const fn has(self, _defect: Plant) -> bool {
         false
     }

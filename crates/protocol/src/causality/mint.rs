@@ -1,6 +1,7 @@
-//! Rules 1, 2, 3 and 6: who may mint, under which dot and time, and what a new version replaces.
+//! Creates versions: assigns the timestamp and causal history of a write (rules 1, 2, 3 and 6).
 //!
-//! *Not here*: that the counter is durable before the version leaves (rule 1).
+//! A node's [`Role`] determines whether it may mint. The caller allocates the dot, and must make
+//! the counter durable before the version leaves the node (rule 1).
 
 use alloc::vec::Vec;
 
@@ -9,42 +10,46 @@ use ringwood_types::{Dot, Hlc, Object, Past, Sibling};
 use super::injected_bugs::Plant;
 use super::{Clocks, Conflict};
 
-/// Most versions of a key that concurrent writes may pile up.
+/// Maximum number of siblings that concurrent writes may create for one key.
 pub const SIBLINGS_MAX: usize = 256;
 
-/// What a node is to a partition, in the epoch that it has applied.
+/// A node's role in a partition, in the epoch that it has applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// An owner that answers for all that it has acknowledged.
+    /// An owner that stores every write it has acknowledged.
+    // rename: InSync
     Whole,
     /// An owner whose data is not complete yet.
     Rebuilding,
-    /// It will be an owner.
+    /// A joining replica, which becomes an owner when the move completes.
     Pending,
-    /// No replica: it may hold hints.
+    /// A node that is not a replica. It may store hints.
     Guest,
 }
 
-/// Why a version is not minted. Nothing was done.
+/// The reason why a version was not minted. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotMinted {
-    /// This node is not the one to do it.
+    /// A node in this role may not mint.
     Role(Role),
-    /// Its time would be later than the coordinator allows.
+    /// The timestamp would exceed the coordinator's limit.
     AboveLimit,
     /// The context names a write that was never made.
     ForgedContext,
-    /// The context names more versions than one is written with.
+    /// The context has more dots than a version can store.
     ContextTooLong,
-    /// The key has too many versions that do not know of each other; read it and write with its context.
+    /// The key has too many siblings. The client should read it and write with the returned
+    /// context.
     TooManySiblings,
 }
 
 impl Role {
-    /// Whether it mints. Where the last write wins, only with a hybrid time past all that was purged.
+    /// Checks that a node in this role may mint.
+    ///
+    /// Last-write-wins requires an in-sync owner, whose hybrid time is past every purged tombstone.
     ///
     /// # Errors
-    /// [`NotMinted::Role`].
+    /// [`NotMinted::Role`] if it may not.
     pub const fn may_mint(self, conflict: Conflict) -> Result<(), NotMinted> {
         match (self, conflict) {
             (Self::Whole, _) | (Self::Rebuilding | Self::Guest, Conflict::Siblings) => Ok(()),
@@ -53,8 +58,10 @@ impl Role {
     }
 }
 
-/// The time of a new version: later than all this node has seen (`hybrid`) and than `above`, and not
-/// later than `limit` (rule 17). `wall` is what its clock shows.
+/// Chooses the timestamp of a new version (rule 17).
+///
+/// The result is later than this node's hybrid time `hybrid` and than `above`, and at most `limit`.
+/// `wall` is the wall-clock time.
 ///
 /// # Errors
 /// [`NotMinted::AboveLimit`].
@@ -68,8 +75,11 @@ pub fn time(wall: Hlc, hybrid: Hlc, above: Hlc, limit: Hlc) -> Result<Hlc, NotMi
 }
 
 impl Clocks {
-    /// What a new version replaces, where siblings stay: exactly what its client has read. Without a context that is
-    /// nothing, or where it `takes_held` (a delete does) what its minter holds. `last` is the last counter minted here.
+    /// Returns the causal history of a new multi-value version: exactly the versions that its
+    /// client has read.
+    ///
+    /// Without a context the history is empty, unless `takes_held` is set, as it is for a delete.
+    /// The history then covers the versions in `held`. `last` is the last counter minted here.
     ///
     /// # Errors
     /// [`NotMinted`].
@@ -111,8 +121,11 @@ impl Clocks {
         Ok(past)
     }
 
-    /// Whoever writes on and on with the contexts of its answers names one dot after the other. What this replica has
-    /// minted of the key before any that stays is obsolete, whether it is named or not: so one dot stands for it.
+    /// Compacts the single dots of this incarnation into one version vector entry.
+    ///
+    /// A client that keeps writing with the context of its last response adds one dot per write.
+    /// Every version of the key that this replica minted before its first surviving sibling is
+    /// obsolete, whether the context lists it or not. One entry can therefore cover them all.
     fn shorten(&self, past: &mut Past, stay: &[Dot]) {
         let is_mine = |dot: &&Dot| dot.incarnation == self.incarnation;
         let first = stay.iter().filter(is_mine).min();
@@ -123,7 +136,7 @@ impl Clocks {
         }
     }
 
-    /// What the minter holds with `minted`, and sends: the whole object (rule 2).
+    /// Returns the origin's object after it adds `minted`. The whole object is replicated (rule 2).
     #[must_use]
     pub fn minted(&self, held: &Object, minted: Sibling) -> Object {
         let mut object = held.clone();
@@ -132,7 +145,7 @@ impl Clocks {
         object
     }
 
-    /// What is sent of an object whose newest version is `dot`.
+    /// Returns the object to replicate after the version `dot` was minted.
     #[must_use]
     pub fn message(&self, object: &Object, dot: Dot) -> Object {
         let mut sent = object.clone();
@@ -192,7 +205,8 @@ mod tests {
         assert_eq!(past(long), Err(NotMinted::ContextTooLong));
     }
 
-    /// A client that goes on with the contexts of its answers, and never reads, beside one whose sibling stays.
+    /// One client keeps writing with the context of its last response, while another client's
+    /// sibling survives.
     #[test]
     fn contexts_stay_short_where_nothing_stays_below() {
         let me = Incarnation::new(1);

@@ -1,8 +1,11 @@
-//! Rules 7, 15, 16 and 20: when a tombstone may be forgotten. When every replica has seen it and all that it
-//! replaces, and never because time has passed.
+//! Tombstone GC: decides when a tombstone may be purged (rules 7, 15, 16 and 20).
 //!
-//! *Not here*: that nothing older of the key lies below it in the engine, and that the purged clock is
-//! durable before the tombstone goes. Clocks are gossiped as of their last sync.
+//! A tombstone may be purged once every replica has seen it and all versions that it supersedes.
+//! There is no grace period. Replicas gossip their seen-clocks as of their last sync, and the
+//! intersection of these clocks is the *stable* clock.
+//!
+//! The caller must ensure that the engine stores no older version of the key below the tombstone,
+//! and that the purged clock is durable before the tombstone is removed.
 
 use alloc::vec::Vec;
 
@@ -11,29 +14,32 @@ use ringwood_types::{Clock, Dot, Hlc, Incarnation, Object, Sibling, Version, cou
 use super::Clocks;
 use super::injected_bugs::Plant;
 
-/// Pairs that are kept of a minter: of a busy one the newest is never stable.
+/// Number of (counter, time) pairs kept per origin. One is not enough, because the newest pair of a
+/// busy origin is never stable.
 const PAIRS_MAX: usize = 8;
 
-/// What the replicas of a partition have said of their clocks.
+/// The seen-clocks that the replicas of a partition have gossiped.
 #[derive(Clone, Debug, Default)]
+// rename: PeerClocks
 pub struct Views {
     views: Vec<(Incarnation, View)>,
-    /// What was stable once, when every minter had minted up to this counter.
+    /// An earlier stable clock, with the last dot that each origin had minted at that time.
     settling: Option<(Clock, Vec<Dot>)>,
-    /// The same, and by now all of that is stable.
+    /// An earlier stable clock whose recorded last dots have all become stable.
     settled: Clock,
 }
 
 #[derive(Clone, Debug, Default)]
 struct View {
     seen: Clock,
-    /// Whatever it mints behind this counter is later than this time. Sorted.
+    /// Sorted (counter, time) pairs. Every version minted after the counter is later than the time.
     pairs: Vec<(u64, Hlc)>,
 }
 
 impl Views {
-    /// Takes note of what `replica` said: its clock, its last counter, and its hybrid time then. Old gossip
-    /// does no harm.
+    /// Records the gossip of `replica`: its seen-clock, its last counter and its hybrid time at
+    /// that point. Outdated gossip is harmless.
+    // rename: record
     pub fn heard(&mut self, replica: Incarnation, seen: &Clock, last: u64, hybrid: Hlc) {
         let at = match self.views.binary_search_by_key(&replica, |view| view.0) {
             Ok(at) => at,
@@ -53,14 +59,17 @@ impl Views {
         }
     }
 
-    /// Forgets everybody but those in `present`: the clock of a stint that is over says nothing of the
-    /// next (row 10). To be called with every epoch; `present` are the incarnations of all replicas, and
-    /// those of minters that are not settled.
+    /// Drops the clocks of all incarnations that are not in `present`.
+    ///
+    /// Call this for every new epoch, because the clock of an ended incarnation does not apply to
+    /// its successor (refuted shortcut 10). `present` lists the incarnations of all replicas and of
+    /// all origins that are not settled.
     pub fn keep(&mut self, present: &[Incarnation]) {
         self.views.retain(|(replica, _)| present.contains(replica));
     }
 
-    /// What every replica of `present` has seen: current, rebuilding and pending ones.
+    /// Returns the stable clock: the dots seen by all of `present`, which lists the current,
+    /// rebuilding and pending replicas.
     #[must_use]
     pub fn stable(&self, present: &[Incarnation]) -> Clock {
         let mut clocks = present.iter().map(|&replica| self.view(replica));
@@ -72,8 +81,8 @@ impl Views {
         })
     }
 
-    /// The time up to which, inclusive, every version where the last write wins is stable. `minters` are
-    /// the incarnations that are not settled.
+    /// Returns the time up to which, inclusive, every last-write-wins version is stable. `minters`
+    /// lists the incarnations that are not settled.
     #[must_use]
     pub fn horizon(&mut self, stable: &Clock, minters: &[Incarnation]) -> Hlc {
         let reached = |views: &mut Self, minter: Incarnation| {
@@ -91,8 +100,10 @@ impl Views {
             .unwrap_or_default()
     }
 
-    /// What had been stable before all that is stable now was minted: of versions whose minters had not seen it, none
-    /// is missing anywhere (rule 20). `minters` are the incarnations that are not settled.
+    /// Returns the clock under which counter tombstones may be purged (rule 20).
+    ///
+    /// Every version that an origin minted before it had seen these dots is stable. `minters` lists
+    /// the incarnations that are not settled.
     #[must_use]
     pub fn settled(&mut self, stable: &Clock, minters: &[Incarnation]) -> Clock {
         let is_over = |(_, last): &mut (Clock, Vec<Dot>)| {
@@ -104,7 +115,8 @@ impl Views {
         }
         if self.settling.is_none() {
             let last = |&incarnation: &Incarnation| {
-                // Whoever is gone may have minted more than it has said, not having seen all that.
+                // An origin that has not seen all stable dots may have minted concurrent versions
+                // beyond its last reported counter.
                 let view = self.view(incarnation)?;
                 let counter = view.seen.last(incarnation);
                 let dot = Dot {
@@ -116,7 +128,7 @@ impl Views {
             let last: Option<Vec<Dot>> = minters.iter().map(last).collect();
             self.settling = last.map(|last| (stable.clone(), last));
         }
-        // Whoever has joined since may lack any of it.
+        // A replica that has joined since then may lack any of these dots.
         self.settled.intersection(stable)
     }
 
@@ -127,7 +139,7 @@ impl Views {
 }
 
 impl Clocks {
-    /// Whether `sibling` may be forgotten, where siblings stay.
+    /// Returns whether a multi-value version may be purged.
     #[must_use]
     pub fn may_purge(&self, sibling: &Sibling, now_ms: u64, stable: &Clock) -> bool {
         let is_known = stable.covers(sibling.dot())
@@ -135,16 +147,17 @@ impl Clocks {
         sibling.is_dead(now_ms) && (is_known || self.planted.has(Plant::PurgedAtOnce))
     }
 
-    /// Whether a tombstone or an expired version may be forgotten, where the last write wins.
+    /// Returns whether a last-write-wins tombstone or expired version may be purged.
     #[must_use]
     pub fn may_purge_lww(&self, version: Version, stable: &Clock, horizon: Hlc) -> bool {
         let is_latest = version.time <= horizon || self.planted.has(Plant::NoHorizon);
         stable.covers(version.dot) && is_latest || self.planted.has(Plant::PurgedAtOnce)
     }
 
-    /// What is left of an object when all that may be forgotten is, and what that was. To be
-    /// [noted](Self::note_purged), durably, before it goes. Of a counter, `stable` is what has
-    /// [settled](Views::settled).
+    /// Returns `object` without its purgeable versions, and the dots of those versions.
+    ///
+    /// The caller must persist [`note_purged`](Self::note_purged) before it removes them. For a
+    /// counter, `stable` must be the result of [`PeerClocks::settled`].
     #[must_use]
     pub fn purge(&self, object: &Object, now_ms: u64, stable: &Clock) -> (Object, Vec<Dot>) {
         let (mut rest, mut purged) = (object.clone(), Vec::new());
@@ -159,9 +172,11 @@ impl Clocks {
         (rest, purged)
     }
 
-    /// Takes note that tombstones are about to go of which `stable` allows it. They are noted with all that it
-    /// covers: what they had replaced must not come back to whoever hears of them by their absence, and clocks
-    /// stay short.
+    /// Records that tombstones covered by `stable` are about to be purged.
+    ///
+    /// All of `stable` is added to the purged clock. This keeps the clock compact. It also covers
+    /// the superseded versions, which must not return on a replica that learns of the delete only
+    /// from the key's absence.
     pub fn note_purged(&mut self, stable: &Clock) {
         self.purged.merge(stable);
     }

@@ -1,8 +1,10 @@
-//! Rule 23: what a replica takes back that it has seen, and does not hold as it should.
+//! Scrub: decides which lost or corrupt versions a replica must restore (rule 23).
 //!
-//! All other rules believe clocks. Here one has lied, and absence says nothing: whoever lacks a version may have lost
-//! it, or have purged a delete that its holder has lost. So nothing goes but for what replaces it, and where no version
-//! shows who is right, most replicas do.
+//! All other rules trust the seen-clock. A scrub looks for replicas whose clock is wrong, so
+//! absence proves nothing: a replica that lacks a version may have lost it, or may have purged a
+//! tombstone that the other replica lost. A version is therefore removed only in favour of one that
+//! supersedes it. If the versions themselves do not decide the case, the majority of the replicas
+//! does.
 
 use alloc::vec::Vec;
 
@@ -11,23 +13,27 @@ use ringwood_types::{Clock, Object, Sibling, counter};
 use super::Conflict;
 use super::store::replaces;
 
-/// What is wrong with a key at one replica.
+/// The result of scrubbing one key on one replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// What it has to take back.
+    /// The versions that the replica must restore.
     pub lost: Vec<Sibling>,
-    /// Replicas differ, and nothing says who is right.
+    /// The replicas differ, and neither the versions nor a majority show which is correct.
     pub is_disputed: bool,
 }
 
-/// Whether all replicas that have seen a version of `object` hold it, unless it is replaced: none may have purged it.
+/// Returns whether a scrub compares `sibling`. This is the case if no replica may have purged it,
+/// so that every replica that has seen it must store it or a successor.
 #[must_use]
+// rename: is_scrubbed
 pub fn is_audited(object: &Object, sibling: &Sibling, now_ms: u64) -> bool {
     !sibling.is_dead(now_ms) || counter::is_needed(object, sibling)
 }
 
-/// Judges what a replica `held` of a key when it had `seen` so much, by what all `others` held after that. All are
-/// whole, and in one epoch.
+/// Compares the local object `held`, read together with the seen-clock `seen`, with the objects
+/// that the other replicas read afterwards.
+///
+/// All replicas must be in sync and in the same epoch.
 #[must_use]
 pub fn judge(
     (held, seen): (&Object, &Clock),
@@ -41,24 +47,24 @@ pub fn judge(
         let dot = one.dot();
         all().filter(move |any| any.dot() == dot)
     };
-    // Bytes that differ under one name have changed somewhere, and with them perhaps what they replace.
+    // Copies of one dot that differ are corrupt somewhere, possibly in their causal history.
     let is_sound = |one: &Sibling| most_hold(one) || forms(one).all(|form| form == one);
     let mut verdict = Verdict::default();
     let mut mended = held.clone();
-    // Deletes come last: whether a counter needs one depends on the sums that come back.
+    // Handle tombstones last: whether a counter needs one depends on the restored sums.
     let mut theirs: Vec<_> = others.iter().flat_map(Object::siblings).collect();
     theirs.sort_by_key(|one| one.is_dead(now_ms));
     for one in theirs {
         let is_there = mended.siblings().contains(one);
         let is_replaced = || all().any(|any| replaces(any, one, conflict) && is_sound(any));
-        // What was not seen comes by repair.
+        // Anti-entropy delivers the versions that this replica has not seen.
         if is_there || !seen.covers(one.dot()) || is_replaced() {
             continue;
         }
         let replaces_held = (held.siblings().iter())
             .any(|old| old.dot() == one.dot() || replaces(one, old, conflict));
         let is_missed = is_audited(&mended, one, now_ms);
-        // It may be another key's, whose bytes have changed.
+        // A minority version may belong to another key whose bytes were corrupted.
         let is_outvoted = !most_hold(one)
             && (held.siblings().iter()).any(|old| replaces(one, old, conflict) && most_hold(old));
         if !is_sound(one) {
@@ -75,7 +81,7 @@ pub fn judge(
     verdict
 }
 
-/// Puts a version back that was [lost](Verdict::lost).
+/// Adds a [lost](Verdict::lost) version to `held` and removes the versions that it supersedes.
 pub fn restore(held: &mut Object, lost: Sibling, conflict: Conflict) {
     held.retain(|old| conflict == Conflict::Siblings && !lost.replaces(old));
     held.insert(lost);
@@ -89,7 +95,7 @@ mod tests {
 
     const CONFLICTS: [Conflict; 2] = [Conflict::LastWriteWins, Conflict::Siblings];
 
-    /// All that a key is in its life, with what was seen by then: put, put, deleted, purged, put.
+    /// The successive objects and seen-clocks of a key: absent, put, put, deleted, purged, put.
     fn life() -> [(Object, Clock); 6] {
         let dot = |counter| Dot {
             incarnation: Incarnation::new(1),
@@ -132,7 +138,7 @@ mod tests {
             .flat_map(|one| (0..216).map(move |n| (one, n)))
         {
             let stages = [n % 6, n / 6 % 6, n / 36];
-            // Nobody purges before all have seen the delete.
+            // No replica purges before all have seen the delete.
             if stages[0] == 4 && stages.iter().any(|&stage| stage < 3) {
                 continue;
             }
@@ -142,7 +148,8 @@ mod tests {
         }
     }
 
-    /// Invariants 1 and 10: every stage of a life, with one replica of two to five at any stage before.
+    /// Invariants 1 and 10: for every stage of a key, one of two to five replicas is rolled back to
+    /// each earlier stage.
     #[test]
     fn one_that_went_back_is_mended_or_disputed_and_misleads_nobody() {
         let life = life();

@@ -1,5 +1,9 @@
-//! Rule 14: the dots of an incarnation that is gone, so that those that nobody has do not hold up purging
-//! for ever. The metadata group decides when; here is what a replica does.
+//! Incarnation GC on a replica (rule 14).
+//!
+//! An incarnation that has ended may leave dots that no replica stores. These gaps in the
+//! seen-clocks would block tombstone GC forever. The metadata group first *closes* the incarnation,
+//! so that replicas reject its dots in replication messages. Once all replicas agree on its dots,
+//! the group *settles* it, and they mark all of its dots as seen.
 
 use alloc::vec::Vec;
 
@@ -8,15 +12,17 @@ use ringwood_types::{Clock, Dot, Incarnation};
 use super::Clocks;
 use super::injected_bugs::Plant;
 
-/// Incarnations whose dots are refused, but by rules 8 and 9: closed by rule 14, or by a start (rule 22).
+/// The incarnations closed by incarnation GC (rule 14) or by an unclean start (rule 22). Their dots
+/// are accepted only through anti-entropy (rules 8 and 9).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Closed {
-    /// Sorted; up to which counter.
+    /// Each incarnation with its highest closed counter, sorted by incarnation.
     up_to: Vec<(Incarnation, u64)>,
 }
 
 impl Closed {
-    /// Closes `incarnation`, a guest that goes on minting up to a counter.
+    /// Closes `incarnation`. For a guest that continues to mint, `up_to` is the last closed
+    /// counter.
     pub fn close(&mut self, incarnation: Incarnation, up_to: Option<u64>) {
         let up_to = up_to.unwrap_or(u64::MAX);
         match self.up_to.binary_search_by_key(&incarnation, |one| one.0) {
@@ -25,12 +31,12 @@ impl Closed {
         }
     }
 
-    /// Which they are, sorted.
+    /// Returns the closed incarnations in ascending order.
     pub fn incarnations(&self) -> impl Iterator<Item = Incarnation> + '_ {
         self.up_to.iter().map(|one| one.0)
     }
 
-    /// Whether `dot`, if it is new here, is refused.
+    /// Returns whether `dot` is rejected if this replica has not seen it yet.
     #[must_use]
     pub fn refuses(&self, dot: Dot) -> bool {
         let at = self
@@ -41,21 +47,23 @@ impl Closed {
 }
 
 impl Clocks {
-    /// What this replica answers when it is asked for a closed incarnation: after a sync, from all that it
-    /// holds.
+    /// Returns the seen dots of a closed incarnation. Before reporting them, the caller must sync
+    /// and ensure that the seen-clock covers all stored versions.
     #[must_use]
     pub fn seen_of(&self, incarnation: Incarnation) -> Clock {
         self.seen.of(incarnation)
     }
 
-    /// Whether all that `incarnation` may have minted counts as seen, whoever has it.
+    /// Returns whether all possible dots of `incarnation` are marked as seen.
     #[must_use]
     pub fn is_settled(&self, incarnation: Incarnation) -> bool {
         self.seen.base(incarnation) == u64::MAX
     }
 
-    /// `incarnation` is settled, and `with` are those that took part: they have seen all of it. Newcomers
-    /// learn it from them. Whether this replica took part.
+    /// Applies the settlement of `incarnation`, and returns whether this replica took part in it.
+    ///
+    /// The participants, `with`, mark all dots of the incarnation as seen. A newer replica gets
+    /// those dots from them through anti-entropy.
     pub fn settle(
         &mut self,
         incarnation: Incarnation,

@@ -1,8 +1,11 @@
-//! Rule 22, an unclean start: what a log that may have lost its end leaves open, until its minter has asked
-//! everybody and gives its word that nobody has it.
+//! Recovery after an unclean start (rule 22).
 //!
-//! One commit of the metadata has closed the old incarnation and given the node a new one. Durable with
-//! the log.
+//! If the log may have lost its tail, the node may have minted dots that it does not remember but
+//! that other replicas store. One metadata commit closes the old incarnation and issues a new one.
+//! The node then pulls from every other replica. Only afterwards may it mark all dots of the old
+//! incarnation as seen, which closes the gap in its seen-clock.
+//!
+//! The caller persists this state in its log.
 
 use alloc::vec::Vec;
 
@@ -11,8 +14,9 @@ use ringwood_types::{Dot, Incarnation};
 use super::injected_bugs::Plant;
 use super::{Clocks, Way};
 
-/// What is open after an unclean start.
+/// The progress of recovery after an unclean start.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: UncleanStart
 pub struct Start {
     old: Incarnation,
     /// The other replicas that are still to be pulled from.
@@ -20,7 +24,8 @@ pub struct Start {
 }
 
 impl Start {
-    /// After a start that closed `old`; `others` are the other current and pending replicas.
+    /// Begins recovery for the closed incarnation `old`. `others` lists the other current and
+    /// pending replicas.
     #[must_use]
     pub fn new(old: Incarnation, others: &[Incarnation]) -> Self {
         Self {
@@ -29,14 +34,18 @@ impl Start {
         }
     }
 
-    /// Whom it is still to pull from. A buffered namespace answers no strict read before, and is no source
-    /// that counts.
+    /// Returns the replicas that are still to be pulled from.
+    ///
+    /// While any remain, a buffered namespace serves no strict reads and does not count as a
+    /// source.
     #[must_use]
+    // rename: pending_sources
     pub fn owes(&self) -> &[Incarnation] {
         &self.owe
     }
 
-    /// How a hint of `dot` is taken here: its minter takes it as long as its gap is open.
+    /// Returns how a hint with `dot` is stored. The origin accepts hints of its old incarnation
+    /// while the gap is open.
     #[must_use]
     pub fn way_of_hint(&self, dot: Dot) -> Way {
         if dot.incarnation == self.old {
@@ -46,18 +55,22 @@ impl Start {
         }
     }
 
-    /// A pull from `source` is complete.
+    /// Records a completed pull from `source`.
     pub fn pulled(&mut self, source: Incarnation) {
         self.owe.retain(|&one| one != source);
     }
 
-    /// An epoch has brought a new incarnation of any replica, or another set of them: all are asked again.
+    /// Restarts recovery after a replica's incarnation or the replica set has changed. All of
+    /// `others` must be pulled from again.
     pub fn changed(&mut self, others: &[Incarnation]) {
         self.owe = others.into();
     }
 
-    /// Gives the word, if everybody was asked and no living node holds a hint of the gap: `clocks` have
-    /// seen all of the old incarnation. To be synced before anyone sees it. Whether that is done.
+    /// Marks all dots of the old incarnation as seen, and returns whether it did.
+    ///
+    /// This requires that all pulls are complete and that no active node stores a hint of the old
+    /// incarnation. The caller must sync the result before it becomes visible.
+    // rename: close_gap
     pub fn give_word(&self, clocks: &mut Clocks, is_hinted: bool) -> bool {
         let may = self.owe.is_empty() && !is_hinted;
         if may {
@@ -68,9 +81,10 @@ impl Start {
 }
 
 impl Clocks {
-    /// Takes note that counters up to `last` were given out here: what they name is held or obsolete, or they
-    /// name nothing. At a start that is the durable mark, as nothing leaves before it is synced (rule 1,
-    /// strict).
+    /// Marks this incarnation's counters up to `last` as seen. Each is stored, obsolete or unused.
+    ///
+    /// At start-up `last` is the durable counter mark. That is safe because no version leaves the
+    /// node before it is synced (rule 1, strict form).
     pub fn minted_up_to(&mut self, last: u64) {
         if !self.planted.has(Plant::GapLeftOpen) {
             self.seen.add_up_to(self.incarnation, last);

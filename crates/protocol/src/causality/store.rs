@@ -1,5 +1,8 @@
-//! Rule 4, store, and rule 17, the answer: what becomes of a version that arrives, whether for the first
-//! time, late or again.
+//! Merges a replicated version into the local object (rule 4) and computes the replica's response
+//! (rule 17).
+//!
+//! The same logic handles first, late and duplicate deliveries: a dot that the seen-clock covers is
+//! never stored again.
 
 use alloc::vec::Vec;
 
@@ -8,42 +11,45 @@ use ringwood_types::{Clock, Dot, Hlc, Object, Sibling, Version};
 use super::injected_bugs::Plant;
 use super::{Answer, Clocks, Conflict};
 
-/// How a version comes to a replica.
+/// How a version reaches a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: Delivery
 pub enum Way {
-    /// From its coordinator, as a hint or as a repair: dots of closed incarnations are refused, and those that
-    /// a source had purged whose data is on its way here.
+    /// From a coordinator, as a hint or through read repair. Unseen dots are rejected if their
+    /// incarnation is closed, or if the source of an unfinished full comparison has purged them.
     Message,
-    /// In an exchange or a full compare (rules 8 and 9), or as a hint to a minter whose gap is open
-    /// (rule 22).
+    /// Through anti-entropy (rules 8 and 9), or as a hint to an origin that is recovering from an
+    /// unclean start (rule 22).
     Exchange,
 }
 
-/// What becomes of a version where the last write wins.
+/// The result of storing a last-write-wins version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lww {
-    /// It is to be written, in place of what is held.
+    /// The version must be written in place of the local one.
     pub is_written: bool,
-    /// Its dot is new: to be added to the clock in the same record.
+    /// The dot is new and must be added to the seen-clock in the same record.
     pub is_new: bool,
-    /// What is answered once that is durable; `None` where it is refused.
+    /// The response to send once the record is durable, or `None` if the version was rejected.
     pub answer: Option<Answer>,
 }
 
-/// What becomes of an object that arrives.
+/// The result of storing a replicated object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stored {
-    /// What the key holds now, if that changed; an empty object for nothing.
+    /// The new object, if it changed. An empty object means that the key is removed.
     pub object: Option<Object>,
-    /// To be added to the clock, in the record that writes the object.
+    /// Dots to add to the seen-clock, in the record that writes the object.
     pub dots: Vec<Dot>,
-    /// Not taken: they come in an exchange, or never.
+    /// Rejected dots. Only anti-entropy can deliver them.
     pub refused: Vec<Dot>,
 }
 
 impl Stored {
-    /// What is answered for the version `minted`, once this is durable; `None` where it was refused.
-    /// `held` is what was held before, `hybrid` this replica's hybrid time.
+    /// Returns the response for the version `minted`, or `None` if it was rejected. Send it once
+    /// this result is durable.
+    ///
+    /// `held` is the previous object, and `hybrid` is this replica's hybrid time.
     #[must_use]
     pub fn answer(&self, held: &Object, minted: Version, hybrid: Hlc) -> Option<Answer> {
         if self.refused.contains(&minted.dot) {
@@ -60,8 +66,10 @@ impl Stored {
 }
 
 impl Clocks {
-    /// Stores a version where the last write wins. `held` is what the key has, `hybrid` this replica's
-    /// hybrid time: never below the time of anything that it has seen.
+    /// Decides whether the last-write-wins version `incoming` replaces the local version `held`.
+    ///
+    /// `hybrid` is this replica's hybrid time, which is never below the timestamp of a seen
+    /// version.
     #[must_use]
     pub fn store_lww(
         &self,
@@ -89,13 +97,14 @@ impl Clocks {
         }
     }
 
-    /// Whether a dot that is new here is refused in a message.
+    /// Returns whether an unseen dot is rejected in a replication message.
     fn refuses(&self, dot: Dot) -> bool {
         let is_coming = self.purged.covers(dot) && !self.planted.has(Plant::SeenStoredAgain);
         self.closed.refuses(dot) || is_coming
     }
 
-    /// Stores an object that arrived: all that its sender held of the key (rule 2).
+    /// Merges `incoming` into `held`. `incoming` must contain all versions that its sender stored
+    /// for the key (rule 2).
     #[must_use]
     pub fn store(&self, held: &Object, incoming: &Object, conflict: Conflict, way: Way) -> Stored {
         let mut stored = Stored::default();
@@ -125,7 +134,7 @@ impl Clocks {
     }
 }
 
-/// Whether `one` replaces `other`, a version of the same key.
+/// Returns whether `one` supersedes `other`, a version of the same key.
 pub(super) fn replaces(one: &Sibling, other: &Sibling, conflict: Conflict) -> bool {
     match conflict {
         Conflict::Siblings => one.replaces(other),
@@ -138,7 +147,7 @@ fn range(sibling: &Sibling) -> Vec<Dot> {
     sibling.past.vector().iter().flat_map(up_to).collect()
 }
 
-/// Everything of an object, as a clock.
+/// Returns the dots of all versions of `object`.
 pub(super) fn dots(object: &Object) -> Clock {
     object.siblings().iter().map(Sibling::dot).collect()
 }

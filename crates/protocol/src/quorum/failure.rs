@@ -1,38 +1,41 @@
-//! Why a replica did not do what it was asked.
+//! The ways in which a request to a single replica can fail.
 
 use core::fmt;
 
 use ringwood_types::{Epoch, Hlc};
 
-/// Why, and thereby whether anything can have happened.
+/// The reason why a request to a replica failed. It determines whether the request may have taken
+/// effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Failure {
-    /// Nothing could be sent to it, or it is known to be down.
+    /// The request could not be sent, or the replica is known to be down.
     Unreachable,
-    /// It was asked, and no answer will come. It may have done it, or still do it.
+    /// The request was sent, but no response arrived. It may have taken effect, or may still do so.
+    // rename: NoResponse
     Silent,
-    /// It has applied this later epoch.
+    /// The replica has applied this later epoch.
     Fenced(Epoch),
-    /// Its disk is full.
+    /// The replica's disk is full.
     DiskFull,
-    /// It has more to do than it takes.
+    /// The replica is overloaded.
     Overloaded,
-    /// It would have to mint above the limit: its hybrid time.
+    /// The replica's hybrid time, given here, is above the request's timestamp limit.
     AboveLimit(Hlc),
-    /// The same, because the key has a version of this time, which a wrong clock has left.
+    /// The key has a version with this timestamp, which is above the limit. A wrong clock wrote it.
     KeyAhead(Hlc),
-    /// It will not, for a reason of its own: no owner, being rebuilt, a time too far ahead.
+    /// The replica rejected the request, for example because it is not an owner, it is rebuilding,
+    /// or a timestamp is too far ahead.
     Refused,
-    /// Its disk failed meanwhile. It may have done it.
+    /// The replica's disk failed during the request. The request may have taken effect.
     DiskFailed,
-    /// The key has as many versions that do not know of each other as it may.
+    /// The key has the maximum number of siblings.
     TooManyVersions,
-    /// What it has counted of the key would be beyond 64 bits.
+    /// The replica's share of the counter would overflow 64 bits.
     Overflow,
 }
 
 impl Failure {
-    /// Whether nothing was done and nothing will be.
+    /// Returns whether the request is certain never to take effect.
     #[must_use]
     pub const fn did_nothing(self) -> bool {
         !matches!(self, Self::Silent | Self::DiskFailed)

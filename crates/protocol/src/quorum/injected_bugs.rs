@@ -1,53 +1,54 @@
-//! Defects planted on purpose, which show that the tests of coordinators find what they are there for.
-//! Those with a row are the refuted shortcuts of CAUSALITY, by the row of its table.
+//! Injected bugs in the quorum coordinators. The tests must detect each of them.
 //!
-//! Without the feature `plant` the question is a constant, and nothing of it is in the program.
+//! "Row N" refers to the table of refuted shortcuts in `models/CAUSALITY.md`.
+//!
+//! Without the `plant` feature, every check is constant `false` and is compiled out.
 
-/// A defect of a coordinator.
-#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // the tests' way in is closed then
+/// A bug in a coordinator.
+#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // the module is private without the feature
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Plant {
-    /// Rows 26 and 28: `older` is as good as `held`, whatever the minter has.
+    /// Rows 26 and 28: an `Older` response counts as `Held`.
     OlderIgnored,
-    /// Row 27: acknowledged when durable, minted again behind the client's back.
+    /// Row 27: a write is acknowledged once durable, and re-versioned afterwards.
     MintedAgainBehind,
-    /// Row 32: rebuilding replicas vouch.
+    /// Row 32: rebuilding replicas count for the order check.
     RebuildingVouches,
-    /// Row 33: pending replicas vouch.
+    /// Row 33: pending replicas count for the order check.
     PendingVouches,
-    /// Row 34: answers for an earlier minting acknowledge the write.
+    /// Row 34: responses for an earlier version acknowledge the write.
     AnyMintingAcknowledged,
-    /// Row 35: the next owner is asked without a limit to be above.
+    /// Row 35: the next origin need not mint above the limit of an unanswered request.
     NotAboveTheLimit,
-    /// Row 36: answers for a minting count for the next.
+    /// Row 36: the acknowledgements of one version carry over to the next.
     AnswersCarried,
-    /// Row 37: the second minting is not checked.
+    /// Row 37: the second version skips the order check.
     SecondUnchecked,
     /// Row 40: a rebuilding replica mints.
     RebuildingMints,
-    /// Row 42: second mintings anywhere.
+    /// Row 42: a write is re-versioned on any replica.
     SecondMintingAnywhere,
     /// A write whose outcome is unknown is minted again.
     MintedAfterUnknown,
-    /// Durable in the old set is enough during a move.
+    /// During a move, a quorum of the old replica set is enough.
     OldSetOnly,
     /// A hint counts for a strict level.
     HintCounts,
-    /// What nobody answered is said not to be applied.
+    /// A write whose requests were not answered is reported as not applied.
     SilenceIsNo,
     /// A read counts replicas that are being rebuilt.
     RebuildingRead,
-    /// A read is content with its first answer.
+    /// A read returns after the first response.
     FirstAnswerOnly,
-    /// A digest counts as an answer, whatever it says.
+    /// A digest counts towards the quorum even if it does not match.
     DigestsNotCompared,
-    /// What a replica has seen and does not hold any more may still be returned.
+    /// A read may return a version that a replica has seen and since removed.
     AbsenceIgnored,
-    /// A monotonic read replies before what it found is durable.
+    /// A monotonic read replies before its result is durable on enough replicas.
     RepairNotAwaited,
 }
 
-/// A coordinator's defect, if it has one.
+/// The bug injected into one instance, if any.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(crate) struct Planted(#[cfg(feature = "plant")] pub(crate) Option<Plant>);
 
@@ -59,7 +60,7 @@ impl Planted {
 
     #[cfg(not(feature = "plant"))]
     #[inline]
-    #[allow(clippy::unused_self)] // as with the feature
+    #[allow(clippy::unused_self)] // same signature as with the feature
     pub(crate) const fn has(self, _defect: Plant) -> bool {
         false
     }

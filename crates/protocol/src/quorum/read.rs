@@ -1,28 +1,33 @@
-//! One read of one key: R replicas of the read set answer, their states are joined, and those that are
-//! behind are repaired.
+//! Quorum read of one key, with digests, hedged requests and read repair.
+//!
+//! The coordinator merges the states of R replicas of the read set and repairs the stale ones.
 //!
 //! ```text
-//!           R of them included                        durable at N - R + 1
-//!  Asking ─────────────────────▶ (Repairing, if monotonic) ──────────▶ Reply ──▶ Behind: those that are
-//!   │  ▲                                                                         behind are repaired
-//!   └──┴─ Renewing: a replica has moved on to a later epoch
+//!          R states merged                          durable on N - R + 1
+//!  Asking ─────────────────▶ Repairing (if monotonic) ─────────────────▶ Reply ──▶ Background
+//!   │  ▲                                                                           read repair
+//!   └──┴─ Renewing: a replica has applied a later epoch
 //! ```
-//! The R best are asked at once, and one more whenever one fails or the hedge's time has passed; likewise, all are
-//! repaired when those that were behind take longer. Where digests are asked for, a replica counts as soon as the
-//! joined state includes what it has; else its state is fetched. A replica that may have purged what took the place
-//! of something found elsewhere is asked what it has seen, before it counts.
+//!
+//! It first queries the R preferred replicas, and adds one more whenever a request fails or the
+//! hedge delay passes. If a blocking repair exceeds the hedge delay, it repairs all replicas.
+//!
+//! A replica that returned a digest counts as soon as the merged state includes that digest.
+//! Otherwise the coordinator fetches its state. A replica that may have purged the successor of a
+//! version found elsewhere counts only after it has also sent its seen-clock.
+//!
+//! [`Joinable`] defines the states. The caller decides which parts of the result the client sees.
 //!
 //! # Invariants
-//! - `read-1`: what is returned includes the states of R replicas of the read set of one epoch, none of
-//!   them rebuilding, each given after the read began.
-//! - `read-2`: nothing is returned that was replaced, by something acknowledged, before the read began:
-//!   also if that has been purged at one replica when another did not know of it.
-//! - `read-3`: what a monotonic read returns is, before that, durable at so many replicas of the old and the
-//!   new set that every later read at its level meets one.
-//! - `read-4`: repairs go to owners only, and mint nothing.
-//! - `read-5`: the client is answered once, at its deadline at the latest.
-//!
-//! *Not here*: what a state is ([`Joinable`]), what of it a client is shown.
+//! - `read-1`: the result includes the states of R replicas of the read set of one epoch. None of
+//!   them is rebuilding, and each state was read after the request began.
+//! - `read-2`: the result contains no version that an acknowledged write superseded before the read
+//!   began. This also holds if one replica has purged that write and another had not yet received
+//!   it.
+//! - `read-3`: before a monotonic read returns, its result is durable on enough replicas of the old
+//!   and the new set that every later read at its level reaches one of them.
+//! - `read-4`: read repair writes only to owners and mints no versions.
+//! - `read-5`: the client gets exactly one reply, no later than its deadline.
 
 mod interface;
 mod repair;
@@ -50,20 +55,20 @@ pub struct Read<S: Joinable> {
     repair: WriteQuorum,
     phase: Phase,
     attempt: Attempt,
-    /// All states that came, joined.
+    /// The merge of all received states.
     state: S,
-    /// Which state a replica had when it answered.
+    /// The digest of each replica's state when it responded.
     holds: [Option<S::Digest>; REPLICAS_MAX],
     answered: Members,
-    /// Whose state came.
+    /// Replicas whose state is merged into `state`.
     joined: Members,
-    /// Whose exact state came.
+    /// Replicas whose exact state is merged into `state`.
     exact: Members,
-    /// Whose state was asked for and has not come.
+    /// Replicas with an outstanding request for their plain state.
     states_asked: Members,
-    /// Whose exact state was asked for and has not come.
+    /// Replicas with an outstanding request for their exact state.
     exact_asked: Members,
-    /// Whose digest was asked for and has not come.
+    /// Replicas with an outstanding request for their digest.
     digests_asked: Members,
     failures: [Option<Failure>; REPLICAS_MAX],
     fenced: Option<Epoch>,
@@ -75,26 +80,27 @@ pub struct Read<S: Joinable> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Phase {
-    /// Waits for answers; at this time, one more is asked.
+    /// Waiting for responses. At `hedge`, one more replica is queried.
     Asking { hedge: Time },
-    /// Waits until what was found is durable at enough replicas; at this time, all others are repaired as well.
+    /// Waiting until the result is durable on enough replicas. At `hedge`, all others are repaired
+    /// too.
     Repairing { hedge: Time },
-    /// The client is answered; until this time, late answers may show who is behind.
+    /// The client has its reply. Until `until`, late responses may reveal stale replicas.
     Behind { until: Time },
-    /// Waits for the replicas of a later epoch.
+    /// Waiting for the replica set of a later epoch.
     Renewing,
-    /// Nothing more happens.
+    /// The read has finished.
     Over,
 }
 
 impl<S: Joinable> Read<S> {
-    /// Begins to read. Effects are there at once.
+    /// Starts a read. The first effects can be polled immediately.
     #[must_use]
     pub fn new(request: Request, tuning: Tuning, now: Time) -> Self {
         Self::planted(request, tuning, now, Planted::default())
     }
 
-    /// With a defect, for the tests of the tests.
+    /// Builds an instance with an injected bug.
     #[cfg(feature = "plant")]
     #[must_use]
     pub fn with_plant(request: Request, tuning: Tuning, now: Time, plant: Plant) -> Self {
@@ -128,7 +134,7 @@ impl<S: Joinable> Read<S> {
         read
     }
 
-    /// Takes note of what happened.
+    /// Handles one input.
     pub fn handle(&mut self, now: Time, input: Input<S>) {
         match input {
             _ if self.phase == Phase::Over => {}
@@ -161,12 +167,12 @@ impl<S: Joinable> Read<S> {
         }
     }
 
-    /// What it wants done next, in order.
+    /// Returns the next effect to perform, in order.
     pub fn poll_effect(&mut self) -> Option<Effect<S>> {
         self.effects.pop_front()
     }
 
-    /// When to wake it, if nothing happens before. `None` once it is over.
+    /// Returns when to send [`Input::Wake`], or `None` once the request has finished.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let deadline = self.request.deadline;
@@ -178,19 +184,19 @@ impl<S: Joinable> Read<S> {
         }
     }
 
-    /// Whether it has nothing more to do.
+    /// Returns whether the request has finished and all effects have been polled.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.phase == Phase::Over && self.effects.is_empty()
     }
 
-    /// What has been found: what a repair stores.
+    /// Returns the merged state. [`Effect::Repair`] stores this state.
     #[must_use]
     pub const fn state(&self) -> &S {
         &self.state
     }
 
-    /// Replicas that did not do what they were last asked, and why.
+    /// Returns the replicas whose last request failed, with the reason.
     pub fn failures(&self) -> impl Iterator<Item = (NodeId, Failure)> + '_ {
         let nodes = self.replicas().nodes().iter().zip(self.failures);
         nodes.filter_map(|(&node, failure)| Some((node, failure?)))
@@ -230,7 +236,7 @@ impl<S: Joinable> Read<S> {
         Ok((needs, repair))
     }
 
-    /// Those that may be read and were not asked, or did not fail.
+    /// Returns the readable, reachable replicas that have not been queried and have not failed.
     fn left(&self) -> Members {
         let standing = &self.request.standing;
         let readable = match self.planted.has(Plant::RebuildingRead) {
@@ -248,7 +254,7 @@ impl<S: Joinable> Read<S> {
             .without(failed.collect())
     }
 
-    /// Who is to answer yet.
+    /// Returns the replicas with an outstanding request.
     fn asked(&self) -> Members {
         self.states_asked
             .union(self.exact_asked)
@@ -266,7 +272,7 @@ impl<S: Joinable> Read<S> {
         self.needs.is_met(self.replicas(), answers)
     }
 
-    /// Who answered, and whose state is part of what was found.
+    /// Returns the replicas that responded and whose state the merged state includes.
     fn included(&self) -> Members {
         let same = |one: usize, digest| self.holds[one].as_ref() == Some(digest);
         let included = |&place: &usize| {
@@ -278,7 +284,7 @@ impl<S: Joinable> Read<S> {
         self.answered.iter().filter(included).collect()
     }
 
-    /// Of those, who may know that something of what was found is gone (`read-2`).
+    /// Returns those of `included` that may know that a merged version is obsolete (`read-2`).
     fn in_doubt(&self, included: Members) -> Members {
         let doubts = |&place: &usize| {
             let holds = self.holds[place].as_ref();
@@ -290,7 +296,7 @@ impl<S: Joinable> Read<S> {
         }
     }
 
-    /// Whether it is done; else that enough are asked.
+    /// Completes the read if it has a quorum. Otherwise sends enough further requests to reach one.
     fn proceed(&mut self, now: Time) {
         if !matches!(self.phase, Phase::Asking { .. }) {
             return;
@@ -303,7 +309,8 @@ impl<S: Joinable> Read<S> {
         for place in doubted.without(self.exact_asked).iter() {
             self.ask(place, Ask::Exact);
         }
-        // A state that is on its way may include what these have; it is waited for until the hedge.
+        // An outstanding state may include these digests, so wait for it until the hedge delay
+        // passes.
         let unknown = self.answered.without(included);
         if self.states_asked.is_empty() {
             for place in unknown.without(self.exact_asked).iter() {
@@ -317,7 +324,8 @@ impl<S: Joinable> Read<S> {
         }
     }
 
-    /// Too few will do what they are asked, in this epoch.
+    /// Handles a quorum that cannot be reached in this epoch: retries if a replica reported a later
+    /// epoch, and fails otherwise.
     fn give_up(&mut self, why: Why) {
         match self.fenced.take() {
             Some(epoch) => {
@@ -328,7 +336,7 @@ impl<S: Joinable> Read<S> {
         }
     }
 
-    /// The best that is left.
+    /// Queries the most preferred remaining replica. Returns `false` if none remains.
     fn ask_one_more(&mut self) -> bool {
         let left = self.left();
         let healthy = left.and(self.request.standing.healthy);
@@ -371,7 +379,7 @@ impl<S: Joinable> Read<S> {
                 self.phase = Phase::Asking {
                     hedge: now.after(self.tuning.hedge),
                 };
-                // Whoever was to send its state may be the slow one.
+                // The slow replica may be the one that was asked for the full state.
                 let unknown = self.answered.without(self.included());
                 for place in unknown
                     .without(self.states_asked.union(self.exact_asked))
@@ -389,7 +397,7 @@ impl<S: Joinable> Read<S> {
     }
 
     fn state_came(&mut self, now: Time, from: NodeId, attempt: Attempt, state: &S, exact: bool) {
-        // While it is being made durable, what is returned stays as it is.
+        // The result must not change while it is being made durable.
         let frozen = matches!(self.phase, Phase::Repairing { .. } | Phase::Renewing);
         if !frozen {
             self.state.join(state);
@@ -412,7 +420,7 @@ impl<S: Joinable> Read<S> {
 
     fn digest_came(&mut self, now: Time, from: NodeId, attempt: Attempt, digest: S::Digest) {
         let place = self.replicas().place(from);
-        // Its state has come already, or is asked for as well.
+        // Ignore the digest if this replica has already responded.
         let known = place.is_some_and(|place| self.holds[place].is_some());
         if !known {
             self.answer_came(now, from, attempt, digest);
@@ -430,7 +438,7 @@ impl<S: Joinable> Read<S> {
         self.answered.insert(place);
         match self.phase {
             Phase::Behind { .. } => self.look_behind(),
-            // It may have what is being made durable.
+            // This replica may already store the result.
             Phase::Repairing { .. } => self.make_durable(now),
             _ => self.proceed(now),
         }
@@ -445,7 +453,7 @@ impl<S: Joinable> Read<S> {
         if let Failure::Fenced(epoch) = failure {
             self.fenced = self.fenced.max(Some(epoch));
         }
-        // A digest without its state, or a state that remains in doubt, is no answer.
+        // A digest whose state is missing, or a state that remains in doubt, does not count.
         self.answered.remove(place);
         self.states_asked.remove(place);
         self.exact_asked.remove(place);
@@ -475,7 +483,7 @@ impl<S: Joinable> Read<S> {
         self.begin(now);
     }
 
-    /// The client is told so, if it has not been answered.
+    /// Fails the read, unless the client already has its reply.
     fn refuse(&mut self, why: Why) {
         if matches!(self.phase, Phase::Behind { .. }) {
             return self.repair_behind();
@@ -489,7 +497,7 @@ impl<S: Joinable> Read<S> {
     }
 }
 
-/// So that worlds of all choices tell states apart.
+/// Lets exhaustive tests distinguish the states of a coordinator.
 impl<S: Joinable<Digest: Hash> + Hash> Hash for Read<S> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let heard = (self.answered, self.joined, self.exact, self.failures);

@@ -1,33 +1,33 @@
-//! How many answers are enough: pure arithmetic over a [`ReplicaSet`].
+//! Quorum arithmetic: turns a consistency level into the required responses of a [`ReplicaSet`].
 //!
 //! # Invariants
-//! - `quorum-1`: with R + W > N, a write that is durable meets every set of R answers of every read
-//!   set, of its own stage and of the one before and behind it.
-//! - `quorum-2`: rebuilding replicas count for no read, pending ones for no read before their set is
-//!   read; both count for what is durable.
+//! - `quorum-1`: if R + W > N, a durable write intersects every R responses from the read set of
+//!   its own move stage, the previous stage and the next stage.
+//! - `quorum-2`: rebuilding replicas never count for reads. Pending replicas count for reads only
+//!   once the new set is the read set. Both count for durability.
 
 use core::fmt;
 
 use super::replicas::{Members, ReplicaSet};
 
-/// How many replicas have to answer.
+/// A consistency level: the number of replicas that must respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Level {
-    /// One.
+    /// One replica.
     One,
-    /// More than half of them.
+    /// A majority of the replicas.
     Quorum,
-    /// All of them.
+    /// All replicas.
     All,
-    /// So many, whatever their number.
+    /// A fixed number of replicas, independent of the replication factor.
     Exactly(u8),
 }
 
 impl Level {
-    /// Of a set of `replicas`.
+    /// Returns the required number of responses from a set of `replicas` replicas.
     ///
     /// # Errors
-    /// [`Impossible`]: none at all, or more than there are.
+    /// [`Impossible`] if the level asks for zero replicas or for more than exist.
     pub fn of(self, replicas: usize) -> Result<usize, Impossible> {
         match self {
             Self::One => Ok(1),
@@ -45,23 +45,23 @@ impl Level {
     }
 }
 
-/// No number of answers could be enough. Nothing was done.
+/// The replica set cannot satisfy a consistency level. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Impossible {
-    /// No replica was asked for; the least is one.
+    /// The level asks for zero replicas.
     None,
-    /// There are not that many.
+    /// The level asks for more replicas than exist.
     MoreThanReplicas {
-        /// Asked for.
+        /// The requested number.
         asked: usize,
-        /// How many there are.
+        /// The size of the replica set.
         replicas: usize,
     },
-    /// There are, but some of them are being rebuilt and may not be read.
+    /// Enough replicas exist, but some are rebuilding and cannot be read.
     MoreThanReadable {
-        /// Needed.
+        /// The required number of responses.
         needed: usize,
-        /// May be read.
+        /// The number of readable replicas.
         readable: usize,
     },
 }
@@ -84,19 +84,20 @@ impl fmt::Display for Impossible {
 
 impl core::error::Error for Impossible {}
 
-/// What a write needs (rules 5 and 17).
+/// The acknowledgements that a write requires (rules 5 and 17).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct WriteQuorum {
-    /// Durable, of the replicas before a move.
+    /// Durable copies required in the replica set before a move.
     old: usize,
-    /// Durable, of the replicas behind a move.
+    /// Durable copies required in the replica set after a move.
     new: usize,
-    /// Of the read set, those that must hold it: none where the order is not checked.
+    /// `Held` responses required from the read set. Zero if there is no order check.
     held: usize,
 }
 
 impl WriteQuorum {
-    /// For `durable` copies; with `order`, that many of the read set vouch that nothing later was there.
+    /// Computes the quorum for the level `durable`. If `order` is set, that many replicas of the
+    /// read set must also confirm that they had no later version.
     ///
     /// # Errors
     /// [`Impossible`].
@@ -112,7 +113,7 @@ impl WriteQuorum {
         })
     }
 
-    /// What a repair needs, so that every later read at `level` meets it.
+    /// Computes the quorum that a read repair needs to intersect every later read at `level`.
     ///
     /// # Errors
     /// [`Impossible`].
@@ -125,7 +126,7 @@ impl WriteQuorum {
         })
     }
 
-    /// The most copies it asks for of one set.
+    /// Returns the larger of the copy counts required in the old and the new set.
     #[must_use]
     pub const fn copies(&self) -> usize {
         if self.old > self.new {
@@ -135,34 +136,34 @@ impl WriteQuorum {
         }
     }
 
-    /// How many of the read set must hold it.
+    /// Returns the number of `Held` responses required from the read set.
     #[must_use]
     pub const fn held(&self) -> usize {
         self.held
     }
 
-    /// Whether these copies are enough, in both sets.
+    /// Returns whether `copies` form a quorum in both the old and the new set.
     #[must_use]
     pub fn is_durable(&self, replicas: &ReplicaSet, copies: Members) -> bool {
         copies.and(replicas.old()).len() >= self.old
             && copies.and(replicas.new_set()).len() >= self.new
     }
 
-    /// Whether enough of the read set hold it.
+    /// Returns whether enough readable replicas are in `held` to pass the order check.
     #[must_use]
     pub fn is_ordered(&self, replicas: &ReplicaSet, held: Members) -> bool {
         held.and(replicas.readable()).len() >= self.held
     }
 }
 
-/// What a read needs.
+/// The responses that a read requires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ReadQuorum {
     answers: usize,
 }
 
 impl ReadQuorum {
-    /// For a read at `level`.
+    /// Computes the quorum for a read at `level`.
     ///
     /// # Errors
     /// [`Impossible`].
@@ -171,20 +172,21 @@ impl ReadQuorum {
         Ok(Self { answers })
     }
 
-    /// How many answers of the read set it takes.
+    /// Returns the number of responses required from the read set.
     #[must_use]
     pub const fn answers(&self) -> usize {
         self.answers
     }
 
-    /// Whether these are enough.
+    /// Returns whether the replicas in `answered` form a quorum.
     #[must_use]
     pub fn is_met(&self, replicas: &ReplicaSet, answered: Members) -> bool {
         answered.and(replicas.readable()).len() >= self.answers
     }
 }
 
-/// A level's number, by the size of the read set: with replicas being rebuilt, the others must do.
+/// Computes the quorum from the size of the full read set, and checks that the replicas that are
+/// not rebuilding can supply it.
 fn of_readable(replicas: &ReplicaSet, level: Level) -> Result<usize, Impossible> {
     let needed = level.of(replicas.read_set().len())?;
     match replicas.readable().len() {
@@ -216,8 +218,8 @@ mod tests {
         replica(node, Part::Stays, false)
     }
 
-    /// Every way to be up to five replicas of a partition, at rest and in a move in which one leaves,
-    /// one joins, or both; whoever is rebuilding.
+    /// Every layout of up to five replicas, with any subset rebuilding: without a move, and with a
+    /// move in which one replica leaves, one joins, or both.
     fn tables() -> Vec<(Stage, Vec<Replica>)> {
         let mut tables = Vec::new();
         for count in 1..=5_usize {
@@ -251,7 +253,7 @@ mod tests {
             .collect()
     }
 
-    /// Every subset of answers, against the words of the rules.
+    /// Compares the result for every subset of responses with a literal reading of the rules.
     #[test]
     fn quorum_2_counts_are_as_the_rules_say() {
         let mut checked = 0_u64;
@@ -358,13 +360,13 @@ mod tests {
                             let Ok(read) = ReadQuorum::of(read_set, r) else {
                                 continue;
                             };
-                            // The set that both know of.
+                            // The replica set that both stages share.
                             let size = read_set.read_set().len();
                             let enough = r.of(size).unwrap() + w.of(size).unwrap_or(0) > size;
                             if !enough {
                                 continue;
                             }
-                            // The smallest ones are enough.
+                            // It is enough to check the minimal quorums.
                             for copies in subsets(write_set) {
                                 let smallest = write.is_durable(write_set, copies)
                                     && copies.iter().all(|one| {
@@ -394,7 +396,7 @@ mod tests {
         assert!(pairs > 100_000, "{pairs}");
     }
 
-    /// A read that repairs before it answers is met by every later one.
+    /// Every later read intersects the repair of a monotonic read.
     #[test]
     fn a_repair_that_is_durable_meets_every_later_read() {
         for (stage, table) in tables() {

@@ -1,22 +1,23 @@
-//! The replicas of a request, as they stand when it begins.
+//! The replicas that a request may contact, with their health at the start of the request.
 
 use ringwood_types::NodeId;
 
 use super::replicas::{Members, ReplicaSet};
 
-/// What is known of a node's health.
+/// A node's health, as a coordinator sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Health {
-    /// It answers.
+    /// The node responds.
     Healthy,
-    /// It has not been heard for a while: asked last.
+    /// The node has not responded recently, and is contacted last.
     Suspicious,
-    /// It is down: not asked at all.
+    /// The node is down, and is not contacted.
     Down,
 }
 
-/// The replicas of a request, and what is known of their health.
+/// A replica set together with the health of its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+// rename: ReplicaTargets
 pub struct Standing {
     pub(super) replicas: ReplicaSet,
     pub(super) healthy: Members,
@@ -24,7 +25,7 @@ pub struct Standing {
 }
 
 impl Standing {
-    /// As of now.
+    /// Records the current `health` of each replica.
     #[must_use]
     pub fn new(replicas: ReplicaSet, health: impl Fn(NodeId) -> Health) -> Self {
         let those = |wanted: &dyn Fn(Health) -> bool| {
@@ -40,8 +41,9 @@ impl Standing {
         }
     }
 
-    /// The same, where some let requests wait: they are asked last, as if they were suspicious.
+    /// Treats slow replicas as suspicious, so that they are contacted last.
     #[must_use]
+    // rename: deprioritize_slow
     pub fn but_slow(mut self, is_slow: impl Fn(NodeId) -> bool) -> Self {
         let nodes = self.replicas.nodes();
         let slow = self.healthy.iter().filter(|&place| is_slow(nodes[place]));
@@ -49,25 +51,26 @@ impl Standing {
         self
     }
 
-    /// Who they are.
+    /// Returns the replica set.
     #[must_use]
     pub const fn replicas(&self) -> &ReplicaSet {
         &self.replicas
     }
 
-    /// Those that may be read from and are not down.
+    /// Returns the readable replicas that are not down.
     #[must_use]
     pub fn readers(&self) -> Members {
         self.replicas.readable().and(self.reachable)
     }
 
-    /// Those that answer.
+    /// Returns the healthy replicas.
     #[must_use]
     pub const fn healthy(&self) -> Members {
         self.healthy
     }
 }
 
-/// Numbers what one request asks for, so that answers are counted for what they answer; goes up.
+/// Numbers the attempts of one request in increasing order, so that a late response is not counted
+/// for a later attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Attempt(pub u32);

@@ -1,28 +1,33 @@
-//! One write of one key, over its replicas: minted by an owner, stored by the others, acknowledged when
-//! rules 5 and 17 of CAUSALITY say so.
+//! Quorum write of one key, with sloppy quorums and hints.
+//!
+//! One replica, the origin, mints the version: it assigns the dot and the timestamp. The
+//! coordinator sends that version to the other replicas and acknowledges the write under rules 5
+//! and 17 of `models/CAUSALITY.md`. A last-write-wins write that loses to a later timestamp is
+//! *re-versioned*: it is minted again above that timestamp.
 //!
 //! ```text
-//!             answered               R held, W durable
-//!  Minting ─────────────▶ Storing ─────────────────────▶ Reply(Applied); the other stores go on
-//!   │   ▲                  │ │                            until the deadline, what is left becomes hints
-//!   │   │   Pausing ◀──────┘ │ R held cannot be had, for something later is there: minted again
+//!             minted                 R held, W durable
+//!  Minting ─────────────▶ Storing ─────────────────────▶ Reply(Applied). Replication continues
+//!   │   ▲                  │ │                            until the deadline; the rest is hinted.
+//!   │   │   Pausing ◀──────┘ │ a later version prevents R held: re-version
 //!   │   └──────┘             │
-//!   └──────▶ Renewing ◀──────┘ a replica has moved on to a later epoch
+//!   └──────▶ Renewing ◀──────┘ a replica has applied a later epoch
 //! ```
-//! The bytes stay with the driver, which carries out [`Effect`]s and reports what came of them. A batch of
-//! one partition is one write: it is minted in one record, and a replica that holds not all of it is
-//! older than the latest thing in its way.
+//!
+//! The caller keeps the value, performs the [`Effect`]s and reports their results. It may resend a
+//! store request, but never a mint request. A batch within one partition is a single write that is
+//! minted in one record. A replica that does not hold the whole batch responds with the latest
+//! conflicting timestamp.
 //!
 //! # Invariants
-//! - `write-1`: only the last minting that was asked for is acknowledged, by answers for it alone.
-//! - `write-2`: every minting is above every earlier one of the write, those of unanswered requests
-//!   included (their limit), and above every time answered.
-//! - `write-3`: nothing is minted once the client has its answer, or is gone.
-//! - `write-4`: [`Outcome::NotApplied`] is said only if no request to mint can have been carried out.
-//! - `write-5`: the client is answered once, at its deadline at the latest.
-//!
-//! *Not here*: what a replica answers, who is a replica, repetition of messages (a store may be repeated at
-//! will, a request to mint never).
+//! - `write-1`: only the most recently requested version is acknowledged, and only responses for
+//!   that version count.
+//! - `write-2`: each version of a write is later than its earlier versions, than the limits of its
+//!   unanswered mint requests, and than every timestamp that a replica returned.
+//! - `write-3`: no version is minted after the client has its reply or has disconnected.
+//! - `write-4`: the outcome is [`Outcome::NotApplied`] only if no mint request can have taken
+//!   effect.
+//! - `write-5`: the client gets exactly one reply, no later than its deadline.
 
 mod interface;
 mod replication;
@@ -49,93 +54,94 @@ use versioning::Ask;
 #[derive(Clone, Debug, Hash)]
 pub struct Write {
     request: Request,
-    /// The only one that may mint it, if not all may.
+    /// The only node that may mint this write, if the origin is fixed.
     minter: Option<NodeId>,
     tuning: Tuning,
     started: Time,
     needs: WriteQuorum,
     phase: Phase,
-    /// The client has its answer, or is gone.
+    /// The client has its reply or has disconnected.
     answered: bool,
     attempt: Attempt,
-    /// Every later minting is above it.
+    /// Every later version must have a timestamp above this one.
     floor: Hlc,
-    /// Mintings that got a version.
+    /// The number of versions minted for this write.
     rounds: u8,
-    /// The last of them.
+    /// The most recent version.
     version: Option<Version>,
     copies: Holders,
-    /// Replicas that did not mint when they were asked.
+    /// Replicas that failed to mint, or did not respond in time.
     tried: Members,
-    /// Those that were asked again with a higher limit.
+    /// Replicas that were asked again with a higher limit.
     raised: Members,
-    /// The last request that nobody answered, if nothing has been done by any later one.
+    /// The most recent unanswered mint request, unless a later request may have taken effect.
     silent: Option<Ask>,
-    /// Requests that nobody has answered and that were passed over.
+    /// Unanswered mint requests after which another replica was tried.
     unresolved: Vec<Attempt>,
-    /// A request may have been carried out, and nobody will ever say.
+    /// A mint request may have taken effect, and its result will never be known.
     lost: bool,
     failures: [Option<Failure>; REPLICAS_MAX],
     /// A replica has applied this later epoch.
     fenced: Option<Epoch>,
-    /// Fallbacks that were asked for this minting.
+    /// The number of fallback nodes used for the current version.
     fallbacks_used: usize,
     random: Random,
     effects: VecDeque<Effect>,
     planted: Planted,
 }
 
-/// Who has the last minting.
+/// The replication progress of the most recent version.
 #[derive(Clone, Debug, Default, Hash)]
 struct Holders {
-    /// It is durable here, or was.
+    /// Replicas on which the version or a successor is durable.
     durable: Members,
-    /// It stands here.
+    /// Replicas that count for the order check.
     held: Members,
-    /// Somebody keeps it for these.
+    /// Replicas for which a fallback node stores a hint.
     hinted: Members,
-    /// Asked, and not heard of.
+    /// Replicas with an outstanding store request.
     asked: Members,
-    /// Fallbacks that were asked, and for whom.
+    /// Outstanding hint requests: the fallback node and the index of the target replica.
     hinting: Vec<(NodeId, usize)>,
 }
 
 #[derive(Clone, Debug, Hash)]
 enum Phase {
-    /// Somebody was asked to mint.
+    /// Waiting for the response to a mint request.
     Minting {
         ask: Ask,
-        /// Until when it is waited for, if somebody else is left to be asked.
+        /// The time at which to try another replica, if one remains.
         patience: Option<Time>,
     },
-    /// What was minted is on its way to the replicas.
+    /// Replicating the minted version.
     Storing {
         version: Version,
-        /// Until when silent replicas are waited for; `None` behind that.
+        /// The time at which outstanding replicas count as unresponsive. `None` afterwards.
         patience: Option<Time>,
     },
-    /// Somebody else was faster; not everybody shall try again at the same moment.
+    /// Waiting for a random backoff, so that competing writes do not retry in lockstep.
     Pausing { until: Time },
-    /// Waits for the replicas of a later epoch.
+    /// Waiting for the replica set of a later epoch.
     Renewing,
-    /// Nothing more happens.
+    /// The write has finished.
     Over,
 }
 
 impl Write {
-    /// Begins to write. Effects are there at once.
+    /// Starts a write. The first effects can be polled immediately.
     #[must_use]
     pub fn new(request: Request, tuning: Tuning, now: Time) -> Self {
         Self::planted(request, tuning, now, (None, Planted::default()))
     }
 
-    /// The same, of a write that nobody but `minter` may mint: it knows whether it has (rule 21).
+    /// Starts a write that only `minter` may mint. A retried increment needs this, because only its
+    /// first origin can detect the duplicate (rule 21).
     #[must_use]
     pub fn by(minter: NodeId, request: Request, tuning: Tuning, now: Time) -> Self {
         Self::planted(request, tuning, now, (Some(minter), Planted::default()))
     }
 
-    /// With a defect, for the tests of the tests.
+    /// Builds an instance with an injected bug.
     #[cfg(feature = "plant")]
     #[must_use]
     pub fn with_plant(request: Request, tuning: Tuning, now: Time, plant: Plant) -> Self {
@@ -177,7 +183,7 @@ impl Write {
         write
     }
 
-    /// Takes note of what happened.
+    /// Handles one input.
     pub fn handle(&mut self, now: Time, input: Input) {
         match input {
             _ if matches!(self.phase, Phase::Over) => {}
@@ -201,12 +207,12 @@ impl Write {
         }
     }
 
-    /// What it wants done next, in order.
+    /// Returns the next effect to perform, in order.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }
 
-    /// When to wake it, if nothing happens before. `None` once it is over.
+    /// Returns when to send [`Input::Wake`], or `None` once the request has finished.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let deadline = self.request.deadline;
@@ -220,19 +226,19 @@ impl Write {
         }
     }
 
-    /// Whether it has nothing more to do.
+    /// Returns whether the request has finished and all effects have been polled.
     #[must_use]
     pub fn is_over(&self) -> bool {
         matches!(self.phase, Phase::Over) && self.effects.is_empty()
     }
 
-    /// How often it was minted: more than once where something later was in its way.
+    /// Returns the number of versions minted. It exceeds one if the write was re-versioned.
     #[must_use]
     pub const fn mintings(&self) -> u8 {
         self.rounds
     }
 
-    /// Replicas that did not do what they were last asked, and why.
+    /// Returns the replicas whose last request failed, with the reason.
     pub fn failures(&self) -> impl Iterator<Item = (NodeId, Failure)> + '_ {
         let nodes = self.replicas().nodes().iter().zip(self.failures);
         nodes.filter_map(|(&node, failure)| Some((node, failure?)))
@@ -266,7 +272,8 @@ impl Write {
         WriteQuorum::of(self.replicas(), level, order)
     }
 
-    /// A strict write that cannot succeed is refused before it is minted: then it was not done.
+    /// Detects a strict write that cannot reach its quorum. Rejecting it before minting gives the
+    /// client a definite "not applied".
     fn too_few_up(&self) -> Option<Why> {
         let up = self.request.standing.reachable;
         let replicas = self.replicas();
@@ -296,7 +303,8 @@ impl Write {
         }
     }
 
-    /// What comes at the last moment still counts for what is left to be hinted; nothing new begins.
+    /// Ends the write at its deadline. An acknowledgement that arrives at this moment still saves a
+    /// hint, but nothing new is started.
     fn deadline_passed(&mut self, now: Time, input: &Input) {
         if let Input::Answered { from, attempt, .. } = *input
             && attempt == self.attempt
@@ -320,7 +328,8 @@ impl Write {
         }
     }
 
-    /// A replica has applied a later epoch, and without it the write gets nowhere.
+    /// Requests a later epoch, because the write cannot proceed without a replica that has applied
+    /// it.
     fn renew(&mut self, epoch: Epoch) {
         self.fenced = None;
         self.phase = Phase::Renewing;
@@ -339,7 +348,8 @@ impl Write {
         self.failures = [None; REPLICAS_MAX];
         self.silent = None;
         match (self.request.conflict, self.version) {
-            // Its dot is its own: it is the same write in every epoch, and is counted anew.
+            // A multi-value version keeps its dot across epochs. Replicate it again and count the
+            // acknowledgements from zero.
             (Conflict::Siblings, Some(version)) => match self.quorum() {
                 Ok(needs) => {
                     self.needs = needs;
@@ -377,7 +387,8 @@ impl Write {
         }
     }
 
-    /// The client is told how it stands, if it has not been. Stores that are under way go on.
+    /// Reports the failure to the client, unless it has a reply. Outstanding store requests
+    /// continue.
     fn end(&mut self, now: Time, why: Why) {
         self.reply(match self.may_exist() {
             true => Outcome::Unknown {
@@ -392,7 +403,7 @@ impl Write {
         }
     }
 
-    /// Whether any minting of this write may be somewhere (`write-4`).
+    /// Returns whether any version of this write may be stored somewhere (`write-4`).
     fn may_exist(&self) -> bool {
         let asked = matches!(self.phase, Phase::Minting { .. }) || !self.unresolved.is_empty();
         self.rounds > 0 || (asked || self.lost) && !self.planted.has(Plant::SilenceIsNo)

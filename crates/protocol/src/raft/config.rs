@@ -1,7 +1,7 @@
-//! Who is a member, who counts, and how that changes.
+//! The Raft configuration: voters, learners, majorities and configuration changes.
 //!
-//! A configuration rules from when its entry is in the log, not from when it is committed; it goes
-//! when its entry is cut off, and a snapshot brings its own.
+//! A configuration takes effect when its entry is appended, not when it is committed. It is
+//! reverted if that entry is truncated. A snapshot carries its own configuration.
 
 use alloc::vec::Vec;
 
@@ -9,41 +9,42 @@ use ringwood_types::NodeId;
 
 use super::index::Index;
 
-/// The members of a group. Each set is sorted.
+/// A Raft configuration: the members of a group. Each list is sorted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Members {
     voters: Vec<NodeId>,
     learners: Vec<NodeId>,
-    /// The voters before a joint change, while it lasts; then empty.
+    /// The old voters during joint consensus. Empty otherwise.
     outgoing: Vec<NodeId>,
 }
 
-/// A change of the members.
+/// A configuration change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Change {
-    /// A node begins to be told of everything, without a vote.
+    /// Adds a learner, which receives the log but does not vote.
     AddLearner(NodeId),
-    /// A learner that has caught up gets a vote.
+    /// Promotes a learner that has caught up to a voter.
     Promote(NodeId),
-    /// A voter becomes a learner.
+    /// Demotes a voter to a learner.
     Demote(NodeId),
-    /// Two learners get a vote in one step: between one voter and three there are never two, who are both needed.
+    /// Promotes two learners at once. A group can thus grow from one voter to three without passing
+    /// through two, where either failure would stop it.
     PromoteTwo([NodeId; 2]),
-    /// Two voters become learners in one step.
+    /// Demotes two voters at once.
     DemoteTwo([NodeId; 2]),
-    /// A voter or learner leaves.
+    /// Removes a voter or a learner.
     Remove(NodeId),
-    /// A learner that has caught up takes a voter's place, in one step; that one becomes a learner.
+    /// Promotes a learner that has caught up and demotes a voter, in one change.
     Replace {
-        /// The learner.
+        /// The learner to promote.
         joins: NodeId,
-        /// The voter.
+        /// The voter to demote.
         leaves: NodeId,
     },
 }
 
 impl Members {
-    /// Voters only.
+    /// Creates a configuration without learners.
     #[must_use]
     pub fn of_voters(voters: impl IntoIterator<Item = NodeId>) -> Self {
         Self {
@@ -52,8 +53,8 @@ impl Members {
         }
     }
 
-    /// From what [`voters`](Self::voters), [`learners`](Self::learners) and
-    /// [`outgoing`](Self::outgoing) gave.
+    /// Rebuilds a configuration from its [`voters`](Self::voters), [`learners`](Self::learners) and
+    /// [`outgoing`](Self::outgoing) voters.
     #[must_use]
     pub fn from_parts(
         voters: impl IntoIterator<Item = NodeId>,
@@ -67,31 +68,31 @@ impl Members {
         }
     }
 
-    /// Who votes, and counts.
+    /// Returns the voters. During joint consensus, these are the new voters.
     #[must_use]
     pub fn voters(&self) -> &[NodeId] {
         &self.voters
     }
 
-    /// Who is told of everything without a vote.
+    /// Returns the learners.
     #[must_use]
     pub fn learners(&self) -> &[NodeId] {
         &self.learners
     }
 
-    /// Who voted before the joint change that is under way.
+    /// Returns the old voters during joint consensus, and an empty slice otherwise.
     #[must_use]
     pub fn outgoing(&self) -> &[NodeId] {
         &self.outgoing
     }
 
-    /// Whether a joint change is under way.
+    /// Returns whether this is a joint configuration.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// Whether `node` votes, by the old or the new of a joint change.
+    /// Returns whether `node` is an old or a new voter.
     #[must_use]
     pub fn has_voter(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.outgoing.contains(&node)
@@ -103,7 +104,7 @@ impl Members {
         self.has_voter(node) || self.learners.contains(&node)
     }
 
-    /// Everybody, sorted.
+    /// Returns all members in ascending order.
     #[must_use]
     pub fn all(&self) -> Vec<NodeId> {
         let mut all = sorted(
@@ -116,19 +117,19 @@ impl Members {
         all
     }
 
-    /// Whether those that say yes decide: a majority of the voters, and in a joint change of the old
-    /// ones too. Nobody decides for a group without voters.
+    /// Returns whether the nodes that satisfy `yes` form a quorum: a majority of the voters and, in
+    /// a joint configuration, of the old voters too. A group without voters has no quorum.
     pub(super) fn decide(&self, yes: impl Fn(NodeId) -> bool) -> bool {
         !self.voters.is_empty() && majority(&self.voters, &yes) && majority(&self.outgoing, &yes)
     }
 
-    /// Whether those that say no keep every majority from saying yes.
+    /// Returns whether the nodes that satisfy `no` make a quorum impossible.
     pub(super) fn forbid(&self, no: impl Fn(NodeId) -> bool) -> bool {
         !self.decide(|node| !no(node))
     }
 
-    /// What `change` makes of these members; `None` where it makes no sense. `caught_up` says who may
-    /// get a vote.
+    /// Returns the configuration after `change`, or `None` if the change is invalid. Only learners
+    /// that satisfy `caught_up` may be promoted.
     pub(super) fn changed(
         &self,
         change: Change,
@@ -156,7 +157,8 @@ impl Members {
         (!next.voters.is_empty()).then_some(next)
     }
 
-    /// Gives votes, and takes others. INVARIANT raft-4: jointly, if that is more than one.
+    /// Promotes and demotes nodes. INVARIANT raft-4: changing more than one voter uses joint
+    /// consensus.
     fn shift(
         &mut self,
         promoted: &[NodeId],
@@ -177,7 +179,7 @@ impl Members {
         Some(())
     }
 
-    /// What a joint change ends in.
+    /// Returns the configuration that follows this joint configuration.
     pub(super) fn left_joint(&self) -> Self {
         Self {
             outgoing: Vec::new(),
@@ -197,12 +199,12 @@ fn take(from: &mut Vec<NodeId>, node: NodeId) -> Option<NodeId> {
     Some(from.remove(at))
 }
 
-/// More than half; of nobody nothing is asked.
+/// Returns whether more than half of `set` satisfies `yes`. True for an empty set.
 fn majority(set: &[NodeId], yes: impl Fn(NodeId) -> bool) -> bool {
     set.is_empty() || set.iter().filter(|&&node| yes(node)).count() * 2 > set.len()
 }
 
-/// Every configuration that the log still shows, the snapshot's first. The last one rules.
+/// All configurations in the log, starting with that of the snapshot. The last one is in effect.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Configurations(Vec<(Index, Members)>);
 
@@ -211,7 +213,7 @@ impl Configurations {
         Self(alloc::vec![(base, members)])
     }
 
-    /// The one that rules, and where it stands.
+    /// Returns the configuration in effect and its log index.
     pub(super) fn newest(&self) -> (Index, &Members) {
         let (index, members) = self.0.last().expect("the snapshot's is always there");
         (*index, members)
@@ -221,21 +223,23 @@ impl Configurations {
         self.0.push((index, members));
     }
 
-    /// Entries from `index` on are cut off.
+    /// Drops the configurations from `index` on, after the log was truncated there.
     pub(super) fn cut(&mut self, index: Index) {
         self.0.retain(|(at, _)| *at < index);
     }
 
-    /// The log begins behind `index` from now on. Gives the members there.
+    /// Drops the configurations superseded at `index`, the new base of the log. Returns the
+    /// configuration in effect at that index.
     pub(super) fn compact(&mut self, index: Index) -> Members {
         let rules = self.ruling_at(index);
         self.0.drain(..rules);
         self.0[0].1.clone()
     }
 
-    /// Whether `node` votes by the configuration committed last, or by any later one. A change that
-    /// takes its vote binds it only when committed: until then its vote, and its log, may be the ones
-    /// that are needed.
+    /// Returns whether `node` is a voter in the last committed configuration or a later one.
+    ///
+    /// A demoted voter may campaign until its demotion is committed, because the group may still
+    /// need its vote and its log.
     pub(super) fn may_campaign(&self, node: NodeId, commit: Index) -> bool {
         let since = self.0[self.ruling_at(commit)..].iter();
         since

@@ -1,4 +1,4 @@
-//! How messages of consensus, and what is kept of it, stand in bytes.
+//! Binary encoding of Raft messages, log entries, snapshots and hard state.
 //!
 //! # Format
 //! ```text
@@ -9,8 +9,10 @@
 //! HardState     term varint | flag, [vote u64] | commit varint | stands from varint
 //! ```
 //! Bodies: 1 `Vote`, 2 `VoteReply`, 3 `Append`, 4 `AppendReply`, 5 `Snapshot`, 6 `TimeoutNow`, 7 `ReadAsk`,
-//! 8 `ReadReply`. Indexes, terms and rounds are below 2^63: they count what happens one at a time, and
-//! nothing that a peer says makes the next one overflow.
+//! 8 `ReadReply`.
+//!
+//! Indexes, terms and rounds must be below 2^63. They grow in steps of one, so a value received
+//! from a peer can never make the next one overflow.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -25,11 +27,11 @@ use super::interface::HardState;
 use super::message::{Body, Message, ReadId, Round};
 
 const NUMBERS_END: u64 = 1 << 63;
-/// Of an entry: index, term, payload.
+/// Minimum encoded size of an entry: one byte each for the index, the term and the payload tag.
 const ENTRY_LEN_MIN: usize = 3;
 const NODE_LEN: usize = 8;
 
-/// Numbers that go up by one.
+/// Implements the encoding of counters that must stay below `NUMBERS_END`.
 macro_rules! counted {
     ($($name:ident),*) => {$(
         impl Encoded for $name {
@@ -47,7 +49,7 @@ macro_rules! counted {
 counted!(Index, Term, Round);
 
 impl Message {
-    /// The kind of message that it travels as.
+    /// Returns the peer message kind that carries this message.
     #[must_use]
     pub const fn kind(&self) -> Kind {
         match self.body {
@@ -161,7 +163,7 @@ impl Encoded for Message {
     }
 }
 
-/// Its entries are a piece of a log, or it is none.
+/// Reads an append. Rejects entries whose indexes have gaps or whose terms decrease.
 fn read_append(from: &mut Reader<'_>) -> Option<Body> {
     let (prev, prev_term) = (Index::read(from)?, Term::read(from)?);
     let count = from.count(ENTRY_LEN_MIN)?;

@@ -1,40 +1,40 @@
-//! What stands in the log, and what may stand in its place.
+//! Raft log entries and snapshots.
 
 use alloc::sync::Arc;
 
 use super::config::Members;
 use super::index::{Index, Term};
 
-/// What an entry holds.
+/// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Payload {
-    /// Nothing: a new leader's first entry.
+    /// The no-op entry with which a leader starts its term.
     Empty,
     /// A command, as it was proposed.
     Data(Arc<[u8]>),
-    /// From here on these are the members.
+    /// A new configuration.
     Change(Members),
 }
 
 /// One entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Entry {
-    /// Where it stands.
+    /// The position in the log.
     pub index: Index,
     /// The term of the leader that wrote it.
     pub term: Term,
-    /// What it holds.
+    /// The content.
     pub payload: Payload,
 }
 
-/// The state behind an index, in place of the entries up to it.
+/// The state machine's state at an index. It replaces all entries up to that index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Snapshot {
-    /// The last entry in it.
+    /// The index of the last included entry.
     pub index: Index,
     /// That entry's term.
     pub term: Term,
-    /// The members behind it.
+    /// The configuration in effect at that index.
     pub members: Members,
     /// The state, in the caller's encoding.
     pub state: Arc<[u8]>,

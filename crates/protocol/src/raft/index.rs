@@ -1,6 +1,6 @@
-//! Places in the log and in time: numbers that must not be mistaken for one another.
+//! Distinct types for Raft log indexes and terms.
 
-/// A place in the log, counted from 1.
+/// A position in the log. The first entry has index 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Index(u64);
 
@@ -8,37 +8,37 @@ impl Index {
     /// Before the first entry.
     pub const ZERO: Self = Self(0);
 
-    /// The `n`th place.
+    /// Creates the index `n`.
     #[must_use]
     pub const fn new(n: u64) -> Self {
         Self(n)
     }
 
-    /// As a number.
+    /// Returns the index as an integer.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The place behind.
+    /// Returns the next index.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }
 
-    /// The place before; zero has none and stays.
+    /// Returns the previous index, saturating at zero.
     #[must_use]
     pub const fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
     }
 
-    /// `n` places on.
+    /// Returns the index `n` entries later.
     #[must_use]
     pub const fn plus(self, n: u64) -> Self {
         Self(self.0 + n)
     }
 
-    /// How many places lie from `earlier`, excluded, to this one; none where it is not earlier.
+    /// Returns `self - earlier`, saturating at zero.
     #[must_use]
     pub const fn beyond(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
@@ -53,19 +53,19 @@ impl Term {
     /// Before the first election.
     pub const ZERO: Self = Self(0);
 
-    /// The `n`th term.
+    /// Creates the term `n`.
     #[must_use]
     pub const fn new(n: u64) -> Self {
         Self(n)
     }
 
-    /// As a number.
+    /// Returns the term as an integer.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The term behind.
+    /// Returns the next term.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)

@@ -1,40 +1,40 @@
-//! Defects planted on purpose, which show that the tests of consensus find what they are there for.
+//! Injected bugs in Raft. The tests must detect each of them.
 //!
-//! Without the feature `plant` the question is a constant, and nothing of it is in the program.
+//! Without the `plant` feature, every check is constant `false` and is compiled out.
 
-/// A defect of the protocol.
-#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // the tests' way in is closed then
+/// A bug in the Raft implementation.
+#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // the module is private without the feature
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Plant {
     /// Votes are given without comparing logs.
     VoteWithoutComparing,
-    /// Reads are answered without a round.
+    /// Reads are served without confirming leadership.
     ReadWithoutRound,
     /// The old voters of a joint change do not count.
     OldQuorumIgnored,
-    /// A second change is taken before the first is committed.
+    /// A second configuration change is accepted before the first is committed.
     SecondChangeAtOnce,
     /// Entries of earlier terms are committed by counting copies.
     OlderTermCounted,
-    /// A change is taken before anything of the leader's term is committed.
+    /// A configuration change is accepted before the leader has committed an entry in its term.
     ChangeBeforeCommit,
     /// A leader counts its own copy before it is durable.
     OwnCopyAtOnce,
     /// A candidate counts its own vote before it is durable.
     OwnVoteAtOnce,
-    /// What was applied is what is committed, durable here or not.
+    /// Committed entries are applied before they are locally durable.
     ApplyBeforeDurable,
-    /// What is durable here is applied, committed or not.
+    /// Locally durable entries are applied before they are committed.
     ApplyBeforeCommit,
     /// Messages of a term leave before the term is durable.
     TermNotAwaited,
-    /// A configuration stays when its entry is cut off.
+    /// A configuration stays in effect after its entry is truncated.
     ConfigurationKept,
     /// A learner is promoted, however far behind.
     PromotedUnseen,
 }
 
-/// A group's defect, if it has one.
+/// The bug injected into one instance, if any.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(crate) struct Planted(#[cfg(feature = "plant")] pub(crate) Option<Plant>);
 
@@ -46,7 +46,7 @@ impl Planted {
 
     #[cfg(not(feature = "plant"))]
     #[inline]
-    #[allow(clippy::unused_self)] // as with the feature
+    #[allow(clippy::unused_self)] // same signature as with the feature
     pub(crate) const fn has(self, _defect: Plant) -> bool {
         false
     }

@@ -1,4 +1,4 @@
-//! What goes into a member of a group, and what comes out.
+//! The inputs, effects, persistent state and options of a Raft node.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -12,38 +12,41 @@ use super::entry::{Entry, Snapshot};
 use super::index::{Index, Term};
 use super::message::{Message, ReadId};
 
-/// A caller's number for a proposal; of no meaning to others.
+/// A local identifier that the caller assigns to a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProposalId(pub u64);
 
-/// What a member must remember of elections.
+/// The election state that a node must persist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HardState {
-    /// The latest term heard of.
+    /// The latest term seen.
     pub term: Term,
-    /// Who has its vote in that term.
+    /// The candidate that this node voted for in that term.
     pub vote: Option<NodeId>,
-    /// Known to be committed. A hint: needs no sync of its own.
+    /// The highest index known to be committed. It is only a hint and needs no sync of its own.
     pub commit: Index,
-    /// It does not stand for election before its log reaches so far. Members of before may be others, and it alone one
-    /// of them: whoever founded a group and has lost its disk is told of that first.
+    /// The node does not campaign until its log reaches this index.
+    ///
+    /// An earlier part of the log may show an outdated configuration in which this node is the only
+    /// voter. That happens when the founder of a group loses its disk and replays the log.
     pub stands_from: Index,
 }
 
-/// What the log's place on the disk gives back at a start.
+/// The persistent state from which a node is restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Stored {
-    /// As last persisted.
+    /// The last persisted hard state.
     pub hard: HardState,
-    /// The log begins behind it. The caller has applied exactly this much when the member is restored,
-    /// or passes over what it has applied beyond.
+    /// The snapshot that precedes the log. The caller must have applied exactly this much, or must
+    /// skip the entries that it has already applied beyond it.
     pub snapshot: Snapshot,
-    /// In order, without gaps, from behind the snapshot on.
+    /// The consecutive entries that follow the snapshot.
     pub entries: Vec<Entry>,
 }
 
 impl Stored {
-    /// Whether it is a log: without gaps, terms going up, none later than the one remembered.
+    /// Checks that the log has no gaps, and that its terms never decrease or exceed the current
+    /// term.
     ///
     /// # Errors
     /// [`DamagedLog`].
@@ -61,7 +64,8 @@ impl Stored {
         Ok(())
     }
 
-    /// A new group whose only member is `node`, in `state`.
+    /// Returns the state of a new group in which `node` is the only voter and `state` is the
+    /// snapshot.
     #[must_use]
     pub fn bootstrapped(node: NodeId, state: Arc<[u8]>) -> Self {
         let (index, term) = (Index::new(1), Term::new(1));
@@ -82,10 +86,11 @@ impl Stored {
         }
     }
 
-    /// A member that a group has taken in during `term`, when its log ended at `last`, and that knows nothing of it.
+    /// Returns the empty state of a node that a group admitted during `term`, when its log ended at
+    /// `last`.
     ///
-    /// The same node may have been a member before and have lost its disk since. INVARIANT raft-1: then it may have
-    /// given its vote in this term already, and has none left; the vote stands for nobody else.
+    /// INVARIANT raft-1: the node may be a former member that voted in this term and then lost its
+    /// disk. It is recorded as having voted for itself, so that it cannot vote a second time.
     #[must_use]
     pub fn newcomer(node: NodeId, term: Term, last: Index) -> Self {
         Self {
@@ -100,11 +105,11 @@ impl Stored {
     }
 }
 
-/// What the disk gave back is no log. Its member must not take part again: it may have forgotten what
-/// it promised.
+/// The stored log is corrupt. The node must not rejoin the group with this state, because it may
+/// have lost votes or acknowledged entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DamagedLog {
-    /// Where it was noticed.
+    /// The index at which the corruption was detected.
     pub index: Index,
 }
 
@@ -117,171 +122,176 @@ impl fmt::Display for DamagedLog {
 
 impl core::error::Error for DamagedLog {}
 
-/// One atomic batch for the log's place on the disk.
+/// One atomic write batch for the log storage.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Persist {
-    /// Goes up by one from batch to batch; see [`Input::Persisted`].
+    /// The sequence number of the batch. See [`Input::Persisted`].
     pub number: u64,
-    /// Replaces the stored one.
+    /// If set, replaces the stored hard state.
     pub hard: Option<HardState>,
-    /// Replace the stored log from the first one's index on; whatever lay behind is gone.
+    /// These entries replace the stored log from the index of the first one to its end.
     pub entries: Vec<Entry>,
-    /// Replaces the stored one and the log up to its index, and the log behind it too unless it holds
-    /// the same entry there. One beyond what is applied replaces the applied state.
+    /// If set, replaces the stored snapshot and the log up to its index. Later entries are kept
+    /// only if the log has a matching entry at that index. A snapshot beyond the applied index also
+    /// replaces the applied state.
     pub snapshot: Option<Snapshot>,
-    /// Unset: nothing waits for this batch; it may ride with a later one.
+    /// Whether the batch needs a sync. If not, it may be written together with a later batch.
     pub sync: bool,
-    /// ORDER: leave only when this batch, and all before it, are durable.
+    /// ORDER: send these messages only after this batch and all earlier ones are durable.
     pub then_send: Vec<(NodeId, Message)>,
 }
 
-/// What happens to a member.
+/// An input to a Raft node.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// The moment of [`Group::next_deadline`](super::Group::next_deadline) has come.
+    /// The time returned by [`RaftNode::next_deadline`](super::RaftNode::next_deadline) has been
+    /// reached.
     Wake,
-    /// A message has come. The caller vouches for the sender.
+    /// A message arrived. The caller has authenticated the sender.
     Received {
-        /// Who sent it.
+        /// The sender.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
-    /// This batch and all before it are durable.
+    /// A batch and all earlier ones are durable.
     Persisted {
-        /// Of the last such batch.
+        /// The number of the last durable batch.
         number: u64,
     },
-    /// A command is to be put in order. Answered by [`Effect::Resolved`].
+    /// Proposes a command. The outcome is reported by [`Effect::Resolved`].
     Propose {
-        /// Comes back with the outcome.
+        /// Identifies the proposal in the outcome.
         id: ProposalId,
         /// The command.
         data: Arc<[u8]>,
     },
-    /// The members are to change. Answered by [`Effect::Resolved`].
+    /// Proposes a configuration change. The outcome is reported by [`Effect::Resolved`].
     Change {
-        /// Comes back with the outcome.
+        /// Identifies the proposal in the outcome.
         id: ProposalId,
-        /// How.
+        /// The change.
         change: Change,
     },
-    /// Somebody wants to read what is committed by now. Answered by [`Effect::ReadAt`] or
-    /// [`Effect::ReadRefused`], or not at all: ask again under another number.
+    /// Requests a linearizable read. The response is [`Effect::ReadAt`] or [`Effect::ReadRefused`].
+    /// If neither arrives, retry with a new id.
     Read {
-        /// Comes back with the answer.
+        /// Identifies the read in the response.
         id: ReadId,
     },
-    /// The leader is to hand over. What comes of it shows in [`Status`].
+    /// Starts a leadership transfer. The result is visible in [`Status`].
     Transfer {
-        /// To this voter.
+        /// The voter that should become leader.
         to: NodeId,
     },
-    /// The caller has cut a snapshot behind an applied index: the log up to it may go.
+    /// The caller has taken a snapshot, so the log up to its index can be discarded.
     Compact {
-        /// At most what was applied.
+        /// The index of the snapshot, at most the applied index.
         index: Index,
-        /// The state behind it.
+        /// The state at that index.
         state: Arc<[u8]>,
     },
     /// A message with a snapshot could not be delivered.
     SnapshotLost {
-        /// Who did not get it.
+        /// The intended receiver.
         to: NodeId,
     },
 }
 
-/// What became of a proposal.
+/// The outcome of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// It stands at this index, and has just been applied.
+    /// The proposal was committed at this index and has just been applied.
     Applied(Index),
     /// It was not and will not be applied.
     NotApplied,
-    /// It may have been applied, or not: a snapshot has gone over it.
+    /// The proposal may have been applied. An installed snapshot covered its index.
     Unknown,
 }
 
-/// What a member wants done. To be carried out in the order given.
+/// An action that a Raft node asks the caller to perform, in the order emitted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
-    /// May leave at once.
+    /// Send a message. It need not wait for any write.
     Send {
         /// The receiver.
         to: NodeId,
-        /// What to say.
+        /// The message.
         message: Message,
     },
-    /// To be written.
+    /// Write a batch to the log storage.
     Persist(Persist),
-    /// Committed, in order, once in the life of a member; never empty.
+    /// Apply these committed entries in order. The list is never empty, and a running node emits
+    /// each entry once.
     Apply(Vec<Entry>),
-    /// The read may be served once this much is applied.
+    /// The read may be served once the index `at` is applied.
     ReadAt {
-        /// As it was asked.
+        /// The id of the read.
         id: ReadId,
-        /// What must be applied.
+        /// The read index.
         at: Index,
     },
-    /// Nobody is known who could vouch for this read now.
+    /// No known leader can confirm the read at present.
     ReadRefused {
-        /// As it was asked.
+        /// The id of the read.
         id: ReadId,
     },
-    /// What became of a proposal or a change of this member's caller. Said once at most: where the
-    /// member is not told, it stays silent, and the outcome is unknown.
+    /// Reports the outcome of a local proposal or configuration change, at most once. If the node
+    /// never learns the outcome, it emits nothing.
     Resolved {
-        /// As it was proposed.
+        /// The id of the proposal.
         id: ProposalId,
-        /// What became of it.
+        /// The outcome.
         outcome: Outcome,
     },
 }
 
-/// What a member does.
+/// The Raft role of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Takes what the leader sends, or waits for one.
+    /// Replicates the leader's log, or waits for a leader.
     Follower,
-    /// Asks for votes.
+    /// Requests votes or pre-votes.
     Candidate,
-    /// Puts commands in order.
+    /// Appends proposals and replicates them.
     Leader,
 }
 
-/// How a member stands.
+/// A summary of a node's current state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Status {
-    /// What it does.
+    /// The current role.
     pub role: Role,
-    /// Its term.
+    /// The current term.
     pub term: Term,
-    /// Who leads, as far as it knows.
+    /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// Known to be committed.
+    /// The highest index known to be committed.
     pub commit: Index,
-    /// Where its log ends.
+    /// The index of the last log entry.
     pub last: Index,
-    /// The newest members in its log, committed or not.
+    /// The latest configuration in the log, committed or not.
     pub members: Members,
-    /// Whether they are committed, and no joint change is under way: no later leader undoes them.
+    /// Whether that configuration is committed and not joint, so that no later leader can revert
+    /// it.
     pub members_are_settled: bool,
-    /// Where it leads: the learners that could be given a vote now.
+    /// On the leader: the learners that are ready for promotion.
     pub caught_up: Vec<NodeId>,
 }
 
-/// How patient a group is. The same for all its members.
+/// Timing and flow control options. All members of a group use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Tuning {
-    /// Without a word of the leader for this long, up to twice as long, a voter stands for election.
+    /// The minimum election timeout. The actual timeout is random, up to twice this value. Default:
+    /// 1 s.
     pub election: Duration,
-    /// The leader is heard this often; a small part of `election`.
+    /// The heartbeat interval, which must be well below `election`. Default: 100 ms.
     pub heartbeat: Duration,
-    /// Bytes of commands that one message carries at most; a larger command goes by itself.
+    /// Maximum bytes of entries per append. A larger entry is sent alone. Default: 1 MiB.
     pub append_len_max: usize,
-    /// Entries under way to a member before the leader waits for its answer.
+    /// Maximum number of unacknowledged entries per follower. Default: 1024.
     pub in_flight_max: u64,
-    /// A learner lags at most this many entries when it becomes a voter.
+    /// Maximum number of entries by which a learner may lag when it is promoted. Default: 64.
     pub promotion_lag_max: u64,
 }
 

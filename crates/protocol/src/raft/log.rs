@@ -1,4 +1,4 @@
-//! The entries that a member holds, behind a snapshot.
+//! The in-memory Raft log: a snapshot and the entries that follow it.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -6,14 +6,14 @@ use alloc::vec::Vec;
 use super::entry::{Entry, Payload, Snapshot};
 use super::index::{Index, Term};
 
-/// What is charged for an entry beside its command.
+/// Bytes counted per entry in addition to its payload.
 const ENTRY_OVERHEAD: usize = 32;
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Log {
     snapshot: Snapshot,
     entries: VecDeque<Entry>,
-    /// The first entry that no batch holds yet.
+    /// The first entry that has not been emitted in a `Persist` batch.
     unwritten: Option<Index>,
 }
 
@@ -30,7 +30,7 @@ impl Log {
         &self.snapshot
     }
 
-    /// The index that the log begins behind.
+    /// Returns the index of the snapshot. The first entry follows it.
     pub(super) fn base(&self) -> Index {
         self.snapshot.index
     }
@@ -45,7 +45,7 @@ impl Log {
             .map_or(self.snapshot.term, |entry| entry.term)
     }
 
-    /// The term of the entry at `index`; `None` before the base and behind the end.
+    /// Returns the term at `index`, or `None` before the base or after the last entry.
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.base() {
             return Some(self.snapshot.term);
@@ -55,24 +55,24 @@ impl Log {
             .map(|entry| entry.term)
     }
 
-    /// Adds an entry behind the last one.
+    /// Appends an entry.
     ///
     /// # Panics
-    /// When it does not belong there.
+    /// If its index does not follow the last one.
     pub(super) fn push(&mut self, entry: Entry) {
         assert_eq!(entry.index, self.last().next(), "the log has no gaps");
         self.unwritten.get_or_insert(entry.index);
         self.entries.push_back(entry);
     }
 
-    /// Cuts off the entries from `index` on.
+    /// Removes the entries from `index` on.
     pub(super) fn cut(&mut self, index: Index) {
         let keep = self.place(index).expect("only entries are cut");
         self.entries.truncate(keep);
         self.unwritten = self.unwritten.map(|unwritten| unwritten.min(index));
     }
 
-    /// The entries that no batch held until now.
+    /// Returns the entries that have not been emitted for persistence, and marks them as emitted.
     pub(super) fn take_unwritten(&mut self) -> Vec<Entry> {
         match self.unwritten.take() {
             Some(from) => self.iter_from(from).cloned().collect(),
@@ -80,7 +80,8 @@ impl Log {
         }
     }
 
-    /// Entries from `from` on, of about `len_max` bytes; one at least, where there is one.
+    /// Returns up to `count_max` entries from `from` on, of about `len_max` bytes in total. The
+    /// size limit never excludes the first entry.
     pub(super) fn chunk(&self, from: Index, count_max: u64, len_max: usize) -> Vec<Entry> {
         let mut len = 0;
         let count_max = usize::try_from(count_max).unwrap_or(usize::MAX);
@@ -92,7 +93,7 @@ impl Log {
         fitting.cloned().collect()
     }
 
-    /// Entries behind `after`, up to `last`.
+    /// Returns the entries after `after`, up to and including `last`.
     pub(super) fn between(&self, after: Index, last: Index) -> Vec<Entry> {
         let wanted = self.iter_from(after.next());
         wanted
@@ -101,8 +102,8 @@ impl Log {
             .collect()
     }
 
-    /// A snapshot takes the place of entries that it covers, and of those behind it that belong to
-    /// another history.
+    /// Installs `snapshot` and drops the entries that it covers. Later entries are dropped too if
+    /// the log conflicts with the snapshot.
     pub(super) fn replace_by(&mut self, snapshot: Snapshot) {
         let same = self.term_at(snapshot.index) == Some(snapshot.term);
         let covered = snapshot.index.beyond(self.base());

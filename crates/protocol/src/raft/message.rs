@@ -1,126 +1,127 @@
-//! What members say to each other.
+//! The messages that Raft nodes exchange.
 
 use alloc::vec::Vec;
 
 use super::entry::{Entry, Snapshot};
 use super::index::{Index, Term};
 
-/// A leader's question "am I still leader?": whoever answers an append of this round, or of a later
-/// one, has confirmed it.
+/// A round of leadership confirmation for ReadIndex. A follower confirms a round by responding to
+/// an append of that round or a later one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Round(u64);
 
 impl Round {
-    /// The `n`th round.
+    /// Creates the round `n`.
     #[must_use]
     pub const fn new(n: u64) -> Self {
         Self(n)
     }
 
-    /// As a number.
+    /// Returns the round as an integer.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The round behind.
+    /// Returns the next round.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }
 }
 
-/// A caller's number for a read. Never used twice by one incarnation of a node, so that a late answer
-/// cannot serve another read.
+/// Identifies a read. The caller must never reuse an id, so that a late response cannot be matched
+/// with another read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadId {
-    /// Drawn when the node starts.
+    /// A random value chosen when the node starts.
     pub incarnation: u64,
-    /// Its number among that start's.
+    /// A sequence number within that run of the node.
     pub number: u64,
 }
 
 /// One message between two members of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Message {
-    /// The sender's term; of a request for a pre-vote, and of its grant, the term that would begin.
+    /// The sender's term. A pre-vote request and its grant carry the proposed next term instead.
     pub term: Term,
-    /// What it says.
+    /// The content.
     pub body: Body,
 }
 
 impl Message {
-    /// Whether only a leader says this.
+    /// Returns whether only a leader sends this kind of message.
     #[must_use]
     pub const fn is_of_leader(&self) -> bool {
         matches!(self.body, Body::Append { .. } | Body::Snapshot { .. })
     }
 }
 
-/// What a message says.
+/// The content of a Raft message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Body {
-    /// "Vote for me."
+    /// Requests a vote (`RequestVote` in the Raft paper).
     Vote {
-        /// Only asks whether the vote would be given; binds nobody.
+        /// Whether this is a pre-vote, which does not change the receiver's state.
         pre: bool,
-        /// Where the candidate's log ends.
+        /// The index of the candidate's last entry.
         last_index: Index,
         /// The term of its last entry.
         last_term: Term,
-        /// Asked by the leader that hands over: to be answered although that one was just heard.
+        /// Set during a leadership transfer: the receiver votes even if it has recently heard from
+        /// the leader.
         force: bool,
     },
     /// The answer to [`Body::Vote`].
     VoteReply {
-        /// To a pre-vote.
+        /// Whether this responds to a pre-vote.
         pre: bool,
-        /// Whether it is given.
+        /// Whether the vote is granted.
         granted: bool,
     },
-    /// Entries of the leader's log, or none: a heartbeat.
+    /// Replicates log entries (`AppendEntries`). Without entries it is a heartbeat.
     Append {
-        /// The place before the first of them.
+        /// The index that precedes the first entry.
         prev: Index,
         /// The term of the entry there.
         prev_term: Term,
-        /// In order, without gaps.
+        /// Consecutive entries.
         entries: Vec<Entry>,
-        /// What the leader knows to be committed.
+        /// The leader's commit index.
         commit: Index,
         /// The leader's present round.
         round: Round,
     },
     /// The answer to [`Body::Append`] and [`Body::Snapshot`].
     AppendReply {
-        /// Whether the entries were taken.
+        /// Whether the entries were accepted.
         ok: bool,
-        /// Taken: up to where the logs agree. Else: where to try next.
+        /// On success, the index up to which the logs match. On rejection, the index to probe next.
         index: Index,
-        /// What was answered: `prev` of the append.
+        /// The `prev` index of the request.
         prev: Index,
-        /// The round of what was answered.
+        /// The round of the request.
         round: Round,
     },
-    /// In place of entries that the leader's log no longer has.
+    /// Replaces entries that the leader has compacted (`InstallSnapshot`).
     Snapshot {
-        /// The state that replaces them.
+        /// The leader's snapshot.
         snapshot: Snapshot,
         /// The leader's present round.
         round: Round,
     },
-    /// "Stand for election now": from a leader that hands over.
+    /// Asks the target of a leadership transfer to start an election immediately.
     TimeoutNow,
-    /// A follower's client wants to read.
+    /// A follower requests a read index from the leader.
     ReadAsk {
-        /// The asker's number for it.
+        /// The follower's id for the read.
         id: ReadId,
     },
     /// The answer to [`Body::ReadAsk`].
     ReadReply {
-        /// As it was asked.
+        /// The id from the request.
         id: ReadId,
-        /// What the reader must have applied.
+        /// The index that the follower must apply before it serves the read.
         at: Index,
     },
 }

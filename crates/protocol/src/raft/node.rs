@@ -1,4 +1,8 @@
-//! One member of a group: what it remembers, and how a step becomes effects.
+//! The Raft state machine of one node: its state, message dispatch and effect ordering.
+//!
+//! Each input is handled as one step. Handlers record their changes and outgoing messages in
+//! `Step`, and `emit_effects` turns them into effects in a safe order. The child modules implement
+//! elections, log replication, snapshots, reads and configuration changes.
 
 mod change;
 mod election;
@@ -27,25 +31,25 @@ use crate::time::Time;
 use reads::Reads;
 use replication::Peer;
 
-/// One member of a group; see [`consensus`](super).
+/// One member of a Raft group. See the [module documentation](super).
 ///
-/// A copy goes its own way, and equal members have equal hashes: that is for those who explore all of
-/// its futures. Two copies must never speak for one node.
+/// `Clone` and `Hash` exist for exhaustive tests. Two clones must never act for the same node.
 #[derive(Clone, Hash)]
+// rename: RaftNode
 pub struct Group {
     id: NodeId,
     tuning: Tuning,
     random: Random,
     planted: Planted,
-    /// The time of the present step.
+    /// The time of the current step.
     now: Time,
 
     hard: HardState,
     log: Log,
     configurations: Configurations,
-    /// What was handed out to be applied.
+    /// The last index emitted in `Effect::Apply` or covered by an installed snapshot.
     handed: Index,
-    /// What is on this member's disk: the log's end, and the term.
+    /// The last locally durable index.
     durable: Index,
     durable_term: Term,
 
@@ -57,11 +61,11 @@ pub struct Group {
     heartbeat_at: Time,
     quorum_check_at: Time,
     peers: BTreeMap<NodeId, Peer>,
-    /// Who the leader hands over to, and until when it tries.
+    /// The target and deadline of a leadership transfer in progress.
     transfer: Option<(NodeId, Time)>,
     round: Round,
     reads: Reads,
-    /// What this member's caller has proposed, by where it was put.
+    /// Unresolved local proposals, by log index.
     proposals: BTreeMap<Index, (Term, ProposalId)>,
 
     step: Step,
@@ -78,7 +82,7 @@ enum Stance {
     Leader,
 }
 
-/// What the present step has changed and not handed out yet.
+/// The changes and messages of the current step that have not been emitted yet.
 #[derive(Clone, Debug, Default, Hash)]
 struct Step {
     hard: bool,
@@ -88,21 +92,23 @@ struct Step {
     send_when_durable: Vec<(NodeId, Message)>,
 }
 
-/// A batch that is being written.
+/// A `Persist` batch that is not yet durable.
 #[derive(Clone, Debug, Hash)]
 struct Batch {
     number: u64,
-    /// Where the log ends on the disk behind it, if it holds any of it.
+    /// The last index and term on disk after this batch, if it writes entries or a snapshot.
     log_end: Option<(Index, Term)>,
     term: Term,
 }
 
 impl Group {
-    /// A member as its disk remembers it. `seed` is the only source of chance: no two members, and no
-    /// two starts of one, should have the same.
+    /// Restores a node from its persistent state.
+    ///
+    /// `seed` is the only source of randomness. It should differ between nodes and between
+    /// restarts.
     ///
     /// # Errors
-    /// [`DamagedLog`] where `stored` was not written by a member.
+    /// [`DamagedLog`] if `stored` is not a valid log.
     pub fn restore(
         id: NodeId,
         seed: u64,
@@ -163,7 +169,7 @@ impl Group {
         Ok(group)
     }
 
-    /// Takes what happened. Effects are polled afterwards, until there are none.
+    /// Handles one input. Poll all effects afterwards.
     pub fn handle(&mut self, now: Time, input: Input) {
         self.now = now;
         match input {
@@ -186,12 +192,12 @@ impl Group {
         self.hand_out();
     }
 
-    /// What is to be done next; `None`: nothing until the next input.
+    /// Returns the next effect to perform, in order.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }
 
-    /// When [`Input::Wake`] is wanted, if nothing comes before.
+    /// Returns when to send [`Input::Wake`], or `None` if no timer is needed.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         match self.stance {
@@ -200,7 +206,7 @@ impl Group {
         }
     }
 
-    /// How the member stands.
+    /// Returns a summary of the current state.
     #[must_use]
     pub fn status(&self) -> Status {
         Status {
@@ -221,13 +227,13 @@ impl Group {
         }
     }
 
-    /// Plants a defect.
+    /// Injects a bug.
     #[cfg(feature = "plant")]
     pub fn plant(&mut self, defect: Plant) {
         self.planted = Planted(Some(defect));
     }
 
-    /// The members that rule: those of the newest change in the log.
+    /// Returns the configuration in effect, which is the latest one in the log.
     fn members(&self) -> &Members {
         self.configurations.newest().1
     }
@@ -245,7 +251,7 @@ impl Group {
         others
     }
 
-    /// Only then a leader knows what is committed.
+    /// A leader's commit index is up to date only after it has committed an entry of its own term.
     fn has_committed_in_term(&self) -> bool {
         self.log.term_at(self.hard.commit) == Some(self.hard.term)
     }
@@ -271,7 +277,7 @@ impl Group {
     fn received(&mut self, from: NodeId, message: Message) {
         let Message { term, body } = message;
         let unasked = matches!(body, Body::Vote { force: false, .. });
-        // Whoever hears its leader does not help to unseat it.
+        // Ignore vote requests while the current leader is known to be alive.
         if unasked && term > self.hard.term && self.hears_leader() {
             return;
         }
@@ -280,7 +286,7 @@ impl Group {
         }
         if term > self.hard.term {
             match body {
-                // A pre-vote is of a term that has not begun.
+                // A pre-vote carries a term that has not started, so do not adopt it.
                 Body::Vote { pre: true, .. }
                 | Body::VoteReply {
                     pre: true,
@@ -328,7 +334,7 @@ impl Group {
         }
     }
 
-    /// Tells an old leader, or a candidate, which term it missed.
+    /// Rejects a message from an earlier term, so that its sender learns the current term.
     fn received_late(&mut self, from: NodeId, body: &Body) {
         let reply = match body {
             Body::Append { prev, .. } => refusal(*prev),
@@ -342,7 +348,8 @@ impl Group {
         self.promise(from, self.hard.term, reply);
     }
 
-    /// May leave at once: it promises nothing. ORDER: but not before its term is durable.
+    /// Sends a message that does not depend on this step's writes. ORDER: it still waits until its
+    /// term is durable.
     fn send(&mut self, to: NodeId, body: Body) {
         let message = Message {
             term: self.hard.term,
@@ -355,7 +362,7 @@ impl Group {
         }
     }
 
-    /// ORDER: leaves when everything that this step has written is durable.
+    /// ORDER: sends a message once all writes up to and including this step are durable.
     fn promise(&mut self, to: NodeId, term: Term, body: Body) {
         self.step
             .send_when_durable
@@ -390,7 +397,7 @@ impl Group {
         }
     }
 
-    /// Puts a command in the log, or refuses it.
+    /// Appends a proposal to the log, or rejects it if `payload` is `None`.
     fn propose(&mut self, id: ProposalId, payload: Option<Payload>) {
         let Some(payload) = payload else {
             return self.resolved(id, Outcome::NotApplied);
@@ -404,7 +411,7 @@ impl Group {
         self.effects.push_back(Effect::Resolved { id, outcome });
     }
 
-    /// Turns what the step has changed into effects, in the order that the world must see.
+    /// Turns the changes of this step into effects, in the order in which they must be performed.
     fn hand_out(&mut self) {
         for (to, message) in core::mem::take(&mut self.step.send_now) {
             self.effects.push_back(Effect::Send { to, message });
@@ -412,7 +419,7 @@ impl Group {
         let entries = self.log.take_unwritten();
         let writes = self.step.hard || self.step.snapshot || !entries.is_empty();
         let promises = !self.step.send_when_durable.is_empty();
-        // A promise waits for batches of earlier steps as well.
+        // A message that depends on durable state must also wait for the batches of earlier steps.
         if writes || (promises && !self.in_flight.is_empty()) {
             self.persist(entries);
         } else {
@@ -471,7 +478,8 @@ impl Group {
             let Some((proposed_in, id)) = self.proposals.remove(&index) else {
                 continue;
             };
-            // INVARIANT raft-6: another entry stands where it was put: by raft-2 it never will.
+            // INVARIANT raft-6: if another entry was committed at this index, the proposal can
+            // never be applied (raft-2).
             let outcome = if proposed_in == term {
                 Outcome::Applied(index)
             } else {

@@ -1,4 +1,7 @@
-//! So many bytes a second: a bucket that may be overdrawn once.
+//! A token bucket that limits bytes per second.
+//!
+//! The bucket holds up to one second of credit. A caller may overdraw it, and must then wait until
+//! the debt is repaid.
 
 use core::time::Duration;
 
@@ -6,12 +9,12 @@ use crate::time::Time;
 
 const SECOND: u64 = 1_000_000;
 
-/// Bytes that may be taken, and how fast there are more.
+/// A rate limiter for bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rate {
     per_second: u64,
-    /// When everything taken by now was allowed: in the past, no more than a second, while there is something
-    /// left to take.
+    /// The time at which all bytes taken so far are paid for. It is in the past while credit
+    /// remains.
     paid: Time,
 }
 
@@ -23,12 +26,12 @@ impl Rate {
         }
     }
 
-    /// From now on it is that many. What was taken by then stays as dear as it was.
+    /// Changes the rate. Bytes that were already taken stay charged at the old rate.
     pub(crate) const fn set(&mut self, per_second: u64) {
         self.per_second = per_second;
     }
 
-    /// Takes bytes. Gives when the next may be taken.
+    /// Charges `len` bytes and returns the earliest time for the next call.
     pub(crate) fn take(&mut self, now: Time, len: u64) -> Time {
         let earliest = Time::from_micros(now.micros().saturating_sub(SECOND));
         let micros = u128::from(len) * u128::from(SECOND) / u128::from(self.per_second.max(1));

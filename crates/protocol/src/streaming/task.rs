@@ -1,4 +1,6 @@
-//! From whom a replica has to get what it lacks, by the rules that the topology checks.
+//! Chooses the sources from which a joining, rebuilding or repairing replica must stream.
+//!
+//! The choice mirrors the checks that the topology applies when the completed transfer is reported.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -8,38 +10,43 @@ use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId};
 use crate::causality::Path;
 use crate::topology::{Partition, Replica, Stage, Topology, Witness};
 
-/// A replica that others get things from.
+/// A replica that data is streamed from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Source {
-    /// Where it is.
+    /// The node that hosts the replica.
     pub node: NodeId,
-    /// Its stint.
+    /// The replica's incarnation.
     pub incarnation: Incarnation,
 }
 
-/// What a replica has to get.
+/// The sources of a transfer and the condition for its completion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Task {
-    /// In the order in which they are asked, with what each counts for.
+    /// The sources in order of preference, each with its weight.
     pub(super) sources: Vec<(Source, usize)>,
-    /// When they count for so much, it is enough.
+    /// The total weight of completed sources that finishes the task.
     pub(super) needed: usize,
     pub(super) path: Path,
-    /// What a source must have applied before it begins.
+    /// The epoch that a source must have applied before its first page.
     pub(super) since: Epoch,
-    /// Sources that do not answer are left out in the end.
+    /// Whether this is an anti-entropy repair, which eventually skips failing sources.
     pub(super) is_repair: bool,
-    /// Sources that need not be asked.
+    /// Sources that already count as complete.
     pub(super) spared: Vec<Witness>,
 }
 
 impl Task {
-    /// What `node` has to get before its partition's move, or its rebuilding, can go on; `None` where there is
-    /// nothing, or where too few are left to get it from.
+    /// Returns the task that `node` must complete before the move or rebuild of `partition` can
+    /// proceed. Returns `None` if there is nothing to stream or too few sources remain.
     ///
-    /// A joiner: everything from the leaver, or from N − W + 1 of the others (rule 13). Where nobody joins, each
-    /// that stays: what the leaver holds and it lacks. A rebuilding replica: everything from N − W + 1 whole ones
-    /// (rule 11). Where a person has accepted the loss: from those that are left, though there be none.
+    /// - A joining replica copies everything from the leaving replica, or from N − W + 1 of the
+    ///   others (rule 13).
+    /// - If no replica joins, each remaining replica pulls the versions it lacks from the leaving
+    ///   one.
+    /// - A rebuilding replica copies everything from N − W + 1 in-sync replicas (rule 11).
+    ///
+    /// If an operator has accepted data loss, the surviving sources are enough, even if there are
+    /// none.
     #[must_use]
     pub fn of(topology: &Topology, partition: PartitionId, node: NodeId) -> Option<Self> {
         let at = topology.partition(partition)?;
@@ -88,14 +95,17 @@ impl Task {
         Self::new(each(topology, &others), needed, Path::Full, replica.since)
     }
 
-    /// The epoch that it is for: of the move, or of the stint that is rebuilt.
+    /// Returns the epoch in which the move began, or in which the rebuilding incarnation was
+    /// issued.
     #[must_use]
     pub const fn since(&self) -> Epoch {
         self.since
     }
 
-    /// What `node` lacks of what any other replica of a partition holds (rule 8), but for those that are `spared`: it has
-    /// seen all that they had. `None` where it is no replica, or the only one.
+    /// Returns an anti-entropy task in which `node` pulls missing versions from all other replicas
+    /// (rule 8). Returns `None` if `node` is not a replica or is the only one.
+    ///
+    /// The sources in `spared` are skipped, because `node` has already seen all of their dots.
     #[must_use]
     pub fn repair(
         topology: &Topology,
@@ -133,7 +143,7 @@ impl Task {
     }
 }
 
-/// Those that live, each for one.
+/// Returns the replicas on active nodes as sources of weight one.
 fn each(topology: &Topology, replicas: &[&Replica]) -> Vec<(Source, usize)> {
     let living = replicas.iter().filter(|one| topology.lives(one.node));
     living.map(|one| (source(one), 1)).collect()

@@ -1,8 +1,10 @@
-//! Whose turn it is, of all transfers of a node.
+//! Limits the throughput and concurrency of all transfers of a node, and chooses the next transfer
+//! to run.
 //!
 //! # Invariants
-//! - `throttle-1`: all together take no more than the rate allows, but for the few pages that are under way.
-//! - `throttle-2`: a source that is silent holds up no other for long, and questions do not pile up at it.
+//! - `throttle-1`: all transfers together exceed the rate limit by at most the pages in flight.
+//! - `throttle-2`: an unresponsive source delays other sources only briefly, and the number of
+//!   requests outstanding to it is bounded.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -11,16 +13,17 @@ use super::rate::Rate;
 use super::{Failure, Page, Transfer};
 use crate::time::Time;
 
-/// Pages that are under way at once: so where disks or cores are busy, fewer come.
+/// Maximum number of pages in flight. This slows streaming down when disks or CPUs are busy.
 const AT_ONCE_MAX: usize = 4;
-/// A page that takes longer counts only against its own source.
+/// A request older than this counts only against the limit of its own source.
 const PLACE_KEPT: Duration = Duration::from_secs(1);
-/// While requests wait, transfers have this part of the rate. Never nothing: replicas are missing meanwhile.
+/// While client requests are queueing, the rate is divided by this factor. Streaming never stops
+/// entirely, because partitions are under-replicated in the meantime.
 const PARTS_WHILE_REQUESTS_WAIT: u64 = 4;
-/// What a page costs that came and was not applied.
+/// The bytes charged for a page that was received but not applied.
 const COST_IN_VAIN: u64 = 1 << 20;
 
-/// What the transfers of a node may take together.
+/// The shared streaming budget of a node.
 #[derive(Clone, Debug)]
 pub struct Throttle {
     rate: Rate,
@@ -28,7 +31,7 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// With so many bytes a second.
+    /// Creates a throttle with a limit of `throughput` bytes per second.
     #[must_use]
     pub const fn new(now: Time, throughput: u64) -> Self {
         Self {
@@ -37,7 +40,8 @@ impl Throttle {
         }
     }
 
-    /// An answer has come, for whichever transfer. `requests_wait`: for its source, or for this node.
+    /// Charges for the result of a page request. `requests_wait` indicates that client requests are
+    /// queueing on the source or on this node.
     pub fn pay(&mut self, now: Time, result: Result<Page, Failure>, requests_wait: bool) {
         let (cost, rest) = match result {
             Ok(page) => (page.cost, page.rest),
@@ -58,7 +62,9 @@ impl Throttle {
         self.closed_until = self.closed_until.max(Some(until));
     }
 
-    /// Who is to be given a turn now: the first that wants one. So a few come to their end before others begin.
+    /// Returns the key of the transfer that may request a page, if any.
+    ///
+    /// The first ready transfer is chosen, so that a few transfers finish before others begin.
     pub fn next<'a, Who>(
         &mut self,
         now: Time,
@@ -87,7 +93,9 @@ impl Throttle {
         Some(who)
     }
 
-    /// When the rate allows the next page. Call [`Throttle::next`] then, after each answer, and a few times a second.
+    /// Returns when the rate limit allows the next page.
+    ///
+    /// Call [`Throttle::next`] at that time, after each response, and a few times per second.
     #[must_use]
     pub const fn next_deadline(&self) -> Option<Time> {
         self.closed_until

@@ -1,6 +1,7 @@
-//! The machine: one node's failure detector.
+//! The SWIM failure detector of one node: its state, timers and message sending.
 //!
-//! `probing` asks, `hearing` listens, `judging` decides; here is what they share.
+//! `probe` sends direct and indirect probes, `receive` handles incoming messages and gossip, and
+//! `suspicion` derives member states from reports of silence.
 
 mod probe;
 mod receive;
@@ -30,26 +31,26 @@ use crate::random::Random;
 use crate::time::Time;
 use probe::{Probe, Relay};
 
-/// How many hear of what is new in each interval, beside those that are probed.
+/// Number of members per interval that receive pending gossip, in addition to the probed ones.
 const NEWS_PER_INTERVAL: usize = 2;
-/// How many intervals lie between two comparisons with others, about.
+/// Average number of gossip intervals between two digest comparisons.
 const COMPARE_INTERVALS: u32 = 30;
 
-/// One node's view of the health of all others.
+/// A SWIM failure detector: one node's view of the health of all other members.
 ///
-/// Driven as all machines are: [`handle`](Self::handle), then [`poll_effect`](Self::poll_effect) until
-/// it gives nothing more, and [`next_deadline`](Self::next_deadline).
+/// Call [`handle`](Self::handle), drain [`poll_effect`](Self::poll_effect), and set a timer for
+/// [`next_deadline`](Self::next_deadline).
 ///
 /// ```
 /// use ringwood_protocol::Time;
-/// use ringwood_protocol::swim::{Detector, Effect, Input, Standing, State, Tuning};
+/// use ringwood_protocol::swim::{CommittedMember, Detector, Effect, Input, State, Tuning};
 /// use ringwood_types::NodeId;
 ///
 /// let (me, other) = (NodeId::new(1), NodeId::new(2));
 /// let mut detector = Detector::new(me, 1, Tuning::default(), 42, Time::ZERO);
-/// let members = [me, other].map(|node| Standing { node, has_failed: false });
+/// let members = [me, other].map(|node| CommittedMember { node, has_failed: false });
 /// detector.handle(Time::ZERO, Input::Members(members.to_vec()));
-/// // Nobody answers.
+/// // The other node never responds.
 /// let mut changes = Vec::new();
 /// while changes.len() < 2 {
 ///     detector.handle(detector.next_deadline().expect("it always has one"), Input::Wake);
@@ -65,20 +66,20 @@ const COMPARE_INTERVALS: u32 = 30;
 pub struct Detector {
     me: NodeId,
     life: Life,
-    /// Whether this node belongs to the cluster and was not given up.
+    /// Whether this node is a member that is not marked as permanently failed.
     is_member: bool,
-    /// The generation of a later process with this id, if one was heard of.
+    /// The generation of a later process with this node's id, if one is known.
     successor: Option<u64>,
     tuning: Tuning,
     planted: Planted,
     random: Random,
     clock: OwnClock,
     health: Health,
-    /// All others.
+    /// All members except this node.
     members: BTreeMap<NodeId, Member>,
-    /// Those of which silence is said.
+    /// The members that are reported as unresponsive.
     silent: BTreeSet<NodeId>,
-    /// All others in the order in which they are probed, and where in it this node is.
+    /// The other members in probe order. `turn` is the position of the next one.
     order: Vec<NodeId>,
     turn: usize,
     probes: BTreeMap<u64, Probe>,
@@ -86,14 +87,14 @@ pub struct Detector {
     next_number: u64,
     rumors: Rumors,
     brake: Option<Brake>,
-    /// When it was last on.
+    /// The last time at which the failure guard was active.
     braked: Time,
     tick_at: Time,
     compare_at: Time,
     effects: VecDeque<Effect>,
 }
 
-/// Time in which this node ran: what it was stopped for is nobody's silence.
+/// A clock that excludes process pauses, so that they do not count as silence of other members.
 #[derive(Debug)]
 struct OwnClock {
     now: Time,
@@ -107,13 +108,12 @@ impl OwnClock {
 }
 
 impl Detector {
-    /// The detector of `me`, whose process starts for the `generation`th time, in a cluster of which it
-    /// will hear by [`Input::Members`].
+    /// Creates the detector for the `generation`th start of the node `me`.
     ///
-    /// `seed` is drawn anew for each start.
+    /// Pass in the members with [`Input::Members`]. `seed` should differ for each start.
     ///
     /// # Panics
-    /// With times that make no sense together: [`Tuning::checked`] tells. With generation 0.
+    /// If `tuning` fails [`Tuning::checked`], or if `generation` is 0.
     #[must_use]
     pub fn new(me: NodeId, generation: u64, tuning: Tuning, seed: u64, now: Time) -> Self {
         assert!(tuning.checked().is_ok(), "tuning is checked: {tuning:?}");
@@ -151,7 +151,7 @@ impl Detector {
         }
     }
 
-    /// With a defect.
+    /// Injects a bug.
     #[cfg(feature = "plant")]
     #[must_use]
     pub fn planted(mut self, defect: injected_bugs::Plant) -> Self {
@@ -159,7 +159,7 @@ impl Detector {
         self
     }
 
-    /// Takes what happens at `now`, which never goes back.
+    /// Handles one input. `now` must never decrease.
     pub fn handle(&mut self, now: Time, input: Input) {
         self.advance(now);
         match input {
@@ -175,12 +175,12 @@ impl Detector {
         self.judge_all();
     }
 
-    /// What to do next, in order.
+    /// Returns the next effect to perform, in order.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }
 
-    /// When to wake it, whatever comes before.
+    /// Returns when to send [`Input::Wake`]. A detector always has a deadline.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let states = self.silent.iter().filter_map(|node| {
@@ -194,13 +194,13 @@ impl Detector {
         Some(running.after(self.clock.lost))
     }
 
-    /// How `node` is; `None` for who is no member, and for this node.
+    /// Returns the state of `node`, or `None` if it is not a member or is this node.
     #[must_use]
     pub fn state(&self, node: NodeId) -> Option<State> {
         self.members.get(&node).map(|member| member.state)
     }
 
-    /// All others, as this node sees them.
+    /// Returns this node's view of all other members.
     pub fn members(&self) -> impl Iterator<Item = MemberView> + '_ {
         let running = self.clock.running();
         self.members.iter().map(move |(node, member)| MemberView {
@@ -213,25 +213,28 @@ impl Detector {
         })
     }
 
-    /// This node's own life.
+    /// Returns this node's own liveness.
     #[must_use]
+    // rename: liveness
     pub const fn life(&self) -> Life {
         self.life
     }
 
-    /// How unwell this node is itself: 0 is well, 8 the worst.
+    /// Returns the local health score, from 0 (healthy) to 8.
     #[must_use]
+    // rename: local_health_score
     pub const fn unwell(&self) -> u32 {
         self.health.score()
     }
 
-    /// Why nobody is proposed as failed at the moment, if that is so.
+    /// Returns the reason why proposals of permanent failure are suspended, if they are.
     #[must_use]
+    // rename: failure_guard
     pub const fn brake(&self) -> Option<Brake> {
         self.brake
     }
 
-    /// Takes out what this node was stopped for.
+    /// Advances the clock. A late wake-up counts as a process pause and worsens the local health.
     fn advance(&mut self, now: Time) {
         let due = self.next_deadline().unwrap_or(now);
         self.clock.now = now.max(self.clock.now);
@@ -273,7 +276,7 @@ impl Detector {
         }
     }
 
-    /// Whatever was said of it is void: it has as long as any other to show that it is there.
+    /// Discards all reports about `node` and restarts its timeouts.
     fn start_anew(&mut self, node: NodeId) {
         let running = self.clock.running();
         if let Some(member) = self.members.get_mut(&node) {
@@ -283,7 +286,7 @@ impl Detector {
         self.rumors.forget(node);
     }
 
-    /// Nothing of a removed node stays behind.
+    /// Drops all state about a removed node.
     fn forget(&mut self, node: NodeId) {
         self.members.remove(&node);
         self.silent.remove(&node);
@@ -303,7 +306,7 @@ impl Detector {
         }
     }
 
-    /// Once in each interval.
+    /// Runs once per gossip interval.
     fn tick(&mut self) {
         let (running, interval) = (self.clock.running(), self.tuning.gossip_interval);
         self.tick_at = self
@@ -327,7 +330,7 @@ impl Detector {
         self.look_at_brake();
     }
 
-    /// Some members of chance, of those that fit; none twice.
+    /// Picks up to `count` distinct random members that satisfy `fits`.
     fn some(&mut self, count: usize, fits: impl Fn(&Member) -> bool) -> Vec<NodeId> {
         let mut found = Vec::new();
         for _ in 0..4 * count + 8 {
@@ -349,7 +352,8 @@ impl Detector {
             rumors: Vec::new(),
         };
         let mut room = MESSAGE_LEN_MAX - message.to_vec().len();
-        // Who is called silent must hear it, to say that it is not (Lifeguard's buddy).
+        // Always tell a suspected receiver about the suspicion, so that it can refute it
+        // (Lifeguard's buddy system).
         let first = self
             .members
             .get(&to)
@@ -375,7 +379,8 @@ impl Detector {
         self.effects.push_back(Effect::Send { to, message });
     }
 
-    /// How often each node says what is new, so that nobody misses it by chance.
+    /// Returns how often each update is retransmitted, so that it reaches all members with high
+    /// probability.
     fn times_said(&self) -> u32 {
         if self.planted.has(Plant::NoBound) {
             return u32::MAX;
@@ -404,7 +409,8 @@ impl Detector {
         }
     }
 
-    /// All that is to be said of a member in one sentence; nothing of one that was never heard of.
+    /// Summarises a member's state as one gossip update. Returns `None` if nothing is known about
+    /// it.
     fn rumor(&self, node: NodeId, member: &Member) -> Option<Rumor> {
         let claim = match &member.silence {
             None => Claim::Alive,

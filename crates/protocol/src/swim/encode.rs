@@ -1,15 +1,15 @@
-//! How messages of the membership stand in bytes.
+//! Binary encoding of SWIM messages.
 //!
 //! # Format
 //! ```text
-//! Message   Life | body u8 | number varint (1 Ping, 2 Ack, 4 Nack)
-//!                          | number varint, target u64 (3 PingFor)
-//!                          | nothing (5 News)
-//!                          | digest u64, answer flag (6 Compare)
-//!           | Rumor … to the end
-//! Rumor     node u64 | Life | 0 alive
-//!                           | 1 silent: milliseconds varint, reporter u64
-//! Life      generation varint | refutation varint
+//! Message   Liveness | body u8 | number varint (1 Ping, 2 Ack, 4 Nack)
+//!                              | number varint, target u64 (3 PingFor)
+//!                              | nothing (5 Gossip)
+//!                              | digest u64, answer flag (6 Compare)
+//!           | Update … to the end
+//! Update    node u64 | Liveness | 0 alive
+//!                               | 1 silent: milliseconds varint, reporter u64
+//! Liveness  generation varint | refutation varint
 //! ```
 
 use alloc::vec::Vec;
@@ -21,10 +21,10 @@ use ringwood_wire::{Encoded, Reader, Writer};
 use super::liveness::Life;
 use super::message::{Body, Claim, Message, Rumor};
 
-/// Longest message: with the frame around it, it fits a packet.
+/// Maximum encoded size of a message, in bytes. With its frame it fits in one packet.
 pub const MESSAGE_LEN_MAX: usize = 1300;
 
-/// Silences are below 2^40 ms, 34 years: no sum of them overflows.
+/// Exclusive upper bound of a reported silence (about 34 years), so that sums cannot overflow.
 const SILENCE_MS_END: u64 = 1 << 40;
 
 impl Encoded for Life {
@@ -197,7 +197,7 @@ mod tests {
             prop_assert_eq!(Message::decode(&bytes), Ok(message.clone()));
             let mut len = 0;
             for cut in 0..bytes.len() {
-                // Cut between two rumors it is a message with fewer of them.
+                // A message truncated between two updates is valid and has fewer updates.
                 if let Ok(shorter) = Message::decode(&bytes[..cut]) {
                     len += 1;
                     prop_assert_eq!(&shorter.rumors, &message.rumors[..shorter.rumors.len()]);

@@ -1,4 +1,7 @@
-//! What is new, to be said a bounded number of times: fewest times said first, newest first among those.
+//! The queue of gossip updates to piggyback on outgoing messages.
+//!
+//! Each update is sent a bounded number of times. Updates with the fewest transmissions go first,
+//! and the newest among those.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -6,15 +9,15 @@ use core::cmp::Reverse;
 
 use ringwood_types::NodeId;
 
-/// Which rumor: of whom, and by whom it is called silent; by nobody: that it lives. What it says is
-/// looked up when it is said, so that it is never older than what is known.
+/// Identifies an update: a report about `node` by `reporter`, or an "alive" update if `reporter` is
+/// `None`. The content is looked up at send time, so it is never stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Topic {
     pub(super) node: NodeId,
     pub(super) reporter: Option<NodeId>,
 }
 
-/// How often it was said, and its number among all that came.
+/// The priority of an update: its transmission count, then its sequence number in reverse.
 type Rank = (u32, Reverse<u64>);
 
 #[derive(Debug, Default)]
@@ -29,14 +32,14 @@ impl Rumors {
         self.ranks.is_empty()
     }
 
-    /// It is new, or new again.
+    /// Queues an update, or resets its transmission count.
     pub(super) fn add(&mut self, topic: Topic) {
         self.remove(topic);
         self.insert(topic, (0, Reverse(self.next)));
         self.next += 1;
     }
 
-    /// What was said of a node is void.
+    /// Drops all updates about `node`.
     pub(super) fn forget(&mut self, node: NodeId) {
         let first = Topic {
             node,
@@ -47,7 +50,8 @@ impl Rumors {
         of_node.into_iter().for_each(|topic| self.remove(topic));
     }
 
-    /// Takes what is due as long as `say` has room for it, and drops what has been said `limit` times.
+    /// Passes updates to `send` in priority order until it returns `false`. Drops those that have
+    /// been sent `limit` times.
     pub(super) fn say(&mut self, limit: u32, mut say: impl FnMut(Topic) -> bool) {
         let mut said = Vec::new();
         for (rank, topic) in &self.order {

@@ -1,18 +1,19 @@
-//! How well this node is itself (Lifeguard's local health multiplier).
+//! Lifeguard's local health multiplier, which lengthens the probe timeouts of a node that is itself
+//! slow.
 
 use core::time::Duration;
 
-/// The worst.
+/// The worst possible score.
 const SCORE_MAX: u32 = 8;
 
-/// 0 is well; each point lengthens what this node waits for others.
+/// The local health score. Zero is healthy, and each point lengthens the probe timeouts.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Health {
     score: u32,
 }
 
 impl Health {
-    /// Above this, this node does not trust what it sees.
+    /// Above this score, the node proposes no permanent failures.
     pub(super) const DOUBTFUL: u32 = 3;
 
     pub(super) const fn score(self) -> u32 {
@@ -27,7 +28,7 @@ impl Health {
         self.score = self.score.saturating_sub(1);
     }
 
-    /// As much longer as this node is worse.
+    /// Multiplies `wait` by the score plus one.
     pub(super) fn stretch(self, wait: Duration) -> Duration {
         wait * (self.score + 1)
     }

@@ -1,26 +1,26 @@
-//! Defects planted on purpose, which show that the tests of membership find what they are there for.
+//! Injected bugs in the failure detector. The tests must detect each of them.
 //!
-//! Without the feature `plant` the question is a constant, and nothing of it is in the program.
+//! Without the `plant` feature, every check is constant `false` and is compiled out.
 
-/// A defect of failure detection.
-#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // the tests' way in is closed then
+/// A bug in the failure detector.
+#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // the module is private without the feature
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Plant {
-    /// A node that hears that it is silent does not mind.
+    /// A node does not refute reports about itself.
     NoRefutation,
-    /// A node never doubts itself: not when it was stopped, and not when nobody answers it.
+    /// Process pauses and missed probes do not affect the local health score.
     NoLocalHealth,
-    /// Failures are proposed however many there are.
+    /// The failure guard is ignored.
     NoBrake,
-    /// Messages take all that is new.
+    /// Messages carry all pending gossip, without size or retransmission limits.
     NoBound,
-    /// What was said of an earlier process counts for the next one.
+    /// Reports about an earlier process also apply to its successor.
     GenerationIgnored,
-    /// What others report is taken to have lasted as long as they say.
+    /// The age of another node's report is not capped.
     ReportedAgeBelieved,
 }
 
-/// A detector's defect, if it has one.
+/// The bug injected into one instance, if any.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Planted(#[cfg(feature = "plant")] pub(super) Option<Plant>);
 
@@ -32,7 +32,7 @@ impl Planted {
 
     #[cfg(not(feature = "plant"))]
     #[inline]
-    #[allow(clippy::unused_self)] // as with the feature
+    #[allow(clippy::unused_self)] // same signature as with the feature
     pub(super) const fn has(self, _defect: Plant) -> bool {
         false
     }

@@ -1,4 +1,4 @@
-//! What goes into a detector, and what comes out.
+//! The inputs and effects of the failure detector, and the status that it reports to operators.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -11,97 +11,101 @@ use super::states::{State, Why};
 use super::tuning::Tuning;
 use crate::time::Time;
 
-/// What the cluster has agreed on about a member.
+/// A member as recorded in the committed topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+// rename: CommittedMember
 pub struct Standing {
-    /// Who.
+    /// The node.
     pub node: NodeId,
-    /// Whether it was agreed that it has failed for ever.
+    /// Whether the node is marked as permanently failed.
     pub has_failed: bool,
 }
 
-/// What happens to a node's detector.
+/// An input to the failure detector.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// The moment of [`Detector::next_deadline`](super::Detector::next_deadline) has come.
+    /// The time of [`Detector::next_deadline`](super::Detector::next_deadline) has been reached.
     Wake,
-    /// A message has come. The caller vouches for the sender.
+    /// A message arrived. The caller has authenticated the sender.
     Received {
-        /// Who sent it.
+        /// The sender.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
-    /// These are the members now, this node with them or not: all of them, as committed. Who is missing
-    /// was removed, and is forgotten.
+    /// Replaces the complete list of committed members, which may or may not include this node.
+    /// Members that are missing from it are treated as removed.
     Members(Vec<Standing>),
-    /// The times change.
+    /// Changes the timing options. Invalid options are ignored.
     Tune(Tuning),
 }
 
-/// What a detector wants done.
+/// An action or event emitted by the failure detector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// To be sent at once, or dropped: never kept for later.
+    /// Send a message immediately, or drop it. It must not be queued for later.
     Send {
         /// The receiver.
         to: NodeId,
-        /// What to say; encoded, at most [`MESSAGE_LEN_MAX`](super::MESSAGE_LEN_MAX) bytes.
+        /// The message. Its encoding has at most [`MESSAGE_LEN_MAX`](super::MESSAGE_LEN_MAX) bytes.
         message: Message,
     },
     /// A member's state has changed.
     Changed {
-        /// Whose.
+        /// The node.
         node: NodeId,
-        /// What it was.
+        /// The previous state.
         from: State,
-        /// What it is.
+        /// The new state.
         to: State,
-        /// For what reason.
+        /// The reason for the change.
         why: Why,
-        /// When, on this node's clock.
+        /// The time of the change, on this node's clock.
         at: Time,
     },
-    /// The cluster should agree that this member has failed for ever. Said again from time to time while
-    /// it is so: whoever leads the metadata group passes it on, others let it go.
+    /// The member should be marked as permanently failed. This effect is repeated periodically. The
+    /// metadata leader proposes the change, and other nodes ignore it.
     Propose {
-        /// Who.
+        /// The node.
         node: NodeId,
         /// How long it has been silent.
         silent_for: Duration,
     },
-    /// Another process runs, or ran, under this node's id and started later: two were started from one
-    /// data directory, or its count of starts was lost. Only a person can tell which; this one should
-    /// stop serving.
+    /// A process with this node's id and a later generation exists or has existed.
+    ///
+    /// Either two processes were started from the same data directory, or the start counter was
+    /// lost. Only an operator can determine the cause. This process should stop serving.
     Superseded {
-        /// The other's generation.
+        /// The generation of the other process.
         generation: u64,
     },
 }
 
-/// Why nobody is proposed as failed for ever at the moment.
+/// The reason why proposals of permanent failure are suspended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+// rename: FailureGuard
 pub enum Brake {
-    /// This node does not belong to the cluster, or was given up: others tell it little.
+    /// This node is not a member or is marked as permanently failed, so it receives little gossip.
     NoMember,
-    /// Not even half of the members are reachable: it is this node that is cut off.
+    /// At most half of the members are reachable, so this node is probably partitioned.
     MostUnreachable {
-        /// How many are suspicious or down.
+        /// The number of suspicious or down members.
         unreachable: usize,
-        /// Of how many, this node included.
+        /// The number of members, including this node.
         members: usize,
     },
-    /// So many are down that they have one cause, which may pass.
+    /// So many members are down that a common, possibly temporary cause is likely.
     ManyDown {
-        /// How many.
+        /// The number of members that are down.
         down: usize,
-        /// How many could be without the brake.
+        /// The highest number that does not activate the guard.
         allowed: usize,
     },
-    /// This node is not well itself.
+    /// This node's local health is poor.
+    // rename: Unhealthy
     Unwell {
-        /// How much, 8 at most.
+        /// The local health score, at most 8.
         score: u32,
     },
 }
@@ -132,18 +136,18 @@ impl fmt::Display for Brake {
     }
 }
 
-/// A member as a node sees it, for people.
+/// One node's view of a member, for status output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberView {
-    /// Who.
+    /// The node.
     pub node: NodeId,
-    /// How it is.
+    /// The current state.
     pub state: State,
-    /// Since when, on this node's clock.
+    /// The time of the last state change, on this node's clock.
     pub since: Time,
-    /// Why.
+    /// The reason for the state.
     pub why: Why,
-    /// Which start of its process; 0 while it was never heard of.
+    /// The start count of the member's process, or 0 if it is not known yet.
     pub generation: u64,
     /// How long it has been silent, if it is.
     pub silent_for: Option<Duration>,

@@ -1,22 +1,26 @@
-//! Which life of a node is meant.
+//! SWIM's incarnation number, which orders the gossip about a node.
+//!
+//! It is called liveness here, because an incarnation identifies the origin of a version elsewhere
+//! in Ringwood.
 
-/// What a node says of itself goes up: what was said of an earlier life is void.
+/// A counter that only the node itself increases. Gossip with a lower value is obsolete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+// rename: Liveness
 pub struct Life {
-    /// Which start of its process: goes up with each, 1 at least.
+    /// The start count of the node's process, from 1.
     pub generation: u64,
-    /// How often it refuted in this one that it is silent.
+    /// The number of refutations since that start.
     pub refutation: u64,
 }
 
 impl Life {
-    /// Of a node that was never heard of.
+    /// The liveness of a node about which nothing is known.
     pub(super) const UNKNOWN: Self = Self {
         generation: 0,
         refutation: 0,
     };
 
-    /// The beginning of a process.
+    /// Returns the liveness of a process that has just started.
     #[must_use]
     pub const fn of_start(generation: u64) -> Self {
         Self {
@@ -25,7 +29,7 @@ impl Life {
         }
     }
 
-    /// What refutes everything that is said of this life.
+    /// Returns the liveness that refutes all reports about this one.
     pub(super) const fn refuted(self) -> Self {
         Self {
             generation: self.generation,

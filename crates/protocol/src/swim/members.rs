@@ -1,4 +1,4 @@
-//! What a node knows of another.
+//! The failure detector's record of one member, and the timeouts that drive its state.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -10,19 +10,19 @@ use super::states::{State, Why};
 use super::tuning::Tuning;
 use crate::time::Time;
 
-/// So many that say the same are enough.
+/// Number of independent reporters that fully confirm a suspicion.
 pub(super) const REPORTERS_MAX: usize = 3;
 
-/// Another node. Its times but `since` are those in which this node ran.
+/// The record of another member. All times except `since` exclude this node's process pauses.
 #[derive(Debug)]
 pub(super) struct Member {
-    /// The latest that was heard of.
+    /// The latest known liveness.
     pub(super) life: Life,
-    /// Until then it lived, as this node knows by itself.
+    /// The last time at which this node knew first-hand that the member was alive.
     pub(super) heard: Time,
-    /// What is said of this life of it.
+    /// The reports against the current liveness, if any.
     pub(super) silence: Option<Silence>,
-    /// When this node asked it for the first time without an answer, and has had none since.
+    /// The send time of the first probe that the member has missed since its last ack.
     pub(super) missed_since: Option<Time>,
     /// When it was last proposed as failed.
     pub(super) proposed: Option<Time>,
@@ -31,11 +31,11 @@ pub(super) struct Member {
     pub(super) why: Why,
 }
 
-/// Somebody says that it is silent.
+/// The reports that a member is unresponsive.
 #[derive(Debug)]
 pub(super) struct Silence {
     pub(super) since: Time,
-    /// Who says so, the first first; never empty.
+    /// The reporters in order of arrival. Never empty.
     pub(super) reporters: Vec<NodeId>,
 }
 
@@ -53,7 +53,8 @@ impl Member {
         }
     }
 
-    /// Since when it is silent, as far as this node does not know better.
+    /// Returns the start of the reported silence, or the member's last response to this node if
+    /// that is later.
     pub(super) fn silent_since(&self) -> Option<Time> {
         let silence = self.silence.as_ref()?;
         Some(silence.since.max(self.heard))
@@ -63,8 +64,8 @@ impl Member {
         self.silent_since().map(|since| running.since(since))
     }
 
-    /// What this node finds it to be next, if that is another state. `confirmable` is how many could
-    /// report it.
+    /// Returns the next state, if a transition is due. `confirmable` is the number of potential
+    /// reporters.
     pub(super) fn next_state(
         &self,
         running: Time,
@@ -83,7 +84,7 @@ impl Member {
         }
     }
 
-    /// When [`next_state`](Self::next_state) will say something else, if nothing is heard.
+    /// Returns when the next transition is due if the member stays unresponsive.
     pub(super) fn due(&self, tuning: &Tuning, confirmable: usize) -> Option<Time> {
         let since = self.silent_since()?;
         match self.state {
@@ -93,8 +94,8 @@ impl Member {
         }
     }
 
-    /// The word of one is doubted for twice as long as that of all that could say it (Lifeguard's
-    /// dogpile).
+    /// Returns the silence after which the member is down. A single reporter must wait twice as
+    /// long as a full set of reporters (Lifeguard's dogpile).
     fn down_after(&self, tuning: &Tuning, confirmable: usize) -> Duration {
         let said = self.silence.as_ref().map_or(0, |one| one.reporters.len());
         let wanted = confirmable.clamp(1, REPORTERS_MAX);
@@ -153,7 +154,7 @@ mod tests {
             (next(&member, 39), next(&member, 40)),
             (None, Some(State::Down))
         );
-        // Heard since.
+        // The member has responded since.
         member.heard = at(38);
         assert_eq!(next(&member, 40), Some(State::Healthy));
         member.state = State::Down;

@@ -1,4 +1,4 @@
-//! What nodes say to each other about who is there.
+//! The SWIM messages: probes, acks, digest comparisons and piggybacked gossip.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -7,74 +7,80 @@ use ringwood_types::NodeId;
 
 use super::liveness::Life;
 
-/// One message. Whoever carries it vouches for its sender.
+/// One SWIM message. The transport authenticates its sender.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Message {
-    /// The sender's life.
+    /// The sender's liveness.
+    // rename: liveness
     pub life: Life,
-    /// What it is for.
+    /// The kind of message.
     pub body: Body,
-    /// What rides along.
+    /// Piggybacked gossip.
+    // rename: updates
     pub rumors: Vec<Rumor>,
 }
 
-/// What a message is for.
+/// The kind and content of a SWIM message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Body {
-    /// "Are you there?"
+    /// A direct probe.
     Ping {
-        /// Comes back with the answer.
+        /// Identifies the probe in the response.
         number: u64,
     },
-    /// "I am"; or, from a helper, "it is".
+    /// The target responded to a probe. Sent by the target, or forwarded by a helper.
     Ack {
-        /// As it was asked.
+        /// The number of the probe.
         number: u64,
     },
-    /// "Ask that one for me."
+    /// Asks a helper for an indirect probe (`ping-req` in the SWIM paper).
     PingFor {
-        /// Comes back with the answer.
+        /// Identifies the probe in the response.
         number: u64,
-        /// Who is to be asked.
+        /// The member to probe.
         target: NodeId,
     },
-    /// "It does not answer me either": the asker's own network works.
+    /// The target did not respond to the helper either. This shows that the requester's network
+    /// works.
     Nack {
-        /// As it was asked.
+        /// The number of the probe.
         number: u64,
     },
-    /// Only rumors.
+    /// Carries only gossip.
+    // rename: Gossip
     News,
-    /// "Do we know the same?" If not, the other sends all it knows, as news.
+    /// Compares two views. If the digests differ, the receiver sends its full view as gossip.
     Compare {
-        /// Over all that the sender knows.
+        /// A hash of the sender's view.
         digest: u64,
-        /// It answers a comparison, and is not to be answered by another.
+        /// Whether this responds to a comparison. A response triggers no further comparison.
         is_answer: bool,
     },
 }
 
-/// What is said of a node.
+/// A gossip update about one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+// rename: GossipUpdate
 pub struct Rumor {
-    /// Of whom.
+    /// The subject of the update.
     pub node: NodeId,
-    /// Of which of its lives.
+    /// The liveness to which the update applies.
+    // rename: liveness
     pub life: Life,
-    /// What.
+    /// The reported condition.
     pub claim: Claim,
 }
 
-/// What is said.
+/// The condition that a gossip update reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Claim {
-    /// It lives.
+    /// The node is alive.
     Alive,
-    /// It answers no probes.
+    /// The node does not respond to probes.
     Silent {
-        /// For how long already. In milliseconds; the rest is cut off.
+        /// The duration of the silence. The encoding truncates it to milliseconds.
         silent_for: Duration,
-        /// Whose probes.
+        /// The node whose probes failed.
         reporter: NodeId,
     },
 }

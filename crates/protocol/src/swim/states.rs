@@ -1,4 +1,4 @@
-//! The five states of a member, and which may follow which.
+//! The five health states of a member, and the legal transitions between them.
 //!
 //! ```text
 //!           ┌────────────────────────────┐
@@ -15,23 +15,23 @@ use core::time::Duration;
 
 use ringwood_types::NodeId;
 
-/// How a member is.
+/// The health state of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum State {
-    /// Nothing speaks against it.
+    /// The member responds, or has been unresponsive only briefly.
     Healthy,
-    /// It has been silent for a while.
+    /// The member has been unresponsive for the suspicion threshold.
     Suspicious,
-    /// It has been silent for so long that nobody waits for it.
+    /// The member has been unresponsive for the down threshold. Requests do not wait for it.
     Down,
-    /// It was agreed that it does not come back: its data is made anew elsewhere.
+    /// The cluster has committed that the member will not return. Its data is re-replicated.
     PermanentlyFailed,
-    /// It is no member any more. Final: ids are not used again.
+    /// The node has been removed. This is final, because ids are never reused.
     Removed,
 }
 
 impl State {
-    /// All of them, in the order in which a node fails.
+    /// All states, in the order in which a failing node passes through them.
     pub const ALL: [Self; 5] = [
         Self::Healthy,
         Self::Suspicious,
@@ -40,7 +40,7 @@ impl State {
         Self::Removed,
     ];
 
-    /// Its name in tables and metrics.
+    /// Returns the name used in tables and metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -52,20 +52,21 @@ impl State {
         }
     }
 
-    /// Whether a node finds this for itself, without agreement.
+    /// Returns whether each node determines this state locally, without consensus.
     #[must_use]
     pub const fn is_local(self) -> bool {
         matches!(self, Self::Healthy | Self::Suspicious | Self::Down)
     }
 
-    /// Whether a member in this state may be found in that one next.
+    /// Returns whether the transition to `next` is legal.
     #[must_use]
     pub const fn may_become(self, next: Self) -> bool {
         match (self, next) {
             (Self::Healthy, Self::Suspicious)
             | (Self::Suspicious, Self::Healthy | Self::Down)
             | (Self::Down, Self::Healthy)
-            // Committed: whatever this node thinks of it. Taken back, it is as it was just before.
+            // Committed states override any local state. A revoked permanent failure returns to
+            // down.
             | (Self::PermanentlyFailed, Self::Down) => true,
             (Self::Removed, _) | (Self::PermanentlyFailed, Self::PermanentlyFailed) => false,
             (_, Self::PermanentlyFailed | Self::Removed) => true,
@@ -80,33 +81,34 @@ impl fmt::Display for State {
     }
 }
 
-/// Why a member is in its state.
+/// The reason why a member is in its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+// rename: StateReason
 pub enum Why {
-    /// It belongs to the cluster, and nothing was heard that speaks against it.
+    /// The initial state: no failure has been reported.
     Member,
-    /// It answers nobody's probes.
+    /// The member does not respond to probes.
     Silent {
-        /// For how long, as far as this node knows.
+        /// The duration of the silence, as far as this node knows.
         silent_for: Duration,
-        /// Who was the first that said so to this node.
+        /// The first reporter known to this node.
         reporter: NodeId,
-        /// How many say so.
+        /// The number of reporters.
         reporters: usize,
     },
     /// It answered a probe of this node.
     Answered,
-    /// It heard that it was called silent, and said that it is not.
+    /// The member refuted a report that it was unresponsive.
     Refuted,
     /// Its process was started again.
     Restarted {
-        /// For the how-manieth time.
+        /// The start count of the new process.
         generation: u64,
     },
-    /// The cluster agreed on it.
+    /// The metadata group committed the state.
     Committed,
-    /// The cluster took back that it failed for ever.
+    /// The metadata group revoked the permanent failure.
     TakenBack,
 }
 

@@ -1,18 +1,20 @@
-//! How soon a silent node is what.
+//! The probe interval and the thresholds of the failure detector.
 
 use core::fmt;
 use core::time::Duration;
 
-/// The times of failure detection. May change while it runs.
+/// The timing options of the failure detector. They can change at run time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Tuning {
-    /// How often each node probes another. Shorter notices sooner and says more.
+    /// The time between two probes by one node. A shorter interval detects failures sooner and
+    /// sends more messages. Default: 1 s. Range: 10 ms to 60 s.
     pub gossip_interval: Duration,
-    /// Silent for so long, a node is suspicious.
+    /// The silence after which a member is suspicious. Default: 5 s.
     pub suspicion_threshold: Duration,
-    /// Silent for so long, it is down.
+    /// The silence after which a member is down. Default: 30 s.
     pub down_threshold: Duration,
-    /// Silent for so long, it is proposed as failed for ever, which makes its data anew elsewhere.
+    /// The silence after which a member is proposed as permanently failed, which re-replicates its
+    /// data. Default: 10 min.
     pub permanent_failure_threshold: Duration,
 }
 
@@ -27,13 +29,14 @@ impl Default for Tuning {
     }
 }
 
-/// Times that contradict each other. Nothing was changed.
+/// The timing option that is out of range or inconsistent with the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BadTuning {
     /// Less than 10 ms, or more than a minute.
     GossipInterval,
-    /// Less than three gossip intervals: no time for a probe, for one through others, and for an answer.
+    /// Less than three gossip intervals, which leaves no time for a direct probe, an indirect probe
+    /// and a response.
     SuspicionThreshold,
     /// Not longer than the suspicion threshold.
     DownThreshold,
@@ -57,7 +60,7 @@ impl fmt::Display for BadTuning {
 impl core::error::Error for BadTuning {}
 
 impl Tuning {
-    /// These times, if they make sense together.
+    /// Validates the options and returns them.
     ///
     /// # Errors
     /// [`BadTuning`].

@@ -1,4 +1,4 @@
-//! Every change of the topology, and what is answered to it.
+//! The commands that change the topology, their outcomes, and the reasons for rejecting them.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -9,38 +9,39 @@ use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId};
 
 use super::model::{REPLICAS_MAX, Settings};
 
-/// Names a command for ever, so that one that comes twice is applied once.
+/// Uniquely identifies a command, so that a duplicate is applied only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommandId {
-    /// Who proposes it.
+    /// The node that proposed the command.
     pub proposer: NodeId,
-    /// Goes up, over restarts too: one that is at or below what was forgotten is refused.
+    /// A number that increases with each command of the proposer, also across restarts. See
+    /// [`Refused::Forgotten`].
     pub number: u64,
 }
 
-/// A command, as it stands in the log.
+/// A command with its id, as stored in the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// Its name.
+    /// The unique id.
     pub id: CommandId,
-    /// What is to change.
+    /// The change to apply.
     pub command: Command,
 }
 
-/// A replica's word that it has applied everything up to an epoch, and has done after that what the
-/// command says it has.
+/// A replica's confirmation that it applied an epoch and then did the work that a command reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: Attestation
 pub struct Witness {
-    /// The stint that speaks.
+    /// The incarnation of the confirming replica.
     pub incarnation: Incarnation,
-    /// What it had applied.
+    /// The epoch that it had applied.
     pub applied: Epoch,
 }
 
-/// What a node is that joins.
+/// The description of a joining node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewNode {
-    /// Drawn by itself.
+    /// The random id that the node chose.
     pub id: NodeId,
     /// See [`Node::name`](super::Node::name).
     pub name: String,
@@ -56,7 +57,7 @@ pub struct NewNode {
     pub start: u64,
 }
 
-/// What of a node is to change; `None` leaves a field as it is.
+/// Changes to a node's attributes. `None` leaves a field unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeChange {
     /// See [`Node::peer_address`](super::Node::peer_address).
@@ -69,431 +70,440 @@ pub struct NodeChange {
     pub weight: Option<u32>,
 }
 
-/// Where the replicas of a partition are to be, the primary one first.
+/// The target placement of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: TargetPlacement
 pub struct Wanted {
-    /// Which.
+    /// The partition.
     pub partition: PartitionId,
-    /// On these.
+    /// The target nodes, with the primary first.
     pub nodes: Vec<NodeId>,
 }
 
-/// A change. The rules meant are those of CAUSALITY.
+/// A change of the topology. Rule numbers refer to `models/CAUSALITY.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// A node joins. Harmless for one that has.
+    /// Adds a node. Has no effect if the node is already a member.
     AddNode {
-        /// What it is.
+        /// The new node.
         node: NewNode,
     },
-    /// A node has another address, zone or weight.
+    /// Changes a node's addresses, zone or weight.
     SetNode {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// What is other.
+        /// The attributes to change.
         change: NodeChange,
     },
-    /// A node that lives is to hand over what it holds, and go.
+    /// Starts to decommission an active node, which then hands over its replicas.
     Leave {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// Also where partitions have fewer replicas afterwards than they should.
+        /// Proceed even if partitions end up under-replicated.
         fewer: bool,
     },
-    /// A node that leaves, and has handed over all that it held, keeps nothing for others either: it is let go.
+    /// Removes a leaving node that has handed over all replicas and delivered all hints.
     Left {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// What it had applied of the topology when it said so.
+        /// The epoch that the node had applied when it reported having no hints.
         clear: Epoch,
     },
-    /// A node that leaves is to stay.
+    /// Cancels the decommissioning of a node.
     Stay {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// A node is not to be waited for.
+    /// Marks a node as permanently failed, so that its replicas are re-replicated.
     MarkPermanentlyFailed {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// A person says so: the brake on correlated failures does not hold.
+        /// Whether an operator requested this, which overrides the limit on simultaneous failures.
         by_operator: bool,
     },
-    /// A node that was not waited for is there again, with its disk.
+    /// Reactivates a permanently failed node that has returned with its disk.
     Returned {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// A node that has failed for good is to go.
+    /// Removes a permanently failed node.
     Remove {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// Also where partitions have fewer replicas afterwards than they should.
+        /// Proceed even if partitions end up under-replicated.
         fewer: bool,
     },
-    /// One node is to take the place of another in every partition.
+    /// Moves all replicas of one node to another, and removes the first.
     Replace {
-        /// Who goes.
+        /// The node to remove.
         old: NodeId,
-        /// Who has joined for it.
+        /// The member that replaces it.
         new: NodeId,
     },
-    /// A node's process has started, and its disk has lost nothing.
+    /// Registers the start of a node whose disk has lost nothing.
     Start {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// What its disk says it drew last time.
+        /// The previous boot id, as stored on the node's disk.
         previous: u64,
-        /// What it has drawn now.
+        /// The new boot id.
         start: u64,
     },
-    /// A node's process has started, and its log may have lost its end (rule 22).
+    /// Registers the start of a node whose log may have lost its tail (rule 22).
     UncleanStart {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// What its disk says it drew last time.
+        /// The previous boot id, as stored on the node's disk.
         previous: u64,
-        /// What it has drawn now.
+        /// The new boot id.
         start: u64,
     },
-    /// A node's disk is empty, an older copy, or damaged (rules 11, 12).
+    /// Issues new incarnations to a node whose disk is empty, stale or corrupt (rules 11 and 12).
     NewIncarnation {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// What it has drawn at this start.
+        /// The current boot id.
         start: u64,
-        /// Where only these are lost. `None`: all.
+        /// The affected partitions, or `None` for all.
         partitions: Option<Vec<PartitionId>>,
     },
-    /// A rebuilding replica serves again (rule 11).
+    /// Marks a rebuilding replica as in sync (rule 11).
     Rebuilt {
-        /// Of which.
+        /// The partition.
         partition: PartitionId,
-        /// Its stint.
+        /// The incarnation of the rebuilt replica.
         incarnation: Incarnation,
-        /// It has fully compared with these (11a).
+        /// The replicas with which it completed a full comparison (rule 11a).
         compared: Vec<Witness>,
-        /// What these have purged, it has seen (11b).
+        /// The replicas whose purged dots it has seen (rule 11b).
         fence: Vec<Witness>,
     },
-    /// A person accepts that what replicas of partitions held is lost, where too few are left to
+    /// Records that an operator accepts data loss in partitions that have too few replicas to
     /// rebuild from.
     AcceptLoss {
-        /// Of which.
+        /// The affected partitions.
         partitions: Vec<PartitionId>,
     },
-    /// Replicas are to be elsewhere.
+    /// Sets the target placement of partitions.
     ApplyPlan {
-        /// What it was planned on.
+        /// The layout epoch on which the plan is based.
         based_on: Epoch,
-        /// Where they are to be.
+        /// The new target placements.
         wanted: Vec<Wanted>,
     },
-    /// Moves that nothing depends on are called off, where they are not read from yet. Those go on that make up for a replica
-    /// which is missing, or on a node that goes.
+    /// Cancels optional moves.
+    ///
+    /// A move continues if it restores a missing replica, drains a departing node, or has already
+    /// switched reads to the new set.
     Cancel {
-        /// Only those that take something from this node.
+        /// If set, cancels only moves away from this node.
         from: Option<NodeId>,
     },
-    /// The next move of a partition to where it is wanted begins (rule 13, join).
+    /// Starts the next move of a partition towards its target placement (rule 13, join).
     Begin {
-        /// Which.
+        /// The partition.
         partition: PartitionId,
     },
-    /// The joiner has everything (rule 13, stream). Where nobody joins: all that stay have pulled what
-    /// the leaver holds.
+    /// Reports that the joining replica has all data (rule 13, stream). If no replica joins,
+    /// reports that all remaining replicas have pulled from the leaving one.
     Streamed {
-        /// Of which.
+        /// The partition.
         partition: PartitionId,
-        /// The move.
+        /// The epoch that identifies the move.
         began: Epoch,
-        /// It has fully compared with these; or these have pulled.
+        /// The sources of the full comparison or, if no replica joins, the replicas that have
+        /// pulled.
         sources: Vec<Witness>,
     },
-    /// The new set is read (rule 13).
+    /// Switches reads to the new replica set (rule 13).
     ReadNew {
-        /// Of which.
+        /// The partition.
         partition: PartitionId,
-        /// The move.
+        /// The epoch that identifies the move.
         began: Epoch,
-        /// What these have purged, the joiner has seen (11b).
+        /// The replicas whose purged dots the joining replica has seen (rule 11b).
         fence: Vec<Witness>,
     },
-    /// The old set is no longer written (rule 13).
+    /// Stops writes to the old replica set (rule 13).
     UseNew {
-        /// Of which.
+        /// The partition.
         partition: PartitionId,
-        /// The move.
+        /// The epoch that identifies the move.
         began: Epoch,
-        /// Of the old set, these know that the new one is read.
+        /// The replicas of the old set that have applied the switch of reads.
         applied: Vec<Witness>,
     },
-    /// The leaver has dropped what it held (rule 13).
+    /// Reports that the leaving replica has deleted its data (rule 13).
     CleanedUp {
-        /// Of which.
+        /// The partition.
         partition: PartitionId,
-        /// The move.
+        /// The epoch that identifies the move.
         began: Epoch,
-        /// The leaver's word.
+        /// The attestation of the leaving replica.
         leaver: Witness,
     },
-    /// A move is undone (rule 13).
+    /// Aborts a move (rule 13).
     Abort {
-        /// Of which.
+        /// The partition.
         partition: PartitionId,
-        /// The move.
+        /// The epoch that identifies the move.
         began: Epoch,
     },
-    /// The new set is no longer written, on the way back (rule 13).
+    /// Completes an abort by stopping writes to the new replica set (rule 13).
     AbortDone {
-        /// Of which.
+        /// The partition.
         partition: PartitionId,
-        /// The move.
+        /// The epoch that identifies the move.
         began: Epoch,
-        /// Of the new set, these know that the old one is read.
+        /// The replicas of the new set that have applied the switch of reads back to the old set.
         applied: Vec<Witness>,
     },
-    /// An incarnation's holes are to be settled (rule 14). Replicas that leave or are replaced need no
-    /// word.
+    /// Starts incarnation GC for an incarnation (rule 14). Replicas that leave or are replaced are
+    /// retired automatically.
     Retire {
-        /// Of which.
+        /// The partition.
         partition: PartitionId,
-        /// Which.
+        /// The incarnation.
         incarnation: Incarnation,
-        /// Only dots up to here: needed where it goes on.
+        /// The last counter to retire. Required for a guest that continues to mint.
         up_to: Option<u64>,
     },
-    /// No node that lives holds a hint of these (rule 14).
+    /// Closes retired incarnations once no active node stores a hint with their dots (rule 14).
     Close {
-        /// Which, of which partitions.
+        /// The incarnations, each with its partition.
         closing: Vec<(PartitionId, Incarnation)>,
-        /// What each node had applied when it looked.
+        /// The epoch that each node had applied when it found no such hints.
         clear: Vec<(NodeId, Epoch)>,
     },
-    /// All replicas have seen the same of an incarnation (rule 14).
+    /// Settles an incarnation once all replicas have seen the same dots of it (rule 14).
     Settle {
-        /// Of which.
+        /// The partition.
         partition: PartitionId,
-        /// Which.
+        /// The incarnation.
         incarnation: Incarnation,
-        /// All of them.
+        /// The attestations of all replicas.
         agreed: Vec<Witness>,
     },
-    /// All replicas have seen all of an incarnation: clocks need not list it (rule 14).
+    /// Prunes an incarnation once all replicas have marked all of its dots as seen (rule 14).
     Forget {
-        /// Of which.
+        /// The partition.
         partition: PartitionId,
-        /// Which.
+        /// The incarnation.
         incarnation: Incarnation,
-        /// All of them.
+        /// The attestations of all replicas.
         covered: Vec<Witness>,
     },
-    /// A namespace is made.
+    /// Creates a namespace.
     CreateNamespace {
-        /// Its name.
+        /// The name of the namespace.
         name: String,
-        /// As the node encodes it.
+        /// The encoded policy, which is opaque to the topology.
         policy: Box<[u8]>,
     },
-    /// A namespace has another policy.
+    /// Replaces the policy of a namespace.
     UpdateNamespace {
-        /// Which.
+        /// The namespace.
         id: NamespaceId,
-        /// What the new policy was made from.
+        /// The revision on which the new policy is based.
         revision: u64,
-        /// As the node encodes it.
+        /// The encoded policy, which is opaque to the topology.
         policy: Box<[u8]>,
     },
-    /// A namespace goes, and all that is in it.
+    /// Drops a namespace and all of its data.
     DropNamespace {
-        /// Which.
+        /// The namespace.
         id: NamespaceId,
     },
-    /// Settings of the cluster are other.
+    /// Changes the cluster settings, as a compare-and-swap.
     SetSettings {
-        /// What they were when these were made from them.
+        /// The expected current settings.
         before: Settings,
-        /// What they are to be.
+        /// The new settings.
         after: Settings,
     },
 }
 
-/// What a command has done.
+/// The result of a successful command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// The epoch after it. That before it where nothing had to change.
+    /// The epoch after the command. It is unchanged if the command had no effect.
     pub epoch: Epoch,
-    /// The namespace that it made.
+    /// The namespace that the command created, if any.
     pub namespace: Option<NamespaceId>,
 }
 
-/// What became of a command: the same for each time that it comes.
+/// The outcome of a command. A duplicate gets the same outcome.
 pub type Outcome = Result<Applied, Refused>;
 
-/// Why nothing was changed. Says what can be done instead.
+/// The reason why a command was rejected. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Refused {
-    /// Its number is not above those of commands that are forgotten: it may have been applied before.
+    /// The command is older than the deduplication window, so it may already have been applied.
     Forgotten {
-        /// Use numbers above.
+        /// New commands need a number above this one.
         above: u64,
     },
     /// There is no such node.
     UnknownNode {
-        /// Asked for.
+        /// The node.
         node: NodeId,
     },
     /// The node was removed; it cannot come back under its id.
     NodeRemoved {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
     /// Another member has the name.
     NameTaken {
-        /// Which.
+        /// The member that has the name.
         by: NodeId,
-        /// It has the peer address too: the same machine with an empty disk.
+        /// Whether it has the peer address too, which suggests the same machine with an empty disk.
         same_address: bool,
     },
     /// Another member has the peer address.
     AddressTaken {
-        /// Which.
+        /// The member that has the address.
         by: NodeId,
     },
-    /// A name that is none, an address that is missing, or a weight of nothing.
+    /// The name, an address, the zone or the weight is invalid.
     InvalidNode,
-    /// The command needs a node that stands otherwise: it lives.
+    /// The command requires a permanently failed node, but this node is active.
+    // rename: NodeActive
     NodeLives {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// The command needs a node that stands otherwise: it has failed for good.
+    /// The command requires an active node, but this node is permanently failed.
     NodeFailed {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// The command needs a node that stays: it leaves or is being removed.
+    /// The node is leaving or being removed.
+    // rename: NodeDeparting
     NodeGoes {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
     /// Partitions would have fewer replicas than they should.
     TooFewNodes {
-        /// That would be left.
+        /// The number of nodes that would remain.
         left: u32,
-        /// Replicas that each partition should have.
+        /// The replication factor.
         replicas: u8,
     },
     /// It is the last node.
     LastNode,
-    /// The brake: others have failed whose replicas are not made anew yet.
+    /// The limit on simultaneous failures is reached: other failed nodes are still being
+    /// re-replicated.
     TooManyFailures {
-        /// So many.
+        /// The number of such nodes.
         failed: u32,
     },
-    /// What the node holds of a partition is nowhere else.
+    /// The node stores the only in-sync replica of a partition.
     LastCopy {
-        /// Of which.
+        /// The partition.
         partition: PartitionId,
     },
-    /// Another start of this node is registered: its disk is older than the last start, or another
-    /// process runs on a copy of it.
+    /// Another boot id is registered for this node. Its disk is stale, or another process runs on a
+    /// copy of it.
     AnotherStart,
     /// There is no such partition.
     UnknownPartition {
-        /// Asked for.
+        /// The partition.
         partition: PartitionId,
     },
     /// The ring has changed since the plan was made.
     RingChanged {
-        /// What it was planned on.
+        /// The layout epoch on which the plan is based.
         planned: Epoch,
-        /// What rules now.
+        /// The current layout epoch.
         now: Epoch,
     },
-    /// A plan that names nobody, somebody twice, too many, or one partition twice.
+    /// A target placement is empty, too long, or lists a duplicate or ineligible node, or the plan
+    /// lists a partition twice.
     InvalidPlan {
-        /// For which.
+        /// The partition.
         partition: PartitionId,
     },
-    /// The partition moves already.
+    /// The partition already has a move in progress.
     Moving {
-        /// Which.
+        /// The partition.
         partition: PartitionId,
     },
-    /// The partition is where it is wanted, or cannot get nearer now.
+    /// The partition is at its target placement, or cannot move towards it at present.
     NothingToMove {
-        /// Which.
+        /// The partition.
         partition: PartitionId,
     },
-    /// No such move, or another stint of its joiner by now.
+    /// The move does not exist, or was restarted with a new incarnation of the joining replica.
     AnotherMove {
-        /// Of which.
+        /// The partition.
         partition: PartitionId,
     },
-    /// The move stands at another stage.
+    /// The move is at a different stage.
     AnotherStage {
-        /// Of which.
+        /// The partition.
         partition: PartitionId,
     },
-    /// The old set is no longer written: there is no way back. A new plan can move it again.
+    /// The move cannot be aborted, because writes to the old set have stopped. A new plan can move
+    /// the partition back.
     TooLate {
-        /// Of which.
+        /// The partition.
         partition: PartitionId,
     },
-    /// Not enough of those whose word is needed have given it, as the stints that they are now and at
-    /// the epoch that counts.
+    /// Too few attestations come from current incarnations at the required epoch.
     TooFewWitnesses {
-        /// That counted.
+        /// The number of valid attestations.
         counted: u32,
-        /// That are needed.
+        /// The required number.
         needed: u32,
     },
-    /// A replica that has to be whole is rebuilding.
+    /// A replica that must be in sync is rebuilding.
     Rebuilding {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// There is nothing lost that could not be had from others.
+    /// The partition has enough replicas to recover without data loss.
     NothingLost {
-        /// Of which.
+        /// The partition.
         partition: PartitionId,
     },
-    /// The incarnation is none that this could be done with.
+    /// The incarnation is unknown or not eligible for this command.
     UnknownIncarnation {
-        /// Which.
+        /// The incarnation.
         incarnation: Incarnation,
     },
-    /// The incarnation stands at another stage of its settling.
+    /// The incarnation is at a different stage of incarnation GC.
     AnotherGoneStage {
-        /// Which.
+        /// The incarnation.
         incarnation: Incarnation,
     },
-    /// A name is 1 to 63 of a–z, 0–9, `.`, `_` and `-`, and begins with a letter or a digit.
+    /// A name must have 1 to 63 characters from a–z, 0–9, `.`, `_` and `-`, and start with a letter
+    /// or a digit.
     InvalidNamespaceName,
-    /// There is one of this name.
+    /// A namespace with this name exists.
     NamespaceExists {
-        /// Which.
+        /// The namespace.
         id: NamespaceId,
     },
     /// There is no such namespace.
     UnknownNamespace {
-        /// Asked for.
+        /// The namespace.
         id: NamespaceId,
     },
-    /// Somebody else has changed it since it was read.
+    /// The namespace was modified since it was read.
     NamespaceChanged {
-        /// Which.
+        /// The namespace.
         id: NamespaceId,
     },
-    /// The namespace that is there from the start stays.
+    /// The default namespace cannot be dropped.
     DefaultNamespace,
     /// All ids are used up.
     NamespacesExhausted,
-    /// Somebody else has changed the settings since they were read.
+    /// The settings were modified since they were read.
     SettingsChanged,
-    /// Settings that make no sense together.
+    /// The settings are out of range or inconsistent.
     InvalidSettings,
 }
 

@@ -1,8 +1,8 @@
-//! Which commands have been applied lately, and what became of them.
+//! Deduplicates topology commands by remembering recent outcomes.
 //!
-//! A command that comes again gets the answer that it got, also where that was a refusal: what was
-//! refused never takes effect later. Of each proposer whose commands are forgotten, the highest number
-//! is kept: at or below it nobody can tell, and nothing is applied.
+//! A duplicate gets the outcome of the original, so a rejected command never takes effect later.
+//! When an outcome is evicted, the table keeps the highest evicted number of its proposer. An
+//! unknown command at or below that number might be a duplicate and is rejected.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -10,10 +10,10 @@ use ringwood_types::NodeId;
 
 use super::command::{CommandId, Outcome, Refused};
 
-/// Commands that are remembered.
+/// Number of command outcomes kept for deduplication.
 pub const REMEMBERED_MAX: usize = 1024;
 
-/// Outcomes by command, the oldest first.
+/// The recent outcomes, oldest first, and the highest evicted number of each proposer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Memory {
     pub(super) outcomes: VecDeque<(CommandId, Outcome)>,
@@ -21,7 +21,7 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// What is answered to a command that was here before; `None` for a new one.
+    /// Returns the outcome for a possible duplicate, or `None` for a new command.
     pub(super) fn recall(&self, id: CommandId) -> Option<Outcome> {
         let known = self.outcomes.iter().rev().find(|(known, _)| *known == id);
         if let Some((_, outcome)) = known {

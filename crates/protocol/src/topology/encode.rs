@@ -1,4 +1,4 @@
-//! How commands and snapshots stand in bytes.
+//! Binary encoding of topology commands and snapshots.
 //!
 //! # Format
 //! ```text
@@ -7,11 +7,12 @@
 //!           epoch | layout | first incarnation | next incarnation varint | settings |
 //!           nodes | partitions | namespaces | next namespace? | outcomes | forgotten
 //! ```
-//! Fields stand in the order of the lists below; lists behind their number (u32), optional values
-//! behind a byte 0 or 1, text and opaque bytes behind their length (u32); ids as the `wire` crate has
-//! them. A number that names a variant is never used again for another one. A format that is not known
-//! is an error and never guessed at: a member that passed over a command would have another state from
-//! then on. It stops instead, and waits for its new version.
+//! Fields are encoded in the order of the macro invocations below. A list is prefixed with its
+//! count (u32), an optional value with a byte 0 or 1, and text or opaque bytes with their length
+//! (u32). Ids use the encoding of the `wire` crate. The tag of a variant is never reused.
+//!
+//! An unknown format is an error. A member that skipped a command would diverge from the others, so
+//! it stops applying the log until it is upgraded.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -33,13 +34,13 @@ use super::state::Topology;
 
 const FORMAT: u8 = 1;
 
-/// Bytes that are no command, or no snapshot, of this version. Nothing was done on account of them.
+/// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Unreadable {
-    /// Written by another version. Whoever applies a log stops here until it understands.
+    /// Another version wrote this format. The caller must stop applying the log here.
     Format(u8),
-    /// Cut, changed, or contradicting itself.
+    /// The bytes are truncated, corrupt or inconsistent.
     Malformed,
 }
 
@@ -57,7 +58,7 @@ impl fmt::Display for Unreadable {
 impl core::error::Error for Unreadable {}
 
 impl Request {
-    /// The command as it stands in the log.
+    /// Encodes the command for the Raft log.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut to = Writer::new();
@@ -79,7 +80,7 @@ impl Request {
 }
 
 impl Topology {
-    /// All of it. The same state has the same bytes everywhere.
+    /// Encodes the whole topology. Equal states have identical encodings.
     #[must_use]
     pub fn to_snapshot(&self) -> Vec<u8> {
         let mut to = Writer::new();
@@ -114,7 +115,7 @@ impl Topology {
         to.into_vec()
     }
 
-    /// Reads a snapshot, which then holds what [`check`](Self::check) looks at.
+    /// Decodes a snapshot and validates it with [`check`](Self::check).
     ///
     /// # Errors
     /// [`Unreadable`].
@@ -156,7 +157,7 @@ impl Topology {
     }
 }
 
-/// What stands behind the format.
+/// Checks the format byte and returns the bytes after it.
 fn checked(bytes: &[u8]) -> Result<&[u8], Unreadable> {
     match bytes.split_first() {
         Some((&FORMAT, rest)) => Ok(rest),
@@ -170,7 +171,7 @@ fn write_values<K, V: Encoded>(values: &BTreeMap<K, V>, to: &mut Writer) {
     values.values().for_each(|value| value.write(to));
 }
 
-/// Values that stand in the order of their ids, each id once.
+/// Reads a list whose ids must be strictly ascending.
 fn read_by_id<K: Ord + Copy, V: Encoded>(
     from: &mut Reader<'_>,
     id: impl Fn(&V) -> K,

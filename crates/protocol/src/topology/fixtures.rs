@@ -1,4 +1,4 @@
-//! Topologies in which nothing moves, for tests of what works under one.
+//! Test fixtures: builds a topology without moves in progress, for the tests of other crates.
 
 use alloc::vec::Vec;
 
@@ -6,11 +6,11 @@ use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::{Command, CommandId, NewNode, Origin, Request, Topology, Wanted, Witness};
 
-/// A cluster whose nodes have joined and in which each partition has `replicas` replicas, as far as there are
-/// nodes: they go round. The first node is that of `origin`.
+/// Builds a cluster from the node of `origin` and `others`. Each partition gets up to `replicas`
+/// replicas, assigned round-robin.
 ///
 /// # Panics
-/// Where a node is named twice.
+/// If two nodes have the same name or peer address.
 #[must_use]
 pub fn settled(origin: Origin, others: Vec<NewNode>, replicas: usize) -> Topology {
     let mut nodes: Vec<NodeId> = Vec::from([origin.node.id]);
@@ -61,7 +61,7 @@ impl Proposer {
         outcome.expect("a command that is sound");
     }
 
-    /// One step of a partition to where it is wanted. Nothing is stored yet: everybody has seen everything.
+    /// Runs one move of a partition to completion. No data exists, so every attestation is valid.
     fn step(&mut self, partition: PartitionId) {
         self.must(Command::Begin { partition });
         let began = self.began(partition);

@@ -1,34 +1,34 @@
-//! Defects planted on purpose, which show that the tests of the topology find what they are there for.
+//! Injected bugs in the topology. The tests must detect each of them.
 //!
-//! Without the feature `plant` the question is a constant, and nothing of it is in the program.
+//! Without the `plant` feature, every check is constant `false` and is compiled out.
 
-/// A defect of the topology.
-#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // the tests' way in is closed then
+/// A bug in the topology.
+#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // the module is private without the feature
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Plant {
     /// Placement does not look at zones.
     ZonesIgnored,
-    /// Placement leaves loads as they come.
+    /// Placement does not balance the load.
     Unbalanced,
     /// A wiped disk keeps its incarnation.
     IncarnationKept,
-    /// A lost replica is rebuilt from one other, whatever the quorum.
+    /// A lost replica is rebuilt from a single source, regardless of the quorum.
     RebuiltFromOne,
     /// A joiner streams from a source that is rebuilding itself.
     StreamedFromRebuilding,
-    /// Sessions count that began before their source knew the epoch.
+    /// A streaming session counts even if it began before its source applied the epoch.
     SessionBeforeEpoch,
-    /// A newcomer is read though other replicas may have purged what it holds.
+    /// A new replica is read without passing the serve fence.
     ServeFenceIgnored,
-    /// The old set is left behind without asking it.
+    /// Writes to the old set stop without its attestations.
     UseNewAtOnce,
     /// A move is undone in one commit though the new set has been read.
     AbortAtOnce,
     /// An incarnation is closed though a node may hold hints of it.
     ClosedWithHints,
-    /// Answers that settle an incarnation are gathered before all know that it is closed.
+    /// An incarnation is settled before it is closed.
     SettledBeforeClose,
-    /// A closed incarnation is settled without those that are rebuilding or joining.
+    /// An incarnation is settled without the attestations of joining replicas.
     SettledWithoutPending,
     /// A repeated command is applied again.
     AppliedTwice,
@@ -38,7 +38,7 @@ pub enum Plant {
     StalePlanApplied,
 }
 
-/// A topology's defect, if it has one.
+/// The bug injected into one instance, if any.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Planted(#[cfg(feature = "plant")] pub(crate) Option<Plant>);
 
@@ -50,7 +50,7 @@ impl Planted {
 
     #[cfg(not(feature = "plant"))]
     #[inline]
-    #[allow(clippy::unused_self)] // as with the feature
+    #[allow(clippy::unused_self)] // same signature as with the feature
     pub(crate) const fn has(self, _defect: Plant) -> bool {
         false
     }

@@ -1,7 +1,7 @@
-//! The things that the metadata group knows: nodes, partitions with their replicas and moves,
-//! incarnations that are gone, namespaces, settings.
+//! The data types of the topology: nodes, partitions, replicas, moves, retired incarnations,
+//! namespaces and settings.
 //!
-//! Plain data; [`Topology`](super::Topology) is what changes it.
+//! These are plain data. Only [`Topology`](super::Topology) modifies them.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -9,164 +9,172 @@ use alloc::vec::Vec;
 
 use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId};
 
-/// Most replicas that a partition can have when nothing moves.
+/// The maximum replication factor. A move may add one joining replica.
 pub const REPLICAS_MAX: u8 = 7;
 
-/// A member of the cluster, or one that was.
+/// A current or former member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Never another's.
+    /// The unique id, which is never reused.
     pub id: NodeId,
-    /// What people call it. No two members have the same.
+    /// The display name, unique among current members.
     pub name: String,
     /// Where other nodes reach it.
     pub peer_address: String,
     /// Where clients reach it.
     pub client_address: String,
-    /// What fails together with it; empty for none.
+    /// The failure domain, or an empty string for none.
     pub zone: String,
-    /// Its part of everything, relative to the others'. 100 is what a node has that says nothing.
+    /// The node's share of the data, relative to the other nodes. The default is 100.
     pub weight: u32,
-    /// How it stands.
+    /// The committed state.
     pub state: NodeState,
-    /// Since when it stands so.
+    /// The epoch of the last state change.
     pub since: Epoch,
-    /// Drawn by its process at its last start. Another one's start makes it stop.
+    /// The boot id: a random number chosen at the last process start. A process with another boot
+    /// id must stop.
     pub start: u64,
-    /// What it mints under where it is no replica.
+    /// The incarnation under which the node mints versions for partitions that it does not
+    /// replicate.
     pub guest: Incarnation,
 }
 
-/// How a node stands, as far as it is committed. Health is gossip and stands elsewhere.
+/// The committed state of a node. Health is tracked separately, by [`swim`](crate::swim).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum NodeState {
-    /// A member.
+    /// A regular member.
     Joined,
-    /// A member that hands over what it holds, and then goes.
+    /// A member that is handing over its replicas before it is removed.
     Leaving,
-    /// Not to be waited for: its replicas are made anew elsewhere.
+    /// The node is not expected to return, and its replicas are re-replicated.
     PermanentlyFailed,
-    /// The same, and it goes when nothing is left on it, also where nobody takes its place.
+    /// A failed node that is removed once it has no replicas, even if no node replaces it.
     Removing,
-    /// Gone. Its id stays, so that nobody comes back under it.
+    /// A former member. Its id is kept so that it cannot be reused.
     Removed,
 }
 
 impl NodeState {
-    /// Whether it is expected to take part.
+    /// Returns whether the node is an active member. This does not imply that it is reachable.
     #[must_use]
+    // rename: is_active
     pub const fn lives(self) -> bool {
         matches!(self, Self::Joined | Self::Leaving)
     }
 }
 
-/// One stint of one disk as a replica of a partition.
+/// One incarnation of a replica of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Replica {
-    /// Whose disk.
+    /// The node that hosts the replica.
     pub node: NodeId,
-    /// The stint.
+    /// Identifies the period during which this disk is a replica of the partition.
     pub incarnation: Incarnation,
     /// The epoch that issued the incarnation.
     pub since: Epoch,
-    /// Whether it lost something and has not caught up: written to, counted, and not read (rule 11).
+    /// Whether the replica lost data and has not caught up. It accepts and acknowledges writes, but
+    /// is not read (rule 11).
     pub rebuilding: bool,
 }
 
-/// How far a move has come (rule 13).
+/// The stage of a partition move (rule 13).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Stage {
-    /// Both sets are written, the old one is read; data goes to the joiner.
+    /// Both sets are written and the old set is read. Data is streaming to the joining replica.
     Join,
-    /// The same, and the joiner has everything.
+    /// As `Join`, but streaming is complete.
     Streamed,
     /// Both sets are written, the new one is read.
     ReadNew,
-    /// The new set is read and written; the leaver's data goes. (use-new)
+    /// Only the new set is read and written, and the leaving replica deletes its data. Rule 13
+    /// calls this "use-new".
     Cleanup,
-    /// Both sets are written, the old one is read: on the way back from `ReadNew`.
+    /// The move is being aborted from `ReadNew`. Both sets are written and the old set is read.
     Back,
 }
 
-/// A move of one replica: one joins, one leaves, or both.
+/// A partition move, in which one replica joins, one leaves, or both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transition {
-    /// Who joins.
+    /// The joining replica.
     pub joins: Option<Replica>,
-    /// Who leaves: one of the partition's replicas, or none of them any more in `Cleanup`.
+    /// The leaving node. It is one of the partition's replicas until `Cleanup`.
     pub leaves: Option<NodeId>,
-    /// The leaver's last stint, once it has left.
+    /// The former replica of the leaving node. Set during `Cleanup`.
     pub left: Option<Replica>,
-    /// How far it has come.
+    /// The current stage.
     pub stage: Stage,
-    /// When it began, or began again with another stint of the joiner. Names it: what was done for an
-    /// earlier one does not count.
+    /// The epoch in which the move began, or restarted with a new incarnation of the joining
+    /// replica. It identifies the move, so that work for an earlier one does not count.
     pub began: Epoch,
-    /// Since when it stands at this stage.
+    /// The epoch in which the current stage began.
     pub since: Epoch,
 }
 
-/// An incarnation that mints no more, and may have left holes in clocks.
+/// An incarnation that has stopped minting and may have left gaps in the seen-clocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: RetiredIncarnation
 pub struct Gone {
-    /// Which.
+    /// The incarnation.
     pub incarnation: Incarnation,
-    /// Only its dots up to here, where it is a guest that goes on.
+    /// The last retired counter, for a guest that continues to mint.
     pub up_to: Option<u64>,
-    /// How far its holes are settled.
+    /// The progress of incarnation GC.
     pub stage: GoneStage,
-    /// Since when.
+    /// The epoch in which the current stage began.
     pub since: Epoch,
 }
 
-/// How far the holes of an incarnation are settled.
+/// The stage of incarnation GC for one incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: RetirementStage
 pub enum GoneStage {
-    /// Closed by an unclean start of its disk; the stint that followed looks for what was lost (rule 22).
+    /// An unclean start closed the incarnation, and its successor is recovering the lost dots (rule
+    /// 22).
     Open {
-        /// The stint that followed.
+        /// The successor incarnation.
         minter: Incarnation,
     },
-    /// No hints of its dots are taken any more (rule 14).
+    /// New hints with its dots are rejected (rule 14).
     Retired,
-    /// Its dots are taken by exchange only.
+    /// Its dots are accepted only through anti-entropy.
     Closed,
-    /// These, while they are the same stints, add all its dots to what they have seen.
+    /// The participating replicas mark all of its dots as seen.
     Settled {
-        /// Those that agreed.
+        /// The incarnations that took part. Their successors do not count as participants.
         with: Vec<Incarnation>,
     },
 }
 
-/// One slice of the ring.
+/// One partition of the hash ring.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partition {
-    /// Of its last change. Requests carry it, and replicas fence what is older.
+    /// The epoch of the last change. Requests carry it, and replicas reject earlier epochs.
     pub epoch: Epoch,
-    /// Of the last change of who belongs to it, stints told apart. An unclean start asks all others
-    /// again after it (rule 22).
+    /// The epoch in which the set of replica incarnations last changed. Recovery from an unclean
+    /// start begins again after such a change (rule 22).
     pub members_since: Epoch,
-    /// Its replicas; before `Cleanup` those from before the move. The first is the primary one.
+    /// The replicas, with the primary first. During a move this is the old set until `Cleanup`.
     pub replicas: Vec<Replica>,
-    /// Where its replicas are to be in the end; empty where that is so.
+    /// The target placement, or an empty list if the partition is already there.
     pub wanted: Vec<NodeId>,
-    /// A person has accepted that what its dead and rebuilding replicas held is lost: those that live
-    /// are enough, until it is in order again.
+    /// Whether an operator has accepted the loss of the data on failed and rebuilding replicas.
+    /// Until the partition has recovered, the active replicas satisfy all attestation quorums.
     pub loss_accepted: bool,
-    /// The one move that is under way.
+    /// The move in progress, if any.
     pub transition: Option<Transition>,
-    /// By incarnation.
+    /// The incarnations undergoing incarnation GC, sorted by incarnation.
     pub gone: Vec<Gone>,
 }
 
 impl Partition {
-    /// The replica on `node`, if it is one. A joiner is none yet.
+    /// Returns the replica on `node`, if any. A joining replica is not included.
     #[must_use]
     pub fn replica(&self, node: NodeId) -> Option<&Replica> {
         self.replicas.iter().find(|replica| replica.node == node)
     }
 
-    /// Who joins by a move that is under way, and is none of the replicas yet.
+    /// Returns the joining replica of the current move, until it becomes a regular replica.
     #[must_use]
     pub fn joiner(&self) -> Option<&Replica> {
         let transition = self.transition.as_ref()?;
@@ -174,19 +182,20 @@ impl Partition {
         transition.joins.as_ref().filter(|_| pending)
     }
 
-    /// The replicas, and who joins: all that count in the stable clock (rule 7).
+    /// Returns all replicas, including the joining one. All of them count for the stable clock
+    /// (rule 7).
     pub fn members(&self) -> impl Iterator<Item = &Replica> {
         self.replicas.iter().chain(self.joiner())
     }
 
-    /// The replicas behind the move that is under way; those there are where none is.
+    /// Returns the replicas after the current move, or the current replicas if there is no move.
     pub fn new_set(&self) -> impl Iterator<Item = &Replica> {
         let leaves = self.transition.as_ref().and_then(|moves| moves.leaves);
         let stay = move |replica: &&Replica| Some(replica.node) != leaves;
         self.replicas.iter().filter(stay).chain(self.joiner())
     }
 
-    /// The set that is read, with those that are rebuilding and are not.
+    /// Returns the read set, including rebuilding replicas.
     #[must_use]
     pub fn read_set(&self) -> Vec<&Replica> {
         match self.transition.as_ref().map(|moves| moves.stage) {
@@ -195,7 +204,7 @@ impl Partition {
         }
     }
 
-    /// The nodes that it is to be on in the end.
+    /// Returns the nodes that will host the partition after all planned moves.
     #[must_use]
     pub fn intended(&self) -> Vec<NodeId> {
         if self.wanted.is_empty() {
@@ -205,8 +214,10 @@ impl Partition {
         }
     }
 
-    /// What is known of an incarnation that mints no more; `None` where nothing is left to settle.
+    /// Returns the GC state of a retired incarnation, or `None` if it is not undergoing incarnation
+    /// GC.
     #[must_use]
+    // rename: retired
     pub fn gone(&self, incarnation: Incarnation) -> Option<&Gone> {
         self.gone
             .iter()
@@ -217,36 +228,38 @@ impl Partition {
 /// A tenant's key space.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Namespace {
-    /// Never another's.
+    /// The unique id, which is never reused.
     pub id: NamespaceId,
-    /// No two have the same.
+    /// The unique name.
     pub name: String,
-    /// As the node encodes it; of no meaning here.
+    /// The encoded policy, which is opaque to the topology.
     pub policy: Box<[u8]>,
-    /// Goes up with each change, so that none is made to what somebody else has just changed.
+    /// Increases with each update, to detect concurrent modifications.
     pub revision: u64,
 }
 
-/// What can be set for the whole cluster while it runs.
+/// Cluster-wide settings that can be changed at run time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Replicas of a partition, 1 to [`REPLICAS_MAX`]; as many as there are nodes until then.
+    /// The replication factor, from 1 to [`REPLICAS_MAX`]. A smaller cluster has one replica per
+    /// node.
     pub replicas: u8,
-    /// Between two rounds of gossip, in milliseconds.
+    /// The time between two gossip rounds, in milliseconds.
     pub gossip_interval_ms: u64,
     /// Silence after which a node is suspicious, in milliseconds.
     pub suspicion_threshold_ms: u64,
     /// Silence after which a node is down, in milliseconds.
     pub down_threshold_ms: u64,
-    /// Silence after which a node has failed for good, in milliseconds.
+    /// Silence after which a node is permanently failed, in milliseconds.
     pub permanent_failure_threshold_ms: u64,
     /// How long hints are kept, in milliseconds.
     pub hint_ttl_ms: u64,
     /// How many bytes of hints a node keeps.
     pub hint_bytes_max: u64,
-    /// Bytes a second that a node sends, and receives, for moves and rebuilding.
+    /// The bytes per second that a node may send, and receive, for moves and rebuilds.
     pub streaming_throughput: u64,
-    /// How many nodes may fail for good, without a person's word, before their replicas are made anew.
+    /// The maximum number of permanently failed nodes that may await re-replication at once. Only
+    /// an operator can exceed it.
     pub failures_at_once_max: u32,
 }
 
@@ -267,10 +280,11 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// The least [`Settings::streaming_throughput`]: with less, what moves would hardly ever arrive.
+    /// The minimum [`Settings::streaming_throughput`]. At a lower rate, moves would hardly ever
+    /// finish.
     pub const STREAMING_THROUGHPUT_MIN: u64 = 1_000_000;
 
-    /// Whether they make sense together.
+    /// Returns whether the settings are in range and consistent.
     pub(super) fn are_sound(&self) -> bool {
         let thresholds = [
             0,
@@ -286,8 +300,10 @@ impl Settings {
     }
 }
 
-/// How many of `count` decide: the quorum that moves and rebuilding reckon with. Requests that read
-/// fewer are not protected by a move's barriers.
+/// Returns the majority of `count` replicas.
+///
+/// Moves and rebuilds assume this quorum. Their barriers do not protect requests that read fewer
+/// replicas.
 #[must_use]
 pub const fn majority(count: usize) -> usize {
     count / 2 + 1

@@ -1,18 +1,23 @@
-//! Which nodes hold which partition: a table, computed from the one there is.
+//! Replica placement: computes the assignment of partitions to nodes from the current assignment.
 //!
-//! A pure function of its arguments: the same everywhere. First what must change does (nodes that are
-//! not to hold anything, missing replicas, too many), then zones, then what nodes hold is evened out
-//! along shortest chains of moves (`flow`), each from a node above its `share` to one below.
-//! At last the first of each list is, which moves no data.
+//! The computation is a pure function and runs in four steps:
+//!
+//! 1. Make the required changes: drop ineligible nodes, remove surplus replicas and add missing
+//!    ones.
+//! 2. Spread each partition over the zones.
+//! 3. Balance the load along shortest chains of moves (`flow`), from nodes above their `share` to
+//!    nodes below it.
+//! 4. Balance the primaries, which only reorders replica lists and moves no data.
+//!
+//! The order and execution of the moves are decided elsewhere.
 //!
 //! # Invariants
-//! - `placement-1`: a partition has min(N, nodes) distinct nodes in min(that, zones) zones; what
-//!   cannot be, or is left as it is, is reported.
-//! - `placement-2`: balanced, every node holds its share, rounded down or up, as far as zones let it.
-//! - `placement-3`: as few replicas move as that takes.
+//! - `placement-1`: a partition has n = min(N, nodes) distinct nodes in min(n, zones) zones. Any
+//!   shortage is reported.
+//! - `placement-2`: after balancing, every node holds its share, rounded down or up, as far as the
+//!   zones allow.
+//! - `placement-3`: no more replicas move than necessary.
 //! - `placement-4`: the same arguments give the same table.
-//!
-//! *Not here*: in which order moves happen, and how.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -28,55 +33,55 @@ mod share;
 /// A node as placement sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate<'a> {
-    /// Which.
+    /// The node.
     pub node: NodeId,
-    /// Its part of everything, relative to the others'. At least 1.
+    /// The node's share of the data, relative to the other nodes. At least 1.
     pub weight: u32,
-    /// What fails together with it; none is a zone like any other.
+    /// The failure domain. The empty string is a zone like any other.
     pub zone: &'a str,
-    /// Whether it is to hold anything: it stays, and has not failed for good.
+    /// Whether the node may host replicas: it is neither departing nor permanently failed.
     pub holds: bool,
 }
 
-/// How much may move.
+/// The extent of the changes that placement may make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Goal {
-    /// Only what must: replicas that are missing, or on nodes that are not to hold any.
+    /// Only replace replicas that are missing or on ineligible nodes, and drop surplus ones.
     Repair,
-    /// All that zones and even loads take.
+    /// Also spread replicas over zones and balance the load.
     Balance,
 }
 
-/// What a table does not give a partition.
+/// A placement requirement that a partition does not meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortage {
     /// There are fewer nodes than replicas wanted.
     Replicas {
-        /// How many it has.
+        /// The actual number of replicas.
         has: usize,
-        /// How many it should have.
+        /// The replication factor.
         wants: usize,
     },
-    /// Its nodes stand in fewer zones than they could.
+    /// The replicas span fewer zones than they could.
     Zones {
-        /// In how many it is.
+        /// The actual number of zones.
         has: usize,
-        /// In how many it should be.
+        /// The achievable number of zones.
         wants: usize,
     },
 }
 
-/// A table, and what it falls short of.
+/// A partition table and its shortages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
     /// For each partition its nodes, the primary one first.
     pub table: Vec<Vec<NodeId>>,
-    /// By partition.
+    /// The shortages, sorted by partition.
     pub shortages: Vec<(PartitionId, Shortage)>,
 }
 
-/// Computes where `wants` replicas of each partition of `table` are to be. Nodes of the table that
-/// are no candidates hold nothing afterwards.
+/// Computes a new table with `wants` replicas per partition, starting from `table`. Nodes that are
+/// not candidates lose all their replicas.
 #[must_use]
 pub fn place(
     candidates: &[Candidate<'_>],
@@ -107,7 +112,7 @@ pub(super) fn place_with(
     board.finish(wants)
 }
 
-/// What `table` falls short of, where `wants` replicas are wanted.
+/// Returns the shortages of `table` for the replication factor `wants`.
 #[must_use]
 pub fn shortages(
     candidates: &[Candidate<'_>],
@@ -125,14 +130,14 @@ struct Spot {
     zone: usize,
 }
 
-/// Nodes and zones by number while the table is worked on.
+/// The working state of a placement, in which nodes and zones are indexes.
 struct Board {
-    /// Those that may hold something, by id.
+    /// The eligible nodes, sorted by id.
     nodes: Vec<Spot>,
     zones: usize,
-    /// Replicas a partition gets.
+    /// The number of replicas per partition.
     len: usize,
-    /// Zones it gets.
+    /// The number of zones per partition.
     spread: usize,
     table: Vec<Vec<usize>>,
     /// The partitions of each node.
@@ -198,7 +203,7 @@ impl Board {
         self.table.push(row);
     }
 
-    /// What each zone and each node should hold.
+    /// Returns the ideal number of replicas of each zone and each node, in fixed point.
     fn shares(&self) -> (Vec<u64>, Vec<u64>) {
         let mut members = alloc::vec![(0, 0); self.zones];
         for spot in &self.nodes {
@@ -218,8 +223,8 @@ impl Board {
         (by_zone, by_node)
     }
 
-    /// How many replicas each node is to have: first the zones are rounded, whose limits are strict,
-    /// then the nodes in each.
+    /// Returns the whole number of replicas for each node. Zone shares are rounded first, because
+    /// their limits are strict, and then the node shares within each zone.
     fn quotas(&self) -> Vec<usize> {
         let total = self.len * self.table.len();
         let load = |zone| self.nodes_of(zone).map(|node| self.held[node].len());
@@ -241,8 +246,7 @@ impl Board {
         (0..self.nodes.len()).filter(move |&node| self.nodes[node].zone == zone)
     }
 
-    /// Takes replicas away from partitions that have too many: where a zone has several first, then
-    /// from whoever holds the most.
+    /// Removes surplus replicas, preferring zones with several replicas and then the fullest node.
     fn trim(&mut self) {
         for partition in 0..self.table.len() {
             while self.table[partition].len() > self.len {
@@ -258,7 +262,7 @@ impl Board {
         self.quotas = self.quotas();
     }
 
-    /// Gives partitions the replicas that they lack.
+    /// Adds missing replicas.
     fn fill(&mut self) {
         for partition in 0..self.table.len() {
             while self.table[partition].len() < self.len {
@@ -269,7 +273,7 @@ impl Board {
         }
     }
 
-    /// Whom one more replica of `partition` suits best.
+    /// Returns the best node for an additional replica of `partition`.
     fn choose(&self, partition: usize) -> Option<usize> {
         let used = self.zones_of(partition);
         let wants_zone = used.len() < self.spread;
@@ -302,14 +306,14 @@ impl Board {
         }
     }
 
-    /// Evens out what nodes hold.
+    /// Balances the number of replicas per node.
     fn even(&mut self) {
         if self.planted.has(Plant::Unbalanced) {
             return;
         }
         self.quotas = self.quotas();
-        // Each chain takes one replica off a node that has too many; a chain that did not hold
-        // together as a whole may need another.
+        // Each chain takes one replica off an overloaded node. Allow extra iterations, because one
+        // move of a chain can invalidate another.
         for _ in 0..2 * self.len * self.table.len() {
             let loads = self.loads();
             let flow = Flow {
@@ -350,7 +354,7 @@ impl Board {
         *row.find(|node| **node == from).expect("it holds it") = to;
     }
 
-    /// Evens out how often nodes stand first, in proportion to what they hold.
+    /// Balances the primaries in proportion to each node's number of replicas.
     fn even_primaries(&mut self) {
         let scale = |held: &BTreeSet<usize>| share::fixed(held.len()) / self.len as u64;
         let shares: Vec<_> = self.held.iter().map(scale).collect();
@@ -424,14 +428,14 @@ impl Board {
         self.held.iter().map(BTreeSet::len).collect()
     }
 
-    /// What a node holds in proportion to its share.
+    /// Returns a node's load relative to its share.
     fn fullness(&self, node: usize) -> u64 {
         share::proportion(self.held[node].len(), self.shares[node])
     }
 }
 
-/// A number that tells equal nodes apart, differently for each partition: so that who holds what
-/// together with a node is spread over all others, and they share the work when it is gone.
+/// Returns a pseudo-random tie-breaker that differs per partition. It spreads a node's co-replicas
+/// over the whole cluster, so that all nodes share the work of rebuilding it.
 fn scattered(partition: usize, node: NodeId) -> u64 {
     let mut mixed = node.get() ^ (partition as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,5 +1,8 @@
-//! What would move, how much, how long it would take, and why: a plan is shown, and then applied as it
-//! was shown, or refused where the ring has changed.
+//! Rebalancing plans: the replica moves needed to reach a placement, with their reasons, size and
+//! duration.
+//!
+//! An operator reviews a plan before applying it. The plan is applied exactly as shown, or rejected
+//! if the layout has changed since. This module also chooses the partitions whose moves start next.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -12,76 +15,77 @@ use super::model::{NodeState, Partition, Stage};
 use super::placement::{self, Candidate, Goal, Placement, Shortage};
 use super::state::Topology;
 
-/// Why a replica is to move.
+/// The reason for a replica move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: MoveReason
 pub enum Why {
     /// The partition has fewer replicas than it should.
     Missing,
-    /// Its node leaves.
+    /// The replica's node is leaving.
     Leaves,
-    /// Its node has failed for good.
+    /// The replica's node is permanently failed.
     Dead,
-    /// A node that held nothing gets its share.
+    /// A node without replicas receives its share.
     Joins,
-    /// The partition gets into more zones.
+    /// The move spreads the partition over more zones.
     Zone,
-    /// Nodes get nearer to their shares.
+    /// The move balances the load.
     Balance,
     /// The partition has more replicas than it should.
     Surplus,
 }
 
-/// A replica that is to move.
+/// A planned replica move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// Of which.
+    /// The partition.
     pub partition: PartitionId,
-    /// From here; `None` where one is missing.
+    /// The node that gives up the replica, or `None` if a missing replica is added.
     pub from: Option<NodeId>,
-    /// To here; `None` where there are too many.
+    /// The node that receives the replica, or `None` if a surplus replica is removed.
     pub to: Option<NodeId>,
-    /// What has to be sent, as far as it is known.
+    /// The estimated bytes to stream.
     pub bytes: u64,
-    /// Why.
+    /// The reason.
     pub why: Why,
 }
 
-/// What a node holds before a plan and after it.
+/// A node's load before and after a plan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
-    /// Replicas now.
+    /// The number of replicas before the plan.
     pub before: usize,
-    /// Replicas when all is done.
+    /// The number of replicas after the plan.
     pub after: usize,
-    /// How often it stands first when all is done.
+    /// The number of partitions for which the node is primary after the plan.
     pub primary: usize,
-    /// Bytes that it takes in.
+    /// The bytes that the node receives.
     pub bytes_in: u64,
-    /// Bytes that it gives.
+    /// The bytes that the node sends.
     pub bytes_out: u64,
 }
 
-/// A plan.
+/// A rebalancing plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// What it was planned on.
+    /// The layout epoch on which the plan is based.
     pub based_on: Epoch,
-    /// The partitions that are to be elsewhere, or in another order.
+    /// The partitions whose nodes or node order change.
     pub wanted: Vec<Wanted>,
-    /// What moves for that.
+    /// The replica moves.
     pub moves: Vec<Move>,
-    /// What would still be short of what it should have.
+    /// The shortages that remain after the plan.
     pub shortages: Vec<(PartitionId, Shortage)>,
-    /// By node.
+    /// The load of each node.
     pub loads: BTreeMap<NodeId, Load>,
-    /// What moves, together.
+    /// The total bytes to stream.
     pub bytes: u64,
-    /// How long it takes at least, when each node sends and takes at the cluster's streaming throughput.
+    /// The minimum duration, if every node streams at the configured throughput.
     pub time: Duration,
 }
 
 impl Plan {
-    /// Plans with the bytes that each partition has; what is not known counts as nothing.
+    /// Computes a plan. `sizes` gives the bytes of each partition, and missing sizes count as zero.
     #[must_use]
     pub fn new(topology: &Topology, goal: Goal, sizes: &[u64]) -> Self {
         let before: Vec<_> = topology
@@ -128,13 +132,13 @@ impl Plan {
         plan
     }
 
-    /// Nothing is to be done.
+    /// Returns whether the plan changes nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.wanted.is_empty()
     }
 
-    /// The command that carries it out; refused when the ring has changed since.
+    /// Returns the command that applies the plan. It is rejected if the layout has changed since.
     #[must_use]
     pub fn command(&self) -> Command {
         Command::ApplyPlan {
@@ -200,7 +204,7 @@ impl Plan {
 }
 
 impl Topology {
-    /// What its partitions are short of as they stand, moves that are under way not counted.
+    /// Returns the shortages of the current replicas, ignoring moves in progress.
     #[must_use]
     pub fn shortages(&self) -> Vec<(PartitionId, Shortage)> {
         let table: Vec<Vec<_>> = self
@@ -212,8 +216,8 @@ impl Topology {
         placement::shortages(&candidates(self), &table, wants)
     }
 
-    /// Which partitions are to begin their next move, the ones with the fewest whole replicas first,
-    /// so that no node streams for more than `streams_max` of them, with those under way.
+    /// Returns the partitions whose next move should start, those with the fewest in-sync replicas
+    /// first. No node takes part in more than `streams_max` streams, including running ones.
     #[must_use]
     pub fn due(&self, streams_max: usize) -> Vec<PartitionId> {
         let mut streams = BTreeMap::<NodeId, usize>::new();
@@ -259,8 +263,9 @@ fn candidates(topology: &Topology) -> Vec<Candidate<'_>> {
         .collect()
 }
 
-/// Where nobody can take the place of a node that has failed, it keeps it: it may come back, and a
-/// smaller set would need no fewer of those that live. Who is to go, goes, but never the last one.
+/// Keeps a permanently failed node in `row` if no node can replace it. It may return, and a smaller
+/// set would not need fewer active replicas for a quorum. Departing nodes are dropped, unless the
+/// row would become empty.
 fn keep_places(topology: &Topology, row: &mut Vec<NodeId>, old: &[NodeId], wants: usize) {
     let state = |node: NodeId| topology.node(node).map(|node| node.state);
     for &node in old {

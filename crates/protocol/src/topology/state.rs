@@ -1,7 +1,7 @@
-//! The state machine: commands go in, in the order of the log, and every member has the same state.
+//! The topology state machine, which applies commands deterministically in log order.
 //!
-//! [`Topology::apply`] is all of it; the rooms below hold the commands by what they are about. Each
-//! command is looked at whole before anything is changed, so a refused one has changed nothing.
+//! [`Topology::apply`] is the entry point, and the child modules implement the commands by subject.
+//! Each command is fully validated before any change, so a rejected command has no effect.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -24,64 +24,65 @@ mod restarts;
 pub use check::Violation;
 pub use namespaces::DEFAULT_NAMESPACE;
 
-/// What a store of one node becomes the first of a cluster with: nothing of it is rewritten.
+/// The state of a standalone node from which a cluster is bootstrapped. Its stored data is kept as
+/// is.
 #[derive(Clone, Debug)]
 pub struct Origin {
-    /// Drawn for the cluster.
+    /// The random id of the new cluster.
     pub cluster: ClusterId,
-    /// The node, under the id that it has.
+    /// The node, with its existing id.
     pub node: NewNode,
-    /// The one that its store minted under, in all partitions.
+    /// The incarnation under which the node has minted in all partitions.
     pub incarnation: Incarnation,
-    /// Where its keys lie.
+    /// The mapping of keys to partitions.
     pub ring: Ring,
-    /// Signs its cursors.
+    /// The secret that signs cursors.
     pub cursor_secret: [u8; 32],
-    /// Its namespaces, under the ids that they have.
+    /// The existing namespaces, with their ids.
     pub namespaces: Vec<Namespace>,
-    /// The next id of a namespace.
+    /// The id for the next namespace.
     pub next_namespace: NamespaceId,
 }
 
-/// All that the metadata group has decided.
+/// The cluster metadata that the metadata group has committed.
 #[derive(Clone, Debug)]
 pub struct Topology {
     pub(super) cluster: ClusterId,
     pub(super) ring: Ring,
     pub(super) cursor_secret: [u8; 32],
     pub(super) epoch: Epoch,
-    /// Of the last change that a plan would look at.
+    /// The epoch of the last change that invalidates plans.
     pub(super) layout: Epoch,
-    /// The first node's, which was drawn and not issued.
+    /// The first node's incarnation, which was chosen at random instead of being issued.
     pub(super) first_incarnation: Incarnation,
     pub(super) next_incarnation: u64,
     pub(super) settings: Settings,
     pub(super) nodes: BTreeMap<NodeId, Node>,
     pub(super) partitions: Vec<Partition>,
     pub(super) namespaces: BTreeMap<NamespaceId, Namespace>,
-    /// `None` when all are used up.
+    /// `None` once all ids are used up.
     pub(super) next_namespace: Option<NamespaceId>,
     pub(super) memory: Memory,
     pub(super) planted: Planted,
 }
 
-/// What a command has changed, apart from what it says.
+/// The kind of change that a command made.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Changed {
-    /// It was so already.
+    /// The topology was already in the requested state.
     Nothing,
-    /// Something.
+    /// A change that does not invalidate plans.
     Something,
-    /// Something that a plan looks at.
+    /// A change that invalidates plans.
     Layout,
-    /// A namespace was made.
+    /// A namespace was created.
     Namespace(NamespaceId),
 }
 
 type Change = Result<Changed, Refused>;
 
 impl Topology {
-    /// A cluster of one node, which holds everything.
+    /// Creates a cluster of one node, which hosts all partitions.
     #[must_use]
     pub fn bootstrap(origin: Origin) -> Self {
         let epoch = Epoch::new(1);
@@ -123,7 +124,7 @@ impl Topology {
         topology
     }
 
-    /// The same with a defect, for the tests of the tests.
+    /// Injects a bug.
     #[cfg(feature = "plant")]
     #[must_use]
     pub fn planted(mut self, defect: Plant) -> Self {
@@ -131,12 +132,12 @@ impl Topology {
         self
     }
 
-    /// Applies the next command of the log. The same commands in the same order make the same state
-    /// and the same outcomes everywhere.
+    /// Applies the next command of the log. The same sequence of commands gives the same state and
+    /// outcomes on every node.
     ///
     /// # Errors
-    /// [`Refused`]: nothing has changed, except that the refusal is remembered: the same command gets
-    /// the same answer when it comes again.
+    /// [`Refused`] if the command is rejected. Only the rejection itself is recorded, so that a
+    /// duplicate gets the same outcome.
     pub fn apply(&mut self, request: &Request) -> Outcome {
         let known = self.memory.recall(request.id);
         if let Some(outcome) = known.filter(|_| !self.planted.has(Plant::AppliedTwice)) {
@@ -252,67 +253,67 @@ impl Topology {
         }
     }
 
-    /// The cluster.
+    /// Returns the cluster id.
     #[must_use]
     pub const fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// Where keys belong.
+    /// Returns the mapping of keys to partitions.
     #[must_use]
     pub const fn ring(&self) -> Ring {
         self.ring
     }
 
-    /// What signs cursors.
+    /// Returns the secret that signs cursors.
     #[must_use]
     pub const fn cursor_secret(&self) -> &[u8; 32] {
         &self.cursor_secret
     }
 
-    /// Of the last change.
+    /// Returns the epoch of the last change.
     #[must_use]
     pub const fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// Of the last change that a plan looks at: nodes, zones, weights, where replicas are wanted. A
-    /// move that goes on is none.
+    /// Returns the layout epoch: the epoch of the last change to nodes, zones, weights or target
+    /// placements. The progress of a move does not change it.
     #[must_use]
     pub const fn layout(&self) -> Epoch {
         self.layout
     }
 
-    /// What is set for the whole cluster.
+    /// Returns the cluster settings.
     #[must_use]
     pub const fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// All nodes by id, removed ones too.
+    /// Returns all nodes in id order, including removed ones.
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.values()
     }
 
-    /// One node.
+    /// Returns the node `id`, if it is or was a member.
     #[must_use]
     pub fn node(&self, id: NodeId) -> Option<&Node> {
         self.nodes.get(&id)
     }
 
-    /// All partitions, in order.
+    /// Returns all partitions in id order.
     #[must_use]
     pub fn partitions(&self) -> &[Partition] {
         &self.partitions
     }
 
-    /// One partition.
+    /// Returns the partition `id`, if it exists.
     #[must_use]
     pub fn partition(&self, id: PartitionId) -> Option<&Partition> {
         self.partitions.get(id.index())
     }
 
-    /// All namespaces by id.
+    /// Returns all namespaces in id order.
     pub fn namespaces(&self) -> impl Iterator<Item = &Namespace> {
         self.namespaces.values()
     }
@@ -326,7 +327,8 @@ impl Topology {
         self.partitions.get(id.index()).ok_or(unknown)
     }
 
-    /// To change a partition that is there: it gets the epoch that the command makes.
+    /// Returns an existing partition for modification, and gives it the epoch of the current
+    /// command.
     fn touch(&mut self, id: PartitionId) -> &mut Partition {
         let epoch = self.next_epoch();
         let partition = &mut self.partitions[id.index()];
@@ -338,20 +340,20 @@ impl Topology {
         self.ring.partitions().iter()
     }
 
-    /// Whether a node is a member that has not failed for good.
+    /// Returns whether `node` is an active member.
     pub(crate) fn lives(&self, node: NodeId) -> bool {
         let node = self.nodes.get(&node);
         node.is_some_and(|node| node.state.lives())
     }
 
-    /// How many of these replicas are whole, on nodes that have not failed for good.
+    /// Counts the in-sync replicas on active nodes.
     pub(crate) fn serving<'a>(&self, replicas: impl IntoIterator<Item = &'a Replica>) -> usize {
         let serves = |one: &&Replica| !one.rebuilding && self.lives(one.node);
         replicas.into_iter().filter(serves).count()
     }
 
-    /// The next incarnation. INVARIANT topology-26: no number is issued twice, and none that the first
-    /// node's store had drawn.
+    /// Issues a new incarnation. INVARIANT topology-26: no number is issued twice, and the first
+    /// node's random incarnation is skipped.
     fn issue(&mut self) -> Incarnation {
         let mut next = Incarnation::new(self.next_incarnation);
         if next == self.first_incarnation {
@@ -366,8 +368,8 @@ impl Topology {
             || (1..self.next_incarnation).contains(&incarnation.get())
     }
 
-    /// How many of `among` a command needs, `enough` where none is beyond hope: where a person has
-    /// accepted the loss, those that live.
+    /// Returns how many of `among` must attest a command. This is `enough`, capped at the number of
+    /// active replicas if an operator has accepted data loss.
     #[must_use]
     pub fn needed<'a>(
         &self,
@@ -382,7 +384,7 @@ impl Topology {
         enough.min(living)
     }
 
-    /// N − W + 1 of `count` replicas, or as many of `among` as a command takes for that.
+    /// Returns N − W + 1 for N = `count`, capped as in [`needed`](Self::needed).
     #[must_use]
     pub fn meets_quorum<'a>(
         &self,
@@ -394,7 +396,7 @@ impl Topology {
     }
 }
 
-/// How many of `among` bear witness, as the stints that they are, having applied `since`.
+/// Counts the replicas of `among` whose current incarnation has attested to applying `since`.
 fn count<'a>(
     witnesses: &[Witness],
     among: impl Iterator<Item = &'a Replica>,
@@ -419,8 +421,10 @@ fn enough(counted: usize, needed: usize) -> Result<(), Refused> {
     })
 }
 
-/// N − W + 1 of N: who asks so many meets one that holds what W had acknowledged. N − R + 1 too: when so
-/// many know of an epoch, no R are left that do not.
+/// Returns N − W + 1 for majority quorums. Any set of this size intersects every write quorum.
+///
+/// The value also equals N − R + 1: once that many replicas have applied an epoch, the others
+/// cannot form a read quorum.
 const fn meets_quorum(count: usize) -> usize {
     count + 1 - majority(count)
 }

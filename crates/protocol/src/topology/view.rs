@@ -1,8 +1,7 @@
-//! What the data path reads of the topology: made at once when the topology has changed, shared, and
-//! never changed itself.
+//! The routing table: an immutable view of the topology for the request path.
 //!
-//! A look-up is an index and no more. Who needs more than the data path does reads
-//! [`Topology`] itself.
+//! A new view is built after each topology change and shared between requests. Looking up a
+//! partition is an array access. Code that needs more detail reads the [`Topology`] itself.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -15,20 +14,20 @@ use super::model::{self, Gone, NodeState, Partition};
 use super::state::Topology;
 use crate::replicas::{Part, REPLICAS_MAX, Replica, ReplicaSet, Stage};
 
-/// A node, as others reach it.
+/// A node's addresses and state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewNode {
-    /// Which.
+    /// The node.
     pub id: NodeId,
-    /// What people call it.
+    /// The display name.
     pub name: String,
     /// Where other nodes reach it.
     pub peer_address: String,
     /// Where clients reach it.
     pub client_address: String,
-    /// What fails together with it.
+    /// The failure domain.
     pub zone: String,
-    /// How it stands.
+    /// The committed state.
     pub state: NodeState,
 }
 
@@ -40,20 +39,20 @@ struct ViewPartition {
     members_since: Epoch,
 }
 
-/// The topology of one epoch.
+/// The routing table for one epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
     epoch: Epoch,
     ring: Ring,
-    /// By id; removed ones are not there.
+    /// Sorted by id, without removed nodes.
     nodes: Vec<ViewNode>,
     partitions: Vec<ViewPartition>,
-    /// Of few partitions, and seldom.
+    /// A sparse map, because few partitions have retired incarnations at any time.
     gone: BTreeMap<PartitionId, Vec<Gone>>,
 }
 
 impl View {
-    /// What the data path sees of `topology`.
+    /// Builds the view of `topology`.
     #[must_use]
     pub fn new(topology: &Topology) -> Self {
         let members = topology
@@ -84,36 +83,38 @@ impl View {
         }
     }
 
-    /// The epoch of the whole.
+    /// Returns the epoch of the topology.
     #[must_use]
     pub const fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// Where keys belong.
+    /// Returns the mapping of keys to partitions.
     #[must_use]
     pub const fn ring(&self) -> Ring {
         self.ring
     }
 
-    /// Who has a key, and since which epoch.
+    /// Returns the partition of `key` and its replicas.
     #[must_use]
     pub fn route(&self, key: &[u8], routing: Routing) -> (PartitionId, &ReplicaSet) {
         let partition = self.ring.partition(key, routing);
         (partition, self.replicas(partition))
     }
 
-    /// The replicas of a partition, in the epoch of its last change: this is what requests carry, so
-    /// that the changes of others do not fence them.
+    /// Returns the replicas of a partition.
+    ///
+    /// The set carries the epoch of the partition's last change. Requests use that epoch, so
+    /// changes to other partitions do not fence them.
     ///
     /// # Panics
-    /// With a partition that the ring does not have.
+    /// If the partition is not in the ring.
     #[must_use]
     pub fn replicas(&self, partition: PartitionId) -> &ReplicaSet {
         &self.partitions[partition.index()].replicas
     }
 
-    /// The stint of a node as a member of a partition; `None` for none.
+    /// Returns the incarnation of the partition's replica on `node`, or `None` if it has none.
     ///
     /// # Panics
     /// As [`replicas`](Self::replicas).
@@ -128,13 +129,14 @@ impl View {
         Some(partition.incarnations[place])
     }
 
-    /// Incarnations of a partition that mint no more, until nobody lists them.
+    /// Returns the partition's incarnations that are undergoing incarnation GC.
     #[must_use]
+    // rename: retired
     pub fn gone(&self, partition: PartitionId) -> &[Gone] {
         self.gone.get(&partition).map_or(&[], Vec::as_slice)
     }
 
-    /// The epoch of the last change of who belongs to a partition, stints told apart.
+    /// Returns the epoch in which the partition's set of replica incarnations last changed.
     ///
     /// # Panics
     /// As [`replicas`](Self::replicas).
@@ -143,26 +145,26 @@ impl View {
         self.partitions[partition.index()].members_since
     }
 
-    /// A node that was not removed.
+    /// Returns the node `id`, unless it is unknown or removed.
     #[must_use]
     pub fn node(&self, id: NodeId) -> Option<&ViewNode> {
         let place = self.nodes.binary_search_by_key(&id, |node| node.id).ok()?;
         Some(&self.nodes[place])
     }
 
-    /// All nodes by id, without those that were removed.
+    /// Returns all nodes in id order, without removed ones.
     #[must_use]
     pub fn nodes(&self) -> &[ViewNode] {
         &self.nodes
     }
 
-    /// The partitions that a node is a member of.
+    /// Returns the partitions that `node` replicates or is joining.
     pub fn partitions_of(&self, node: NodeId) -> impl Iterator<Item = PartitionId> {
         let ids = self.ring.partitions().iter();
         ids.filter(move |&id| self.replicas(id).contains(node))
     }
 
-    /// The memory it takes.
+    /// Returns the approximate memory use, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let texts = |node: &ViewNode| {

@@ -1,4 +1,4 @@
-//! What goes into the coordinator of a read, and what comes out.
+//! The inputs, effects and outcomes of a quorum read, and the trait for mergeable replica states.
 
 use core::fmt;
 use core::time::Duration;
@@ -11,81 +11,87 @@ use super::super::tally::{Impossible, Level};
 use super::super::targets::{Attempt, Standing};
 use crate::time::Time;
 
-/// What replicas hold of a key, as far as a read has to know: states that can be joined. The default is
-/// a replica's that holds nothing.
+/// A replica's state for one key, which a read can merge with others. The default value is the
+/// state of a replica that stores nothing.
 ///
-/// Tombstones and what has expired are part of the state: what they beat must not come back. They are
-/// purged, though, and a read's answers are not of one moment: one replica may answer before it hears of
-/// a delete, and another after it has purged that. Then the key is not there, though the answers, joined,
-/// say so. Hence a state comes in two kinds: *plain*, which says what the replica holds; and *exact*,
-/// with the replica's seen-clock of the same moment, which says what it has seen and does not hold any
-/// more. [`in_doubt`](Self::in_doubt) says when an exact one is needed.
+/// Tombstones and expired versions are part of the state, so that the versions they supersede do
+/// not return. However, tombstones are purged, and replicas respond at different times. One replica
+/// may respond before it receives a delete, and another after it has purged the tombstone. Merging
+/// these two states would resurrect the key.
+///
+/// A state therefore has two forms. A *plain* state contains the stored versions. An *exact* state
+/// adds the seen-clock from the same snapshot, which reveals the versions that were removed.
+/// [`in_doubt`](Self::in_doubt) decides when the exact form is needed.
 pub trait Joinable: Clone + Default {
-    /// Says which state it is in few bytes.
+    /// A short fingerprint of a state.
     type Digest: Clone + PartialEq;
 
-    /// Takes in `other`: associative, commutative, idempotent. A version whose dot an exact state covers
-    /// and does not hold is gone (rule 9).
+    /// Merges `other` into this state. The operation is associative, commutative and idempotent.
+    ///
+    /// A version is dropped if an exact state covers its dot but does not contain it (rule 9).
     fn join(&mut self, other: &Self);
 
-    /// Equal for equal versions only.
+    /// Returns the digest. Two digests are equal only if the versions are equal.
     fn digest(&self) -> Self::Digest;
 
-    /// Whether joining the plain state of this digest would change nothing. May say no too often: then
-    /// the state is fetched.
+    /// Returns whether merging the plain state with this digest would change nothing. A false
+    /// negative is safe and causes the state to be fetched.
     fn includes(&self, digest: &Self::Digest) -> bool {
         self.digest() == *digest
     }
 
-    /// Whether no version was ever found, not even one that is gone: then there is nothing that others could lack. May
-    /// say no too often: then that is brought to them.
+    /// Returns whether no version was found, not even an obsolete one, so that there is nothing to
+    /// repair. A false negative is safe and causes a needless repair.
     fn is_nothing(&self) -> bool {
         false
     }
 
-    /// Whether a replica with this digest may once have had something of this state, and have purged
-    /// what took its place. May say yes too often: then the replica is asked for its exact state.
+    /// Returns whether a replica with this digest may have purged the successor of a version in
+    /// this state. A false positive is safe and causes the exact state to be fetched.
     ///
-    /// Where the last write wins, only a replica that holds nothing can be in doubt, and not if all it has
-    /// purged is older than what is held here.
+    /// With last-write-wins, a replica is in doubt only if it stores no version and may have purged
+    /// one that is not older than the version here.
     fn in_doubt(&self, digest: &Self::Digest) -> bool {
         self.digest() != *digest
     }
 }
 
-/// What a replica is asked for.
+/// The form of state to request from a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Ask {
-    /// Which state it has.
+    /// Only the digest.
     Digest,
-    /// Its state, plain.
+    /// The plain state.
     State,
-    /// Its state, exact.
+    /// The state together with the seen-clock.
     Exact,
 }
 
-/// A read as it is asked for.
+/// The parameters of a read.
 #[derive(Clone, Debug, Hash)]
 pub struct Request {
-    /// Who may be asked.
+    /// The replicas and their health.
+    // rename: targets
     pub standing: Standing,
-    /// Who is asked first: this node if it is a replica, then the quickest. Others come behind them.
+    /// The replicas to query first: this node if it is a replica, then the fastest. Unlisted
+    /// replicas follow.
     pub best: Nodes,
     /// How many replicas have to answer.
     pub level: Level,
-    /// Whether no later read at this level may show an earlier state: what is found is made durable at
-    /// enough replicas before it is returned.
+    /// Whether later reads at this level must not return an earlier state. If set, the result is
+    /// made durable on enough replicas before it is returned.
     pub monotonic: bool,
-    /// Only the first replica sends the state, the others say which they have.
+    /// Whether only the first replica sends its state, while the others send digests.
     pub digests: bool,
-    /// When the client is answered at the latest.
+    /// The latest time for the reply to the client.
     pub deadline: Time,
 }
 
-/// How patient reads are. The same for all of a node.
+/// Timing options shared by all reads of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Tuning {
-    /// When so much time has passed without enough answers, one more replica is asked, and so on.
+    /// The hedge delay. Each time it passes without a quorum, one more replica is queried. Default:
+    /// 20 ms.
     pub hedge: Duration,
 }
 
@@ -97,127 +103,127 @@ impl Default for Tuning {
     }
 }
 
-/// What happens to a read.
+/// An input to the read coordinator.
 #[derive(Clone, Debug)]
 pub enum Input<S: Joinable> {
-    /// The moment of [`Read::next_deadline`](super::Read::next_deadline) has come.
+    /// The time of [`Read::next_deadline`](super::Read::next_deadline) has been reached.
     Wake,
-    /// A replica's state.
+    /// A replica returned its state.
     Answered {
-        /// Whose.
+        /// The responding replica.
         from: NodeId,
-        /// As it was asked.
+        /// The attempt of the request.
         attempt: Attempt,
         /// The state.
         state: S,
-        /// Whether it is exact.
+        /// Whether the state includes the seen-clock.
         exact: bool,
     },
-    /// Which state a replica has.
+    /// A replica returned its digest.
     Digest {
-        /// Whose.
+        /// The responding replica.
         from: NodeId,
-        /// As it was asked.
+        /// The attempt of the request.
         attempt: Attempt,
-        /// Which.
+        /// The digest of the replica's state.
         digest: S::Digest,
     },
-    /// A replica did not answer, or will not.
+    /// A read request to a replica failed.
     Failed {
-        /// Who was asked.
+        /// The responding replica.
         from: NodeId,
-        /// As it was asked.
+        /// The attempt of the request.
         attempt: Attempt,
-        /// Why.
+        /// The reason.
         failure: Failure,
     },
-    /// What was found is durable there, or something later.
+    /// A repair succeeded: the result or a successor is durable on the replica.
     Repaired {
-        /// At this replica.
+        /// The responding replica.
         from: NodeId,
-        /// As it was asked.
+        /// The attempt of the request.
         attempt: Attempt,
     },
-    /// A repair was not done.
+    /// A repair failed.
     NotRepaired {
-        /// At this replica.
+        /// The responding replica.
         from: NodeId,
-        /// As it was asked.
+        /// The attempt of the request.
         attempt: Attempt,
-        /// Why.
+        /// The reason.
         failure: Failure,
     },
-    /// The replicas of a later epoch, as [`Effect::Renew`] wanted them.
+    /// The replicas of a later epoch, in response to [`Effect::Renew`].
     Renewed(Standing),
-    /// The client is gone.
+    /// The client has disconnected.
     Abandoned,
 }
 
-/// What a read wants done.
+/// An action that the read coordinator asks the caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Effect<S> {
-    /// Ask what a replica holds.
+    /// Read the key from a replica.
     Read {
-        /// This replica, unless it has applied a later epoch.
+        /// The replica. It rejects the request if it has applied a later epoch.
         to: NodeId,
-        /// Comes back.
+        /// Identifies this request in the response.
         attempt: Attempt,
         /// The epoch of the request.
         epoch: Epoch,
-        /// What of it.
+        /// The form of state to return.
         ask: Ask,
     },
-    /// Have [`Read::state`](super::Read::state), as it is when this is polled, stored there: rule 4, in
-    /// whatever epoch.
+    /// Store [`Read::state`](super::Read::state), as of the time this effect is polled, on a
+    /// replica. Read repair follows rule 4 and is accepted in any epoch.
     Repair {
-        /// At this replica.
+        /// The replica.
         to: NodeId,
-        /// Comes back.
+        /// Identifies this request in the response.
         attempt: Attempt,
     },
-    /// A replica has moved on: the replicas of a later epoch than the request's are wanted
-    /// ([`Input::Renewed`]).
+    /// Fetch the replicas of a later epoch and pass them in as [`Input::Renewed`].
     Renew {
-        /// At least this one.
+        /// The minimum epoch.
         epoch: Epoch,
     },
-    /// The answer, once.
+    /// Reply to the client. Emitted once.
     Reply(Outcome<S>),
 }
 
-/// What became of a read.
+/// The outcome of a read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome<S> {
-    /// Enough have answered: their states joined.
+    /// A quorum responded.
     Read {
-        /// Possibly of a key that is not there, or no longer.
+        /// The merged state. It may show that the key is absent or deleted.
         state: S,
-        /// Who answered.
+        /// The replicas that responded.
         answered: Nodes,
     },
-    /// Nothing can be said of the key at this level.
+    /// The read failed at this consistency level.
     Refused {
-        /// Why.
+        /// The reason.
         why: Why,
-        /// How many answered.
+        /// The number of replicas that responded.
         answered: usize,
-        /// How many are needed.
+        /// The number of responses required.
         needed: usize,
     },
 }
 
-/// Why a read is refused.
+/// The reason why a read failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+// rename: ReadFailure
 pub enum Why {
-    /// So many cannot be had of this partition.
+    /// The partition cannot satisfy the consistency level.
     Impossible(Impossible),
-    /// Of those that may be read, only so many are up.
+    /// Only this many readable replicas are up.
     TooFewUp(usize),
-    /// Too few answered, and no more will.
+    /// Too few replicas responded, and none remains to be queried.
     TooFewAnswered,
-    /// What was found could not be made durable at enough replicas: a later read might not show it.
+    /// The result could not be made durable on enough replicas, so a later read might miss it.
     NotRepaired,
-    /// Its time is up.
+    /// The deadline passed.
     Deadline,
 }
 

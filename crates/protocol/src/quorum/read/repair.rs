@@ -1,4 +1,7 @@
-//! What was found is returned, and brought to those that are behind: before or after.
+//! Read repair: writes the merged result of a read to stale replicas.
+//!
+//! A monotonic read repairs enough replicas before it replies. Every read repairs the remaining
+//! stale responders after its reply.
 
 use ringwood_types::NodeId;
 
@@ -16,14 +19,15 @@ impl<S: Joinable> Read<S> {
         self.make_durable(now);
     }
 
-    /// Replies once enough replicas have what was found; at once where that is not asked for (`read-3`).
+    /// Replies once enough replicas store the result (`read-3`). A read that is not monotonic
+    /// replies immediately.
     pub(super) fn make_durable(&mut self, now: Time) {
         let have = self.up_to_date().union(self.repaired);
         let durable = |members: Members| self.repair.is_durable(self.replicas(), members);
         if self.state.is_nothing() || durable(have) || self.planted.has(Plant::RepairNotAwaited) {
             return self.reply(now);
         }
-        // First those that are known to be behind, then those that were not asked.
+        // Repair the replicas known to be stale first, then those that have not responded.
         let left = self.left_to_repair();
         for group in [left.and(self.answered), left.without(self.answered)] {
             if self
@@ -42,7 +46,8 @@ impl<S: Joinable> Read<S> {
         }
     }
 
-    /// Those that are behind let it wait. Whoever was not asked may have it already.
+    /// Repairs all remaining replicas because the first repairs are slow. A replica that was not
+    /// queried may already store the result.
     pub(super) fn repair_all(&mut self) {
         self.bring_to(self.left_to_repair());
         let hedge = self.request.deadline;
@@ -67,7 +72,8 @@ impl<S: Joinable> Read<S> {
         }
     }
 
-    /// The place of a replica that was to be repaired. What an earlier attempt brought it may lack what was found since.
+    /// Returns the index of `from` if this attempt is repairing it. A repair from an earlier
+    /// attempt does not count, because it may lack versions found since.
     fn was_repairing(&self, from: NodeId, attempt: Attempt) -> Option<usize> {
         let place = self.replicas().place(from);
         place.filter(|&place| attempt == self.attempt && self.repairing.contains(place))
@@ -112,14 +118,14 @@ impl<S: Joinable> Read<S> {
         self.look_behind();
     }
 
-    /// Behind the answer: nobody is waited for who was not asked.
+    /// After the reply, starts the background repair once no request is outstanding.
     pub(super) fn look_behind(&mut self) {
         if self.asked().is_empty() {
             self.repair_behind();
         }
     }
 
-    /// Repairs those whose answer was another than what was found.
+    /// Repairs the replicas whose response differs from the result, and finishes the read.
     pub(super) fn repair_behind(&mut self) {
         let known = self.up_to_date().union(self.repaired).union(self.repairing);
         for place in self.answered.without(known).iter() {

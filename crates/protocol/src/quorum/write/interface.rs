@@ -1,4 +1,4 @@
-//! What goes into the coordinator of a write, and what comes out.
+//! The request, inputs, effects and outcomes of a quorum write.
 
 use core::fmt;
 use core::time::Duration;
@@ -11,56 +11,60 @@ use super::super::tally::{Impossible, Level};
 use super::super::targets::{Attempt, Standing};
 use crate::time::Time;
 
-/// What becomes of two writes of a key that do not know of each other.
+/// How concurrent writes of a key are resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Conflict {
-    /// The later one stays: the order of writes is checked (rule 17).
+    /// The version with the later timestamp wins. The coordinator checks the order (rule 17).
     LastWriteWins,
-    /// Both stay: there is no order to check.
+    /// Both versions are kept as siblings. No order check is needed.
     Siblings,
 }
 
-/// A write as it is asked for. The bytes stay with the caller.
+/// The parameters of a write. The caller keeps the key and the value.
 #[derive(Clone, Debug, Hash)]
 pub struct Request {
-    /// The node that coordinates it.
+    /// The coordinating node.
     pub me: NodeId,
-    /// Who is asked.
+    /// The replicas and their health.
+    // rename: targets
     pub standing: Standing,
-    /// What becomes of concurrent writes.
+    /// How concurrent writes are resolved.
     pub conflict: Conflict,
     /// How many copies must be durable.
     pub level: Level,
-    /// Last-write-wins: how many of the read set must vouch for the order. With `level`, more than all of
-    /// them together, or the order is not promised.
+    /// For last-write-wins: how many replicas of the read set must confirm that they had no later
+    /// version. Real-time order is guaranteed only if `order` plus `level` exceeds the replica
+    /// count.
     pub order: Level,
-    /// Whether hints count.
+    /// Whether hints count towards the quorum (sloppy quorum).
     pub sloppy: bool,
-    /// Nodes that hold hints, none of them a replica, best first.
+    /// Nodes outside the replica set that can store hints, in order of preference.
     pub fallbacks: Nodes,
-    /// Last-write-wins: the time of what the client has read. The write is minted above it.
+    /// For last-write-wins: the timestamp that the client has read. The write gets a later one.
     pub context: Hlc,
     /// This node's hybrid time now.
     pub hybrid: Hlc,
-    /// When the client is answered at the latest.
+    /// The latest time for the reply to the client.
     pub deadline: Time,
-    /// Decides the pauses between mintings.
+    /// The seed for the random backoff before re-versioning.
     pub seed: u64,
 }
 
-/// How patient writes are. The same for all of a node.
+/// Timing and retry options shared by all writes of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Tuning {
-    /// A replica that is silent for this long is not waited for where another will do.
+    /// How long to wait for a replica before trying an alternative. Default: 250 ms.
     pub patience: Duration,
-    /// How far above the coordinator's hybrid time a minting may lie. At most the skew limit; and at most
-    /// `patience`, or one silent replica after another drives hybrid time ahead of all clocks.
+    /// How far a version's timestamp may exceed the coordinator's hybrid time. Default: 250 ms.
+    ///
+    /// It must not exceed `skew_max`. It must not exceed `patience` either, or a series of
+    /// unresponsive replicas would push hybrid time ahead of all clocks.
     pub slack: Duration,
-    /// What nodes' clocks may differ by.
+    /// The maximum tolerated clock skew between nodes. Default: 500 ms.
     pub skew_max: Duration,
-    /// Times to mint before giving up on the order.
+    /// The maximum number of versions per write before it fails as contended. Default: 4.
     pub rounds_max: u8,
-    /// The first pause between mintings is shorter than this; then it doubles.
+    /// The upper bound of the first random backoff. It doubles with each retry. Default: 10 ms.
     pub pause: Duration,
 }
 
@@ -76,18 +80,18 @@ impl Default for Tuning {
     }
 }
 
-/// A replica's answer for the last minting, once that is durable there (rule 17).
+/// A replica's response to a store request, sent once the result is durable (rule 17).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Answer {
-    /// It holds it.
+    /// The replica stores this version.
     Held,
-    /// Something of this time or later is in its place.
+    /// The version was superseded. A new version must be later than this timestamp.
     Older(Hlc),
 }
 
 impl Answer {
-    /// For writes that were minted together, from the answers for each. Those that a later one of them replaces
-    /// have nothing else in their way.
+    /// Combines the responses for writes that were minted together. A write that a later one in the
+    /// same batch supersedes is not a conflict.
     #[must_use]
     pub fn of_all(answers: impl IntoIterator<Item = Self>) -> Self {
         let older = answers.into_iter().filter_map(|answer| match answer {
@@ -98,160 +102,165 @@ impl Answer {
     }
 }
 
-/// What happens to a write.
+/// An input to the write coordinator.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// The moment of [`Write::next_deadline`](super::Write::next_deadline) has come.
+    /// The time of [`Write::next_deadline`](super::Write::next_deadline) has been reached.
     Wake,
-    /// The version was minted, and is durable at its minter.
+    /// The version was minted and is durable on its origin.
     Minted {
-        /// As it was asked.
+        /// The attempt of the request.
         attempt: Attempt,
-        /// What it is called; of writes that belong together, the last one.
+        /// The version. For a batch, the version of its last write.
         version: Version,
     },
-    /// It was minted when it was first asked for (rule 21), and is purged by now: so every replica has seen it.
+    /// An earlier request minted this write (rule 21), and the version has since been purged. Every
+    /// replica has therefore seen it.
     Purged {
-        /// What it was called.
+        /// The version that the earlier request minted.
         version: Version,
     },
-    /// It is durable here, or was.
+    /// A replica acknowledged a store request. The version or a successor is durable there.
     Answered {
-        /// At this replica.
+        /// The responding replica.
         from: NodeId,
-        /// As it was asked.
+        /// The attempt of the request.
         attempt: Attempt,
-        /// Whether it won.
+        /// Whether the replica kept the version.
         answer: Answer,
     },
     /// A hint is durable.
     Hinted {
-        /// At this node.
+        /// The node that stores the hint.
         holder: NodeId,
-        /// As it was asked.
+        /// The attempt of the request.
         attempt: Attempt,
     },
-    /// It was not done, or nobody knows.
+    /// A request failed, or its result is unknown.
     Failed {
-        /// Who was asked.
+        /// The responding replica.
         from: NodeId,
-        /// As it was asked.
+        /// The attempt of the request.
         attempt: Attempt,
-        /// Why.
+        /// The reason.
         failure: Failure,
     },
-    /// The replicas of a later epoch, as [`Effect::Renew`] wanted them.
+    /// The replicas of a later epoch, in response to [`Effect::Renew`].
     Renewed(Standing),
-    /// The client is gone: nobody waits for the answer any more.
+    /// The client has disconnected.
     Abandoned,
 }
 
-/// What a write wants done.
+/// An action that the write coordinator asks the caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
-    /// Have it minted, stored and made durable there. At most once: the same request must never be
-    /// carried out again, not even by a network that repeats it.
+    /// Ask a node to mint the version and store it durably.
+    ///
+    /// The request must be executed at most once, even if the network duplicates it.
     Mint {
-        /// By this replica, if it is a whole owner in exactly `epoch`; or by this fallback, for a hint.
+        /// The origin: a replica that must be an in-sync owner in exactly `epoch`, or a fallback
+        /// node.
         to: NodeId,
-        /// Comes back.
+        /// Identifies this request in the response.
         attempt: Attempt,
         /// The epoch of the request.
         epoch: Epoch,
-        /// At a later time than this.
+        /// The exclusive lower bound of the timestamp.
         above: Hlc,
-        /// And not later than this, or not at all ([`Failure::AboveLimit`]): so a request that is long under
-        /// way does nothing.
+        /// The inclusive upper bound of the timestamp. The origin fails with
+        /// [`Failure::AboveLimit`] instead of exceeding it, so a long-delayed request has no
+        /// effect.
         limit: Hlc,
-        /// A fallback mints as a guest (rule 3) and keeps it as a hint for this replica.
+        /// If set, a fallback node mints as a guest (rule 3) and stores a hint for this replica.
         guest_for: Option<NodeId>,
     },
-    /// Have what was minted stored there.
+    /// Store the minted version on a replica.
     Store {
-        /// At this replica, unless it has applied a later epoch.
+        /// The replica. It rejects the request if it has applied a later epoch.
         to: NodeId,
-        /// Comes back.
+        /// Identifies this request in the response.
         attempt: Attempt,
         /// The epoch of the request.
         epoch: Epoch,
-        /// The last minting.
+        /// The most recent version.
         version: Version,
     },
-    /// Have what was minted kept for a replica that does not have it.
+    /// Store the minted version as a hint for a replica that lacks it.
     Hint {
-        /// For this one.
+        /// The replica that lacks the version.
         target: NodeId,
-        /// There. Where it is this node itself, nobody waits for it.
+        /// The node that stores the hint. The coordinator does not wait for a hint on its own node.
         holder: NodeId,
-        /// Comes back.
+        /// Identifies this request in the response.
         attempt: Attempt,
-        /// The last minting.
+        /// The most recent version.
         version: Version,
     },
-    /// A replica has moved on: the replicas of a later epoch than this are wanted
-    /// ([`Input::Renewed`]).
+    /// Fetch the replicas of a later epoch and pass them in as [`Input::Renewed`].
     Renew {
-        /// At least this one.
+        /// The minimum epoch.
         epoch: Epoch,
     },
-    /// The answer, once.
+    /// Reply to the client. Emitted once.
     Reply(Outcome),
 }
 
-/// Who has a write.
+/// The known copies of a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Copies {
-    /// Replicas where it is durable, or something later is.
+    /// The replicas on which the write or a successor is durable.
     pub nodes: Nodes,
-    /// How many replicas it is written to.
+    /// The total number of replicas.
     pub of: usize,
-    /// Nodes that keep it for a replica, counted on top.
+    /// The number of additional copies that are stored as hints.
     pub hints: usize,
 }
 
-/// What became of a write.
+/// The outcome of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// It stands as it was asked for.
+    /// The write reached its consistency level.
     Applied {
-        /// As the replicas know it.
+        /// The acknowledged version.
         version: Version,
-        /// Who has it by now; the others follow.
+        /// The copies at the time of the reply. Replication to the other replicas continues.
         copies: Copies,
     },
-    /// It was not done and never will be.
+    /// The write was not applied and never will be.
     NotApplied {
-        /// Why.
+        /// The reason.
         why: Why,
     },
-    /// It may have been done, and may still show.
+    /// The write may have been applied, and may still become visible.
     Unknown {
-        /// Why that is all that can be said.
+        /// The reason why the write was not acknowledged.
         why: Why,
-        /// Who has its last minting.
+        /// The known copies of the most recent version.
         copies: Copies,
     },
 }
 
-/// Why a write does not stand.
+/// The reason why a write was not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+// rename: WriteFailure
 pub enum Why {
-    /// So many cannot be had of this partition.
+    /// The partition cannot satisfy the consistency level.
     Impossible(Impossible),
     /// More replicas are needed than are up.
     TooFewUp {
-        /// Needed.
+        /// The required number of replicas.
         needed: usize,
-        /// Up.
+        /// The number of replicas that are up.
         up: usize,
     },
-    /// No replica would or could mint it.
+    /// No replica was able to mint the version.
+    // rename: NoOrigin
     NobodyMints,
-    /// Too few replicas have it, and no more will answer.
+    /// Too few replicas acknowledged the write, and no further response is expected.
     TooFewAnswered,
-    /// Its time is up.
+    /// The deadline passed.
     Deadline,
-    /// Other writes of the key were later each time.
+    /// Concurrent writes of the key had a later timestamp in every round.
     Contended,
 }
 

@@ -1,4 +1,7 @@
-//! Who has the last minting, whether that is enough, and what is done for those that do not.
+//! The replication phase of a quorum write.
+//!
+//! The coordinator sends the minted version to all replicas and counts their acknowledgements. It
+//! then acknowledges, re-versions or fails the write. Replicas that miss the write get a hint.
 
 use ringwood_types::{NodeId, Version};
 
@@ -11,7 +14,8 @@ use super::{Phase, Write};
 use crate::time::Time;
 
 impl Write {
-    /// Sends it to every replica, old, new and rebuilding, that does not have it.
+    /// Sends the version to every replica that lacks it, including leaving, joining and rebuilding
+    /// ones.
     pub(super) fn store_all(&mut self, now: Time, version: Version) {
         let patience = self.after(now, self.tuning.patience);
         self.phase = Phase::Storing { version, patience };
@@ -32,7 +36,7 @@ impl Write {
         self.weigh(now);
     }
 
-    /// A replica has it, and says whether it stands.
+    /// Handles a replica's acknowledgement of a store request.
     pub(super) fn stored(&mut self, now: Time, from: NodeId, attempt: Attempt, answer: Answer) {
         if let Answer::Older(time) = answer {
             self.floor = self.floor.max(time);
@@ -73,7 +77,8 @@ impl Write {
         }
     }
 
-    /// A sloppy write has somebody else keep it, one node for each replica that fails.
+    /// For a sloppy write, asks a fallback node to store a hint for the failed replica. Each failed
+    /// replica uses a different fallback node.
     fn hint_instead(&mut self, place: usize) {
         let Phase::Storing { version, .. } = self.phase else {
             return;
@@ -87,7 +92,7 @@ impl Write {
         }
     }
 
-    /// The next node that keeps things for others, and is no replica by now.
+    /// Returns the next fallback node that is not a replica in the current epoch.
     pub(super) fn next_fallback(&mut self) -> Option<NodeId> {
         let left = &self.request.fallbacks.as_slice()[self.fallbacks_used..];
         let passed = left
@@ -119,8 +124,8 @@ impl Write {
         }
     }
 
-    /// Their patience is over: fallbacks take what silent replicas do not, and what is known to be
-    /// in the way is reason enough to mint again.
+    /// Handles the replication timeout. Fallback nodes stand in for the unresponsive replicas, and
+    /// a known later version becomes sufficient reason to re-version.
     pub(super) fn replicas_are_silent(&mut self, now: Time) {
         if let Phase::Storing { patience, .. } = &mut self.phase {
             *patience = None;
@@ -132,7 +137,7 @@ impl Write {
         self.weigh(now);
     }
 
-    /// Whether it is done, can still be, or must be minted again.
+    /// Decides whether the write succeeds, keeps waiting, fails or must be re-versioned.
     pub(super) fn weigh(&mut self, now: Time) {
         let Phase::Storing { version, patience } = self.phase else {
             return;
@@ -159,7 +164,8 @@ impl Write {
             self.reply(Outcome::Applied { version, copies });
             return self.weigh(now);
         }
-        // What is silent for long may yet answer `held`; with something later known, it is not waited for.
+        // An unresponsive replica may still respond with `Held`. Do not wait for it after the
+        // timeout if a later version is known to exist.
         let may_hold = match older && patience.is_none() {
             true => hinting,
             false => open,
@@ -200,8 +206,10 @@ impl Write {
         self.needs.is_ordered(replicas, held)
     }
 
-    /// Nothing more is waited for: what is not known to be where it belongs becomes a hint, here, as nobody would hear
-    /// that another node does not keep it.
+    /// Ends the write and stores a hint for every replica that may lack it.
+    ///
+    /// These hints are stored locally, because the coordinator could not react if another node
+    /// failed to store them.
     pub(super) fn finish(&mut self) {
         if let Phase::Storing { version, .. } = self.phase {
             let kept = self.copies.hinting.iter().map(|&(_, place)| place);

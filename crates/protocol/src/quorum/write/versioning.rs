@@ -1,4 +1,8 @@
-//! Who mints a write, in which bounds, and what becomes of requests that nobody answers (rule 17).
+//! The versioning phase of a quorum write: chooses the origin replica and the timestamp bounds
+//! (rule 17).
+//!
+//! An unanswered mint request may have taken effect. Each request therefore carries an upper limit
+//! for the timestamp, and the next origin must mint above that limit.
 
 use core::time::Duration;
 
@@ -19,19 +23,20 @@ pub(super) struct Ask {
     by: Minter,
     above: Hlc,
     limit: Hlc,
-    /// Its answer, if that came when somebody else had been asked already.
+    /// The response, if it arrived after another replica had been asked.
     version: Option<Version>,
 }
 
 #[derive(Clone, Copy, Debug, Hash)]
 enum Minter {
     Owner(usize),
-    /// A fallback, for a replica.
+    /// A fallback node, and the index of the replica that it stands in for.
     Guest(NodeId, usize),
 }
 
 impl Write {
-    /// Asks the next one that may mint; if nobody is left, waits for one that was silent.
+    /// Sends a mint request to the next candidate. If none remains, waits for an unanswered request
+    /// or tries a guest.
     pub(super) fn ask_next(&mut self, now: Time) {
         if self.answered
             && !self.planted.has(Plant::MintedAgainBehind)
@@ -58,8 +63,11 @@ impl Write {
         }
     }
 
-    /// The first time this node, if it may; else, and every later time, the first of the table that is
-    /// healthy: all coordinators meet there, and somebody always finishes.
+    /// Chooses the next origin replica.
+    ///
+    /// The first version is minted on this node if possible. Otherwise the origin is the first
+    /// healthy replica in table order. All coordinators then re-version on the same replica, which
+    /// guarantees that one of several competing writes finishes.
     fn next_minter(&self) -> Option<usize> {
         let standing = &self.request.standing;
         let left = |all: Members| all.and(standing.reachable).without(self.tried);
@@ -78,13 +86,14 @@ impl Write {
         own.or_else(|| whole.and(standing.healthy).iter().next())
             .or_else(|| whole.iter().next())
             .or_else(|| match self.request.conflict {
-                // Nobody's order hangs on its clock.
+                // A rebuilding replica may mint, because siblings are not ordered by its clock.
                 Conflict::Siblings => left(standing.replicas.old()).iter().next(),
                 Conflict::LastWriteWins => None,
             })
     }
 
-    /// Rule 3: a guest mints where no owner can, and not in a last-write-wins namespace.
+    /// Chooses a fallback node to mint as a guest when no owner can. Last-write-wins does not allow
+    /// this (rule 3).
     fn next_guest(&mut self) -> Option<Minter> {
         let may =
             self.request.sloppy && self.request.conflict == Conflict::Siblings && !self.may_exist();
@@ -114,7 +123,8 @@ impl Write {
             limit: ask.limit,
             guest_for,
         });
-        // A version of a siblings namespace that is minted twice is two: there, silence is waited for.
+        // Minting a multi-value write twice would create two siblings, so keep waiting for this
+        // origin.
         let patience = match self.request.conflict {
             Conflict::LastWriteWins => self.after(now, self.tuning.patience),
             Conflict::Siblings => None,
@@ -128,13 +138,13 @@ impl Write {
         Hlc::at(base.millis().saturating_add(slack))
     }
 
-    /// This node's hybrid time, as far as it follows from the time that has passed.
+    /// Estimates this node's hybrid time from the time elapsed since the request began.
     fn hybrid(&self, now: Time) -> Hlc {
         let passed = millis(now.since(self.started));
         Hlc::at(self.request.hybrid.millis().saturating_add(passed))
     }
 
-    /// Its patience is over. Whoever is asked next has to mint above what the silent one may mint.
+    /// Handles the timeout of a mint request. The next origin must mint above that request's limit.
     pub(super) fn minter_is_silent(&mut self, now: Time) {
         let Phase::Minting { ask, patience } = &mut self.phase else {
             return;
@@ -156,14 +166,14 @@ impl Write {
         self.ask_next(now);
     }
 
-    /// `write-2`, for a request that may have been carried out.
+    /// Maintains `write-2` for a mint request that may have taken effect.
     fn raise_floor(&mut self, limit: Hlc) {
         if !self.planted.has(Plant::NotAboveTheLimit) {
             self.floor = self.floor.max(limit);
         }
     }
 
-    /// The one that is waited for did not mint, or nobody knows.
+    /// Handles the failure of the current mint request. Its effect may be unknown.
     pub(super) fn mint_failed(&mut self, now: Time, failure: Failure) {
         let Phase::Minting { ask, .. } = core::mem::replace(&mut self.phase, Phase::Over) else {
             return;
@@ -194,14 +204,16 @@ impl Write {
         self.ask_next(now);
     }
 
-    /// Nothing was done: with a limit of its own it will, unless its clock is beyond all limits.
+    /// Returns whether to retry a replica that rejected the limit, using a limit based on its own
+    /// `time`. This is done once, and only if its clock is within the skew limit.
     fn may_raise(&self, now: Time, place: usize, time: Hlc) -> bool {
         let skew = millis(self.tuning.skew_max);
         let plausible = self.hybrid(now).millis().saturating_add(skew);
         !self.answered && !self.raised.contains(place) && time.millis() <= plausible
     }
 
-    /// What became of a request that was passed over.
+    /// Resolves an earlier unanswered mint request. Unless `known` is set, the request is recorded
+    /// as possibly applied.
     pub(super) fn settle(&mut self, attempt: Attempt, known: bool) {
         let before = self.unresolved.len();
         self.unresolved.retain(|&one| one != attempt);
@@ -217,7 +229,7 @@ impl Write {
             return self.minted(now, &ask, version);
         }
         if self.unresolved.contains(&attempt) {
-            // It counts as minted; whoever has been asked since mints above it.
+            // The late version exists, but every origin asked since then mints above it.
             match &mut self.silent {
                 Some(ask) if ask.attempt == attempt => ask.version = Some(version),
                 _ => {
@@ -235,7 +247,8 @@ impl Write {
             && !in_bounds
             && !self.planted.has(Plant::NotAboveTheLimit)
         {
-            // A minter that does not keep to its bounds is no minter. What it minted is below the next.
+            // Treat an origin that violates the bounds as failed. The next version supersedes this
+            // one.
             if let Minter::Owner(place) = ask.by {
                 self.failures[place] = Some(Failure::Refused);
                 self.tried.insert(place);
@@ -258,7 +271,7 @@ impl Write {
         self.store_all(now, version);
     }
 
-    /// Something later is in its way: it is minted again above that, unless it has been too often.
+    /// Re-versions a write that lost to a later timestamp, or fails it after `rounds_max` versions.
     pub(super) fn mint_again(&mut self, now: Time) {
         if self.planted.has(Plant::MintedAfterUnknown) {
             self.reply(super::Outcome::Unknown {

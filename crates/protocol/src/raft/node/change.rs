@@ -1,4 +1,4 @@
-//! Changes of the members (`raft-4`), and handing over.
+//! Configuration changes (`raft-4`) and leadership transfer.
 
 use ringwood_types::NodeId;
 
@@ -16,7 +16,7 @@ impl Group {
             && self.members().has_voter(self.id)
     }
 
-    /// The members that `change` leads to, where it may be made now.
+    /// Returns the configuration after `change`, or `None` if the change is not allowed at present.
     pub(super) fn change(&self, change: Change) -> Option<Members> {
         let members = self.members();
         let may_change = self.takes_proposals()
@@ -26,7 +26,8 @@ impl Group {
             return None;
         }
         let next = members.changed(change, |node| self.has_caught_up(node))?;
-        // They rule at once: if they decide nothing, they cannot be undone either.
+        // The new configuration takes effect immediately. Without a responsive quorum, the group
+        // could neither commit nor revert it.
         let goes_on = next.voters() == members.voters() || next.decide(|node| self.is_there(node));
         goes_on.then_some(next)
     }
@@ -36,7 +37,8 @@ impl Group {
         index <= self.hard.commit && !members.is_joint()
     }
 
-    /// Whether it was heard lately, and since the last thing was decided: that is what a change follows from.
+    /// Returns whether `node` responded recently and stores all committed entries. The second
+    /// condition shows that it was alive after the commit that prompted this change.
     fn is_there(&self, node: NodeId) -> bool {
         let peer = self.peers.get(&node);
         let has_all = node == self.id || peer.is_some_and(|peer| peer.matched >= self.hard.commit);
@@ -49,13 +51,14 @@ impl Group {
         }
         self.peers.get(&node).is_some_and(|peer| {
             let lag = self.log.last().beyond(peer.matched);
-            // Of who was added just now nothing was heard yet: it may never have come up.
+            // A learner that has never responded may not be running at all.
             let has_answered = peer.matched > Index::ZERO;
             has_answered && lag <= self.tuning.promotion_lag_max && self.was_heard_lately(node)
         })
     }
 
-    /// The commit has moved: what follows for a change that is now committed.
+    /// Handles a newly committed configuration: leaves joint consensus, or steps down if this node
+    /// has lost its vote.
     pub(super) fn members_committed(&mut self) {
         let (index, members) = self.configurations.newest();
         if index > self.hard.commit || self.stance != Stance::Leader {
@@ -68,7 +71,7 @@ impl Group {
                 self.advance_commit();
             }
         } else if !members.has_voter(self.id) {
-            // It has led until it was out; now others may.
+            // The leader's own demotion is committed, so another node must take over.
             self.follow(self.hard.term, None);
         }
     }
@@ -82,7 +85,7 @@ impl Group {
         }
     }
 
-    /// Lets the successor stand as soon as it has everything.
+    /// Sends `TimeoutNow` to the transfer target once its log is up to date.
     pub(super) fn go_on_with_transfer(&mut self) {
         let last = self.log.last();
         let ready = |to: &NodeId| self.peers.get(to).is_some_and(|peer| peer.matched == last);

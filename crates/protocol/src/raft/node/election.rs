@@ -1,4 +1,4 @@
-//! Elections: who leads, and for how long it may believe so.
+//! Leader election, with PreVote and CheckQuorum.
 
 use ringwood_types::NodeId;
 
@@ -19,7 +19,7 @@ impl Group {
             && self.configurations.may_campaign(self.id, self.hard.commit)
     }
 
-    /// Whether this member leads, or has heard from its leader lately.
+    /// Returns whether this node is the leader or has heard from it within the election timeout.
     pub(super) fn hears_leader(&self) -> bool {
         let lately = |heard| self.now.since(heard) < self.tuning.election;
         match self.stance {
@@ -28,13 +28,14 @@ impl Group {
         }
     }
 
-    /// Whether a majority has answered since the last look.
+    /// CheckQuorum: returns whether a quorum responded within the election timeout, and schedules
+    /// the next check.
     pub(super) fn is_still_followed(&mut self) -> bool {
         self.quorum_check_at = self.now.after(self.tuning.election);
         self.decides(|node| self.was_heard_lately(node))
     }
 
-    /// By this member, which leads.
+    /// On the leader, returns whether `node` responded within the election timeout.
     pub(super) fn was_heard_lately(&self, node: NodeId) -> bool {
         let lately = |heard| self.now.since(heard) <= self.tuning.election;
         node == self.id || self.peers.get(&node).is_some_and(|peer| lately(peer.heard))
@@ -69,7 +70,7 @@ impl Group {
         self.arm_election();
     }
 
-    /// Stands for election, or asks first whether that would be of use.
+    /// Starts an election or, if `pre` is set, a pre-vote.
     pub(super) fn ask_for_votes(&mut self, pre: bool, force: bool) {
         self.arm_election();
         if !self.may_campaign() {
@@ -149,7 +150,7 @@ impl Group {
         }
     }
 
-    /// A leader that hands over has asked this member to stand.
+    /// Handles `TimeoutNow`: starts an election without a pre-vote.
     pub(super) fn take_over(&mut self) {
         if self.stance == Stance::Follower {
             self.ask_for_votes(false, true);
@@ -172,7 +173,8 @@ impl Group {
         self.leader = Some(self.id);
         self.peers.clear();
         self.quorum_check_at = self.now.after(self.tuning.election);
-        // INVARIANT raft-3: only through an entry of its own does a leader learn what is committed.
+        // INVARIANT raft-3: the leader must commit an entry of its own term to learn the commit
+        // index.
         self.append(Payload::Empty);
         self.heartbeat();
     }

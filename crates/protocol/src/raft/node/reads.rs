@@ -1,7 +1,8 @@
-//! Reads of what is committed (`raft-5`): the leader notes the commit index, asks a majority whether
-//! it still leads, and then lets the reader go as soon as that much is applied.
+//! Linearizable reads with ReadIndex (`raft-5`).
 //!
-//! One question is under way at a time; reads that come meanwhile share the next one.
+//! The leader records its commit index and confirms its leadership with a round of heartbeats. The
+//! reader may proceed once that index is applied. Only one round is in flight at a time, and reads
+//! that arrive during it share the next round.
 
 use alloc::collections::VecDeque;
 
@@ -21,13 +22,13 @@ pub(super) struct Reads(VecDeque<Waiting>);
 struct Waiting {
     id: ReadId,
     asker: NodeId,
-    /// What was committed when it was asked.
+    /// The commit index when the read arrived.
     at: Index,
     round: Round,
 }
 
 impl Group {
-    /// This member's caller wants to read.
+    /// Handles a read from the local caller.
     pub(super) fn read(&mut self, id: ReadId) {
         match (self.stance, self.leader) {
             (Stance::Leader, _) if self.has_committed_in_term() => self.queue_read(id, self.id),
@@ -36,7 +37,8 @@ impl Group {
         }
     }
 
-    /// Another member's caller wants to read. One that cannot be served asks again.
+    /// Handles a follower's request for a read index. A request that cannot be served is dropped,
+    /// and the caller retries.
     pub(super) fn read_asked(&mut self, asker: NodeId, id: ReadId) {
         if self.stance == Stance::Leader && self.has_committed_in_term() {
             self.queue_read(id, asker);
@@ -49,7 +51,7 @@ impl Group {
             return self.answer_read(asker, id, at);
         }
         let idle = self.reads.0.is_empty();
-        // Behind the question that is under way: its answers may be older than this read.
+        // Wait for the next round, because responses to the current one may predate this read.
         self.reads.0.push_back(Waiting {
             id,
             asker,
@@ -89,7 +91,7 @@ impl Group {
         }
     }
 
-    /// Nobody will confirm them any more.
+    /// Fails the local pending reads and drops the remote ones when this node steps down.
     pub(super) fn refuse_reads(&mut self) {
         for read in core::mem::take(&mut self.reads.0) {
             if read.asker == self.id {

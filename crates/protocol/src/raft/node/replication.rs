@@ -1,4 +1,5 @@
-//! The leader's log on its way to the others, and what they make of it.
+//! Log replication: the leader's progress tracking and commit rule, and the follower's handling of
+//! appends.
 
 use alloc::vec::Vec;
 
@@ -11,33 +12,34 @@ use super::super::message::{Body, Round};
 use super::{Group, Stance};
 use crate::time::Time;
 
-/// What a leader knows of another member.
+/// The leader's record of one follower's replication progress.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Peer {
-    /// What it is sent next.
+    /// The index of the next entry to send.
     pub(super) next: Index,
-    /// Its log agrees, durably, up to here.
+    /// The highest index known to be durable on the follower and to match the leader's log.
     pub(super) matched: Index,
-    /// Until it has taken something, one message goes at a time.
+    /// Whether the leader is probing: it sends one append at a time until one is accepted.
     pub(super) probing: bool,
-    /// A probe is under way.
+    /// Whether a probe is in flight.
     pub(super) waiting: bool,
     pub(super) heard: Time,
-    /// A snapshot is under way, at most until then.
+    /// The timeout of the snapshot in flight, if any.
     pub(super) snapshot_until: Option<Time>,
-    /// The last round it has answered.
+    /// The latest round that the follower has confirmed.
     pub(super) round: Round,
-    /// What answers an earlier round was said before this, perhaps by the same node with another disk.
+    /// The round in which this record was created. Responses to earlier rounds are ignored, because
+    /// the node may have lost its disk since.
     since: Round,
 }
 
 impl Group {
-    /// Adds an entry of the leader's own and sends it on. Gives its place.
+    /// Appends an entry on the leader, replicates it and returns its index.
     pub(super) fn append(&mut self, payload: Payload) -> Index {
         let index = self.log.last().next();
         if let Payload::Change(members) = &payload {
             self.configurations.push(index, members.clone());
-            // Who comes back has another disk, perhaps: what it had is asked again.
+            // Drop the progress of removed nodes. They may return with an empty disk.
             self.peers.retain(|&node, _| members.contains(node));
         }
         self.log.push(Entry {
@@ -58,7 +60,8 @@ impl Group {
         }
     }
 
-    /// Sends a member what it lacks; with `beat` something, even if it lacks nothing.
+    /// Sends a follower its missing entries. With `beat`, sends a heartbeat even if none are
+    /// missing.
     pub(super) fn replicate(&mut self, to: NodeId, beat: bool) {
         let last = self.log.last();
         let peer = self.peers.entry(to).or_insert_with(|| {
@@ -105,12 +108,12 @@ impl Group {
         self.send(to, body);
     }
 
-    /// Commits what a majority holds durably.
+    /// Advances the commit index to the highest entry that is durable on a quorum.
     pub(super) fn advance_commit(&mut self) {
         if self.stance != Stance::Leader {
             return;
         }
-        // What a majority holds ends where the copy of one of them does: no other place need be looked at.
+        // The new commit index is the match index of some member, so only those are candidates.
         let ends = self
             .members()
             .all()
@@ -120,7 +123,7 @@ impl Group {
         let Some(reached) = held.max() else {
             return;
         };
-        // INVARIANT raft-3: copies of an older term's entry prove nothing.
+        // INVARIANT raft-3: never commit an entry of an earlier term by counting replicas.
         let own = self.log.term_at(reached) == Some(self.hard.term);
         if own || self.planted.has(Plant::OlderTermCounted) {
             self.learn_commit(reached);
@@ -135,7 +138,7 @@ impl Group {
         self.decides(|node| self.copy_of(node) >= index)
     }
 
-    /// How far a member is known to hold the log.
+    /// Returns the highest index known to be durable on `node`.
     fn copy_of(&self, node: NodeId) -> Index {
         if node == self.id {
             // ORDER: the leader's own copy counts when it is durable.
@@ -148,7 +151,7 @@ impl Group {
         peer.map_or(Index::ZERO, |peer| peer.matched)
     }
 
-    /// A follower takes what the leader sent, as far as the logs agree before it.
+    /// Handles an append on a follower. Accepts the entries if the logs match at `prev`.
     pub(super) fn take_entries(
         &mut self,
         from: NodeId,
@@ -165,7 +168,8 @@ impl Group {
             round,
         };
         if end <= self.hard.commit {
-            // All of it is known to be committed; of the snapshot no terms are left to compare.
+            // All of these entries are committed, so they match. Their terms may already be
+            // compacted.
             return self.promise(from, self.hard.term, reply(true, self.hard.commit));
         }
         if prev >= self.log.base() && self.log.term_at(prev) != Some(prev_term) {
@@ -179,7 +183,8 @@ impl Group {
         self.promise(from, self.hard.term, reply(true, end));
     }
 
-    /// Before `prev`, where the logs differ: past a whole term of this one at a time.
+    /// Returns the index that the leader should probe after a mismatch at `prev`. It skips all
+    /// uncommitted entries of the conflicting term.
     fn where_logs_may_agree(&self, prev: Index) -> Index {
         let mut hint = self.log.last().min(prev.previous());
         if let Some(differing) = self.log.term_at(prev) {
@@ -209,7 +214,7 @@ impl Group {
         self.log.push(entry);
     }
 
-    /// A member has answered an append or a snapshot.
+    /// Handles a follower's response to an append or a snapshot.
     pub(super) fn received_reply(
         &mut self,
         from: NodeId,
@@ -241,14 +246,15 @@ impl Group {
             peer.next = index.next().clamp(peer.matched.next(), prev);
             peer.probing = true;
         } else {
-            // Late, or from a member that lost what it promised: it gets that again, from where it says. An answer at
-            // once would bring the next such refusal, and so on: the next heartbeat is soon enough.
+            // The rejection is stale, or the follower has lost acknowledged entries. In the second
+            // case, resume from the index that it reports. Wait for the next heartbeat, because an
+            // immediate retry could cause an endless loop of rejections.
             if index < peer.matched {
                 (peer.matched, peer.next, peer.probing) = (index, index.next(), true);
             }
             peer.waiting = true;
         }
-        // The commit may have ended its leadership.
+        // The commit may have made this node step down.
         if self.stance == Stance::Leader {
             let behind = self.peers.get(&from).is_some_and(|peer| peer.next <= last);
             if behind || !ok {

@@ -1,4 +1,4 @@
-//! Snapshots: cut here, and sent to members that lag behind the log.
+//! Log compaction, and sending snapshots to followers that need compacted entries.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -12,11 +12,11 @@ use super::super::interface::Outcome;
 use super::super::message::{Body, Round};
 use super::Group;
 
-/// A snapshot that was sent is sent again after so many election timeouts without an answer.
+/// An unacknowledged snapshot is sent again after this many election timeouts.
 const PATIENCE: u32 = 4;
 
 impl Group {
-    /// The caller has cut a snapshot of its own.
+    /// Replaces the log up to `index` with the caller's snapshot.
     pub(super) fn compact(&mut self, index: Index, state: Arc<[u8]>) {
         if index <= self.log.base() || index > self.handed {
             return;
@@ -46,7 +46,8 @@ impl Group {
             let snapshot = self.log.snapshot().clone();
             self.send(to, Body::Snapshot { snapshot, round });
         } else if beat {
-            // Keeps it from standing for election while the snapshot travels.
+            // Send a heartbeat, so that the follower starts no election while the snapshot is in
+            // flight.
             let (prev, prev_term) = (self.log.base(), self.log.snapshot().term);
             let body = Body::Append {
                 prev,
@@ -65,7 +66,7 @@ impl Group {
         }
     }
 
-    /// Takes the leader's state in place of entries.
+    /// Installs the leader's snapshot on a follower.
     pub(super) fn install(&mut self, from: NodeId, snapshot: Snapshot, round: Round) {
         let prev = snapshot.index;
         let reply = |index| Body::AppendReply {
@@ -93,7 +94,7 @@ impl Group {
         self.promise(from, self.hard.term, reply(prev));
     }
 
-    /// INVARIANT raft-6: whether they are in the snapshot cannot be known.
+    /// INVARIANT raft-6: proposals covered by an installed snapshot have an unknown outcome.
     fn skipped_proposals(&mut self, index: Index) {
         let behind = self.proposals.split_off(&index.next());
         let skipped = core::mem::replace(&mut self.proposals, behind);

@@ -1,4 +1,4 @@
-//! Asking: is it there?
+//! Direct and indirect SWIM probes, and the relaying of probes for other nodes.
 
 use alloc::vec::Vec;
 
@@ -9,14 +9,14 @@ use crate::swim::message::Body;
 use crate::swim::states::State;
 use crate::time::Time;
 
-/// How many are asked to try, where one does not answer.
+/// Number of members that are asked to probe an unresponsive target indirectly.
 const HELPERS: usize = 3;
-/// How many silent ones each node asks again in each interval.
+/// Maximum number of unresponsive members that are probed again per interval.
 const AGAIN_PER_INTERVAL: usize = 2;
-/// For how many others a node tries at once.
+/// Maximum number of concurrent probes on behalf of other nodes.
 const RELAYS_MAX: usize = 256;
 
-/// A question that is open.
+/// An outstanding probe.
 #[derive(Debug)]
 pub(super) struct Probe {
     pub(super) target: NodeId,
@@ -29,15 +29,15 @@ pub(super) struct Probe {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// This node asked.
+    /// This node has pinged the target.
     Direct,
-    /// Others were asked to try.
+    /// Helpers have been asked to ping the target.
     Indirect,
-    /// Nobody had an answer in time. One that comes late still says something.
+    /// The probe timed out. A late ack still shows that the target was alive.
     Missed,
 }
 
-/// A question for somebody else.
+/// A probe on behalf of another node.
 #[derive(Debug)]
 pub(super) struct Relay {
     pub(super) asker: NodeId,
@@ -47,7 +47,8 @@ pub(super) struct Relay {
 }
 
 impl Detector {
-    /// The next in turn; an order of chance, new in each round, so that none waits for long.
+    /// Probes the next member. The order is reshuffled after each pass, which bounds the time
+    /// between two probes of a member.
     pub(super) fn probe_next(&mut self) {
         for _ in 0..self.order.len() {
             if self.turn >= self.order.len() {
@@ -64,7 +65,7 @@ impl Detector {
         }
     }
 
-    /// Those that did not answer this node, while that decides something.
+    /// Probes members again that missed this node's probes and are not yet down.
     pub(super) fn probe_again(&mut self) {
         let again = self.silent.iter().filter(|node| {
             let missed = self
@@ -81,8 +82,8 @@ impl Detector {
         }
     }
 
-    /// Whether it was asked within the interval: a node that is unwell waits long for each answer, and
-    /// goes on asking meanwhile.
+    /// Returns whether a probe of `node` from the current interval is outstanding. Older probes do
+    /// not count, so that an unhealthy node with long timeouts keeps probing.
     fn is_asked(&self, node: NodeId) -> bool {
         let (running, interval) = (self.clock.running(), self.tuning.gossip_interval);
         let is_new = |probe: &&Probe| running.since(probe.sent) < interval;
@@ -121,7 +122,7 @@ impl Detector {
         probe.due = self.clock.running().after(self.patience());
     }
 
-    /// How long each step of a probe may take: the longer, the worse this node is itself.
+    /// Returns the timeout of each probe stage, scaled by the local health score.
     fn patience(&self) -> core::time::Duration {
         self.health.stretch(self.tuning.gossip_interval / 2)
     }
@@ -168,7 +169,7 @@ impl Detector {
         self.probes.insert(number, probe);
     }
 
-    /// Nobody had an answer of it.
+    /// Handles a probe that got neither a direct nor an indirect ack.
     fn missed(&mut self, probe: &Probe) {
         let (node, running) = (probe.target, self.clock.running());
         let Some(member) = self.members.get_mut(&node) else {
@@ -177,7 +178,7 @@ impl Detector {
         let is_first = member.missed_since.is_none();
         let since = *member.missed_since.get_or_insert(probe.sent);
         if is_first {
-            // Helpers that say nothing either: it may be this node that hears nothing.
+            // If the helpers sent no nacks either, the fault may be in this node's own network.
             let unexplained = probe.helpers.len().saturating_sub(probe.nacks);
             let unexplained = unexplained.max(usize::from(probe.helpers.is_empty()));
             self.doubt_self(u32::try_from(unexplained).unwrap_or(u32::MAX));
@@ -229,11 +230,12 @@ impl Detector {
         if probe.target != from && !probe.helpers.contains(&from) {
             return;
         }
-        // A late answer says that it lived when it was asked, and nothing about this node's own health.
+        // A late ack only shows that the target was alive when the probe was sent. It does not
+        // improve the local health.
         let (target, in_time) = (probe.target, probe.stage != Stage::Missed);
         let (asked, running) = (probe.sent, self.clock.running());
         let lived = if in_time { running } else { asked };
-        // Earlier questions are answered with it.
+        // The ack also resolves earlier probes of the same target.
         self.probes
             .retain(|_, probe| probe.target != target || probe.sent > asked);
         if in_time {

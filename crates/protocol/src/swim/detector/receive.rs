@@ -1,4 +1,7 @@
-//! Listening: what others say.
+//! Handles incoming SWIM messages: applies gossip, refutes suspicion and compares digests.
+//!
+//! Piggybacked gossip can be lost. Nodes therefore compare a digest of their views from time to
+//! time, and exchange their full state if the digests differ.
 
 use alloc::vec::Vec;
 
@@ -38,7 +41,7 @@ impl Detector {
         }
     }
 
-    /// Whoever speaks with an earlier generation hears of the later one, and nothing else.
+    /// Informs a process with an outdated generation that a later one exists.
     fn tell_successor(&mut self, to: NodeId) {
         let rumor = self
             .members
@@ -59,7 +62,7 @@ impl Detector {
         let Some(member) = self.members.get(&rumor.node) else {
             return;
         };
-        // INVARIANT member-2: of an earlier life.
+        // INVARIANT member-2: ignore gossip about an earlier liveness.
         if self.is_later(member.life, rumor.life) {
             return;
         }
@@ -101,7 +104,7 @@ impl Detector {
         self.say(self.me, None);
     }
 
-    /// What this node knows of another's life is never taken back.
+    /// Records a later liveness of `node` and clears its suspicion. An earlier liveness is ignored.
     fn learn_life(&mut self, node: NodeId, life: Life) {
         let Some(member) = self.members.get(&node) else {
             return;
@@ -137,7 +140,7 @@ impl Detector {
         self.rumors.add(Topic { node, reporter });
     }
 
-    /// Asks whether the other knows the same.
+    /// Sends the digest of this node's view to `to`.
     pub(super) fn compare(&mut self, to: NodeId, is_answer: bool) {
         let digest = self.digest();
         self.send(to, Body::Compare { digest, is_answer });
@@ -153,7 +156,8 @@ impl Detector {
         }
     }
 
-    /// Over who lives which life, and who is called silent; the same in any order.
+    /// Returns an order-independent hash of each member's liveness and whether it is reported as
+    /// unresponsive.
     fn digest(&self) -> u64 {
         let others = self.members.iter();
         let others = others.map(|(node, member)| (*node, member.life, member.silence.is_some()));
@@ -168,7 +172,7 @@ impl Detector {
             .fold(0, u64::wrapping_add)
     }
 
-    /// All that this node knows, in as many messages as it takes.
+    /// Sends this node's full view to `to`, split into as many messages as needed.
     fn tell_all(&mut self, to: NodeId) {
         let empty = Message {
             life: self.life,

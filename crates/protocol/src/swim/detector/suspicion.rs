@@ -1,4 +1,7 @@
-//! Deciding: what silence makes of a member.
+//! Derives member states from reports of silence, and proposes permanent failures.
+//!
+//! The [`FailureGuard`] suspends proposals while this node may be partitioned or unhealthy, or
+//! while many members are down.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -14,13 +17,13 @@ use crate::swim::states::{State, Why};
 use crate::time::Time;
 
 impl Detector {
-    /// Somebody says that `node` is silent.
+    /// Records that `reporter` has had no response from `node` since `since`.
     pub(super) fn report(&mut self, node: NodeId, since: Time, reporter: NodeId) {
         let running = self.clock.running();
         let is_own = reporter == self.me;
         let believed = is_own || self.planted.has(Plant::ReportedAgeBelieved);
-        // It has had no time yet to say that it is there: others may have been cut off from it for
-        // long, and this node not.
+        // Cap the age of another node's report, so that the member has time to refute it. The
+        // reporter may have been partitioned from the member for long while this node was not.
         let earliest = running.since(Time::ZERO.after(self.tuning.suspicion_threshold / 2));
         let earliest = Time::ZERO.after(if believed { Duration::ZERO } else { earliest });
         let Some(member) = self.members.get_mut(&node) else {
@@ -39,7 +42,7 @@ impl Detector {
         self.judge(node, Why::Answered);
     }
 
-    /// `node` lived at `lived`: it answered this node.
+    /// Records that `node` responded to this node and was alive at `lived`.
     pub(super) fn answered(&mut self, node: NodeId, lived: Time) {
         let me = self.me;
         let Some(member) = self.members.get_mut(&node) else {
@@ -63,7 +66,8 @@ impl Detector {
         }
     }
 
-    /// Takes a member to the state that it is in by now, edge by edge. `why` it is healthy, where it is.
+    /// Moves a member to its current state, one transition at a time. `why` is the reason to record
+    /// if it becomes healthy.
     pub(super) fn judge(&mut self, node: NodeId, why: Why) {
         let (running, confirmable) = (self.clock.running(), self.confirmable());
         while let Some(member) = self.members.get(&node) {
@@ -102,15 +106,16 @@ impl Detector {
         self.effects.push_back(changed);
     }
 
-    /// How many could say of a member that it is silent: those that are not silent themselves.
+    /// Returns the number of potential reporters: this node and all responsive members.
     pub(super) fn confirmable(&self) -> usize {
         self.members.len().saturating_sub(self.silent.len()) + 1
     }
 
-    /// INVARIANT member-3: silent for so long while the brake was off, and it is off now.
+    /// INVARIANT member-3: proposes a permanent failure only if the failure guard has been inactive
+    /// for the whole threshold period.
     fn propose(&mut self, node: NodeId) {
         if self.is_to_be_proposed(node) {
-            // What it was in the last interval may be long ago: this node may have been stopped since.
+            // Re-evaluate the guard, because the process may have been paused since the last tick.
             self.look_at_brake();
             if !self.is_to_be_proposed(node) {
                 return;
@@ -142,7 +147,7 @@ impl Detector {
         member.silent_since().is_some_and(is_due)
     }
 
-    /// Once in each interval.
+    /// Re-evaluates the failure guard. Runs at least once per gossip interval.
     pub(super) fn look_at_brake(&mut self) {
         self.brake = self.find_brake();
         if self.brake.is_some() {

@@ -1,20 +1,20 @@
-//! Shortest chains of moves from nodes that have too much to nodes that have too little.
+//! Finds shortest chains of moves from overloaded to underloaded nodes.
 //!
-//! Augmenting paths, as in a maximum flow (Edmonds and Karp, 1972): a chain a → c → b moves one item
-//! of a to c and another of c to b, where none of a can go to b.
+//! A chain is an augmenting path, as in maximum flow (Edmonds and Karp, 1972). If no item of a can
+//! move to b, the chain a → c → b moves one item from a to c and another from c to b.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-/// How much nodes have, and should have.
+/// The current and the target load of each node.
 pub(super) struct Flow<'a> {
     pub(super) loads: &'a [usize],
     pub(super) quotas: &'a [usize],
 }
 
 impl Flow<'_> {
-    /// The moves (item, from, to) of a shortest chain, the one from too much first; `None` when
-    /// nobody has too much, or nothing can go on.
+    /// Returns the moves (item, from, to) of a shortest chain, starting at the overloaded node.
+    /// Returns `None` if no node is overloaded or no chain exists.
     pub(super) fn chain<I: Iterator<Item = usize>>(
         &self,
         items: impl Fn(usize) -> I,
@@ -22,7 +22,7 @@ impl Flow<'_> {
     ) -> Option<Vec<(usize, usize, usize)>> {
         let (mut from, mut unreached): (Vec<_>, Vec<_>) =
             (0..self.loads.len()).partition(|&node| self.loads[node] > self.quotas[node]);
-        // Who has far too much goes first, and who has too little is tried first.
+        // Order the overloaded nodes by their excess, and try underloaded destinations first.
         from.sort_by_key(|&node| (self.quotas[node].wrapping_sub(self.loads[node]), node));
         let mut from = VecDeque::from(from);
         unreached.sort_by_key(|&node| (!self.wants(node), node));

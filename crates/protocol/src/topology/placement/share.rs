@@ -1,12 +1,14 @@
-//! How much a node should hold: in proportion to its weight, as far as zones and distinct replicas let
-//! it. In fixed-point numbers, so that every machine computes the same.
+//! Computes each node's fair share of the replicas.
+//!
+//! Shares are proportional to weight, within the limits set by zones and by distinct replicas.
+//! Fixed-point arithmetic gives the same result on every machine.
 
 use alloc::vec::Vec;
 
-/// Bits behind the point.
+/// Number of fractional bits.
 const FRACTION: u32 = 20;
 const ONE: u64 = 1 << FRACTION;
-/// What division may have lost, a few times over; far below what matters.
+/// A tolerance for the rounding errors of division, far below one replica.
 const SLACK: u64 = 16;
 
 /// `count` in fixed point.
@@ -14,13 +16,14 @@ pub(super) const fn fixed(count: usize) -> u64 {
     (count as u64) << FRACTION
 }
 
-/// What each zone should hold of `len` replicas of every partition, given its (weight, nodes).
+/// Returns each zone's share for `len` replicas per partition. `zones` gives each zone's weight and
+/// node count.
 pub(super) fn of_zones(partitions: usize, len: usize, zones: &[(u64, usize)]) -> Vec<u64> {
     let each = fixed(partitions);
     let range = |nodes: usize| match len.checked_sub(zones.len()) {
         // More zones than replicas: none holds a partition twice.
         None => (0, each),
-        // Every zone has one at least, and one of them all that the others leave.
+        // Every zone has at least one replica, and at most all that the other zones leave.
         Some(more) => (each, each * nodes.min(more + 1) as u64),
     };
     let limits: Vec<_> = zones.iter().map(|&(_, nodes)| range(nodes)).collect();
@@ -28,14 +31,14 @@ pub(super) fn of_zones(partitions: usize, len: usize, zones: &[(u64, usize)]) ->
     spread(fixed(partitions * len), &weights, &limits)
 }
 
-/// What each node of a zone should hold of the zone's share: no partition twice.
+/// Divides a zone's share among its nodes. No node holds a partition twice.
 pub(super) fn of_nodes(partitions: usize, share: u64, weights: &[u64]) -> Vec<u64> {
     let limits = alloc::vec![(0, fixed(partitions)); weights.len()];
     spread(share, weights, &limits)
 }
 
-/// Divides `total` by weight within limits. Who would be beyond a limit is put there, on the side
-/// that is off by more first, and the rest is divided anew.
+/// Divides `total` by weight, within `limits`. Parts that violate a limit are fixed at it, starting
+/// with the side that has the larger total violation, and the remainder is divided again.
 fn spread(total: u64, weights: &[u64], limits: &[(u64, u64)]) -> Vec<u64> {
     let mut parts = alloc::vec![None; weights.len()];
     loop {
@@ -77,15 +80,15 @@ fn divided(total: u64, weight: u64, of: u64) -> u64 {
     u64::try_from(part).unwrap_or(u64::MAX)
 }
 
-/// How many whole replicas each node is to have, `total` together: its share rounded down or up,
-/// whichever leaves more of `loads` where they are.
+/// Rounds each share down or up so that the results sum to `total`, staying as close to `loads` as
+/// possible.
 pub(super) fn quotas(loads: &[usize], shares: &[u64], total: usize) -> Vec<usize> {
     let down = |node: usize| whole(shares[node] + SLACK);
     let up = |node: usize| whole(shares[node] + ONE - 1 - SLACK);
     let mut quotas: Vec<_> = (0..loads.len())
         .map(|node| loads[node].clamp(down(node), up(node).max(down(node))))
         .collect();
-    // Whose share is nearer to the whole number below is rounded down first.
+    // Round down the shares with the smallest fractional part first.
     let mut order: Vec<_> = (0..loads.len()).collect();
     order.sort_by_key(|&node| (shares[node] & (ONE - 1), node));
     let mut sum: usize = quotas.iter().sum();

@@ -68,7 +68,7 @@ fn moves(before: &[Vec<NodeId>], after: &[Vec<NodeId>]) -> usize {
     before.iter().zip(after).map(new).sum()
 }
 
-/// placement-1, and that shortages are told.
+/// Checks placement-1, and that shortages are reported.
 fn check_shape(machines: &[Machine], placement: &Placement, wants: usize, goal: Goal) {
     let holding: Vec<_> = machines.iter().filter(|one| one.holds).collect();
     let zone_of = |node: &NodeId| &holding.iter().find(|one| one.node == *node).unwrap().zone;
@@ -268,7 +268,7 @@ fn clusters() -> impl Strategy<Value = Vec<Machine>> {
     })
 }
 
-/// What happens to a cluster.
+/// A change to the cluster.
 #[derive(Clone, Debug)]
 enum Event {
     Joins(u32, usize),

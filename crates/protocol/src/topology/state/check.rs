@@ -1,4 +1,5 @@
-//! What must hold after every command, looked at as a whole: for tests and simulations.
+//! Checks the invariants of a whole topology. Used when a snapshot is decoded, and by tests and
+//! simulations.
 
 use alloc::collections::BTreeSet;
 use core::fmt;
@@ -8,17 +9,18 @@ use ringwood_types::PartitionId;
 use super::super::model::{NodeState, Partition, REPLICAS_MAX, Stage};
 use super::{Topology, distinct};
 
-/// Nobody counts as far: a state that claims more was not made by commands.
+/// No sequence of commands reaches a higher epoch or incarnation.
 const NUMBER_MAX: u64 = 1 << 62;
 
-/// An invariant that does not hold.
+/// A violated invariant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Its number in the design. A state that no command leads to, and that has no other number, is 20.
+    /// The number in `docs/internals/invariants.md`. An unreachable state without a more specific
+    /// invariant is reported as 20.
     pub invariant: u8,
-    /// What is wrong.
+    /// A description of the violation.
     pub what: &'static str,
-    /// Where.
+    /// The affected partition, if any.
     pub partition: Option<PartitionId>,
 }
 
@@ -35,7 +37,7 @@ impl fmt::Display for Violation {
 impl core::error::Error for Violation {}
 
 impl Topology {
-    /// Looks at everything.
+    /// Checks all invariants.
     ///
     /// # Errors
     /// The first [`Violation`].

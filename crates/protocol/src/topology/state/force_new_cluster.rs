@@ -1,4 +1,5 @@
-//! What one disk knows of a cluster that cannot decide anything any more, as the beginning of another one.
+//! Disaster recovery: derives a one-node cluster from the topology on a surviving node, after the
+//! metadata group has lost its quorum.
 
 use alloc::vec::Vec;
 
@@ -9,12 +10,13 @@ use super::super::model::{NodeState, Partition, Replica};
 use super::Topology;
 
 impl Topology {
-    /// A cluster of its own, in which `survivor` is the only node and has all partitions: with what it has of those that
-    /// it was a replica of, or was about to be; the others are empty. All other nodes are removed. `start` is what the
-    /// survivor's disk remembers as its last start.
+    /// Returns a new cluster in which `survivor` is the only member and hosts all partitions.
+    ///
+    /// It keeps its data in the partitions that it replicated or was joining. The other partitions
+    /// are empty. `start` is the last boot id stored on its disk.
     ///
     /// # Errors
-    /// [`Refused`]: the survivor is no member.
+    /// [`Refused`] if `survivor` is not a member.
     pub fn survived_by(
         mut self,
         survivor: NodeId,

@@ -1,5 +1,7 @@
-//! Incarnations that are gone, until clocks need not list them (rule 14; rule 22 for those that an
-//! unclean start has closed).
+//! The commands of incarnation GC, which removes ended incarnations from the seen-clocks.
+//!
+//! An incarnation is retired, closed, settled and finally pruned (rule 14). One that an unclean
+//! start has ended is pruned after its successor has closed the gap (rule 22).
 
 use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId};
 
@@ -115,7 +117,7 @@ impl Topology {
 }
 
 impl Partition {
-    /// Whoever mints no more is settled from the beginning, and so are those that it was to speak for.
+    /// Retires `incarnation`. Predecessors whose gaps it was recovering are retired too.
     pub(super) fn retire(&mut self, incarnation: Incarnation, up_to: Option<u64>, since: Epoch) {
         for gone in &mut self.gone {
             if gone.stage
@@ -134,8 +136,8 @@ impl Partition {
         });
     }
 
-    /// An unclean start: what the old stint, and those it was to speak for, have left open is for the
-    /// next one to close.
+    /// Records an unclean start. The new incarnation `minter` takes over the recovery of `old` and
+    /// of its unrecovered predecessors.
     pub(super) fn reopen(&mut self, old: Incarnation, minter: Incarnation, since: Epoch) {
         for gone in &mut self.gone {
             if gone.stage == (GoneStage::Open { minter: old }) {

@@ -1,11 +1,12 @@
-//! Moves of partitions (rule 13), a commit for each stage.
+//! The commands that move a partition replica between nodes, with one commit per stage (rule 13).
 //!
 //! ```text
 //! Begin → Join ─Streamed→ Streamed ─ReadNew→ ReadNew ─UseNew→ Cleanup ─CleanedUp→ done
 //!           └───Abort→ undone ←──┘             └─Abort→ Back ─AbortDone→ undone
 //! ```
-//! What each needs is checked against the stints that there are when it is applied: a word that a
-//! replaced stint has given does not count.
+//!
+//! Attestations are checked against the incarnations that are current when a command is applied,
+//! so an attestation of a replaced incarnation does not count.
 
 use alloc::vec::Vec;
 
@@ -16,7 +17,7 @@ use super::super::injected_bugs::Plant;
 use super::super::model::{Partition, REPLICAS_MAX, Replica, Stage, Transition};
 use super::{Change, Changed, Topology, count, distinct, enough, meets_quorum, stays};
 
-/// The next step of a partition to where it is wanted.
+/// The next move of a partition towards its target placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) joins: Option<NodeId>,
@@ -57,14 +58,15 @@ impl Topology {
         })
     }
 
-    /// From now on the partition is to be on these nodes. A change of their order is made at once, for it
-    /// moves nothing.
+    /// Sets the target placement of a partition. A mere reordering moves no data and is applied
+    /// immediately.
     pub(super) fn want(&mut self, id: PartitionId, nodes: Vec<NodeId>) {
         self.partitions[id.index()].wanted = nodes;
         self.arrange(id);
     }
 
-    /// Brings the replicas into the order that is wanted, when they are the ones that are wanted.
+    /// Reorders the replicas and clears the target placement, once the replicas are on the target
+    /// nodes.
     fn arrange(&mut self, id: PartitionId) {
         let partition = &mut self.partitions[id.index()];
         let Partition {
@@ -88,7 +90,7 @@ impl Topology {
         }
     }
 
-    /// The next step of a partition that does not move, if there is one that can be made now.
+    /// Returns the next move of an idle partition, if one is possible at present.
     pub(crate) fn step(&self, partition: &Partition) -> Option<Step> {
         let wanted = &partition.wanted;
         if wanted.is_empty() || partition.transition.is_some() {
@@ -109,7 +111,7 @@ impl Topology {
                 .iter()
                 .filter(|one| !wanted.contains(&one.node))
         };
-        // Whoever is lost goes first, then whoever is rebuilding.
+        // Replace failed replicas first, then rebuilding ones.
         let worth = |one: &&Replica| (self.lives(one.node), !one.rebuilding);
         let leaves = surplus().min_by_key(worth);
         let is_lost = leaves.is_some_and(|one| !self.lives(one.node));
@@ -122,7 +124,7 @@ impl Topology {
             (None, None) => None,
             (Some(_), None) if full => None,
             (Some(_), _) => Some(Step { joins, leaves }),
-            // Fewer replicas only when all that are wanted are there, and whole.
+            // Shrink the set only when all target replicas exist and are in sync.
             (None, Some(leaver)) => {
                 let mut stay = partition.replicas.iter().filter(|one| one.node != leaver);
                 let sound = missing().next().is_none() && stay.all(|one| !one.rebuilding);
@@ -201,7 +203,7 @@ impl Topology {
             let others: Vec<_> = others.collect();
             self.check_fence(partition, fence, others.iter().copied(), moves.began)?;
         } else {
-            // The leaver may be the last that is whole by now.
+            // The leaving replica may be the last one that is in sync.
             check_whole(partition.new_set())?;
         }
         self.set_stage(id, Stage::ReadNew);
@@ -232,7 +234,7 @@ impl Topology {
         if let Some(moves) = &mut partition.transition {
             (moves.stage, moves.since, moves.left) = (Stage::Cleanup, since, left);
         }
-        // Nobody waits for who is lost; and where nobody leaves, nothing is to be cleaned.
+        // Skip the cleanup if no replica leaves or its node has failed.
         if left.is_none_or(|left| !self.lives(left.node)) {
             self.end_move(id, left.map(|left| left.incarnation));
         }
@@ -264,7 +266,7 @@ impl Topology {
             if let Some(moves) = at.transition.as_ref().filter(is_in_time) {
                 self.abort(id, moves.began)?;
             }
-            // A move that goes on is the last one.
+            // If the move continues, make its result the target, so that no further move follows.
             let nodes = self.partitions[id.index()]
                 .read_set()
                 .iter()
@@ -288,7 +290,8 @@ impl Topology {
                 let partition = self.touch(id);
                 partition.members_since = since;
                 partition.wanted.clear();
-                // A joiner that was never read has minted nothing: nothing to settle.
+                // A joining replica that was never read has minted nothing, so it needs no
+                // incarnation GC.
                 self.end_move(id, None);
             }
             Stage::ReadNew => {
@@ -320,8 +323,8 @@ impl Topology {
         Ok(Changed::Something)
     }
 
-    /// INVARIANT topology-21: the joiner is not given up where the old set has lost what it would be
-    /// rebuilt from.
+    /// INVARIANT topology-21: do not drop the joining replica if the old set has too few in-sync
+    /// replicas to rebuild from.
     fn check_way_back(&self, id: PartitionId) -> Result<(), Refused> {
         let old = &self.find_partition(id)?.replicas;
         let whole = old.iter().filter(|one| !one.rebuilding).count();
@@ -331,7 +334,8 @@ impl Topology {
         Ok(())
     }
 
-    /// The move is over: `gone` mints no more, and who has left may be let go.
+    /// Ends the move, retires the incarnation `gone`, and removes failed nodes that were waiting
+    /// for the move.
     pub(super) fn end_move(&mut self, id: PartitionId, gone: Option<Incarnation>) {
         let since = self.next_epoch();
         let partition = self.touch(id);
@@ -351,7 +355,7 @@ impl Topology {
         }
     }
 
-    /// Nobody waits for a lost node to clean up.
+    /// Ends the moves that are waiting for the failed `node` to clean up.
     pub(super) fn end_cleanups_of(&mut self, node: NodeId) {
         for id in self.partition_ids() {
             let moves = self.partitions[id.index()].transition.as_ref();
@@ -364,8 +368,8 @@ impl Topology {
         }
     }
 
-    /// INVARIANT topology-4: what was done for an earlier move, or an earlier stint of the joiner, does
-    /// not count.
+    /// INVARIANT topology-4: rejects commands for an earlier move, or for an earlier incarnation of
+    /// the joining replica.
     fn find_move(&self, id: PartitionId, began: Epoch) -> Result<&Transition, Refused> {
         let moves = self.find_partition(id)?.transition.as_ref();
         let moves = moves.filter(|moves| moves.began == began);
@@ -400,7 +404,7 @@ fn check_whole<'a>(mut replicas: impl Iterator<Item = &'a Replica>) -> Result<()
     }
 }
 
-/// By their places in `wanted`; who is not in there comes last.
+/// Sorts replicas by their position in `wanted`. Unlisted replicas come last.
 fn sort(replicas: &mut [Replica], wanted: &[NodeId]) {
     let place = |node: NodeId| wanted.iter().position(|&one| one == node);
     replicas.sort_by_key(|replica| place(replica.node).unwrap_or(usize::MAX));

@@ -1,4 +1,6 @@
-//! Namespaces. An id is never issued again: keys of a dropped namespace may still lie under it.
+//! The commands that create, update and drop namespaces.
+//!
+//! An id is never reused, because keys of a dropped namespace may still be stored under it.
 
 use ringwood_types::NamespaceId;
 
@@ -8,7 +10,7 @@ use super::super::model::Namespace;
 use super::nodes::is_name;
 use super::{Change, Changed, Topology};
 
-/// The namespace that is there from the start, and stays.
+/// The namespace that exists from the start and cannot be dropped.
 pub const DEFAULT_NAMESPACE: NamespaceId = NamespaceId::new(1);
 
 impl Topology {

@@ -1,4 +1,5 @@
-//! Nodes: who joins, who goes, and how; and what is set for all of them.
+//! The commands that add, decommission, fail, remove and replace nodes, and that change the cluster
+//! settings.
 
 use alloc::string::String;
 
@@ -10,7 +11,7 @@ use super::{Change, Changed, Topology, meets_quorum, stays};
 
 /// Highest weight of a node.
 const WEIGHT_MAX: u32 = 1_000_000;
-/// Longest address and zone.
+/// Maximum length of an address or a zone, in bytes.
 const TEXT_LEN_MAX: usize = 255;
 
 impl Topology {
@@ -108,7 +109,8 @@ impl Topology {
 
     pub(super) fn left(&mut self, id: NodeId, clear: Epoch) -> Change {
         let node = self.member(id)?;
-        // INVARIANT topology-14: whoever knows that it leaves keeps nothing new, itself first of all.
+        // INVARIANT topology-14: a node stores no new hints once it has applied its own departure,
+        // so its report of having none must be from that epoch or later.
         if node.state != NodeState::Leaving || clear < node.since || self.holds(id) {
             return Ok(Changed::Nothing);
         }
@@ -143,7 +145,7 @@ impl Topology {
         if !by_operator && failed >= self.settings.failures_at_once_max {
             return Err(Refused::TooManyFailures { failed });
         }
-        // Who was to go anyway goes without being waited for, unless it may have to come back with what it has.
+        // Remove a leaving node that fails, unless its data may still be needed.
         let next = match state {
             NodeState::Leaving if self.can_do_without(id) => NodeState::Removing,
             _ => NodeState::PermanentlyFailed,
@@ -187,7 +189,8 @@ impl Topology {
         if !stays(successor) || old == new {
             return Err(Refused::NodeGoes { node: new });
         }
-        // Where the successor has a replica of its own, nobody takes the old one's place: it leaves.
+        // If the successor already has a replica of a partition, the old node's replica gets no
+        // replacement there. Apply the same check as for `leave`.
         let nobody_follows = |partition: &Partition| {
             let nodes = partition.intended();
             nodes.contains(&old) && nodes.contains(&new)
@@ -235,7 +238,7 @@ impl Topology {
         })
     }
 
-    /// A node that was not removed.
+    /// Returns the node `id`, unless it is unknown or removed.
     pub(super) fn member(&self, id: NodeId) -> Result<&Node, Refused> {
         match self.nodes.get(&id) {
             None => Err(Refused::UnknownNode { node: id }),
@@ -258,7 +261,7 @@ impl Topology {
         }
     }
 
-    /// Whether those that stay are enough when `id` does not.
+    /// Checks that enough nodes remain without `id`.
     fn check_left(&self, id: NodeId, fewer: bool) -> Result<(), Refused> {
         let others = self.members().filter(|node| node.id != id);
         let left = others.filter(|node| stays(node.state)).count();
@@ -273,7 +276,8 @@ impl Topology {
         }
     }
 
-    /// Whether all that the node holds can be made anew from the others, and lacks nothing that was acknowledged.
+    /// Returns whether all replicas of `id` can be rebuilt from other nodes without losing
+    /// acknowledged writes.
     fn can_do_without(&self, id: NodeId) -> bool {
         let is_source = |one: &&Replica| one.node != id && !one.rebuilding && self.lives(one.node);
         let mut held = self.partitions.iter().filter(|at| at.replica(id).is_some());
@@ -282,7 +286,7 @@ impl Topology {
         })
     }
 
-    /// INVARIANT topology-21: nobody goes who holds what nobody else does.
+    /// INVARIANT topology-21: a node with the only in-sync replica of a partition is not removed.
     fn check_copies(&self, id: NodeId) -> Result<(), Refused> {
         for (partition, at) in self.partition_ids().zip(&self.partitions) {
             let elsewhere = at.members().any(|one| one.node != id && !one.rebuilding);
@@ -293,7 +297,8 @@ impl Topology {
         Ok(())
     }
 
-    /// Whether anything of a partition is, comes to or goes from the node.
+    /// Returns whether the node hosts any replica, including one that is joining or awaiting
+    /// cleanup.
     #[must_use]
     pub fn holds(&self, id: NodeId) -> bool {
         self.partitions.iter().any(|partition| {
@@ -303,7 +308,7 @@ impl Topology {
         })
     }
 
-    /// Removes a dead node that is to go, if it holds nothing any more.
+    /// Marks a node in the state `Removing` as removed once it hosts no replicas.
     pub(super) fn let_go(&mut self, id: NodeId) {
         let state = self.nodes.get(&id).map(|node| node.state);
         if state == Some(NodeState::Removing) && !self.holds(id) {

@@ -1,4 +1,7 @@
-//! Starts of processes, disks that have lost something, and replicas that serve again (rules 11, 12, 22).
+//! The commands for node restarts, data loss and completed rebuilds (rules 11, 12 and 22).
+//!
+//! Each start registers a boot id, which exposes a stale or copied disk. A replica that may have
+//! lost data gets a new incarnation.
 
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 
@@ -7,12 +10,12 @@ use super::super::injected_bugs::Plant;
 use super::super::model::{NodeState, Partition, Replica, Stage};
 use super::{Change, Changed, Topology, count, enough, meets_quorum};
 
-/// What a disk has kept.
+/// The data that survived on a disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kept {
-    /// All that it had acknowledged as durable: the end of its log may be gone.
+    /// All writes acknowledged as durable survived, but the tail of the log may be lost.
     Prefix,
-    /// An older state, parts, or nothing.
+    /// The disk has an older state, partial data or none.
     Less,
 }
 
@@ -68,8 +71,8 @@ impl Topology {
         Ok(changed)
     }
 
-    /// Whether this very start is registered already. Refused where the disk does not remember the
-    /// last one.
+    /// Returns whether the boot id `start` is already registered. Fails if `previous` is not the
+    /// last registered boot id.
     fn registered(&self, id: NodeId, previous: u64, start: u64) -> Result<bool, Refused> {
         let node = self.member(id)?;
         if node.state == NodeState::Removing {
@@ -84,7 +87,7 @@ impl Topology {
         Ok(false)
     }
 
-    /// Whoever starts lives.
+    /// Registers a boot id. A permanently failed node that starts becomes active again.
     fn register(&mut self, id: NodeId, start: u64) -> Changed {
         let failed = self
             .nodes
@@ -101,12 +104,12 @@ impl Topology {
         Changed::Something
     }
 
-    /// Gives the node's part in a partition, if it has one, a new incarnation.
+    /// Gives the node's replica of a partition, if it has one, a new incarnation.
     fn reissue(&mut self, id: PartitionId, node: NodeId, kept: Kept) {
         let partition = &self.partitions[id.index()];
         let leaves = partition.transition.as_ref().and_then(|moves| moves.left);
         if kept == Kept::Less && leaves.is_some_and(|left| left.node == node) {
-            // What it was to clean up is gone, or none of its business any more.
+            // The data awaiting cleanup is lost or irrelevant, so the move is complete.
             self.end_move(id, leaves.map(|left| left.incarnation));
             return;
         }
@@ -123,7 +126,7 @@ impl Topology {
         if let Some(moves) = partition.transition.as_mut().filter(|_| pending)
             && matches!(moves.stage, Stage::Join | Stage::Streamed)
         {
-            // It has minted nothing, and its session begins again.
+            // The joining replica has minted nothing, so only its streaming has to restart.
             (moves.stage, moves.began, moves.since) = (Stage::Join, since, since);
             if let Some(joiner) = &mut moves.joins {
                 (joiner.incarnation, joiner.since) = (next, since);
@@ -176,8 +179,8 @@ impl Topology {
         Ok(Changed::Something)
     }
 
-    /// The serve fence (11b): each of `others` has applied the newcomer's epoch, and what it has purged
-    /// the newcomer has seen.
+    /// Checks the serve fence (rule 11b): each of `others` has applied the new replica's epoch, and
+    /// the new replica has seen all dots that they purged.
     pub(super) fn check_fence<'a>(
         &self,
         partition: &Partition,
@@ -198,7 +201,7 @@ impl Topology {
             let partition = self.find_partition(id)?;
             let readers = partition.read_set();
             let (serving, all) = (self.serving(readers.iter().copied()), readers.len());
-            // With one replica missing the rules find a way by themselves.
+            // A partition with only one missing replica recovers without an operator.
             if !partition.loss_accepted && serving > 0 && all - serving < 2 {
                 return Err(Refused::NothingLost { partition: id });
             }
@@ -213,8 +216,8 @@ impl Topology {
         Ok(changed)
     }
 
-    /// Whether too few whole replicas of a partition are left to make it whole from: it stays as it is unless nodes come
-    /// back with their disks, or a person accepts the loss
+    /// Returns whether a partition has too few in-sync replicas to rebuild from. It stays in this
+    /// state until nodes return with their disks or an operator accepts the loss
     /// ([`Command::AcceptLoss`](crate::topology::Command::AcceptLoss)).
     #[must_use]
     pub fn is_stuck(&self, partition: &Partition) -> bool {
@@ -223,7 +226,7 @@ impl Topology {
         !partition.loss_accepted && self.serving(readers) < enough
     }
 
-    /// What was accepted for an emergency ends with it.
+    /// Clears `loss_accepted` once the partition has recovered.
     pub(super) fn ease(&mut self, id: PartitionId) {
         let partition = &self.partitions[id.index()];
         let in_order = |one: &Replica| !one.rebuilding && self.lives(one.node);
@@ -235,7 +238,7 @@ impl Topology {
 }
 
 impl Partition {
-    /// The one member of which that is so.
+    /// Returns the replica, possibly the joining one, that satisfies `wanted`.
     pub(super) fn member_mut(&mut self, wanted: impl Fn(&Replica) -> bool) -> Option<&mut Replica> {
         let joiner = self
             .transition
