@@ -84,7 +84,7 @@ impl Clocks {
     #[cfg(feature = "plant")]
     #[must_use]
     pub fn with_plant(mut self, plant: Plant) -> Self {
-        self.planted = Planted(Some(plant));
+        self.planted = Planted::new(plant);
         self
     }
 

@@ -80,18 +80,18 @@ pub enum Effect {
 #[derive(Clone, Debug)]
 pub struct Handoff {
     waiting: BTreeSet<Pile>,
-    turns: BTreeMap<NodeId, Turn>,
+    states: BTreeMap<NodeId, TargetState>,
     rate: Rate,
     /// The earliest time at which the rate limit allows another page.
-    paid: Time,
+    next_send_at: Time,
     last_number: u64,
     effects: VecDeque<Effect>,
 }
 
 /// The delivery state for one target node.
 #[derive(Clone, Debug, Default)]
-struct Turn {
-    asking: Option<(u64, Pile)>,
+struct TargetState {
+    in_flight: Option<(u64, Pile)>,
     /// The partition at which the search for the next queue starts.
     next: u16,
     failures: u32,
@@ -104,9 +104,9 @@ impl Handoff {
     pub const fn new(now: Time, throughput: u64) -> Self {
         Self {
             waiting: BTreeSet::new(),
-            turns: BTreeMap::new(),
+            states: BTreeMap::new(),
             rate: Rate::new(now, throughput),
-            paid: now,
+            next_send_at: now,
             last_number: 0,
             effects: VecDeque::new(),
         }
@@ -119,16 +119,16 @@ impl Handoff {
             Input::Waiting(waiting) => {
                 self.waiting = waiting;
                 let targets: BTreeSet<_> = self.waiting.iter().map(|pile| pile.target).collect();
-                self.turns
-                    .retain(|node, turn| turn.asking.is_some() || targets.contains(node));
+                self.states
+                    .retain(|node, state| state.in_flight.is_some() || targets.contains(node));
                 for node in targets {
-                    self.turns.entry(node).or_default();
+                    self.states.entry(node).or_default();
                 }
             }
             Input::Handed { number, handed } => self.handed(now, number, handed),
             Input::Throughput(throughput) => self.rate.set(throughput),
         }
-        self.go_on(now);
+        self.schedule(now);
     }
 
     /// Returns the next effect to perform, in order.
@@ -139,62 +139,63 @@ impl Handoff {
     /// Returns when to send [`Input::Wake`], or `None` if no timer is needed.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        let idle = self.turns.iter().filter(|(node, turn)| {
-            turn.asking.is_none() && self.next_pile(**node, turn.next).is_some()
+        let idle = self.states.iter().filter(|(node, state)| {
+            state.in_flight.is_none() && self.next_queue(**node, state.next).is_some()
         });
-        let due = idle.map(|(_, turn)| turn.wait_until.max(self.paid));
+        let due = idle.map(|(_, state)| state.wait_until.max(self.next_send_at));
         due.min()
     }
 
     fn handed(&mut self, now: Time, number: u64, handed: Handed) {
-        let asked = |turn: &&mut Turn| turn.asking.is_some_and(|(asked, _)| asked == number);
-        let Some(turn) = self.turns.values_mut().find(asked) else {
+        let asked =
+            |state: &&mut TargetState| state.in_flight.is_some_and(|(asked, _)| asked == number);
+        let Some(state) = self.states.values_mut().find(asked) else {
             return;
         };
-        let Some((_, pile)) = turn.asking.take() else {
+        let Some((_, pile)) = state.in_flight.take() else {
             return;
         };
         match handed {
             Handed::Some(len) => {
-                turn.failures = 0;
-                self.paid = self.rate.take(now, len);
+                state.failures = 0;
+                self.next_send_at = self.rate.take(now, len);
             }
             Handed::All => {
-                turn.failures = 0;
+                state.failures = 0;
                 self.waiting.remove(&pile);
             }
             Handed::NotNow => {
                 // INVARIANT handoff-3.
-                turn.next = pile.partition.get().wrapping_add(1);
-                let wait = WAIT_MIN * (1 << turn.failures.min(8));
-                turn.failures += 1;
-                turn.wait_until = now.after(wait.min(WAIT_MAX));
+                state.next = pile.partition.get().wrapping_add(1);
+                let wait = WAIT_MIN * (1 << state.failures.min(8));
+                state.failures += 1;
+                state.wait_until = now.after(wait.min(WAIT_MAX));
             }
         }
     }
 
-    fn go_on(&mut self, now: Time) {
+    fn schedule(&mut self, now: Time) {
         // INVARIANT handoff-2.
-        if now < self.paid {
+        if now < self.next_send_at {
             return;
         }
-        let idle = |turn: &Turn| turn.asking.is_none() && turn.wait_until <= now;
-        let idle = self.turns.iter().filter(|(_, turn)| idle(turn));
-        let next = idle.filter_map(|(&node, turn)| self.next_pile(node, turn.next));
+        let idle = |state: &TargetState| state.in_flight.is_none() && state.wait_until <= now;
+        let idle = self.states.iter().filter(|(_, state)| idle(state));
+        let next = idle.filter_map(|(&node, state)| self.next_queue(node, state.next));
         let next: VecDeque<Pile> = next.collect();
         for pile in next {
             self.last_number += 1;
             let number = self.last_number;
-            if let Some(turn) = self.turns.get_mut(&pile.target) {
+            if let Some(state) = self.states.get_mut(&pile.target) {
                 // INVARIANT handoff-1.
-                (turn.asking, turn.next) = (Some((number, pile)), pile.partition.get());
+                (state.in_flight, state.next) = (Some((number, pile)), pile.partition.get());
                 self.effects.push_back(Effect::HandOver { number, pile });
             }
         }
     }
 
     /// Returns the first queue of `target` from partition `next` on, wrapping around at the end.
-    fn next_pile(&self, target: NodeId, next: u16) -> Option<Pile> {
+    fn next_queue(&self, target: NodeId, next: u16) -> Option<Pile> {
         let first_from = |partition| {
             let partition = PartitionId::new(partition);
             let first = self.waiting.range(Pile { target, partition }..).next();
@@ -259,7 +260,7 @@ mod tests {
         assert_eq!(trial.asked(), [(1, pile(1, 3)), (2, pile(2, 3))]);
         assert_eq!(trial.handoff.next_deadline(), None);
         trial.handed(1, Handed::Some(1));
-        trial.handed(1, Handed::All); // once
+        trial.handed(1, Handed::All); // a duplicate result is ignored
         assert_eq!(trial.asked(), [(3, pile(1, 3))]);
         trial.handed(3, Handed::All);
         assert_eq!(trial.asked(), [(4, pile(1, 5))]);

@@ -24,6 +24,7 @@ extern crate alloc;
 
 pub mod causality;
 pub mod handoff;
+mod injection;
 pub mod quorum;
 pub mod raft;
 mod random;

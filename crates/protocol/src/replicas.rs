@@ -100,17 +100,17 @@ impl ReplicaSet {
             return Err(NoReplicaSet::TooMany(replicas.len()));
         }
         for replica in replicas {
-            if set.place(replica.node).is_some() {
+            if set.index(replica.node).is_some() {
                 return Err(NoReplicaSet::Twice(replica.node));
             }
-            let place = set.nodes.push(replica.node);
+            let index = set.nodes.push(replica.node);
             match replica.part {
                 Part::Stays => {}
-                Part::Leaves => set.leaving.insert(place),
-                Part::Joins => set.joining.insert(place),
+                Part::Leaves => set.leaving.insert(index),
+                Part::Joins => set.joining.insert(index),
             }
             if replica.rebuilding {
-                set.rebuilding.insert(place);
+                set.rebuilding.insert(index);
             }
         }
         if set.old().is_empty() || set.new_set().is_empty() {
@@ -143,7 +143,7 @@ impl ReplicaSet {
     /// Returns whether `node` is a replica.
     #[must_use]
     pub fn contains(&self, node: NodeId) -> bool {
-        self.place(node).is_some()
+        self.index(node).is_some()
     }
 
     /// Returns the readable replicas. Only they count for reads and for the order check of writes.
@@ -167,21 +167,21 @@ impl ReplicaSet {
     /// Converts `nodes` to a subset of this set, ignoring nodes that are not replicas.
     #[must_use]
     pub fn members(&self, nodes: &[NodeId]) -> Members {
-        nodes.iter().filter_map(|&node| self.place(node)).collect()
+        nodes.iter().filter_map(|&node| self.index(node)).collect()
     }
 
-    pub(crate) fn place(&self, node: NodeId) -> Option<usize> {
+    pub(crate) fn index(&self, node: NodeId) -> Option<usize> {
         self.nodes().iter().position(|&one| one == node)
     }
 
-    pub(crate) fn node(&self, place: usize) -> NodeId {
-        self.nodes()[place]
+    pub(crate) fn node(&self, index: usize) -> NodeId {
+        self.nodes()[index]
     }
 
     pub(crate) fn of(&self, members: Members) -> Nodes {
         let mut nodes = Nodes::default();
-        for place in members.iter() {
-            nodes.push(self.node(place));
+        for index in members.iter() {
+            nodes.push(self.node(index));
         }
         nodes
     }
@@ -223,12 +223,12 @@ impl ReplicaSet {
 impl fmt::Debug for ReplicaSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "e{} {:?} [", self.epoch.get(), self.stage)?;
-        for (place, node) in self.nodes().iter().enumerate() {
-            let gap = if place == 0 { "" } else { " " };
+        for (index, node) in self.nodes().iter().enumerate() {
+            let gap = if index == 0 { "" } else { " " };
             let sign = |in_it, sign| if in_it { sign } else { "" };
-            let leaves = sign(self.leaving.contains(place), "-");
-            let joins = sign(self.joining.contains(place), "+");
-            let rebuilding = sign(self.rebuilding.contains(place), "~");
+            let leaves = sign(self.leaving.contains(index), "-");
+            let joins = sign(self.joining.contains(index), "+");
+            let rebuilding = sign(self.rebuilding.contains(index), "~");
             write!(f, "{gap}{leaves}{joins}{rebuilding}{}", node.get())?;
         }
         f.write_str("]")
@@ -252,16 +252,16 @@ pub enum NoReplicaSet {
 impl fmt::Display for NoReplicaSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Empty => f.write_str("a partition without replicas"),
+            Self::Empty => f.write_str("the partition has no replicas"),
             Self::TooMany(count) => {
                 write!(
                     f,
-                    "{count} replicas of one partition, of at most {REPLICAS_MAX}"
+                    "the partition has {count} replicas; the maximum is {REPLICAS_MAX}"
                 )
             }
-            Self::Twice(node) => write!(f, "node {node} is named twice among the replicas"),
+            Self::Twice(node) => write!(f, "node {node} is listed twice as a replica"),
             Self::StageAndParts => {
-                f.write_str("replicas come or go, but no move says so, or a move without any")
+                f.write_str("the joining and leaving replicas do not match the move stage")
             }
         }
     }
@@ -307,10 +307,10 @@ impl Nodes {
 
     /// Appends `node` and returns its index. The list must not be full.
     fn push(&mut self, node: NodeId) -> usize {
-        let place = self.len();
-        self.nodes[place] = node;
+        let index = self.len();
+        self.nodes[index] = node;
         self.len += 1;
-        place
+        index
     }
 }
 
@@ -343,18 +343,18 @@ impl Members {
 
     /// Returns whether the set contains `index`.
     #[must_use]
-    pub const fn contains(self, place: usize) -> bool {
-        self.0 & (1 << place) != 0
+    pub const fn contains(self, index: usize) -> bool {
+        self.0 & (1 << index) != 0
     }
 
     /// Adds `index`.
-    pub const fn insert(&mut self, place: usize) {
-        self.0 |= 1 << place;
+    pub const fn insert(&mut self, index: usize) {
+        self.0 |= 1 << index;
     }
 
     /// Removes `index`.
-    pub const fn remove(&mut self, place: usize) {
-        self.0 &= !(1 << place);
+    pub const fn remove(&mut self, index: usize) {
+        self.0 &= !(1 << index);
     }
 
     /// Returns whether the set is empty.
@@ -389,19 +389,19 @@ impl Members {
 
     /// Iterates over the indexes in ascending order.
     pub fn iter(self) -> impl Iterator<Item = usize> {
-        (0..REPLICAS_MAX).filter(move |&place| self.contains(place))
+        (0..REPLICAS_MAX).filter(move |&index| self.contains(index))
     }
 }
 
 impl FromIterator<usize> for Members {
-    fn from_iter<I: IntoIterator<Item = usize>>(places: I) -> Self {
+    fn from_iter<I: IntoIterator<Item = usize>>(indexes: I) -> Self {
         let mut members = Self::default();
-        places.into_iter().for_each(|place| members.insert(place));
+        indexes.into_iter().for_each(|index| members.insert(index));
         members
     }
 }
 
-const _: () = assert!(REPLICAS_MAX <= 8, "`Members` has a bit for each");
+const _: () = assert!(REPLICAS_MAX <= 8, "`Members` has one bit per replica");
 
 #[cfg(test)]
 mod tests {

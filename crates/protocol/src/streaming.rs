@@ -32,9 +32,9 @@ pub use task::{Source, Task};
 pub use throttle::Throttle;
 
 /// A page request without a response is retried after this time.
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// After a source has failed for this long, the transfer moves on to the next one.
-const PATIENCE: Duration = Duration::from_secs(30);
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(30);
 const WAIT_MIN: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -145,14 +145,14 @@ pub struct Progress {
 /// The state machine that streams one partition to one replica.
 #[derive(Clone, Debug)]
 pub struct Transfer {
-    sources: Vec<Asked>,
+    sources: Vec<SourceState>,
     /// The index of the current source.
     at: usize,
     needed: usize,
     is_repair: bool,
     since: Epoch,
     /// The number and start time of the outstanding request.
-    asking: Option<(u64, Time)>,
+    in_flight: Option<(u64, Time)>,
     last_number: u64,
     wait_until: Time,
     progress: Progress,
@@ -162,27 +162,27 @@ pub struct Transfer {
 
 /// The progress and failure history of one source.
 #[derive(Clone, Debug)]
-struct Asked {
+struct SourceState {
     source: Source,
-    counts: usize,
+    weight: usize,
     path: Path,
     failures: u32,
     failing_since: Option<Time>,
     /// Set once the source has been read completely.
     witness: Option<Witness>,
-    is_left: bool,
+    is_abandoned: bool,
 }
 
-impl Asked {
-    const fn new(source: Source, counts: usize, path: Path) -> Self {
+impl SourceState {
+    const fn new(source: Source, weight: usize, path: Path) -> Self {
         Self {
             source,
-            counts,
+            weight,
             path,
             failures: 0,
             failing_since: None,
             witness: None,
-            is_left: false,
+            is_abandoned: false,
         }
     }
 }
@@ -191,11 +191,11 @@ impl Transfer {
     /// Starts `task`. Requests are numbered from `last_number + 1`.
     #[must_use]
     pub fn new(now: Time, task: Task, last_number: u64) -> Self {
-        let asked = |&(source, counts): &(Source, usize)| {
+        let asked = |&(source, weight): &(Source, usize)| {
             let mut spared = task.spared.iter().copied();
-            Asked {
+            SourceState {
                 witness: spared.find(|one| one.incarnation == source.incarnation),
-                ..Asked::new(source, counts, task.path)
+                ..SourceState::new(source, weight, task.path)
             }
         };
         let mut transfer = Self {
@@ -204,7 +204,7 @@ impl Transfer {
             needed: task.needed,
             is_repair: task.is_repair,
             since: task.since,
-            asking: None,
+            in_flight: None,
             last_number,
             wait_until: now,
             progress: Progress {
@@ -217,7 +217,7 @@ impl Transfer {
             is_over: false,
             effects: VecDeque::new(),
         };
-        transfer.go_on();
+        transfer.advance();
         transfer
     }
 
@@ -228,24 +228,24 @@ impl Transfer {
     /// required count also grows as more replicas get back in sync.
     // rename: update_task
     pub fn turn_to(&mut self, task: &Task) -> bool {
-        let known = self.sources.iter().map(|one| (one.source, one.counts));
+        let known = self.sources.iter().map(|one| (one.source, one.weight));
         if self.needed == task.needed && known.eq(task.sources.iter().copied()) {
             return false;
         }
         let asked = self.sources.get(self.at).map(|one| one.source);
         let known = core::mem::take(&mut self.sources);
-        let renew = |&(source, counts): &(Source, usize)| {
+        let renew = |&(source, weight): &(Source, usize)| {
             let known = known.iter().find(|one| one.source == source).cloned();
-            let known = known.unwrap_or_else(|| Asked::new(source, counts, task.path));
-            Asked { counts, ..known }
+            let known = known.unwrap_or_else(|| SourceState::new(source, weight, task.path));
+            SourceState { weight, ..known }
         };
         self.sources = task.sources.iter().map(renew).collect();
         let at = (self.sources.iter()).position(|one| Some(one.source) == asked);
         if at.is_none() {
-            self.asking = None;
+            self.in_flight = None;
         }
         (self.at, self.needed, self.is_over) = (at.unwrap_or(0), task.needed, false);
-        self.go_on();
+        self.advance();
         true
     }
 
@@ -253,8 +253,8 @@ impl Transfer {
     pub fn handle(&mut self, now: Time, input: Input) {
         match input {
             Input::Wake => {
-                if let Some((number, since)) = self.asking
-                    && now.since(since) >= ANSWER_WITHIN
+                if let Some((number, since)) = self.in_flight
+                    && now.since(since) >= REQUEST_TIMEOUT
                 {
                     self.asked(now, number, Err(Failure::Unreachable));
                 }
@@ -262,7 +262,7 @@ impl Transfer {
             Input::Asked { number, result } => self.asked(now, number, result),
             Input::Turn => self.ask(now),
         }
-        self.go_on();
+        self.advance();
     }
 
     /// Returns the next effect to perform, in order.
@@ -273,14 +273,15 @@ impl Transfer {
     /// Returns when to send [`Input::Wake`], or `None` if no request is outstanding.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        self.asking.map(|(_, since)| since.after(ANSWER_WITHIN))
+        self.in_flight
+            .map(|(_, since)| since.after(REQUEST_TIMEOUT))
     }
 
     /// Returns the earliest time for the next [`Input::Turn`], or `None` if a request is
     /// outstanding or the transfer has finished.
     #[must_use]
     pub fn ready_at(&self) -> Option<Time> {
-        (!self.is_over && self.asking.is_none()).then_some(self.wait_until)
+        (!self.is_over && self.in_flight.is_none()).then_some(self.wait_until)
     }
 
     /// Returns the progress so far.
@@ -295,10 +296,13 @@ impl Transfer {
     }
 
     fn asked(&mut self, now: Time, number: u64, result: Result<Page, Failure>) {
-        if self.asking.is_none_or(|(asking, _)| asking != number) {
-            return; // it was given up
+        if self
+            .in_flight
+            .is_none_or(|(in_flight, _)| in_flight != number)
+        {
+            return; // the request has timed out or was cancelled
         }
-        self.asking = None;
+        self.in_flight = None;
         self.wait_until = now;
         match result {
             Ok(page) => self.applied(page),
@@ -324,23 +328,23 @@ impl Transfer {
         let wait = WAIT_MIN * (1 << source.failures.min(8));
         source.failures += 1;
         self.wait_until = now.after(wait.min(WAIT_MAX));
-        if now.since(since) >= PATIENCE {
-            source.is_left = self.is_repair;
+        if now.since(since) >= SOURCE_TIMEOUT {
+            source.is_abandoned = self.is_repair;
             (source.failures, source.failing_since) = (0, None);
-            self.at += 1; // whoever is next
+            self.at += 1; // try the next source
         }
     }
 
     /// Selects the next source, or finishes the transfer.
-    fn go_on(&mut self) {
-        if self.is_over || self.asking.is_some() {
+    fn advance(&mut self) {
+        if self.is_over || self.in_flight.is_some() {
             return;
         }
-        let told = self.sources.iter().filter(|one| one.witness.is_some());
-        let is_enough = told.map(|one| one.counts).sum::<usize>() >= self.needed;
+        let completed = self.sources.iter().filter(|one| one.witness.is_some());
+        let is_enough = completed.map(|one| one.weight).sum::<usize>() >= self.needed;
         let Some(at) = self.next_source().filter(|_| !is_enough) else {
-            let told = self.sources.iter().filter_map(|one| one.witness);
-            self.effects.push_back(Effect::Done(told.collect()));
+            let completed = self.sources.iter().filter_map(|one| one.witness);
+            self.effects.push_back(Effect::Done(completed.collect()));
             self.is_over = true;
             return;
         };
@@ -355,8 +359,8 @@ impl Transfer {
             self.progress.since = now;
         }
         self.last_number += 1;
-        self.asking = Some((self.last_number, now));
-        let Asked { source, path, .. } = self.sources[self.at];
+        self.in_flight = Some((self.last_number, now));
+        let SourceState { source, path, .. } = self.sources[self.at];
         self.progress.from = Some(source.node);
         self.effects.push_back(Effect::Ask {
             number: self.last_number,
@@ -372,7 +376,7 @@ impl Transfer {
         let mut places = (0..count).map(|step| (self.at + step) % count);
         places.find(|&place| {
             let source = &self.sources[place];
-            source.witness.is_none() && !source.is_left
+            source.witness.is_none() && !source.is_abandoned
         })
     }
 }

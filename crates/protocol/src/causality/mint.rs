@@ -87,11 +87,11 @@ impl Clocks {
         &self,
         context: Option<Past>,
         held: &Object,
-        takes_held: bool,
+        supersedes_held: bool,
         last: u64,
     ) -> Result<Past, NotMinted> {
         let mut past = match context {
-            None if takes_held => held.context(),
+            None if supersedes_held => held.context(),
             given => given.unwrap_or_default(),
         };
         let ahead = |dot: Dot| dot.incarnation == self.incarnation && dot.counter > last;
@@ -105,7 +105,7 @@ impl Clocks {
         }
         let stay = held.siblings().iter().map(Sibling::dot);
         let stay: Vec<Dot> = stay.filter(|&dot| !past.covers(dot)).collect();
-        self.shorten(&mut past, &stay);
+        self.compact_history(&mut past, &stay);
         if self.planted.has(Plant::PastNotTransitive) {
             past = Past::new();
             let here = held.siblings().iter().map(Sibling::dot);
@@ -126,7 +126,7 @@ impl Clocks {
     /// A client that keeps writing with the context of its last response adds one dot per write.
     /// Every version of the key that this replica minted before its first surviving sibling is
     /// obsolete, whether the context lists it or not. One entry can therefore cover them all.
-    fn shorten(&self, past: &mut Past, stay: &[Dot]) {
+    fn compact_history(&self, past: &mut Past, stay: &[Dot]) {
         let is_mine = |dot: &&Dot| dot.incarnation == self.incarnation;
         let first = stay.iter().filter(is_mine).min();
         let mine = past.singles().iter().filter(is_mine);

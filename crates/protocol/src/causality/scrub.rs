@@ -48,31 +48,31 @@ pub fn judge(
         all().filter(move |any| any.dot() == dot)
     };
     // Copies of one dot that differ are corrupt somewhere, possibly in their causal history.
-    let is_sound = |one: &Sibling| most_hold(one) || forms(one).all(|form| form == one);
+    let is_intact = |one: &Sibling| most_hold(one) || forms(one).all(|form| form == one);
     let mut verdict = Verdict::default();
-    let mut mended = held.clone();
+    let mut restored = held.clone();
     // Handle tombstones last: whether a counter needs one depends on the restored sums.
     let mut theirs: Vec<_> = others.iter().flat_map(Object::siblings).collect();
     theirs.sort_by_key(|one| one.is_dead(now_ms));
     for one in theirs {
-        let is_there = mended.siblings().contains(one);
-        let is_replaced = || all().any(|any| replaces(any, one, conflict) && is_sound(any));
+        let is_there = restored.siblings().contains(one);
+        let is_replaced = || all().any(|any| replaces(any, one, conflict) && is_intact(any));
         // Anti-entropy delivers the versions that this replica has not seen.
         if is_there || !seen.covers(one.dot()) || is_replaced() {
             continue;
         }
         let replaces_held = (held.siblings().iter())
             .any(|old| old.dot() == one.dot() || replaces(one, old, conflict));
-        let is_missed = is_audited(&mended, one, now_ms);
+        let is_missed = is_audited(&restored, one, now_ms);
         // A minority version may belong to another key whose bytes were corrupted.
         let is_outvoted = !most_hold(one)
             && (held.siblings().iter()).any(|old| replaces(one, old, conflict) && most_hold(old));
-        if !is_sound(one) {
+        if !is_intact(one) {
             verdict.is_disputed |= !forms(one).any(most_hold);
         } else if is_outvoted {
             verdict.is_disputed = true;
         } else if replaces_held || is_missed && most_hold(one) {
-            restore(&mut mended, one.clone(), conflict);
+            restore(&mut restored, one.clone(), conflict);
             verdict.lost.push(one.clone());
         } else {
             verdict.is_disputed |= is_missed;
@@ -162,11 +162,11 @@ mod tests {
                 others[0] = wrong.clone();
                 let of_right = judge((right, seen), &others, conflict, 0);
                 assert_eq!(of_right.lost, []);
-                let mut mended = wrong.clone();
+                let mut restored = wrong.clone();
                 for lost in of_wrong.lost {
-                    restore(&mut mended, lost, conflict);
+                    restore(&mut restored, lost, conflict);
                 }
-                let differs = shown(&mended) != shown(right);
+                let differs = shown(&restored) != shown(right);
                 assert_eq!(differs, of_wrong.is_disputed || of_right.is_disputed);
                 assert!(!differs || right.is_empty() || wrong.is_empty() && count == 1);
             }

@@ -20,7 +20,7 @@ use super::{Clocks, Way};
 pub struct Start {
     old: Incarnation,
     /// The other replicas that are still to be pulled from.
-    owe: Vec<Incarnation>,
+    pending: Vec<Incarnation>,
 }
 
 impl Start {
@@ -30,7 +30,7 @@ impl Start {
     pub fn new(old: Incarnation, others: &[Incarnation]) -> Self {
         Self {
             old,
-            owe: others.into(),
+            pending: others.into(),
         }
     }
 
@@ -41,7 +41,7 @@ impl Start {
     #[must_use]
     // rename: pending_sources
     pub fn owes(&self) -> &[Incarnation] {
-        &self.owe
+        &self.pending
     }
 
     /// Returns how a hint with `dot` is stored. The origin accepts hints of its old incarnation
@@ -57,13 +57,13 @@ impl Start {
 
     /// Records a completed pull from `source`.
     pub fn pulled(&mut self, source: Incarnation) {
-        self.owe.retain(|&one| one != source);
+        self.pending.retain(|&one| one != source);
     }
 
     /// Restarts recovery after a replica's incarnation or the replica set has changed. All of
     /// `others` must be pulled from again.
     pub fn changed(&mut self, others: &[Incarnation]) {
-        self.owe = others.into();
+        self.pending = others.into();
     }
 
     /// Marks all dots of the old incarnation as seen, and returns whether it did.
@@ -72,7 +72,7 @@ impl Start {
     /// incarnation. The caller must sync the result before it becomes visible.
     // rename: close_gap
     pub fn give_word(&self, clocks: &mut Clocks, is_hinted: bool) -> bool {
-        let may = self.owe.is_empty() && !is_hinted;
+        let may = self.pending.is_empty() && !is_hinted;
         if may {
             clocks.seen.add_up_to(self.old, u64::MAX);
         }

@@ -112,7 +112,7 @@ impl Clocks {
             let dot = arrived.dot();
             let again = self.planted.has(Plant::SeenStoredAgain);
             if self.seen.covers(dot) && !again {
-                continue; // here already, or obsolete
+                continue; // already stored, or obsolete
             }
             if way == Way::Message && self.refuses(dot) {
                 stored.refused.push(dot);

@@ -47,15 +47,15 @@ impl fmt::Display for Failure {
         match self {
             Self::Unreachable => f.write_str("unreachable"),
             Self::Silent => f.write_str("did not answer"),
-            Self::Fenced(epoch) => write!(f, "has moved on to epoch {}", epoch.get()),
-            Self::DiskFull => f.write_str("its disk is full"),
+            Self::Fenced(epoch) => write!(f, "is already at epoch {}", epoch.get()),
+            Self::DiskFull => f.write_str("disk is full"),
             Self::Overloaded => f.write_str("overloaded"),
-            Self::AboveLimit(_) => f.write_str("its clock is too far ahead"),
-            Self::KeyAhead(_) => f.write_str("the key has a version from a clock that was ahead"),
+            Self::AboveLimit(_) => f.write_str("clock is too far ahead"),
+            Self::KeyAhead(_) => f.write_str("the key has a version with a future timestamp"),
             Self::Refused => f.write_str("refused"),
-            Self::DiskFailed => f.write_str("its disk failed"),
+            Self::DiskFailed => f.write_str("disk failed"),
             Self::TooManyVersions => f.write_str("the key has too many siblings"),
-            Self::Overflow => f.write_str("it has counted as far as 64 bits go"),
+            Self::Overflow => f.write_str("counter overflow: the value does not fit in 64 bits"),
         }
     }
 }

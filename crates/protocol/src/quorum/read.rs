@@ -58,7 +58,7 @@ pub struct Read<S: Joinable> {
     /// The merge of all received states.
     state: S,
     /// The digest of each replica's state when it responded.
-    holds: [Option<S::Digest>; REPLICAS_MAX],
+    digests_seen: [Option<S::Digest>; REPLICAS_MAX],
     answered: Members,
     /// Replicas whose state is merged into `state`.
     joined: Members,
@@ -86,7 +86,7 @@ enum Phase {
     /// too.
     Repairing { hedge: Time },
     /// The client has its reply. Until `until`, late responses may reveal stale replicas.
-    Behind { until: Time },
+    Background { until: Time },
     /// Waiting for the replica set of a later epoch.
     Renewing,
     /// The read has finished.
@@ -104,7 +104,7 @@ impl<S: Joinable> Read<S> {
     #[cfg(feature = "plant")]
     #[must_use]
     pub fn with_plant(request: Request, tuning: Tuning, now: Time, plant: Plant) -> Self {
-        Self::planted(request, tuning, now, Planted(Some(plant)))
+        Self::planted(request, tuning, now, Planted::new(plant))
     }
 
     fn planted(request: Request, tuning: Tuning, now: Time, planted: Planted) -> Self {
@@ -116,7 +116,7 @@ impl<S: Joinable> Read<S> {
             phase: Phase::Over,
             attempt: Attempt::default(),
             state: S::default(),
-            holds: [const { None }; REPLICAS_MAX],
+            digests_seen: [const { None }; REPLICAS_MAX],
             answered: Members::default(),
             joined: Members::default(),
             exact: Members::default(),
@@ -138,30 +138,30 @@ impl<S: Joinable> Read<S> {
     pub fn handle(&mut self, now: Time, input: Input<S>) {
         match input {
             _ if self.phase == Phase::Over => {}
-            _ if now >= self.request.deadline => self.refuse(Why::Deadline),
+            _ if now >= self.request.deadline => self.fail(Why::Deadline),
             Input::Wake => self.wake(now),
             Input::Answered {
                 from,
                 attempt,
                 state,
                 exact,
-            } => self.state_came(now, from, attempt, &state, exact),
+            } => self.on_state(now, from, attempt, &state, exact),
             Input::Digest {
                 from,
                 attempt,
                 digest,
-            } => self.digest_came(now, from, attempt, digest),
+            } => self.on_digest(now, from, attempt, digest),
             Input::Failed {
                 from,
                 attempt,
                 failure,
             } => self.failed(now, from, attempt, failure),
-            Input::Repaired { from, attempt } => self.was_repaired(now, from, attempt),
+            Input::Repaired { from, attempt } => self.on_repaired(now, from, attempt),
             Input::NotRepaired {
                 from,
                 attempt,
                 failure,
-            } => self.not_repaired(now, from, attempt, failure),
+            } => self.on_repair_failed(now, from, attempt, failure),
             Input::Renewed(standing) => self.renewed(now, standing),
             Input::Abandoned => self.phase = Phase::Over,
         }
@@ -178,7 +178,7 @@ impl<S: Joinable> Read<S> {
         let deadline = self.request.deadline;
         match self.phase {
             Phase::Asking { hedge } | Phase::Repairing { hedge } => Some(hedge.min(deadline)),
-            Phase::Behind { until } => Some(until.min(deadline)),
+            Phase::Background { until } => Some(until.min(deadline)),
             Phase::Renewing => Some(deadline),
             Phase::Over => None,
         }
@@ -208,12 +208,12 @@ impl<S: Joinable> Read<S> {
 
     fn begin(&mut self, now: Time) {
         match self.quorums() {
-            Err(impossible) => self.refuse(Why::Impossible(impossible)),
+            Err(impossible) => self.fail(Why::Impossible(impossible)),
             Ok((needs, repair)) => {
                 (self.needs, self.repair) = (needs, repair);
-                let up = self.left();
-                if !self.enough(up) {
-                    return self.refuse(Why::TooFewUp(up.len()));
+                let up = self.candidates();
+                if !self.has_quorum(up) {
+                    return self.fail(Why::TooFewUp(up.len()));
                 }
                 self.attempt.0 += 1;
                 let hedge = now.after(self.tuning.hedge);
@@ -237,20 +237,20 @@ impl<S: Joinable> Read<S> {
     }
 
     /// Returns the readable, reachable replicas that have not been queried and have not failed.
-    fn left(&self) -> Members {
+    fn candidates(&self) -> Members {
         let standing = &self.request.standing;
         let readable = match self.planted.has(Plant::RebuildingRead) {
             true => standing.replicas.read_set(),
             false => standing.replicas.readable(),
         };
-        let heard = self
+        let contacted = self
             .answered
             .union(self.states_asked)
             .union(self.digests_asked);
-        let failed = (0..REPLICAS_MAX).filter(|&place| self.failures[place].is_some());
+        let failed = (0..REPLICAS_MAX).filter(|&index| self.failures[index].is_some());
         readable
             .and(standing.reachable)
-            .without(heard)
+            .without(contacted)
             .without(failed.collect())
     }
 
@@ -261,7 +261,7 @@ impl<S: Joinable> Read<S> {
             .union(self.digests_asked)
     }
 
-    fn enough(&self, answers: Members) -> bool {
+    fn has_quorum(&self, answers: Members) -> bool {
         if self.planted.has(Plant::FirstAnswerOnly) {
             return !answers.is_empty();
         }
@@ -274,21 +274,21 @@ impl<S: Joinable> Read<S> {
 
     /// Returns the replicas that responded and whose state the merged state includes.
     fn included(&self) -> Members {
-        let same = |one: usize, digest| self.holds[one].as_ref() == Some(digest);
-        let included = |&place: &usize| {
+        let same = |one: usize, digest| self.digests_seen[one].as_ref() == Some(digest);
+        let included = |&index: &usize| {
             let stated = |digest| self.joined.iter().any(|one| same(one, digest));
-            let holds = self.holds[place].as_ref();
+            let digests_seen = self.digests_seen[index].as_ref();
             self.planted.has(Plant::DigestsNotCompared)
-                || holds.is_some_and(|digest| stated(digest) || self.state.includes(digest))
+                || digests_seen.is_some_and(|digest| stated(digest) || self.state.includes(digest))
         };
         self.answered.iter().filter(included).collect()
     }
 
     /// Returns those of `included` that may know that a merged version is obsolete (`read-2`).
     fn in_doubt(&self, included: Members) -> Members {
-        let doubts = |&place: &usize| {
-            let holds = self.holds[place].as_ref();
-            holds.is_some_and(|digest| self.state.in_doubt(digest))
+        let doubts = |&index: &usize| {
+            let digests_seen = self.digests_seen[index].as_ref();
+            digests_seen.is_some_and(|digest| self.state.in_doubt(digest))
         };
         match self.planted.has(Plant::AbsenceIgnored) {
             true => Members::default(),
@@ -303,54 +303,54 @@ impl<S: Joinable> Read<S> {
         }
         let included = self.included();
         let doubted = self.in_doubt(included);
-        if self.enough(included.without(doubted)) {
+        if self.has_quorum(included.without(doubted)) {
             return self.found(now);
         }
-        for place in doubted.without(self.exact_asked).iter() {
-            self.ask(place, Ask::Exact);
+        for index in doubted.without(self.exact_asked).iter() {
+            self.ask(index, Ask::Exact);
         }
         // An outstanding state may include these digests, so wait for it until the hedge delay
         // passes.
         let unknown = self.answered.without(included);
         if self.states_asked.is_empty() {
-            for place in unknown.without(self.exact_asked).iter() {
-                self.ask(place, Ask::State);
+            for index in unknown.without(self.exact_asked).iter() {
+                self.ask(index, Ask::State);
             }
         }
-        while !self.enough(self.answered.union(self.asked())) {
-            if !self.ask_one_more() {
-                return self.give_up(Why::TooFewAnswered);
+        while !self.has_quorum(self.answered.union(self.asked())) {
+            if !self.query_next_replica() {
+                return self.renew_or_fail(Why::TooFewAnswered);
             }
         }
     }
 
     /// Handles a quorum that cannot be reached in this epoch: retries if a replica reported a later
     /// epoch, and fails otherwise.
-    fn give_up(&mut self, why: Why) {
+    fn renew_or_fail(&mut self, why: Why) {
         match self.fenced.take() {
             Some(epoch) => {
                 self.phase = Phase::Renewing;
                 self.effects.push_back(Effect::Renew { epoch });
             }
-            None => self.refuse(why),
+            None => self.fail(why),
         }
     }
 
     /// Queries the most preferred remaining replica. Returns `false` if none remains.
-    fn ask_one_more(&mut self) -> bool {
-        let left = self.left();
-        let healthy = left.and(self.request.standing.healthy);
+    fn query_next_replica(&mut self) -> bool {
+        let candidates = self.candidates();
+        let healthy = candidates.and(self.request.standing.healthy);
         let best = self.request.best.as_slice().iter();
-        let best = best.filter_map(|&node| self.replicas().place(node));
+        let best = best.filter_map(|&node| self.replicas().index(node));
         let best = best
             .chain(0..REPLICAS_MAX)
-            .find(|&place| healthy.contains(place));
-        let Some(place) = best.or_else(|| left.iter().next()) else {
+            .find(|&index| healthy.contains(index));
+        let Some(index) = best.or_else(|| candidates.iter().next()) else {
             return false;
         };
         let first = self.states_asked.is_empty() && self.answered.is_empty();
         self.ask(
-            place,
+            index,
             match self.request.digests && !first {
                 true => Ask::Digest,
                 false => Ask::State,
@@ -359,14 +359,14 @@ impl<S: Joinable> Read<S> {
         true
     }
 
-    fn ask(&mut self, place: usize, ask: Ask) {
+    fn ask(&mut self, index: usize, ask: Ask) {
         match ask {
-            Ask::Digest => self.digests_asked.insert(place),
-            Ask::State => self.states_asked.insert(place),
-            Ask::Exact => self.exact_asked.insert(place),
+            Ask::Digest => self.digests_asked.insert(index),
+            Ask::State => self.states_asked.insert(index),
+            Ask::Exact => self.exact_asked.insert(index),
         }
         self.effects.push_back(Effect::Read {
-            to: self.replicas().node(place),
+            to: self.replicas().node(index),
             attempt: self.attempt,
             epoch: self.replicas().epoch(),
             ask,
@@ -381,63 +381,63 @@ impl<S: Joinable> Read<S> {
                 };
                 // The slow replica may be the one that was asked for the full state.
                 let unknown = self.answered.without(self.included());
-                for place in unknown
+                for index in unknown
                     .without(self.states_asked.union(self.exact_asked))
                     .iter()
                 {
-                    self.ask(place, Ask::State);
+                    self.ask(index, Ask::State);
                 }
-                self.ask_one_more();
+                self.query_next_replica();
                 self.proceed(now);
             }
             Phase::Repairing { hedge } if now >= hedge => self.repair_all(),
-            Phase::Behind { until } if now >= until => self.repair_behind(),
+            Phase::Background { until } if now >= until => self.repair_stale(),
             _ => {}
         }
     }
 
-    fn state_came(&mut self, now: Time, from: NodeId, attempt: Attempt, state: &S, exact: bool) {
+    fn on_state(&mut self, now: Time, from: NodeId, attempt: Attempt, state: &S, exact: bool) {
         // The result must not change while it is being made durable.
         let frozen = matches!(self.phase, Phase::Repairing { .. } | Phase::Renewing);
         if !frozen {
             self.state.join(state);
         }
-        let place = self.replicas().place(from);
-        if let Some(place) = place.filter(|_| attempt == self.attempt) {
-            self.states_asked.remove(place);
+        let index = self.replicas().index(from);
+        if let Some(index) = index.filter(|_| attempt == self.attempt) {
+            self.states_asked.remove(index);
             if exact {
-                self.exact_asked.remove(place);
+                self.exact_asked.remove(index);
             }
             if !frozen {
-                self.joined.insert(place);
+                self.joined.insert(index);
             }
             if exact && !frozen {
-                self.exact.insert(place);
+                self.exact.insert(index);
             }
         }
-        self.answer_came(now, from, attempt, state.digest());
+        self.on_response(now, from, attempt, state.digest());
     }
 
-    fn digest_came(&mut self, now: Time, from: NodeId, attempt: Attempt, digest: S::Digest) {
-        let place = self.replicas().place(from);
+    fn on_digest(&mut self, now: Time, from: NodeId, attempt: Attempt, digest: S::Digest) {
+        let index = self.replicas().index(from);
         // Ignore the digest if this replica has already responded.
-        let known = place.is_some_and(|place| self.holds[place].is_some());
+        let known = index.is_some_and(|index| self.digests_seen[index].is_some());
         if !known {
-            self.answer_came(now, from, attempt, digest);
+            self.on_response(now, from, attempt, digest);
         }
     }
 
-    fn answer_came(&mut self, now: Time, from: NodeId, attempt: Attempt, digest: S::Digest) {
-        let place = self.replicas().place(from);
-        let Some(place) = place.filter(|_| attempt == self.attempt) else {
+    fn on_response(&mut self, now: Time, from: NodeId, attempt: Attempt, digest: S::Digest) {
+        let index = self.replicas().index(from);
+        let Some(index) = index.filter(|_| attempt == self.attempt) else {
             return;
         };
-        self.digests_asked.remove(place);
-        self.holds[place] = Some(digest);
-        self.failures[place] = None;
-        self.answered.insert(place);
+        self.digests_asked.remove(index);
+        self.digests_seen[index] = Some(digest);
+        self.failures[index] = None;
+        self.answered.insert(index);
         match self.phase {
-            Phase::Behind { .. } => self.look_behind(),
+            Phase::Background { .. } => self.poll_background_repair(),
             // This replica may already store the result.
             Phase::Repairing { .. } => self.make_durable(now),
             _ => self.proceed(now),
@@ -445,22 +445,22 @@ impl<S: Joinable> Read<S> {
     }
 
     fn failed(&mut self, now: Time, from: NodeId, attempt: Attempt, failure: Failure) {
-        let place = self.replicas().place(from);
-        let asked = |place: &usize| attempt == self.attempt && self.asked().contains(*place);
-        let Some(place) = place.filter(asked) else {
+        let index = self.replicas().index(from);
+        let asked = |index: &usize| attempt == self.attempt && self.asked().contains(*index);
+        let Some(index) = index.filter(asked) else {
             return;
         };
         if let Failure::Fenced(epoch) = failure {
             self.fenced = self.fenced.max(Some(epoch));
         }
         // A digest whose state is missing, or a state that remains in doubt, does not count.
-        self.answered.remove(place);
-        self.states_asked.remove(place);
-        self.exact_asked.remove(place);
-        self.digests_asked.remove(place);
-        self.failures[place] = Some(failure);
+        self.answered.remove(index);
+        self.states_asked.remove(index);
+        self.exact_asked.remove(index);
+        self.digests_asked.remove(index);
+        self.failures[index] = Some(failure);
         match self.phase {
-            Phase::Behind { .. } => self.look_behind(),
+            Phase::Background { .. } => self.poll_background_repair(),
             _ => self.proceed(now),
         }
     }
@@ -470,7 +470,7 @@ impl<S: Joinable> Read<S> {
             return;
         }
         self.request.standing = standing;
-        self.holds = [const { None }; REPLICAS_MAX];
+        self.digests_seen = [const { None }; REPLICAS_MAX];
         self.answered = Members::default();
         self.joined = Members::default();
         self.exact = Members::default();
@@ -484,9 +484,9 @@ impl<S: Joinable> Read<S> {
     }
 
     /// Fails the read, unless the client already has its reply.
-    fn refuse(&mut self, why: Why) {
-        if matches!(self.phase, Phase::Behind { .. }) {
-            return self.repair_behind();
+    fn fail(&mut self, why: Why) {
+        if matches!(self.phase, Phase::Background { .. }) {
+            return self.repair_stale();
         }
         self.effects.push_back(Effect::Reply(Outcome::Refused {
             why,
@@ -500,14 +500,14 @@ impl<S: Joinable> Read<S> {
 /// Lets exhaustive tests distinguish the states of a coordinator.
 impl<S: Joinable<Digest: Hash> + Hash> Hash for Read<S> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let heard = (self.answered, self.joined, self.exact, self.failures);
+        let contacted = (self.answered, self.joined, self.exact, self.failures);
         let asked = (self.states_asked, self.exact_asked, self.digests_asked);
         let repair = (self.repaired, self.repairing);
         (&self.request, self.phase, self.attempt, self.fenced).hash(hasher);
         (
             &self.state,
-            &self.holds,
-            heard,
+            &self.digests_seen,
+            contacted,
             asked,
             repair,
             &self.effects,

@@ -69,14 +69,17 @@ pub enum Impossible {
 impl fmt::Display for Impossible {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::None => f.write_str("zero replicas asked for; the least is one"),
+            Self::None => f.write_str("at least one replica must be requested"),
             Self::MoreThanReplicas { asked, replicas } => {
-                write!(f, "{asked} replicas asked for, of {replicas}")
+                write!(
+                    f,
+                    "{asked} replicas requested, but the partition has {replicas}"
+                )
             }
             Self::MoreThanReadable { needed, readable } => write!(
                 f,
-                "{needed} replicas needed to read from, and only {readable} are whole; \
-                 the others are being rebuilt"
+                "{needed} readable replicas are needed, but only {readable} are in sync; \
+                 the others are rebuilding"
             ),
         }
     }
@@ -224,8 +227,8 @@ mod tests {
         let mut tables = Vec::new();
         for count in 1..=5_usize {
             let moves = (0..3_usize.pow(u32::try_from(count).unwrap())).map(|number| {
-                let digit = |place: usize| number / 3_usize.pow(u32::try_from(place).unwrap()) % 3;
-                (0..count).map(|place| PARTS[digit(place)]).collect()
+                let digit = |index: usize| number / 3_usize.pow(u32::try_from(index).unwrap()) % 3;
+                (0..count).map(|index| PARTS[digit(index)]).collect()
             });
             let few = |parts: &Vec<Part>| {
                 let count = |part| parts.iter().filter(|&&one| one == part).count();
@@ -233,7 +236,7 @@ mod tests {
             };
             for parts in moves.filter(few) {
                 for rebuilding in 0..1_u32 << count {
-                    let of = |(place, &part)| replica(place, part, rebuilding & (1 << place) != 0);
+                    let of = |(index, &part)| replica(index, part, rebuilding & (1 << index) != 0);
                     let replicas: Vec<_> = parts.iter().enumerate().map(of).collect();
                     for stage in [Stage::Settled, Stage::WriteBoth, Stage::ReadNew] {
                         if ReplicaSet::new(Epoch::new(1), stage, &replicas).is_ok() {
@@ -432,8 +435,8 @@ mod tests {
         assert_eq!(of(Level::Exactly(0)), Err(Impossible::None));
         assert_eq!(
             alloc::format!("{four}; {all}"),
-            "4 replicas asked for, of 3; 3 replicas needed to read from, and only 2 are whole; the \
-             others are being rebuilt"
+            "4 replicas requested, but the partition has 3; 3 readable replicas are needed, but \
+             only 2 are in sync; the others are rebuilding"
         );
     }
 }

@@ -31,7 +31,7 @@ impl Standing {
         let those = |wanted: &dyn Fn(Health) -> bool| {
             let all = replicas.nodes().iter().enumerate();
             all.filter(|&(_, &node)| wanted(health(node)))
-                .map(|(place, _)| place)
+                .map(|(index, _)| index)
                 .collect()
         };
         Self {
@@ -46,7 +46,7 @@ impl Standing {
     // rename: deprioritize_slow
     pub fn but_slow(mut self, is_slow: impl Fn(NodeId) -> bool) -> Self {
         let nodes = self.replicas.nodes();
-        let slow = self.healthy.iter().filter(|&place| is_slow(nodes[place]));
+        let slow = self.healthy.iter().filter(|&index| is_slow(nodes[index]));
         self.healthy = self.healthy.without(slow.collect());
         self
     }

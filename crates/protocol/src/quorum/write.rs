@@ -48,7 +48,7 @@ use crate::random::Random;
 use crate::time::Time;
 pub use interface::{Answer, Conflict, Copies, Effect, Input, Outcome, Request, Tuning, Why};
 
-use versioning::Ask;
+use versioning::MintRequest;
 
 /// The coordinator of one write.
 #[derive(Clone, Debug, Hash)]
@@ -69,13 +69,13 @@ pub struct Write {
     rounds: u8,
     /// The most recent version.
     version: Option<Version>,
-    copies: Holders,
+    copies: Progress,
     /// Replicas that failed to mint, or did not respond in time.
     tried: Members,
     /// Replicas that were asked again with a higher limit.
     raised: Members,
     /// The most recent unanswered mint request, unless a later request may have taken effect.
-    silent: Option<Ask>,
+    unanswered: Option<MintRequest>,
     /// Unanswered mint requests after which another replica was tried.
     unresolved: Vec<Attempt>,
     /// A mint request may have taken effect, and its result will never be known.
@@ -92,7 +92,7 @@ pub struct Write {
 
 /// The replication progress of the most recent version.
 #[derive(Clone, Debug, Default, Hash)]
-struct Holders {
+struct Progress {
     /// Replicas on which the version or a successor is durable.
     durable: Members,
     /// Replicas that count for the order check.
@@ -109,7 +109,7 @@ struct Holders {
 enum Phase {
     /// Waiting for the response to a mint request.
     Minting {
-        ask: Ask,
+        ask: MintRequest,
         /// The time at which to try another replica, if one remains.
         patience: Option<Time>,
     },
@@ -145,7 +145,7 @@ impl Write {
     #[cfg(feature = "plant")]
     #[must_use]
     pub fn with_plant(request: Request, tuning: Tuning, now: Time, plant: Plant) -> Self {
-        Self::planted(request, tuning, now, (None, Planted(Some(plant))))
+        Self::planted(request, tuning, now, (None, Planted::new(plant)))
     }
 
     fn planted(
@@ -167,10 +167,10 @@ impl Write {
             attempt: Attempt::default(),
             rounds: 0,
             version: None,
-            copies: Holders::default(),
+            copies: Progress::default(),
             tried: Members::default(),
             raised: Members::default(),
-            silent: None,
+            unanswered: None,
             unresolved: Vec::new(),
             lost: false,
             failures: [None; REPLICAS_MAX],
@@ -189,7 +189,7 @@ impl Write {
             _ if matches!(self.phase, Phase::Over) => {}
             _ if now >= self.request.deadline => self.deadline_passed(now, &input),
             Input::Wake => self.wake(now),
-            Input::Minted { attempt, version } => self.mint_answered(now, attempt, version),
+            Input::Minted { attempt, version } => self.on_minted(now, attempt, version),
             Input::Purged { version } => self.purged(version),
             Input::Answered {
                 from,
@@ -293,11 +293,11 @@ impl Write {
             Phase::Minting {
                 patience: Some(until),
                 ..
-            } if now >= until => self.minter_is_silent(now),
+            } if now >= until => self.on_mint_timeout(now),
             Phase::Storing {
                 patience: Some(until),
                 ..
-            } if now >= until => self.replicas_are_silent(now),
+            } if now >= until => self.on_store_timeout(now),
             Phase::Pausing { until } if now >= until => self.ask_next(now),
             _ => {}
         }
@@ -308,9 +308,9 @@ impl Write {
     fn deadline_passed(&mut self, now: Time, input: &Input) {
         if let Input::Answered { from, attempt, .. } = *input
             && attempt == self.attempt
-            && let Some(place) = self.replicas().place(from)
+            && let Some(index) = self.replicas().index(from)
         {
-            self.copies.durable.insert(place);
+            self.copies.durable.insert(index);
         }
         self.end(now, Why::Deadline);
     }
@@ -318,13 +318,13 @@ impl Write {
     fn failed(&mut self, now: Time, from: NodeId, attempt: Attempt, failure: Failure) {
         match &self.phase {
             Phase::Minting { ask, .. } if ask.attempt == attempt => {
-                self.mint_failed(now, failure);
+                self.on_mint_failed(now, failure);
             }
             Phase::Storing { .. } if self.attempt == attempt => {
-                self.store_failed(from, failure);
-                self.weigh(now);
+                self.on_store_failed(from, failure);
+                self.evaluate(now);
             }
-            _ => self.settle(attempt, failure.did_nothing()),
+            _ => self.resolve_unanswered(attempt, failure.did_nothing()),
         }
     }
 
@@ -346,7 +346,7 @@ impl Write {
         self.tried = Members::default();
         self.raised = Members::default();
         self.failures = [None; REPLICAS_MAX];
-        self.silent = None;
+        self.unanswered = None;
         match (self.request.conflict, self.version) {
             // A multi-value version keeps its dot across epochs. Replicate it again and count the
             // acknowledgements from zero.
@@ -354,13 +354,13 @@ impl Write {
                 Ok(needs) => {
                     self.needs = needs;
                     self.attempt.0 += 1;
-                    self.copies = Holders::default();
+                    self.copies = Progress::default();
                     self.store_all(now, version);
                 }
                 Err(impossible) => self.end(now, Why::Impossible(impossible)),
             },
             _ => {
-                self.copies = Holders::default();
+                self.copies = Progress::default();
                 self.begin(now);
             }
         }
@@ -410,7 +410,7 @@ impl Write {
     }
 
     fn copies(&self) -> Copies {
-        let Holders {
+        let Progress {
             durable, hinted, ..
         } = self.copies;
         Copies {

@@ -119,13 +119,13 @@ impl Members {
 
     /// Returns whether the nodes that satisfy `yes` form a quorum: a majority of the voters and, in
     /// a joint configuration, of the old voters too. A group without voters has no quorum.
-    pub(super) fn decide(&self, yes: impl Fn(NodeId) -> bool) -> bool {
+    pub(super) fn is_quorum(&self, yes: impl Fn(NodeId) -> bool) -> bool {
         !self.voters.is_empty() && majority(&self.voters, &yes) && majority(&self.outgoing, &yes)
     }
 
     /// Returns whether the nodes that satisfy `no` make a quorum impossible.
-    pub(super) fn forbid(&self, no: impl Fn(NodeId) -> bool) -> bool {
-        !self.decide(|node| !no(node))
+    pub(super) fn blocks_quorum(&self, no: impl Fn(NodeId) -> bool) -> bool {
+        !self.is_quorum(|node| !no(node))
     }
 
     /// Returns the configuration after `change`, or `None` if the change is invalid. Only learners
@@ -180,7 +180,7 @@ impl Members {
     }
 
     /// Returns the configuration that follows this joint configuration.
-    pub(super) fn left_joint(&self) -> Self {
+    pub(super) fn leave_joint(&self) -> Self {
         Self {
             outgoing: Vec::new(),
             ..self.clone()
@@ -215,7 +215,7 @@ impl Configurations {
 
     /// Returns the configuration in effect and its log index.
     pub(super) fn newest(&self) -> (Index, &Members) {
-        let (index, members) = self.0.last().expect("the snapshot's is always there");
+        let (index, members) = self.0.last().expect("the snapshot has a configuration");
         (*index, members)
     }
 
@@ -224,15 +224,15 @@ impl Configurations {
     }
 
     /// Drops the configurations from `index` on, after the log was truncated there.
-    pub(super) fn cut(&mut self, index: Index) {
+    pub(super) fn truncate(&mut self, index: Index) {
         self.0.retain(|(at, _)| *at < index);
     }
 
     /// Drops the configurations superseded at `index`, the new base of the log. Returns the
     /// configuration in effect at that index.
     pub(super) fn compact(&mut self, index: Index) -> Members {
-        let rules = self.ruling_at(index);
-        self.0.drain(..rules);
+        let position = self.position_at(index);
+        self.0.drain(..position);
         self.0[0].1.clone()
     }
 
@@ -241,15 +241,15 @@ impl Configurations {
     /// A demoted voter may campaign until its demotion is committed, because the group may still
     /// need its vote and its log.
     pub(super) fn may_campaign(&self, node: NodeId, commit: Index) -> bool {
-        let since = self.0[self.ruling_at(commit)..].iter();
+        let since = self.0[self.position_at(commit)..].iter();
         since
             .into_iter()
             .any(|(_, members)| members.has_voter(node))
     }
 
-    fn ruling_at(&self, index: Index) -> usize {
-        let rules = self.0.iter().rposition(|(at, _)| *at <= index);
-        rules.expect("the log begins at or before what is committed")
+    fn position_at(&self, index: Index) -> usize {
+        let position = self.0.iter().rposition(|(at, _)| *at <= index);
+        position.expect("the log starts at or before the commit index")
     }
 }
 
@@ -292,12 +292,12 @@ mod tests {
                 start.changed(Change::Demote(NodeId::new(3)), all).unwrap(),
             ),
             (start.clone(), joint.clone()),
-            (joint.clone(), joint.left_joint()),
+            (joint.clone(), joint.leave_joint()),
         ];
         for (before, after) in steps {
             for (one, other) in (0..64u64).flat_map(|one| (0..64).map(move |other| (one, other))) {
                 let says = |set: u64| move |node: NodeId| set >> node.get() & 1 == 1;
-                if before.decide(says(one)) && after.decide(says(other)) {
+                if before.is_quorum(says(one)) && after.is_quorum(says(other)) {
                     assert_ne!(one & other, 0, "raft-4: {before:?} and {after:?}");
                 }
             }
@@ -310,8 +310,8 @@ mod tests {
         for no in 0..32u64 {
             let says_no = |node: NodeId| no >> node.get() & 1 == 1;
             let left = (0..32u64)
-                .any(|yes| yes & no == 0 && joint.decide(|node| yes >> node.get() & 1 == 1));
-            assert_eq!(joint.forbid(says_no), !left, "{no:b}");
+                .any(|yes| yes & no == 0 && joint.is_quorum(|node| yes >> node.get() & 1 == 1));
+            assert_eq!(joint.blocks_quorum(says_no), !left, "{no:b}");
         }
     }
 
@@ -346,12 +346,12 @@ mod tests {
         )
         .unwrap();
         assert_eq!(replaced, members(&[2], &[1], &[1]));
-        assert_eq!(replaced.left_joint(), members(&[2], &[1], &[]));
+        assert_eq!(replaced.leave_joint(), members(&[2], &[1], &[]));
     }
 
     #[test]
     fn nobody_decides_for_nobody() {
-        assert!(!Members::default().decide(|_| true));
-        assert!(Members::default().forbid(|_| false));
+        assert!(!Members::default().is_quorum(|_| true));
+        assert!(Members::default().blocks_quorum(|_| false));
     }
 }

@@ -406,8 +406,8 @@ mod tests {
     fn there_and_back<T: Encoded + PartialEq + fmt::Debug>(value: &T) {
         let bytes = value.to_vec();
         assert_eq!(T::decode(&bytes).as_ref(), Ok(value));
-        for cut in 0..bytes.len() {
-            assert!(T::decode(&bytes[..cut]).is_err(), "cut at {cut}");
+        for truncate in 0..bytes.len() {
+            assert!(T::decode(&bytes[..truncate]).is_err(), "cut at {cut}");
         }
         assert!(T::decode(&[&bytes[..], &[0]].concat()).is_err());
     }

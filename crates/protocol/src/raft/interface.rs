@@ -116,7 +116,7 @@ pub struct DamagedLog {
 impl fmt::Display for DamagedLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let index = self.index.get();
-        write!(f, "the log of the group is damaged at entry {index}")
+        write!(f, "the Raft log is corrupt at entry {index}")
     }
 }
 

@@ -50,7 +50,7 @@ impl Log {
         if index == self.base() {
             return Some(self.snapshot.term);
         }
-        self.place(index)
+        self.offset(index)
             .and_then(|at| self.entries.get(at))
             .map(|entry| entry.term)
     }
@@ -66,8 +66,8 @@ impl Log {
     }
 
     /// Removes the entries from `index` on.
-    pub(super) fn cut(&mut self, index: Index) {
-        let keep = self.place(index).expect("only entries are cut");
+    pub(super) fn truncate(&mut self, index: Index) {
+        let keep = self.offset(index).expect("only entries are cut");
         self.entries.truncate(keep);
         self.unwritten = self.unwritten.map(|unwritten| unwritten.min(index));
     }
@@ -126,7 +126,7 @@ impl Log {
             .skip(usize::try_from(skipped).unwrap_or(usize::MAX))
     }
 
-    fn place(&self, index: Index) -> Option<usize> {
+    fn offset(&self, index: Index) -> Option<usize> {
         let behind = index.beyond(self.base()).checked_sub(1)?;
         usize::try_from(behind).ok()
     }
@@ -189,7 +189,7 @@ mod tests {
         let mut log = log();
         assert_eq!(indexes(&log.take_unwritten()), [7]);
         log.push(entry(8, 2));
-        log.cut(Index::new(6));
+        log.truncate(Index::new(6));
         log.push(entry(6, 3));
         assert_eq!(indexes(&log.take_unwritten()), [6]);
         assert_eq!(log.last(), Index::new(6));

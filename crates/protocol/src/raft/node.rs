@@ -29,7 +29,7 @@ use super::message::{Body, Message, Round};
 use crate::random::Random;
 use crate::time::Time;
 use reads::Reads;
-use replication::Peer;
+use replication::Progress;
 
 /// One member of a Raft group. See the [module documentation](super).
 ///
@@ -48,19 +48,19 @@ pub struct Group {
     log: Log,
     configurations: Configurations,
     /// The last index emitted in `Effect::Apply` or covered by an installed snapshot.
-    handed: Index,
+    applying: Index,
     /// The last locally durable index.
     durable: Index,
     durable_term: Term,
 
-    stance: Stance,
+    role: RoleState,
     leader: Option<NodeId>,
     leader_heard: Option<Time>,
     votes: BTreeMap<NodeId, bool>,
     election_at: Time,
     heartbeat_at: Time,
     quorum_check_at: Time,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, Progress>,
     /// The target and deadline of a leadership transfer in progress.
     transfer: Option<(NodeId, Time)>,
     round: Round,
@@ -75,7 +75,7 @@ pub struct Group {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Stance {
+enum RoleState {
     Follower,
     PreCandidate,
     Candidate,
@@ -142,9 +142,9 @@ impl Group {
             hard,
             log,
             configurations,
-            handed: base,
+            applying: base,
             durable: last,
-            stance: Stance::Follower,
+            role: RoleState::Follower,
             leader: None,
             leader_heard: None,
             votes: BTreeMap::new(),
@@ -161,11 +161,11 @@ impl Group {
             next_batch: 1,
             effects: VecDeque::new(),
         };
-        group.arm_election();
-        if group.decides(|node| node == id) {
-            group.election_at = now; // there is nobody to wait for
+        group.reset_election_timer();
+        if group.has_quorum(|node| node == id) {
+            group.election_at = now; // a sole voter can campaign immediately
         }
-        group.hand_out();
+        group.emit_effects();
         Ok(group)
     }
 
@@ -177,7 +177,7 @@ impl Group {
             Input::Received { from, message } => self.received(from, message),
             Input::Persisted { number } => self.persisted(number),
             Input::Propose { id, data } => {
-                let taken = self.takes_proposals();
+                let taken = self.accepts_proposals();
                 self.propose(id, taken.then_some(Payload::Data(data)));
             }
             Input::Change { id, change } => {
@@ -189,7 +189,7 @@ impl Group {
             Input::Compact { index, state } => self.compact(index, state),
             Input::SnapshotLost { to } => self.snapshot_lost(to),
         }
-        self.hand_out();
+        self.emit_effects();
     }
 
     /// Returns the next effect to perform, in order.
@@ -200,8 +200,8 @@ impl Group {
     /// Returns when to send [`Input::Wake`], or `None` if no timer is needed.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        match self.stance {
-            Stance::Leader => Some(self.heartbeat_at.min(self.quorum_check_at)),
+        match self.role {
+            RoleState::Leader => Some(self.heartbeat_at.min(self.quorum_check_at)),
             _ => self.may_campaign().then_some(self.election_at),
         }
     }
@@ -210,10 +210,10 @@ impl Group {
     #[must_use]
     pub fn status(&self) -> Status {
         Status {
-            role: match self.stance {
-                Stance::Follower => Role::Follower,
-                Stance::PreCandidate | Stance::Candidate => Role::Candidate,
-                Stance::Leader => Role::Leader,
+            role: match self.role {
+                RoleState::Follower => Role::Follower,
+                RoleState::PreCandidate | RoleState::Candidate => Role::Candidate,
+                RoleState::Leader => Role::Leader,
             },
             term: self.hard.term,
             leader: self.leader,
@@ -230,7 +230,7 @@ impl Group {
     /// Injects a bug.
     #[cfg(feature = "plant")]
     pub fn plant(&mut self, defect: Plant) {
-        self.planted = Planted(Some(defect));
+        self.planted = Planted::new(defect);
     }
 
     /// Returns the configuration in effect, which is the latest one in the log.
@@ -238,11 +238,11 @@ impl Group {
         self.configurations.newest().1
     }
 
-    fn decides(&self, yes: impl Fn(NodeId) -> bool) -> bool {
+    fn has_quorum(&self, yes: impl Fn(NodeId) -> bool) -> bool {
         if self.planted.has(Plant::OldQuorumIgnored) {
-            return self.members().left_joint().decide(yes);
+            return self.members().leave_joint().is_quorum(yes);
         }
-        self.members().decide(yes)
+        self.members().is_quorum(yes)
     }
 
     fn others(&self) -> Vec<NodeId> {
@@ -257,14 +257,14 @@ impl Group {
     }
 
     fn wake(&mut self) {
-        if self.stance != Stance::Leader {
+        if self.role != RoleState::Leader {
             if self.now >= self.election_at {
-                self.ask_for_votes(true, false);
+                self.campaign(true, false);
             }
             return;
         }
-        if self.now >= self.quorum_check_at && !self.is_still_followed() {
-            return self.follow(self.hard.term, None);
+        if self.now >= self.quorum_check_at && !self.check_quorum() {
+            return self.become_follower(self.hard.term, None);
         }
         if self.transfer.is_some_and(|(_, until)| until <= self.now) {
             self.transfer = None;
@@ -278,11 +278,11 @@ impl Group {
         let Message { term, body } = message;
         let unasked = matches!(body, Body::Vote { force: false, .. });
         // Ignore vote requests while the current leader is known to be alive.
-        if unasked && term > self.hard.term && self.hears_leader() {
+        if unasked && term > self.hard.term && self.has_live_leader() {
             return;
         }
         if term < self.hard.term {
-            return self.received_late(from, &body);
+            return self.reject_stale_term(from, &body);
         }
         if term > self.hard.term {
             match body {
@@ -292,8 +292,10 @@ impl Group {
                     pre: true,
                     granted: true,
                 } => {}
-                Body::Append { .. } | Body::Snapshot { .. } => self.follow(term, Some(from)),
-                _ => self.follow(term, None),
+                Body::Append { .. } | Body::Snapshot { .. } => {
+                    self.become_follower(term, Some(from))
+                }
+                _ => self.become_follower(term, None),
             }
         }
         match body {
@@ -303,9 +305,9 @@ impl Group {
                 last_term,
                 ..
             } => {
-                self.asked_for_vote(from, term, pre, (last_term, last_index));
+                self.on_vote_request(from, term, pre, (last_term, last_index));
             }
-            Body::VoteReply { pre, granted } => self.received_vote(from, pre, granted),
+            Body::VoteReply { pre, granted } => self.on_vote_response(from, pre, granted),
             Body::Append {
                 prev,
                 prev_term,
@@ -313,11 +315,11 @@ impl Group {
                 commit,
                 round,
             } => {
-                self.hear_leader(from);
-                self.take_entries(from, (prev, prev_term), entries, commit, round);
+                self.on_leader_contact(from);
+                self.on_append(from, (prev, prev_term), entries, commit, round);
             }
             Body::Snapshot { snapshot, round } => {
-                self.hear_leader(from);
+                self.on_leader_contact(from);
                 self.install(from, snapshot, round);
             }
             Body::AppendReply {
@@ -326,16 +328,16 @@ impl Group {
                 prev,
                 round,
             } => {
-                self.received_reply(from, ok, index, prev, round);
+                self.on_append_response(from, ok, index, prev, round);
             }
-            Body::TimeoutNow => self.take_over(),
-            Body::ReadAsk { id } => self.read_asked(from, id),
+            Body::TimeoutNow => self.on_timeout_now(),
+            Body::ReadAsk { id } => self.on_read_request(from, id),
             Body::ReadReply { id, at } => self.effects.push_back(Effect::ReadAt { id, at }),
         }
     }
 
     /// Rejects a message from an earlier term, so that its sender learns the current term.
-    fn received_late(&mut self, from: NodeId, body: &Body) {
+    fn reject_stale_term(&mut self, from: NodeId, body: &Body) {
         let reply = match body {
             Body::Append { prev, .. } => refusal(*prev),
             Body::Snapshot { snapshot, .. } => refusal(snapshot.index),
@@ -345,7 +347,7 @@ impl Group {
             },
             _ => return,
         };
-        self.promise(from, self.hard.term, reply);
+        self.send_after_persist(from, self.hard.term, reply);
     }
 
     /// Sends a message that does not depend on this step's writes. ORDER: it still waits until its
@@ -363,7 +365,7 @@ impl Group {
     }
 
     /// ORDER: sends a message once all writes up to and including this step are durable.
-    fn promise(&mut self, to: NodeId, term: Term, body: Body) {
+    fn send_after_persist(&mut self, to: NodeId, term: Term, body: Body) {
         self.step
             .send_when_durable
             .push((to, Message { term, body }));
@@ -390,10 +392,10 @@ impl Group {
                 self.durable = self.durable.max(index);
             }
         }
-        match self.stance {
-            Stance::Candidate => self.count_own_vote(),
-            Stance::Leader => self.advance_commit(),
-            Stance::Follower | Stance::PreCandidate => {}
+        match self.role {
+            RoleState::Candidate => self.count_own_vote(),
+            RoleState::Leader => self.advance_commit(),
+            RoleState::Follower | RoleState::PreCandidate => {}
         }
     }
 
@@ -412,15 +414,15 @@ impl Group {
     }
 
     /// Turns the changes of this step into effects, in the order in which they must be performed.
-    fn hand_out(&mut self) {
+    fn emit_effects(&mut self) {
         for (to, message) in core::mem::take(&mut self.step.send_now) {
             self.effects.push_back(Effect::Send { to, message });
         }
         let entries = self.log.take_unwritten();
         let writes = self.step.hard || self.step.snapshot || !entries.is_empty();
-        let promises = !self.step.send_when_durable.is_empty();
+        let has_deferred = !self.step.send_when_durable.is_empty();
         // A message that depends on durable state must also wait for the batches of earlier steps.
-        if writes || (promises && !self.in_flight.is_empty()) {
+        if writes || (has_deferred && !self.in_flight.is_empty()) {
             self.persist(entries);
         } else {
             for (to, message) in core::mem::take(&mut self.step.send_when_durable) {
@@ -428,7 +430,7 @@ impl Group {
             }
         }
         self.step = Step::default();
-        self.hand_to_apply();
+        self.emit_committed();
     }
 
     fn persist(&mut self, entries: Vec<Entry>) {
@@ -454,7 +456,7 @@ impl Group {
         }));
     }
 
-    fn hand_to_apply(&mut self) {
+    fn emit_committed(&mut self) {
         let durable = if self.planted.has(Plant::ApplyBeforeDurable) {
             self.log.last()
         } else {
@@ -464,11 +466,11 @@ impl Group {
             true => durable,
             false => self.hard.commit.min(durable),
         };
-        if ready <= self.handed {
+        if ready <= self.applying {
             return;
         }
-        let entries = self.log.between(self.handed, ready);
-        self.handed = ready;
+        let entries = self.log.between(self.applying, ready);
+        self.applying = ready;
         let terms: Vec<_> = entries
             .iter()
             .map(|entry| (entry.index, entry.term))

@@ -131,7 +131,7 @@ impl Task {
     }
 
     fn new(sources: Vec<(Source, usize)>, needed: usize, path: Path, since: Epoch) -> Option<Self> {
-        let all: usize = sources.iter().map(|(_, counts)| counts).sum();
+        let all: usize = sources.iter().map(|(_, weight)| weight).sum();
         (all >= needed).then_some(Self {
             sources,
             needed,

@@ -14,14 +14,14 @@ use super::{Failure, Page, Transfer};
 use crate::time::Time;
 
 /// Maximum number of pages in flight. This slows streaming down when disks or CPUs are busy.
-const AT_ONCE_MAX: usize = 4;
+const IN_FLIGHT_MAX: usize = 4;
 /// A request older than this counts only against the limit of its own source.
-const PLACE_KEPT: Duration = Duration::from_secs(1);
+const SLOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// While client requests are queueing, the rate is divided by this factor. Streaming never stops
 /// entirely, because partitions are under-replicated in the meantime.
-const PARTS_WHILE_REQUESTS_WAIT: u64 = 4;
+const BUSY_RATE_DIVISOR: u64 = 4;
 /// The bytes charged for a page that was received but not applied.
-const COST_IN_VAIN: u64 = 1 << 20;
+const WASTED_PAGE_COST: u64 = 1 << 20;
 
 /// The shared streaming budget of a node.
 #[derive(Clone, Debug)]
@@ -46,15 +46,11 @@ impl Throttle {
         let (cost, rest) = match result {
             Ok(page) => (page.cost, page.rest),
             Err(Failure::Destination | Failure::Skew | Failure::Malformed) => {
-                (COST_IN_VAIN, Duration::ZERO)
+                (WASTED_PAGE_COST, Duration::ZERO)
             }
             Err(_) => return,
         };
-        let times = if requests_wait {
-            PARTS_WHILE_REQUESTS_WAIT
-        } else {
-            1
-        };
+        let times = if requests_wait { BUSY_RATE_DIVISOR } else { 1 };
         let until = self
             .rate
             .take(now, cost.saturating_mul(times))
@@ -65,32 +61,37 @@ impl Throttle {
     /// Returns the key of the transfer that may request a page, if any.
     ///
     /// The first ready transfer is chosen, so that a few transfers finish before others begin.
-    pub fn next<'a, Who>(
+    pub fn next<'a, K>(
         &mut self,
         now: Time,
-        mut transfers: impl Iterator<Item = (Who, &'a Transfer)> + Clone,
-    ) -> Option<Who> {
+        mut transfers: impl Iterator<Item = (K, &'a Transfer)> + Clone,
+    ) -> Option<K> {
         self.closed_until = self.closed_until.filter(|until| now < *until);
         if self.closed_until.is_some() {
             return None;
         }
-        let asking = transfers
+        let in_flight = transfers
             .clone()
-            .filter_map(|(_, one)| Some((one.asking?.1, one.source())));
-        let asking: Vec<_> = asking.collect();
-        if asking
+            .filter_map(|(_, one)| Some((one.in_flight?.1, one.source())));
+        let in_flight: Vec<_> = in_flight.collect();
+        if in_flight
             .iter()
-            .filter(|(since, _)| now.since(*since) < PLACE_KEPT)
+            .filter(|(since, _)| now.since(*since) < SLOT_TIMEOUT)
             .count()
-            >= AT_ONCE_MAX
+            >= IN_FLIGHT_MAX
         {
             return None;
         }
-        let is_free =
-            |source| asking.iter().filter(|(_, asked)| *asked == source).count() < AT_ONCE_MAX;
-        let (who, _) = transfers
+        let is_free = |source| {
+            in_flight
+                .iter()
+                .filter(|(_, asked)| *asked == source)
+                .count()
+                < IN_FLIGHT_MAX
+        };
+        let (key, _) = transfers
             .find(|(_, one)| one.ready_at().is_some_and(|at| at <= now) && is_free(one.source()))?;
-        Some(who)
+        Some(key)
     }
 
     /// Returns when the rate limit allows the next page.

@@ -16,7 +16,7 @@ use ringwood_types::NodeId;
 use ringwood_wire::Encoded;
 
 use super::encode::MESSAGE_LEN_MAX;
-use super::gossip::{Rumors, Topic};
+use super::gossip::{GossipQueue, Topic};
 use super::health::Health;
 #[cfg(feature = "plant")]
 use super::injected_bugs;
@@ -32,7 +32,7 @@ use crate::time::Time;
 use probe::{Probe, Relay};
 
 /// Number of members per interval that receive pending gossip, in addition to the probed ones.
-const NEWS_PER_INTERVAL: usize = 2;
+const GOSSIP_FANOUT: usize = 2;
 /// Average number of gossip intervals between two digest comparisons.
 const COMPARE_INTERVALS: u32 = 30;
 
@@ -73,7 +73,7 @@ pub struct Detector {
     tuning: Tuning,
     planted: Planted,
     random: Random,
-    clock: OwnClock,
+    clock: RunningClock,
     health: Health,
     /// All members except this node.
     members: BTreeMap<NodeId, Member>,
@@ -85,10 +85,10 @@ pub struct Detector {
     probes: BTreeMap<u64, Probe>,
     relays: BTreeMap<u64, Relay>,
     next_number: u64,
-    rumors: Rumors,
+    queue: GossipQueue,
     brake: Option<Brake>,
     /// The last time at which the failure guard was active.
-    braked: Time,
+    guard_active_at: Time,
     tick_at: Time,
     compare_at: Time,
     effects: VecDeque<Effect>,
@@ -96,12 +96,12 @@ pub struct Detector {
 
 /// A clock that excludes process pauses, so that they do not count as silence of other members.
 #[derive(Debug)]
-struct OwnClock {
+struct RunningClock {
     now: Time,
     lost: Duration,
 }
 
-impl OwnClock {
+impl RunningClock {
     fn running(&self) -> Time {
         Time::ZERO.after(self.now.since(Time::ZERO.after(self.lost)))
     }
@@ -119,7 +119,7 @@ impl Detector {
         assert!(tuning.checked().is_ok(), "tuning is checked: {tuning:?}");
         assert!(generation > 0, "starts are counted from 1");
         let mut random = Random::new(seed);
-        let clock = OwnClock {
+        let clock = RunningClock {
             now,
             lost: Duration::ZERO,
         };
@@ -141,9 +141,9 @@ impl Detector {
             turn: 0,
             probes: BTreeMap::new(),
             relays: BTreeMap::new(),
-            rumors: Rumors::default(),
+            queue: GossipQueue::default(),
             brake: None,
-            braked: running,
+            guard_active_at: running,
             tick_at: first,
             compare_at: first,
             clock,
@@ -155,7 +155,7 @@ impl Detector {
     #[cfg(feature = "plant")]
     #[must_use]
     pub fn planted(mut self, defect: injected_bugs::Plant) -> Self {
-        self.planted = Planted(Some(defect));
+        self.planted = Planted::new(defect);
         self
     }
 
@@ -164,7 +164,7 @@ impl Detector {
         self.advance(now);
         match input {
             Input::Wake => {}
-            Input::Received { from, message } => self.hear(from, message),
+            Input::Received { from, message } => self.receive(from, message),
             Input::Members(members) => self.set_members(&members),
             Input::Tune(tuning) => self.tune(tuning),
         }
@@ -172,7 +172,7 @@ impl Detector {
         if self.clock.running() >= self.tick_at {
             self.tick();
         }
-        self.judge_all();
+        self.update_all_states();
     }
 
     /// Returns the next effect to perform, in order.
@@ -244,7 +244,7 @@ impl Detector {
             self.clock.lost += late;
             let intervals = late.as_micros() / interval.as_micros();
             self.health
-                .worse(u32::try_from(intervals).unwrap_or(u32::MAX));
+                .degrade(u32::try_from(intervals).unwrap_or(u32::MAX));
         }
     }
 
@@ -270,20 +270,20 @@ impl Detector {
                 self.change(node, State::PermanentlyFailed, Why::Committed);
             } else if !standing.has_failed && has_failed {
                 self.change(node, State::Down, Why::TakenBack);
-                self.start_anew(node);
-                self.judge(node, Why::TakenBack);
+                self.clear_suspicion(node);
+                self.update_state(node, Why::TakenBack);
             }
         }
     }
 
     /// Discards all reports about `node` and restarts its timeouts.
-    fn start_anew(&mut self, node: NodeId) {
+    fn clear_suspicion(&mut self, node: NodeId) {
         let running = self.clock.running();
         if let Some(member) = self.members.get_mut(&node) {
             (member.silence, member.missed_since, member.heard) = (None, None, running);
         }
         self.silent.remove(&node);
-        self.rumors.forget(node);
+        self.queue.forget(node);
     }
 
     /// Drops all state about a removed node.
@@ -294,7 +294,7 @@ impl Detector {
         self.probes.retain(|_, probe| probe.target != node);
         self.relays
             .retain(|_, relay| relay.asker != node && relay.target != node);
-        self.rumors.forget(node);
+        self.queue.forget(node);
     }
 
     fn tune(&mut self, tuning: Tuning) {
@@ -315,23 +315,24 @@ impl Detector {
             .max(running.after(interval / 2));
         self.probe_next();
         self.probe_again();
-        if !self.rumors.is_empty() {
-            for node in self.some(NEWS_PER_INTERVAL, |member| member.state == State::Healthy) {
+        if !self.queue.is_empty() {
+            for node in self.random_members(GOSSIP_FANOUT, |member| member.state == State::Healthy)
+            {
                 self.send(node, Body::News);
             }
         }
         if running >= self.compare_at {
             let wait = interval * COMPARE_INTERVALS;
             self.compare_at = running.after(wait / 2 + self.random.shorter_than(wait));
-            for node in self.some(1, |member| member.state.is_local()) {
+            for node in self.random_members(1, |member| member.state.is_local()) {
                 self.compare(node, false);
             }
         }
-        self.look_at_brake();
+        self.update_guard();
     }
 
     /// Picks up to `count` distinct random members that satisfy `fits`.
-    fn some(&mut self, count: usize, fits: impl Fn(&Member) -> bool) -> Vec<NodeId> {
+    fn random_members(&mut self, count: usize, fits: impl Fn(&Member) -> bool) -> Vec<NodeId> {
         let mut found = Vec::new();
         for _ in 0..4 * count + 8 {
             if found.len() == count || self.order.is_empty() {
@@ -357,53 +358,53 @@ impl Detector {
         let first = self
             .members
             .get(&to)
-            .and_then(|member| self.rumor(to, member));
-        let first = first.filter(|rumor| rumor.claim != Claim::Alive);
+            .and_then(|member| self.update(to, member));
+        let first = first.filter(|update| update.claim != Claim::Alive);
         message.rumors.extend(first);
-        room -= first.map_or(0, |rumor| rumor.to_vec().len());
-        let (limit, is_bound) = (self.times_said(), !self.planted.has(Plant::NoBound));
-        let mut rumors = core::mem::take(&mut self.rumors);
-        rumors.say(limit, |topic| {
-            let Some(rumor) = self.rumor_of(topic) else {
-                return true; // void by now: as good as said
+        room -= first.map_or(0, |update| update.to_vec().len());
+        let (limit, is_bound) = (self.retransmit_limit(), !self.planted.has(Plant::NoBound));
+        let mut queue = core::mem::take(&mut self.queue);
+        queue.transmit(limit, |topic| {
+            let Some(update) = self.update_for_topic(topic) else {
+                return true; // an obsolete update counts as sent
             };
-            let len = rumor.to_vec().len();
+            let len = update.to_vec().len();
             if len > room && is_bound {
                 return false;
             }
             room = room.saturating_sub(len);
-            message.rumors.push(rumor);
+            message.rumors.push(update);
             true
         });
-        self.rumors = rumors;
+        self.queue = queue;
         self.effects.push_back(Effect::Send { to, message });
     }
 
     /// Returns how often each update is retransmitted, so that it reaches all members with high
     /// probability.
-    fn times_said(&self) -> u32 {
+    fn retransmit_limit(&self) -> u32 {
         if self.planted.has(Plant::NoBound) {
             return u32::MAX;
         }
         2 * (self.members.len() + 2).ilog2() + 2
     }
 
-    fn rumor_of(&self, topic: Topic) -> Option<Rumor> {
+    fn update_for_topic(&self, topic: Topic) -> Option<Rumor> {
         let Topic { node, reporter } = topic;
         if node == self.me {
             let (life, claim) = (self.life, Claim::Alive);
             return Some(Rumor { node, life, claim });
         }
         let member = self.members.get(&node)?;
-        let rumor = self.rumor(node, member)?;
-        match (reporter, rumor.claim) {
-            (None, Claim::Alive) => Some(rumor),
+        let update = self.update(node, member)?;
+        match (reporter, update.claim) {
+            (None, Claim::Alive) => Some(update),
             (Some(reporter), Claim::Silent { silent_for, .. }) => {
                 let claim = Claim::Silent {
                     silent_for,
                     reporter,
                 };
-                Some(Rumor { claim, ..rumor })
+                Some(Rumor { claim, ..update })
             }
             _ => None,
         }
@@ -411,7 +412,7 @@ impl Detector {
 
     /// Summarises a member's state as one gossip update. Returns `None` if nothing is known about
     /// it.
-    fn rumor(&self, node: NodeId, member: &Member) -> Option<Rumor> {
+    fn update(&self, node: NodeId, member: &Member) -> Option<Rumor> {
         let claim = match &member.silence {
             None => Claim::Alive,
             Some(silence) => Claim::Silent {

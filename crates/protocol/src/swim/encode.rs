@@ -106,7 +106,7 @@ impl Encoded for Message {
                 to.bool(is_answer);
             }
         }
-        self.rumors.iter().for_each(|rumor| rumor.write(to));
+        self.rumors.iter().for_each(|update| update.write(to));
     }
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn a_longer_message_is_refused() {
         let life = Life::of_start(1);
-        let rumor = Rumor {
+        let update = Rumor {
             node: NodeId::new(1),
             life,
             claim: Claim::Alive,
@@ -226,7 +226,7 @@ mod tests {
         let with = |count| Message {
             life,
             body: Body::News,
-            rumors: Vec::from_iter([rumor].repeat(count)),
+            rumors: Vec::from_iter([update].repeat(count)),
         };
         let (one, none) = (with(1).to_vec().len(), with(0).to_vec().len());
         let most = (MESSAGE_LEN_MAX - none) / (one - none);

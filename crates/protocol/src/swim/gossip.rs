@@ -21,13 +21,13 @@ pub(super) struct Topic {
 type Rank = (u32, Reverse<u64>);
 
 #[derive(Debug, Default)]
-pub(super) struct Rumors {
+pub(super) struct GossipQueue {
     ranks: BTreeMap<Topic, Rank>,
     order: BTreeSet<(Rank, Topic)>,
     next: u64,
 }
 
-impl Rumors {
+impl GossipQueue {
     pub(super) fn is_empty(&self) -> bool {
         self.ranks.is_empty()
     }
@@ -52,15 +52,15 @@ impl Rumors {
 
     /// Passes updates to `send` in priority order until it returns `false`. Drops those that have
     /// been sent `limit` times.
-    pub(super) fn say(&mut self, limit: u32, mut say: impl FnMut(Topic) -> bool) {
-        let mut said = Vec::new();
+    pub(super) fn transmit(&mut self, limit: u32, mut send: impl FnMut(Topic) -> bool) {
+        let mut sent = Vec::new();
         for (rank, topic) in &self.order {
-            if !say(*topic) {
+            if !send(*topic) {
                 break;
             }
-            said.push((*rank, *topic));
+            sent.push((*rank, *topic));
         }
-        for ((times, number), topic) in said {
+        for ((times, number), topic) in sent {
             self.remove(topic);
             if times + 1 < limit {
                 self.insert(topic, (times + 1, number));
@@ -91,38 +91,38 @@ mod tests {
         }
     }
 
-    fn said(rumors: &mut Rumors, limit: u32, room: usize) -> Vec<u64> {
-        let mut said = Vec::new();
-        rumors.say(limit, |topic| {
-            let fits = said.len() < room;
+    fn sent(rumors: &mut GossipQueue, limit: u32, room: usize) -> Vec<u64> {
+        let mut sent = Vec::new();
+        rumors.transmit(limit, |topic| {
+            let fits = sent.len() < room;
             if fits {
-                said.push(topic.node.get());
+                sent.push(topic.node.get());
             }
             fits
         });
-        said
+        sent
     }
 
     #[test]
     fn member_4_each_is_said_so_often_the_newest_and_least_said_first() {
-        let mut rumors = Rumors::default();
+        let mut rumors = GossipQueue::default();
         (1..=3).for_each(|node| rumors.add(topic(node, None)));
-        assert_eq!(said(&mut rumors, 2, 2), [3, 2]);
-        assert_eq!(said(&mut rumors, 2, 2), [1, 3]);
+        assert_eq!(sent(&mut rumors, 2, 2), [3, 2]);
+        assert_eq!(sent(&mut rumors, 2, 2), [1, 3]);
         rumors.add(topic(2, None));
-        assert_eq!(said(&mut rumors, 2, 9), [2, 1]);
-        assert_eq!(said(&mut rumors, 2, 9), [2]);
+        assert_eq!(sent(&mut rumors, 2, 9), [2, 1]);
+        assert_eq!(sent(&mut rumors, 2, 9), [2]);
         assert!(rumors.is_empty());
     }
 
     #[test]
     fn what_is_void_is_not_said() {
-        let mut rumors = Rumors::default();
+        let mut rumors = GossipQueue::default();
         rumors.add(topic(1, None));
         rumors.add(topic(1, Some(5)));
         rumors.add(topic(2, Some(1)));
         rumors.forget(NodeId::new(1));
-        assert_eq!(said(&mut rumors, 9, 9), [2]);
+        assert_eq!(sent(&mut rumors, 9, 9), [2]);
         rumors.forget(NodeId::new(2));
         assert!(rumors.is_empty() && rumors.order.is_empty());
     }

@@ -20,16 +20,16 @@ impl Health {
         self.score
     }
 
-    pub(super) fn worse(&mut self, by: u32) {
+    pub(super) fn degrade(&mut self, by: u32) {
         self.score = self.score.saturating_add(by).min(SCORE_MAX);
     }
 
-    pub(super) fn better(&mut self) {
+    pub(super) fn improve(&mut self) {
         self.score = self.score.saturating_sub(1);
     }
 
     /// Multiplies `wait` by the score plus one.
-    pub(super) fn stretch(self, wait: Duration) -> Duration {
+    pub(super) fn scale(self, wait: Duration) -> Duration {
         wait * (self.score + 1)
     }
 }
@@ -41,14 +41,14 @@ mod tests {
     #[test]
     fn health_has_bounds_and_stretches_waits() {
         let mut health = Health::default();
-        health.better();
+        health.improve();
         let second = Duration::from_secs(1);
-        assert_eq!(health.stretch(second), second);
-        health.worse(2);
-        assert_eq!(health.stretch(second), second * 3);
-        health.worse(u32::MAX);
+        assert_eq!(health.scale(second), second);
+        health.degrade(2);
+        assert_eq!(health.scale(second), second * 3);
+        health.degrade(u32::MAX);
         assert_eq!(health.score(), SCORE_MAX);
-        health.better();
+        health.improve();
         assert_eq!(health.score(), SCORE_MAX - 1);
     }
 }

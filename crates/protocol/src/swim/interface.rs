@@ -113,23 +113,25 @@ pub enum Brake {
 impl fmt::Display for Brake {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoMember => f.write_str("this node is no member of the cluster, or was given up"),
+            Self::NoMember => {
+                f.write_str("this node is not a cluster member, or is marked as permanently failed")
+            }
             Self::MostUnreachable {
                 unreachable,
                 members,
             } => write!(
                 f,
-                "{unreachable} of {members} members do not answer: this node is probably cut off"
+                "{unreachable} of {members} members are unreachable; this node is probably cut off from the network"
             ),
             Self::ManyDown { down, allowed } => write!(
                 f,
-                "{down} members are down together, more than {allowed}: that has one cause, which may \
-                 pass (where it does not, remove them by hand)"
+                "{down} members are down at once (limit: {allowed}), which suggests a common cause; \
+                 if they do not come back, remove them manually"
             ),
             Self::Unwell { score } => {
                 write!(
                     f,
-                    "this node is slow or was stopped ({score} of 8): it trusts itself later"
+                    "this node is slow or was paused (local health score {score} of 8); waiting for it to recover"
                 )
             }
         }

@@ -115,27 +115,30 @@ pub enum Why {
 impl fmt::Display for Why {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Member => f.write_str("a member of which nothing bad is known"),
+            Self::Member => f.write_str("no failure reported"),
             Self::Silent {
                 silent_for,
                 reporter,
                 reporters,
             } => {
                 let seconds = silent_for.as_secs_f64();
-                write!(f, "silent for {seconds:.1} s, says node {reporter}")?;
+                write!(
+                    f,
+                    "unresponsive for {seconds:.1} s, reported by node {reporter}"
+                )?;
                 match reporters {
                     0 | 1 => Ok(()),
                     2 => f.write_str(" and another"),
                     more => write!(f, " and {} others", more - 1),
                 }
             }
-            Self::Answered => f.write_str("it answered a probe"),
-            Self::Refuted => f.write_str("it said itself that it is there"),
+            Self::Answered => f.write_str("responded to a probe"),
+            Self::Refuted => f.write_str("refuted a report that it was unresponsive"),
             Self::Restarted { generation } => {
-                write!(f, "it was started again (start {generation})")
+                write!(f, "restarted (generation {generation})")
             }
-            Self::Committed => f.write_str("the cluster agreed on it"),
-            Self::TakenBack => f.write_str("the cluster took its failure back"),
+            Self::Committed => f.write_str("committed by the metadata group"),
+            Self::TakenBack => f.write_str("the metadata group revoked its permanent failure"),
         }
     }
 }
@@ -184,11 +187,11 @@ mod tests {
         };
         assert_eq!(
             why(1).to_string(),
-            "silent for 5.2 s, says node 0000000000000002"
+            "unresponsive for 5.2 s, reported by node 0000000000000002"
         );
         assert_eq!(
             why(3).to_string(),
-            "silent for 5.2 s, says node 0000000000000002 and 2 others"
+            "unresponsive for 5.2 s, reported by node 0000000000000002 and 2 others"
         );
     }
 }

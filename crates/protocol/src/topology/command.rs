@@ -508,55 +508,55 @@ pub enum Refused {
 }
 
 impl fmt::Display for Refused {
-    #[allow(clippy::too_many_lines)] // a sentence each
+    #[allow(clippy::too_many_lines)] // one message per variant
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Forgotten { above } => write!(
                 f,
-                "a command of this number may have been applied before; number commands above {above}"
+                "a command with this number may already have been applied; use a number above {above}"
             ),
-            Self::UnknownNode { node } => write!(f, "node {node} is no member of this cluster"),
+            Self::UnknownNode { node } => write!(f, "node {node} is not a member of this cluster"),
             Self::NodeRemoved { node } => write!(
                 f,
                 "node {node} was removed from this cluster; to join again, it must start with an empty data directory"
             ),
             Self::NameTaken { by, same_address: false } => {
-                write!(f, "node {by} has that name; choose another")
+                write!(f, "node {by} already has that name; choose another")
             }
             Self::NameTaken { by, same_address: true } => write!(
                 f,
-                "node {by} has that name and address; if this is the same machine with an empty disk, it takes a new incarnation of that node"
+                "node {by} already has that name and address; if this is the same machine with an empty disk, it must rejoin as a new incarnation of that node"
             ),
             Self::AddressTaken { by } => {
-                write!(f, "node {by} has that peer address; choose another, or remove that node")
+                write!(f, "node {by} already has that peer address; choose another, or remove that node")
             }
             Self::InvalidNode => f.write_str(
-                "a node has a name of 1 to 63 of a-z, 0-9, '.', '_' and '-', two addresses, and a weight of 1 to 1000000",
+                "a node needs a name of 1 to 63 characters from a-z, 0-9, '.', '_' and '-', a peer and a client address, and a weight from 1 to 1000000",
             ),
             Self::NodeLives { node } => write!(
                 f,
-                "node {node} has not failed for good; a node that lives goes with `leave`, and one that has just died can be removed once it is down"
+                "node {node} is not permanently failed; use `leave` for a running node, or wait until a failed node is marked as down before removing it"
             ),
             Self::NodeFailed { node } => write!(
                 f,
-                "node {node} has failed for good; a node that does not live goes with `remove`"
+                "node {node} is permanently failed; use `remove` to take it out of the cluster"
             ),
-            Self::NodeGoes { node } => write!(f, "node {node} is on its way out"),
+            Self::NodeGoes { node } => write!(f, "node {node} is leaving or being removed"),
             Self::TooFewNodes { left, replicas } => write!(
                 f,
-                "{left} nodes would be left for {replicas} replicas of each partition; add a node first, or use `replace`, or allow fewer replicas"
+                "{left} nodes would be left for {replicas} replicas of each partition; add a node first, use `replace`, or allow fewer replicas"
             ),
-            Self::LastNode => f.write_str("it is the last node; add another one first"),
+            Self::LastNode => f.write_str("this is the last node of the cluster; add another node first"),
             Self::TooManyFailures { failed } => write!(
                 f,
-                "{failed} nodes have failed whose replicas are not made anew yet; a person may say that this one has failed too"
+                "{failed} failed nodes are still being re-replicated; only an operator can mark another node as permanently failed"
             ),
             Self::LastCopy { partition } => write!(
                 f,
-                "what the node holds of partition {partition} is nowhere else; bring it back, or accept the loss"
+                "the node has the only complete copy of partition {partition}; bring the node back, or accept the loss"
             ),
             Self::AnotherStart => f.write_str(
-                "another start of this node is registered: its disk is an older copy, and it must take a new incarnation; or another process runs on a copy of its data directory, and one of them must stop",
+                "another start of this node is registered: either its data directory is stale and needs a new incarnation, or a second process runs on a copy of the directory and one of the two must stop",
             ),
             Self::UnknownPartition { partition } => write!(f, "there is no partition {partition}"),
             Self::RingChanged { planned, now } => write!(
@@ -565,59 +565,59 @@ impl fmt::Display for Refused {
             ),
             Self::InvalidPlan { partition } => write!(
                 f,
-                "the plan for partition {partition} is none: 1 to {REPLICAS_MAX} different nodes that stay or hold it now"
+                "the plan for partition {partition} is invalid: it must list 1 to {REPLICAS_MAX} distinct nodes, each a regular member or a current replica"
             ),
-            Self::Moving { partition } => write!(f, "partition {partition} moves already"),
+            Self::Moving { partition } => write!(f, "partition {partition} is already moving"),
             Self::NothingToMove { partition } => write!(
                 f,
-                "partition {partition} is where it is wanted, or must wait for a replica or a node"
+                "partition {partition} is already at its target placement, or must wait for a replica or a node"
             ),
             Self::AnotherMove { partition } => write!(
                 f,
-                "partition {partition} does not move, or by another move; look again"
+                "partition {partition} has no such move in progress; check its current state"
             ),
             Self::AnotherStage { partition } => {
-                write!(f, "the move of partition {partition} stands at another stage; look again")
+                write!(f, "the move of partition {partition} is at a different stage; check its current state")
             }
             Self::TooLate { partition } => write!(
                 f,
-                "the move of partition {partition} is past its way back; a new plan can move it again"
+                "the move of partition {partition} can no longer be aborted; a new plan can move it back"
             ),
             Self::TooFewWitnesses { counted, needed } => write!(
                 f,
-                "{counted} of {needed} replicas whose word is needed have given it"
+                "{counted} of {needed} required replicas have confirmed the step"
             ),
             Self::Rebuilding { node } => {
-                write!(f, "the replica on node {node} is rebuilding; wait until it is whole")
+                write!(f, "the replica on node {node} is rebuilding; wait until it is in sync")
             }
             Self::NothingLost { partition } => write!(
                 f,
-                "partition {partition} has replicas enough to rebuild from; nothing is lost"
+                "partition {partition} has enough replicas to rebuild from; no data is lost"
             ),
             Self::UnknownIncarnation { incarnation } => {
-                write!(f, "incarnation {incarnation} is none that this can be done with")
+                write!(f, "incarnation {incarnation} is unknown or not eligible for this command")
             }
             Self::AnotherGoneStage { incarnation } => write!(
                 f,
-                "incarnation {incarnation} stands at another stage of its settling; look again"
+                "incarnation {incarnation} is at a different stage of incarnation GC; check its current state"
             ),
             Self::InvalidNamespaceName => f.write_str(
-                "a namespace has a name of 1 to 63 of a-z, 0-9, '.', '_' and '-', beginning with a letter or a digit",
+                "a namespace name must have 1 to 63 characters from a-z, 0-9, '.', '_' and '-', and start with a letter or a digit",
             ),
-            Self::NamespaceExists { id } => write!(f, "namespace {id} has that name"),
+            Self::NamespaceExists { id } => write!(f, "namespace {id} already has that name"),
             Self::UnknownNamespace { id } => write!(f, "there is no namespace {id}"),
             Self::NamespaceChanged { id } => {
-                write!(f, "namespace {id} has been changed meanwhile; read it again")
+                write!(f, "namespace {id} was modified concurrently; read it again and retry")
             }
             Self::DefaultNamespace => f.write_str("the default namespace cannot be dropped"),
-            Self::NamespacesExhausted => f.write_str("all ids of namespaces are used up"),
+            Self::NamespacesExhausted => f.write_str("all namespace ids are used up"),
             Self::SettingsChanged => {
-                f.write_str("the settings have been changed meanwhile; read them again")
+                f.write_str("the settings were modified concurrently; read them again and retry")
             }
             Self::InvalidSettings => write!(
                 f,
-                "thresholds must go up from the gossip interval (suspicion, down, permanent failure), replicas be 1 to \
-                 {REPLICAS_MAX}, the streaming throughput {} MB/s at least, and the rest above 0",
+                "the gossip interval and the suspicion, down and permanent failure thresholds must be in ascending order, replicas must be 1 to \
+                 {REPLICAS_MAX}, the streaming throughput must be at least {} MB/s, and the other settings must be above 0",
                 Settings::STREAMING_THROUGHPUT_MIN / 1_000_000
             ),
         }

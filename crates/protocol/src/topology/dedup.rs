@@ -15,14 +15,14 @@ pub const REMEMBERED_MAX: usize = 1024;
 
 /// The recent outcomes, oldest first, and the highest evicted number of each proposer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Memory {
+pub(super) struct DedupTable {
     pub(super) outcomes: VecDeque<(CommandId, Outcome)>,
     pub(super) forgotten: BTreeMap<NodeId, u64>,
 }
 
-impl Memory {
+impl DedupTable {
     /// Returns the outcome for a possible duplicate, or `None` for a new command.
-    pub(super) fn recall(&self, id: CommandId) -> Option<Outcome> {
+    pub(super) fn lookup(&self, id: CommandId) -> Option<Outcome> {
         let known = self.outcomes.iter().rev().find(|(known, _)| *known == id);
         if let Some((_, outcome)) = known {
             return Some(*outcome);
@@ -31,7 +31,7 @@ impl Memory {
         (id.number <= above).then_some(Err(Refused::Forgotten { above }))
     }
 
-    pub(super) fn remember(&mut self, id: CommandId, outcome: Outcome) {
+    pub(super) fn record(&mut self, id: CommandId, outcome: Outcome) {
         self.outcomes.push_back((id, outcome));
         if self.outcomes.len() > REMEMBERED_MAX
             && let Some((id, _)) = self.outcomes.pop_front()
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn what_is_forgotten_is_refused_and_no_longer_applied() {
-        let mut memory = Memory::default();
+        let mut dedup = DedupTable::default();
         let id = |proposer, number| CommandId {
             proposer: NodeId::new(proposer),
             number,
@@ -61,23 +61,23 @@ mod tests {
                 namespace: None,
             })
         };
-        memory.remember(id(1, 7), Err(Refused::LastNode));
-        memory.remember(id(2, 5), outcome(5));
-        assert_eq!(memory.recall(id(1, 7)), Some(Err(Refused::LastNode)));
-        assert_eq!(memory.recall(id(1, 6)), None);
+        dedup.record(id(1, 7), Err(Refused::LastNode));
+        dedup.record(id(2, 5), outcome(5));
+        assert_eq!(dedup.lookup(id(1, 7)), Some(Err(Refused::LastNode)));
+        assert_eq!(dedup.lookup(id(1, 6)), None);
         for number in 0..REMEMBERED_MAX as u64 {
-            memory.remember(id(3, number), outcome(number));
+            dedup.record(id(3, number), outcome(number));
         }
         assert_eq!(
-            memory.recall(id(1, 7)),
+            dedup.lookup(id(1, 7)),
             Some(Err(Refused::Forgotten { above: 7 }))
         );
         assert_eq!(
-            memory.recall(id(1, 6)),
+            dedup.lookup(id(1, 6)),
             Some(Err(Refused::Forgotten { above: 7 }))
         );
-        assert_eq!(memory.recall(id(1, 8)), None);
-        assert_eq!(memory.recall(id(3, 0)), Some(outcome(0)));
-        assert_eq!(memory.outcomes.len(), REMEMBERED_MAX);
+        assert_eq!(dedup.lookup(id(1, 8)), None);
+        assert_eq!(dedup.lookup(id(3, 0)), Some(outcome(0)));
+        assert_eq!(dedup.outcomes.len(), REMEMBERED_MAX);
     }
 }

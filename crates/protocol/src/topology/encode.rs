@@ -25,7 +25,7 @@ use ringwood_wire::{Encoded, encoded_fields, encoded_variants};
 use super::command::{
     Applied, Command, CommandId, NewNode, NodeChange, Outcome, Refused, Request, Wanted, Witness,
 };
-use super::dedup::Memory;
+use super::dedup::DedupTable;
 use super::injected_bugs::Planted;
 use super::model::{
     Gone, GoneStage, Namespace, Node, NodeState, Partition, Replica, Settings, Stage, Transition,
@@ -48,9 +48,12 @@ impl fmt::Display for Unreadable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Format(found) => {
-                write!(f, "the cluster's metadata has format {found}, not {FORMAT}")
+                write!(
+                    f,
+                    "the cluster metadata has format {found}, but this version reads format {FORMAT}"
+                )
             }
-            Self::Malformed => f.write_str("the cluster's metadata is damaged"),
+            Self::Malformed => f.write_str("the cluster metadata is corrupt"),
         }
     }
 }
@@ -98,8 +101,8 @@ impl Topology {
         self.partitions.write(&mut to);
         write_values(&self.namespaces, &mut to);
         self.next_namespace.write(&mut to);
-        to.count(self.memory.outcomes.len());
-        for (id, outcome) in &self.memory.outcomes {
+        to.count(self.dedup.outcomes.len());
+        for (id, outcome) in &self.dedup.outcomes {
             id.write(&mut to);
             to.bool(outcome.is_ok());
             match outcome {
@@ -107,8 +110,8 @@ impl Topology {
                 Err(refused) => refused.write(&mut to),
             }
         }
-        to.count(self.memory.forgotten.len());
-        for (proposer, number) in &self.memory.forgotten {
+        to.count(self.dedup.forgotten.len());
+        for (proposer, number) in &self.dedup.forgotten {
             proposer.write(&mut to);
             number.write(&mut to);
         }
@@ -146,7 +149,7 @@ impl Topology {
             })?,
             namespaces: read_by_id(from, |namespace: &Namespace| namespace.id)?,
             next_namespace: Encoded::read(from)?,
-            memory: Memory {
+            dedup: DedupTable {
                 outcomes: read_outcomes(from)?,
                 forgotten: read_by_id(from, |&(proposer, _): &(NodeId, u64)| proposer)?
                     .into_values()

@@ -58,26 +58,26 @@ impl Proposer {
             number: self.number,
         };
         let outcome = self.topology.apply(&Request { id, command });
-        outcome.expect("a command that is sound");
+        outcome.expect("the command is valid");
     }
 
     /// Runs one move of a partition to completion. No data exists, so every attestation is valid.
     fn step(&mut self, partition: PartitionId) {
         self.must(Command::Begin { partition });
         let began = self.began(partition);
-        let sources = self.word(partition);
+        let sources = self.attestations(partition);
         self.must(Command::Streamed {
             partition,
             began,
             sources,
         });
-        let fence = self.word(partition);
+        let fence = self.attestations(partition);
         self.must(Command::ReadNew {
             partition,
             began,
             fence,
         });
-        let applied = self.word(partition);
+        let applied = self.attestations(partition);
         let leaver = self.leaver(partition);
         self.must(Command::UseNew {
             partition,
@@ -96,16 +96,20 @@ impl Proposer {
 
     fn began(&self, partition: PartitionId) -> Epoch {
         let partition = &self.topology.partitions()[partition.index()];
-        partition.transition.as_ref().expect("it moves").began
+        partition
+            .transition
+            .as_ref()
+            .expect("a move is in progress")
+            .began
     }
 
-    fn word(&self, partition: PartitionId) -> Vec<Witness> {
+    fn attestations(&self, partition: PartitionId) -> Vec<Witness> {
         let members = self.topology.partitions()[partition.index()].members();
-        let word = members.map(|replica| Witness {
+        let attestations = members.map(|replica| Witness {
             incarnation: replica.incarnation,
             applied: self.topology.epoch(),
         });
-        word.collect()
+        attestations.collect()
     }
 
     fn leaver(&self, partition: PartitionId) -> Option<Witness> {

@@ -1,6 +1,4 @@
 //! Injected bugs in the topology. The tests must detect each of them.
-//!
-//! Without the `plant` feature, every check is constant `false` and is compiled out.
 
 /// A bug in the topology.
 #[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // the module is private without the feature
@@ -39,19 +37,4 @@ pub enum Plant {
 }
 
 /// The bug injected into one instance, if any.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Planted(#[cfg(feature = "plant")] pub(crate) Option<Plant>);
-
-impl Planted {
-    #[cfg(feature = "plant")]
-    pub(crate) fn has(self, defect: Plant) -> bool {
-        self.0 == Some(defect)
-    }
-
-    #[cfg(not(feature = "plant"))]
-    #[inline]
-    #[allow(clippy::unused_self)] // same signature as with the feature
-    pub(crate) const fn has(self, _defect: Plant) -> bool {
-        false
-    }
-}
+pub(super) type Planted = crate::injection::Injected<Plant>;

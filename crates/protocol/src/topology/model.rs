@@ -285,7 +285,7 @@ impl Settings {
     pub const STREAMING_THROUGHPUT_MIN: u64 = 1_000_000;
 
     /// Returns whether the settings are in range and consistent.
-    pub(super) fn are_sound(&self) -> bool {
+    pub(super) fn are_valid(&self) -> bool {
         let thresholds = [
             0,
             self.gossip_interval_ms,

@@ -99,17 +99,17 @@ pub(super) fn place_with(
     goal: Goal,
     planted: Planted,
 ) -> Placement {
-    let mut board = Board::new(candidates, table, wants, planted);
-    if board.len > 0 {
-        board.trim();
-        board.fill();
+    let mut solver = Solver::new(candidates, table, wants, planted);
+    if solver.len > 0 {
+        solver.trim();
+        solver.fill();
         if goal == Goal::Balance {
-            board.mend_zones();
-            board.even();
+            solver.spread_over_zones();
+            solver.balance();
         }
-        board.even_primaries();
+        solver.balance_primaries();
     }
-    board.finish(wants)
+    solver.finish(wants)
 }
 
 /// Returns the shortages of `table` for the replication factor `wants`.
@@ -119,21 +119,21 @@ pub fn shortages(
     table: &[Vec<NodeId>],
     wants: usize,
 ) -> Vec<(PartitionId, Shortage)> {
-    let board = Board::new(candidates, table, wants, Planted::default());
-    board.shortages(wants)
+    let solver = Solver::new(candidates, table, wants, Planted::default());
+    solver.shortages(wants)
 }
 
 #[derive(Clone, Copy)]
-struct Spot {
+struct EligibleNode {
     node: NodeId,
     weight: u32,
     zone: usize,
 }
 
 /// The working state of a placement, in which nodes and zones are indexes.
-struct Board {
+struct Solver {
     /// The eligible nodes, sorted by id.
-    nodes: Vec<Spot>,
+    nodes: Vec<EligibleNode>,
     zones: usize,
     /// The number of replicas per partition.
     len: usize,
@@ -148,7 +148,7 @@ struct Board {
     planted: Planted,
 }
 
-impl Board {
+impl Solver {
     fn new(
         candidates: &[Candidate<'_>],
         table: &[Vec<NodeId>],
@@ -162,7 +162,7 @@ impl Board {
         let zones: BTreeMap<_, _> = zones.into_iter().zip(0..).collect();
         let nodes: Vec<_> = eligible
             .iter()
-            .map(|one| Spot {
+            .map(|one| EligibleNode {
                 node: one.node,
                 weight: one.weight.max(1),
                 zone: zones[one.zone],
@@ -174,7 +174,7 @@ impl Board {
         } else {
             len.min(zones.len())
         };
-        let mut board = Self {
+        let mut solver = Self {
             zones: zones.len(),
             len,
             spread,
@@ -187,10 +187,10 @@ impl Board {
             planted,
         };
         for (partition, row) in table.iter().enumerate() {
-            board.add_row(partition, row);
+            solver.add_row(partition, row);
         }
-        (board.zone_shares, board.shares) = board.shares();
-        board
+        (solver.zone_shares, solver.shares) = solver.shares();
+        solver
     }
 
     fn add_row(&mut self, partition: usize, row: &[NodeId]) {
@@ -254,7 +254,7 @@ impl Board {
                     let crowded = self.in_zone(partition, self.nodes[node].zone) > 1;
                     (crowded, self.fullness(node), self.nodes[node].node)
                 });
-                let drop = drop.expect("there are more than enough");
+                let drop = drop.expect("the partition has a surplus replica");
                 self.held[drop].remove(&partition);
                 self.table[partition].retain(|&node| node != drop);
             }
@@ -266,7 +266,7 @@ impl Board {
     fn fill(&mut self) {
         for partition in 0..self.table.len() {
             while self.table[partition].len() < self.len {
-                let node = self.choose(partition).expect("there are nodes enough");
+                let node = self.choose(partition).expect("enough nodes are eligible");
                 self.held[node].insert(partition);
                 self.table[partition].push(node);
             }
@@ -285,13 +285,13 @@ impl Board {
                     wants_zone && used.contains(&self.nodes[node].zone),
                     full,
                     self.fullness(node),
-                    scattered(partition, self.nodes[node].node),
+                    tie_breaker(partition, self.nodes[node].node),
                 )
             })
     }
 
     /// Moves replicas out of zones that have several to zones that have none.
-    fn mend_zones(&mut self) {
+    fn spread_over_zones(&mut self) {
         for partition in 0..self.table.len() {
             while self.zones_of(partition).len() < self.spread {
                 let crowded = self.row(partition).filter(|&node| {
@@ -300,14 +300,16 @@ impl Board {
                 });
                 let from = crowded.max_by_key(|&node| (self.fullness(node), self.nodes[node].node));
                 let to = self.choose(partition);
-                let (from, to) = from.zip(to).expect("a zone has several, another none");
+                let (from, to) = from
+                    .zip(to)
+                    .expect("one zone has several replicas and another has none");
                 self.replace(partition, from, to);
             }
         }
     }
 
     /// Balances the number of replicas per node.
-    fn even(&mut self) {
+    fn balance(&mut self) {
         if self.planted.has(Plant::Unbalanced) {
             return;
         }
@@ -351,11 +353,12 @@ impl Board {
         self.held[from].remove(&partition);
         self.held[to].insert(partition);
         let mut row = self.table[partition].iter_mut();
-        *row.find(|node| **node == from).expect("it holds it") = to;
+        *row.find(|node| **node == from)
+            .expect("the node hosts the partition") = to;
     }
 
     /// Balances the primaries in proportion to each node's number of replicas.
-    fn even_primaries(&mut self) {
+    fn balance_primaries(&mut self) {
         let scale = |held: &BTreeSet<usize>| share::fixed(held.len()) / self.len as u64;
         let shares: Vec<_> = self.held.iter().map(scale).collect();
         let mut first = alloc::vec![BTreeSet::new(); self.nodes.len()];
@@ -376,7 +379,7 @@ impl Board {
             for (partition, from, to) in chain {
                 let row = &mut self.table[partition];
                 let place = row.iter().position(|&one| one == to);
-                row.swap(0, place.expect("it holds it"));
+                row.swap(0, place.expect("the node hosts the partition"));
                 first[from].remove(&partition);
                 first[to].insert(partition);
             }
@@ -436,7 +439,7 @@ impl Board {
 
 /// Returns a pseudo-random tie-breaker that differs per partition. It spreads a node's co-replicas
 /// over the whole cluster, so that all nodes share the work of rebuilding it.
-fn scattered(partition: usize, node: NodeId) -> u64 {
+fn tie_breaker(partition: usize, node: NodeId) -> u64 {
     let mut mixed = node.get() ^ (partition as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

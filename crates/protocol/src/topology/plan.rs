@@ -97,7 +97,7 @@ impl Plan {
         let candidates = candidates(topology);
         let Placement { mut table, .. } = placement::place(&candidates, &before, wants, goal);
         for (row, old) in table.iter_mut().zip(&before) {
-            keep_places(topology, row, old, wants);
+            keep_failed_nodes(topology, row, old, wants);
         }
         let mut plan = Self {
             based_on: topology.layout(),
@@ -157,7 +157,7 @@ impl Plan {
     ) {
         let lives = |node: &NodeId| topology.node(*node).is_some_and(|node| node.state.lives());
         let mut leaves: Vec<_> = old.iter().filter(|node| !new.contains(node)).collect();
-        leaves.sort_by_key(|node| lives(node)); // stable: who is lost goes first
+        leaves.sort_by_key(|node| lives(node)); // failed nodes first, in their original order
         let mut leaves = leaves.into_iter().copied();
         let spread = zones(topology, new) > zones(topology, old);
         for &to in new.iter().filter(|node| !old.contains(node)) {
@@ -266,7 +266,7 @@ fn candidates(topology: &Topology) -> Vec<Candidate<'_>> {
 /// Keeps a permanently failed node in `row` if no node can replace it. It may return, and a smaller
 /// set would not need fewer active replicas for a quorum. Departing nodes are dropped, unless the
 /// row would become empty.
-fn keep_places(topology: &Topology, row: &mut Vec<NodeId>, old: &[NodeId], wants: usize) {
+fn keep_failed_nodes(topology: &Topology, row: &mut Vec<NodeId>, old: &[NodeId], wants: usize) {
     let state = |node: NodeId| topology.node(node).map(|node| node.state);
     for &node in old {
         let failed = state(node) == Some(NodeState::PermanentlyFailed);

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use ringwood_types::{ClusterId, Epoch, Incarnation, NamespaceId, NodeId, PartitionId, Ring};
 
 use super::command::{Applied, Command, NewNode, Outcome, Refused, Request, Witness};
-use super::dedup::Memory;
+use super::dedup::DedupTable;
 use super::injected_bugs::{Plant, Planted};
 use super::model::{Namespace, Node, NodeState, Partition, Replica, Settings, majority};
 
@@ -62,7 +62,7 @@ pub struct Topology {
     pub(super) namespaces: BTreeMap<NamespaceId, Namespace>,
     /// `None` once all ids are used up.
     pub(super) next_namespace: Option<NamespaceId>,
-    pub(super) memory: Memory,
+    pub(super) dedup: DedupTable,
     pub(super) planted: Planted,
 }
 
@@ -117,7 +117,7 @@ impl Topology {
                 .collect(),
             namespaces: namespaces.map(|one| (one.id, one)).collect(),
             next_namespace: Some(origin.next_namespace),
-            memory: Memory::default(),
+            dedup: DedupTable::default(),
             planted: Planted::default(),
         };
         topology.insert_node(origin.node, epoch);
@@ -128,7 +128,7 @@ impl Topology {
     #[cfg(feature = "plant")]
     #[must_use]
     pub fn planted(mut self, defect: Plant) -> Self {
-        self.planted = Planted(Some(defect));
+        self.planted = Planted::new(defect);
         self
     }
 
@@ -139,7 +139,7 @@ impl Topology {
     /// [`Refused`] if the command is rejected. Only the rejection itself is recorded, so that a
     /// duplicate gets the same outcome.
     pub fn apply(&mut self, request: &Request) -> Outcome {
-        let known = self.memory.recall(request.id);
+        let known = self.dedup.lookup(request.id);
         if let Some(outcome) = known.filter(|_| !self.planted.has(Plant::AppliedTwice)) {
             return outcome;
         }
@@ -158,7 +158,7 @@ impl Topology {
                 },
             }
         });
-        self.memory.remember(request.id, outcome);
+        self.dedup.record(request.id, outcome);
         outcome
     }
 
@@ -380,8 +380,8 @@ impl Topology {
         if !partition.loss_accepted {
             return enough;
         }
-        let living = among.filter(|replica| self.lives(replica.node)).count();
-        enough.min(living)
+        let active = among.filter(|replica| self.lives(replica.node)).count();
+        enough.min(active)
     }
 
     /// Returns N − W + 1 for N = `count`, capped as in [`needed`](Self::needed).
@@ -402,12 +402,12 @@ fn count<'a>(
     among: impl Iterator<Item = &'a Replica>,
     since: Epoch,
 ) -> usize {
-    let bears = |replica: &&Replica| {
+    let attests = |replica: &&Replica| {
         witnesses
             .iter()
             .any(|one| one.incarnation == replica.incarnation && one.applied >= since)
     };
-    among.filter(bears).count()
+    among.filter(attests).count()
 }
 
 fn enough(counted: usize, needed: usize) -> Result<(), Refused> {

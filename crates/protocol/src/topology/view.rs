@@ -212,7 +212,7 @@ impl ViewPartition {
         }
         let replicas = ReplicaSet::new(partition.epoch, stage, &replicas);
         Self {
-            replicas: replicas.expect("what is committed was checked"),
+            replicas: replicas.expect("a committed topology is valid"),
             incarnations,
             members_since: partition.members_since,
         }

@@ -231,12 +231,12 @@ impl fmt::Display for Why {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Impossible(impossible) => impossible.fmt(f),
-            Self::TooFewUp(up) => write!(f, "only {up} replicas that may be read are up"),
+            Self::TooFewUp(up) => write!(f, "only {up} readable replicas are up"),
             Self::TooFewAnswered => f.write_str("too few replicas answered"),
-            Self::NotRepaired => f.write_str(
-                "what was read is at too few replicas, and could not be brought to more",
-            ),
-            Self::Deadline => f.write_str("its time was up"),
+            Self::NotRepaired => {
+                f.write_str("read repair could not store the result on enough replicas")
+            }
+            Self::Deadline => f.write_str("the request timed out"),
         }
     }
 }

@@ -28,45 +28,48 @@ impl<S: Joinable> Read<S> {
             return self.reply(now);
         }
         // Repair the replicas known to be stale first, then those that have not responded.
-        let left = self.left_to_repair();
-        for group in [left.and(self.answered), left.without(self.answered)] {
+        let candidates = self.repair_candidates();
+        for group in [
+            candidates.and(self.answered),
+            candidates.without(self.answered),
+        ] {
             if self
                 .repair
                 .is_durable(self.replicas(), have.union(self.repairing))
             {
                 return;
             }
-            self.bring_to(group);
+            self.send_repairs(group);
         }
         if !self
             .repair
             .is_durable(self.replicas(), have.union(self.repairing))
         {
-            self.give_up(Why::NotRepaired);
+            self.renew_or_fail(Why::NotRepaired);
         }
     }
 
     /// Repairs all remaining replicas because the first repairs are slow. A replica that was not
     /// queried may already store the result.
     pub(super) fn repair_all(&mut self) {
-        self.bring_to(self.left_to_repair());
+        self.send_repairs(self.repair_candidates());
         let hedge = self.request.deadline;
         self.phase = Phase::Repairing { hedge };
     }
 
-    fn left_to_repair(&self) -> Members {
+    fn repair_candidates(&self) -> Members {
         let failures = (0..).zip(self.failures);
         let failed = failures.filter(|(_, failure)| failure.is_some());
-        let failed = failed.map(|(place, _)| place).collect();
+        let failed = failed.map(|(index, _)| index).collect();
         let have = self.up_to_date().union(self.repaired);
         let reachable = self.request.standing.reachable;
         reachable.without(have).without(failed)
     }
 
-    fn bring_to(&mut self, places: Members) {
-        for place in places.without(self.repairing).iter() {
-            self.repairing.insert(place);
-            let to = self.replicas().node(place);
+    fn send_repairs(&mut self, indexes: Members) {
+        for index in indexes.without(self.repairing).iter() {
+            self.repairing.insert(index);
+            let to = self.replicas().node(index);
             let attempt = self.attempt;
             self.effects.push_back(Effect::Repair { to, attempt });
         }
@@ -74,34 +77,34 @@ impl<S: Joinable> Read<S> {
 
     /// Returns the index of `from` if this attempt is repairing it. A repair from an earlier
     /// attempt does not count, because it may lack versions found since.
-    fn was_repairing(&self, from: NodeId, attempt: Attempt) -> Option<usize> {
-        let place = self.replicas().place(from);
-        place.filter(|&place| attempt == self.attempt && self.repairing.contains(place))
+    fn repair_index(&self, from: NodeId, attempt: Attempt) -> Option<usize> {
+        let index = self.replicas().index(from);
+        index.filter(|&index| attempt == self.attempt && self.repairing.contains(index))
     }
 
-    pub(super) fn was_repaired(&mut self, now: Time, from: NodeId, attempt: Attempt) {
-        if let Some(place) = self.was_repairing(from, attempt) {
-            self.repairing.remove(place);
-            self.repaired.insert(place);
+    pub(super) fn on_repaired(&mut self, now: Time, from: NodeId, attempt: Attempt) {
+        if let Some(index) = self.repair_index(from, attempt) {
+            self.repairing.remove(index);
+            self.repaired.insert(index);
             if matches!(self.phase, Phase::Repairing { .. }) {
                 self.make_durable(now);
             }
         }
     }
 
-    pub(super) fn not_repaired(
+    pub(super) fn on_repair_failed(
         &mut self,
         now: Time,
         from: NodeId,
         attempt: Attempt,
         failure: Failure,
     ) {
-        if let Some(place) = self.was_repairing(from, attempt) {
+        if let Some(index) = self.repair_index(from, attempt) {
             if let Failure::Fenced(epoch) = failure {
                 self.fenced = self.fenced.max(Some(epoch));
             }
-            self.repairing.remove(place);
-            self.failures[place] = Some(failure);
+            self.repairing.remove(index);
+            self.failures[index] = Some(failure);
             if matches!(self.phase, Phase::Repairing { .. }) {
                 self.make_durable(now);
             }
@@ -114,22 +117,22 @@ impl<S: Joinable> Read<S> {
         self.effects
             .push_back(Effect::Reply(Outcome::Read { state, answered }));
         let until = now.after(self.tuning.hedge);
-        self.phase = Phase::Behind { until };
-        self.look_behind();
+        self.phase = Phase::Background { until };
+        self.poll_background_repair();
     }
 
     /// After the reply, starts the background repair once no request is outstanding.
-    pub(super) fn look_behind(&mut self) {
+    pub(super) fn poll_background_repair(&mut self) {
         if self.asked().is_empty() {
-            self.repair_behind();
+            self.repair_stale();
         }
     }
 
     /// Repairs the replicas whose response differs from the result, and finishes the read.
-    pub(super) fn repair_behind(&mut self) {
+    pub(super) fn repair_stale(&mut self) {
         let known = self.up_to_date().union(self.repaired).union(self.repairing);
-        for place in self.answered.without(known).iter() {
-            let (to, attempt) = (self.replicas().node(place), self.attempt);
+        for index in self.answered.without(known).iter() {
+            let (to, attempt) = (self.replicas().node(index), self.attempt);
             self.effects.push_back(Effect::Repair { to, attempt });
         }
         self.phase = Phase::Over;
@@ -137,7 +140,7 @@ impl<S: Joinable> Read<S> {
 
     fn up_to_date(&self) -> Members {
         let digest = self.state.digest();
-        let same = |place: &usize| self.holds[*place].as_ref() == Some(&digest);
+        let same = |index: &usize| self.digests_seen[*index].as_ref() == Some(&digest);
         self.answered.iter().filter(same).collect()
     }
 }

@@ -269,12 +269,14 @@ impl fmt::Display for Why {
         match self {
             Self::Impossible(impossible) => impossible.fmt(f),
             Self::TooFewUp { needed, up } => {
-                write!(f, "{needed} replicas are needed, and {up} are up")
+                write!(f, "{needed} replicas are needed, but only {up} are up")
             }
-            Self::NobodyMints => f.write_str("no replica that may take the write took it"),
-            Self::TooFewAnswered => f.write_str("too few replicas took the write"),
-            Self::Deadline => f.write_str("its time was up"),
-            Self::Contended => f.write_str("other writes of the same key were later each time"),
+            Self::NobodyMints => f.write_str("no eligible replica accepted the write"),
+            Self::TooFewAnswered => f.write_str("too few replicas acknowledged the write"),
+            Self::Deadline => f.write_str("the request timed out"),
+            Self::Contended => {
+                f.write_str("concurrent writes to the same key superseded every attempt")
+            }
         }
     }
 }

@@ -21,19 +21,19 @@ impl Write {
         self.phase = Phase::Storing { version, patience };
         let missing = self.replicas().all().without(self.copies.durable);
         let reachable = self.request.standing.reachable;
-        for place in missing.and(reachable).iter() {
-            self.copies.asked.insert(place);
+        for index in missing.and(reachable).iter() {
+            self.copies.asked.insert(index);
             self.effects.push_back(Effect::Store {
-                to: self.replicas().node(place),
+                to: self.replicas().node(index),
                 attempt: self.attempt,
                 epoch: self.replicas().epoch(),
                 version,
             });
         }
-        for place in missing.without(reachable).iter() {
-            self.store_failed(self.replicas().node(place), Failure::Unreachable);
+        for index in missing.without(reachable).iter() {
+            self.on_store_failed(self.replicas().node(index), Failure::Unreachable);
         }
-        self.weigh(now);
+        self.evaluate(now);
     }
 
     /// Handles a replica's acknowledgement of a store request.
@@ -42,53 +42,53 @@ impl Write {
             self.floor = self.floor.max(time);
         }
         let last = self.attempt == attempt || self.planted.has(Plant::AnyMintingAcknowledged);
-        let Some(place) = self.replicas().place(from) else {
+        let Some(index) = self.replicas().index(from) else {
             return;
         };
         if !last || !matches!(self.phase, Phase::Storing { .. }) {
             return;
         }
-        self.failures[place] = None;
-        self.copies.asked.remove(place);
-        self.copies.durable.insert(place);
+        self.failures[index] = None;
+        self.copies.asked.remove(index);
+        self.copies.durable.insert(index);
         let order_checked = self.request.conflict == Conflict::LastWriteWins
             && !self.planted.has(Plant::OlderIgnored);
         if answer == Answer::Held || !order_checked {
-            self.copies.held.insert(place);
+            self.copies.held.insert(index);
         }
-        self.weigh(now);
+        self.evaluate(now);
     }
 
-    pub(super) fn store_failed(&mut self, from: NodeId, failure: Failure) {
+    pub(super) fn on_store_failed(&mut self, from: NodeId, failure: Failure) {
         if let Failure::Fenced(epoch) = failure {
             self.fenced = self.fenced.max(Some(epoch));
         }
         let hinting = &mut self.copies.hinting;
-        if let Some(index) = hinting.iter().position(|&(holder, _)| holder == from) {
-            let (_, place) = hinting.swap_remove(index);
-            return self.hint_instead(place);
+        if let Some(position) = hinting.iter().position(|&(holder, _)| holder == from) {
+            let (_, index) = hinting.swap_remove(position);
+            return self.hint_on_fallback(index);
         }
-        if let Some(place) = self.replicas().place(from)
-            && !self.copies.durable.contains(place)
+        if let Some(index) = self.replicas().index(from)
+            && !self.copies.durable.contains(index)
         {
-            self.copies.asked.remove(place);
-            self.failures[place] = Some(failure);
-            self.hint_instead(place);
+            self.copies.asked.remove(index);
+            self.failures[index] = Some(failure);
+            self.hint_on_fallback(index);
         }
     }
 
     /// For a sloppy write, asks a fallback node to store a hint for the failed replica. Each failed
     /// replica uses a different fallback node.
-    fn hint_instead(&mut self, place: usize) {
+    fn hint_on_fallback(&mut self, index: usize) {
         let Phase::Storing { version, .. } = self.phase else {
             return;
         };
-        if !self.hints_count() || self.answered || self.copies.hinted.contains(place) {
+        if !self.hints_count() || self.answered || self.copies.hinted.contains(index) {
             return;
         }
         if let Some(holder) = self.next_fallback() {
-            self.copies.hinting.push((holder, place));
-            self.hint(place, holder, version);
+            self.copies.hinting.push((holder, index));
+            self.hint(index, holder, version);
         }
     }
 
@@ -103,9 +103,9 @@ impl Write {
         Some(holder)
     }
 
-    fn hint(&mut self, place: usize, holder: NodeId, version: Version) {
+    fn hint(&mut self, index: usize, holder: NodeId, version: Version) {
         self.effects.push_back(Effect::Hint {
-            target: self.replicas().node(place),
+            target: self.replicas().node(index),
             holder,
             attempt: self.attempt,
             version,
@@ -114,35 +114,35 @@ impl Write {
 
     pub(super) fn hinted(&mut self, now: Time, holder: NodeId, attempt: Attempt) {
         let hinting = &mut self.copies.hinting;
-        let index = hinting.iter().position(|&(one, _)| one == holder);
+        let position = hinting.iter().position(|&(one, _)| one == holder);
         if attempt == self.attempt
-            && let Some(index) = index
+            && let Some(position) = position
         {
-            let (_, place) = hinting.swap_remove(index);
-            self.copies.hinted.insert(place);
-            self.weigh(now);
+            let (_, index) = hinting.swap_remove(position);
+            self.copies.hinted.insert(index);
+            self.evaluate(now);
         }
     }
 
     /// Handles the replication timeout. Fallback nodes stand in for the unresponsive replicas, and
     /// a known later version becomes sufficient reason to re-version.
-    pub(super) fn replicas_are_silent(&mut self, now: Time) {
+    pub(super) fn on_store_timeout(&mut self, now: Time) {
         if let Phase::Storing { patience, .. } = &mut self.phase {
             *patience = None;
         }
-        for place in self.copies.asked.iter() {
-            self.failures[place] = Some(Failure::Silent);
-            self.hint_instead(place);
+        for index in self.copies.asked.iter() {
+            self.failures[index] = Some(Failure::Silent);
+            self.hint_on_fallback(index);
         }
-        self.weigh(now);
+        self.evaluate(now);
     }
 
     /// Decides whether the write succeeds, keeps waiting, fails or must be re-versioned.
-    pub(super) fn weigh(&mut self, now: Time) {
+    pub(super) fn evaluate(&mut self, now: Time) {
         let Phase::Storing { version, patience } = self.phase else {
             return;
         };
-        let waiting = self.copies.hinting.iter().map(|&(_, place)| place);
+        let waiting = self.copies.hinting.iter().map(|&(_, index)| index);
         let hinting = waiting.collect::<Members>();
         let open = self.copies.asked.union(hinting);
         let older = !self.copies.durable.without(self.copies.held).is_empty();
@@ -162,7 +162,7 @@ impl Write {
         if self.is_durable(durable) && self.is_ordered(held) {
             let copies = self.copies();
             self.reply(Outcome::Applied { version, copies });
-            return self.weigh(now);
+            return self.evaluate(now);
         }
         // An unresponsive replica may still respond with `Held`. Do not wait for it after the
         // timeout if a later version is known to exist.
@@ -212,15 +212,15 @@ impl Write {
     /// failed to store them.
     pub(super) fn finish(&mut self) {
         if let Phase::Storing { version, .. } = self.phase {
-            let kept = self.copies.hinting.iter().map(|&(_, place)| place);
+            let kept = self.copies.hinting.iter().map(|&(_, index)| index);
             let kept = kept.chain(self.copies.hinted.iter()).collect();
             let missing = self
                 .replicas()
                 .all()
                 .without(self.copies.durable)
                 .without(kept);
-            for place in missing.iter() {
-                self.hint(place, self.request.me, version);
+            for index in missing.iter() {
+                self.hint(index, self.request.me, version);
             }
         }
         self.phase = Phase::Over;

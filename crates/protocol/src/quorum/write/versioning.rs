@@ -13,12 +13,12 @@ use super::super::injected_bugs::Plant;
 use super::super::replicas::Members;
 use super::super::targets::Attempt;
 use super::interface::{Conflict, Effect, Why};
-use super::{Holders, Phase, Write};
+use super::{Phase, Progress, Write};
 use crate::time::Time;
 
 /// A request to mint.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Ask {
+pub(super) struct MintRequest {
     pub(super) attempt: Attempt,
     by: Minter,
     above: Hlc,
@@ -44,11 +44,11 @@ impl Write {
         {
             return self.finish();
         }
-        if let Some(place) = self.next_minter() {
-            return self.ask(now, Minter::Owner(place), Hlc::ZERO);
+        if let Some(index) = self.next_minter() {
+            return self.ask(now, Minter::Owner(index), Hlc::ZERO);
         }
-        if let Some(ask) = self.silent.take() {
-            self.settle(ask.attempt, true);
+        if let Some(ask) = self.unanswered.take() {
+            self.resolve_unanswered(ask.attempt, true);
             return match ask.version {
                 Some(version) => self.minted(now, &ask, version),
                 None => {
@@ -72,19 +72,19 @@ impl Write {
         let standing = &self.request.standing;
         let left = |all: Members| all.and(standing.reachable).without(self.tried);
         if let Some(minter) = self.minter {
-            let place = standing.replicas.place(minter);
-            return place.filter(|&place| left(standing.replicas.old()).contains(place));
+            let index = standing.replicas.index(minter);
+            return index.filter(|&index| left(standing.replicas.old()).contains(index));
         }
-        let whole = left(standing.replicas.minting());
+        let in_sync = left(standing.replicas.minting());
         let first =
             self.rounds == 0 && !self.may_exist() || self.planted.has(Plant::SecondMintingAnywhere);
-        let me = standing.replicas.place(self.request.me);
+        let me = standing.replicas.index(self.request.me);
         if self.planted.has(Plant::RebuildingMints) {
             return left(standing.replicas.old()).iter().last();
         }
-        let own = me.filter(|&place| first && whole.and(standing.healthy).contains(place));
-        own.or_else(|| whole.and(standing.healthy).iter().next())
-            .or_else(|| whole.iter().next())
+        let own = me.filter(|&index| first && in_sync.and(standing.healthy).contains(index));
+        own.or_else(|| in_sync.and(standing.healthy).iter().next())
+            .or_else(|| in_sync.iter().next())
             .or_else(|| match self.request.conflict {
                 // A rebuilding replica may mint, because siblings are not ordered by its clock.
                 Conflict::Siblings => left(standing.replicas.old()).iter().next(),
@@ -104,7 +104,7 @@ impl Write {
 
     fn ask(&mut self, now: Time, by: Minter, at_least: Hlc) {
         self.attempt.0 += 1;
-        let ask = Ask {
+        let ask = MintRequest {
             attempt: self.attempt,
             by,
             above: self.floor,
@@ -112,7 +112,7 @@ impl Write {
             version: None,
         };
         let (to, guest_for) = match by {
-            Minter::Owner(place) => (self.replicas().node(place), None),
+            Minter::Owner(index) => (self.replicas().node(index), None),
             Minter::Guest(guest, target) => (guest, Some(self.replicas().node(target))),
         };
         self.effects.push_back(Effect::Mint {
@@ -145,24 +145,24 @@ impl Write {
     }
 
     /// Handles the timeout of a mint request. The next origin must mint above that request's limit.
-    pub(super) fn minter_is_silent(&mut self, now: Time) {
+    pub(super) fn on_mint_timeout(&mut self, now: Time) {
         let Phase::Minting { ask, patience } = &mut self.phase else {
             return;
         };
         *patience = None;
-        let Minter::Owner(place) = ask.by else {
+        let Minter::Owner(index) = ask.by else {
             return;
         };
         let ask = ask.clone();
-        self.tried.insert(place);
+        self.tried.insert(index);
         if self.next_minter().is_none() || self.answered {
-            self.tried.remove(place);
+            self.tried.remove(index);
             return;
         }
-        self.failures[place] = Some(Failure::Silent);
+        self.failures[index] = Some(Failure::Silent);
         self.unresolved.push(ask.attempt);
         self.raise_floor(ask.limit);
-        self.silent = Some(ask);
+        self.unanswered = Some(ask);
         self.ask_next(now);
     }
 
@@ -174,28 +174,28 @@ impl Write {
     }
 
     /// Handles the failure of the current mint request. Its effect may be unknown.
-    pub(super) fn mint_failed(&mut self, now: Time, failure: Failure) {
+    pub(super) fn on_mint_failed(&mut self, now: Time, failure: Failure) {
         let Phase::Minting { ask, .. } = core::mem::replace(&mut self.phase, Phase::Over) else {
             return;
         };
-        if let Minter::Owner(place) = ask.by {
-            self.failures[place] = Some(failure);
+        if let Minter::Owner(index) = ask.by {
+            self.failures[index] = Some(failure);
             match failure {
                 Failure::Fenced(epoch) if !self.answered => return self.renew(epoch),
-                Failure::AboveLimit(time) if self.may_raise(now, place, time) => {
-                    self.raised.insert(place);
+                Failure::AboveLimit(time) if self.may_raise(now, index, time) => {
+                    self.raised.insert(index);
                     return self.ask(now, ask.by, time);
                 }
-                Failure::KeyAhead(time) if !self.answered && !self.raised.contains(place) => {
-                    self.raised.insert(place);
+                Failure::KeyAhead(time) if !self.answered && !self.raised.contains(index) => {
+                    self.raised.insert(index);
                     return self.ask(now, ask.by, time);
                 }
-                _ => self.tried.insert(place),
+                _ => self.tried.insert(index),
             }
         }
         if !failure.did_nothing() {
             self.lost = true;
-            self.silent = None;
+            self.unanswered = None;
             self.raise_floor(ask.limit);
             if self.request.conflict == Conflict::Siblings {
                 return self.end(now, Why::NobodyMints);
@@ -206,22 +206,22 @@ impl Write {
 
     /// Returns whether to retry a replica that rejected the limit, using a limit based on its own
     /// `time`. This is done once, and only if its clock is within the skew limit.
-    fn may_raise(&self, now: Time, place: usize, time: Hlc) -> bool {
+    fn may_raise(&self, now: Time, index: usize, time: Hlc) -> bool {
         let skew = millis(self.tuning.skew_max);
         let plausible = self.hybrid(now).millis().saturating_add(skew);
-        !self.answered && !self.raised.contains(place) && time.millis() <= plausible
+        !self.answered && !self.raised.contains(index) && time.millis() <= plausible
     }
 
     /// Resolves an earlier unanswered mint request. Unless `known` is set, the request is recorded
     /// as possibly applied.
-    pub(super) fn settle(&mut self, attempt: Attempt, known: bool) {
+    pub(super) fn resolve_unanswered(&mut self, attempt: Attempt, known: bool) {
         let before = self.unresolved.len();
         self.unresolved.retain(|&one| one != attempt);
         self.lost |= before > self.unresolved.len() && !known;
-        self.silent.take_if(|ask| ask.attempt == attempt);
+        self.unanswered.take_if(|ask| ask.attempt == attempt);
     }
 
-    pub(super) fn mint_answered(&mut self, now: Time, attempt: Attempt, version: Version) {
+    pub(super) fn on_minted(&mut self, now: Time, attempt: Attempt, version: Version) {
         if let Phase::Minting { ask, .. } = &self.phase
             && ask.attempt == attempt
         {
@@ -230,16 +230,16 @@ impl Write {
         }
         if self.unresolved.contains(&attempt) {
             // The late version exists, but every origin asked since then mints above it.
-            match &mut self.silent {
+            match &mut self.unanswered {
                 Some(ask) if ask.attempt == attempt => ask.version = Some(version),
                 _ => {
-                    self.settle(attempt, false);
+                    self.resolve_unanswered(attempt, false);
                 }
             }
         }
     }
 
-    fn minted(&mut self, now: Time, ask: &Ask, version: Version) {
+    fn minted(&mut self, now: Time, ask: &MintRequest, version: Version) {
         let in_bounds = version.time > ask.above && version.time <= ask.limit;
         self.rounds = self.rounds.saturating_add(1);
         self.floor = self.floor.max(version.time);
@@ -249,22 +249,22 @@ impl Write {
         {
             // Treat an origin that violates the bounds as failed. The next version supersedes this
             // one.
-            if let Minter::Owner(place) = ask.by {
-                self.failures[place] = Some(Failure::Refused);
-                self.tried.insert(place);
+            if let Minter::Owner(index) = ask.by {
+                self.failures[index] = Some(Failure::Refused);
+                self.tried.insert(index);
             }
             return self.ask_next(now);
         }
         self.version = Some(version);
         if !self.planted.has(Plant::AnswersCarried) {
-            self.copies = Holders::default();
+            self.copies = Progress::default();
         }
         match ask.by {
-            Minter::Owner(place) => {
+            Minter::Owner(index) => {
                 self.fallbacks_used = 0;
-                self.tried.remove(place);
-                self.copies.durable.insert(place);
-                self.copies.held.insert(place);
+                self.tried.remove(index);
+                self.copies.durable.insert(index);
+                self.copies.held.insert(index);
             }
             Minter::Guest(_, target) => self.copies.hinted.insert(target),
         }

@@ -7,11 +7,11 @@ use super::super::entry::Payload;
 use super::super::index::Index;
 use super::super::injected_bugs::Plant;
 use super::super::message::Body;
-use super::{Group, Stance};
+use super::{Group, RoleState};
 
 impl Group {
-    pub(super) fn takes_proposals(&self) -> bool {
-        self.stance == Stance::Leader
+    pub(super) fn accepts_proposals(&self) -> bool {
+        self.role == RoleState::Leader
             && self.transfer.is_none()
             && self.members().has_voter(self.id)
     }
@@ -19,7 +19,7 @@ impl Group {
     /// Returns the configuration after `change`, or `None` if the change is not allowed at present.
     pub(super) fn change(&self, change: Change) -> Option<Members> {
         let members = self.members();
-        let may_change = self.takes_proposals()
+        let may_change = self.accepts_proposals()
             && (self.has_committed_in_term() || self.planted.has(Plant::ChangeBeforeCommit))
             && (self.members_are_settled() || self.planted.has(Plant::SecondChangeAtOnce));
         if !may_change {
@@ -28,7 +28,8 @@ impl Group {
         let next = members.changed(change, |node| self.has_caught_up(node))?;
         // The new configuration takes effect immediately. Without a responsive quorum, the group
         // could neither commit nor revert it.
-        let goes_on = next.voters() == members.voters() || next.decide(|node| self.is_there(node));
+        let goes_on =
+            next.voters() == members.voters() || next.is_quorum(|node| self.is_up_to_date(node));
         goes_on.then_some(next)
     }
 
@@ -39,10 +40,10 @@ impl Group {
 
     /// Returns whether `node` responded recently and stores all committed entries. The second
     /// condition shows that it was alive after the commit that prompted this change.
-    fn is_there(&self, node: NodeId) -> bool {
+    fn is_up_to_date(&self, node: NodeId) -> bool {
         let peer = self.peers.get(&node);
         let has_all = node == self.id || peer.is_some_and(|peer| peer.matched >= self.hard.commit);
-        has_all && self.was_heard_lately(node)
+        has_all && self.is_recently_active(node)
     }
 
     pub(super) fn has_caught_up(&self, node: NodeId) -> bool {
@@ -53,7 +54,7 @@ impl Group {
             let lag = self.log.last().beyond(peer.matched);
             // A learner that has never responded may not be running at all.
             let has_answered = peer.matched > Index::ZERO;
-            has_answered && lag <= self.tuning.promotion_lag_max && self.was_heard_lately(node)
+            has_answered && lag <= self.tuning.promotion_lag_max && self.is_recently_active(node)
         })
     }
 
@@ -61,32 +62,33 @@ impl Group {
     /// has lost its vote.
     pub(super) fn members_committed(&mut self) {
         let (index, members) = self.configurations.newest();
-        if index > self.hard.commit || self.stance != Stance::Leader {
+        if index > self.hard.commit || self.role != RoleState::Leader {
             return;
         }
         if members.is_joint() {
             if self.has_committed_in_term() {
-                let left = members.left_joint();
+                let left = members.leave_joint();
                 self.append(Payload::Change(left));
                 self.advance_commit();
             }
         } else if !members.has_voter(self.id) {
             // The leader's own demotion is committed, so another node must take over.
-            self.follow(self.hard.term, None);
+            self.become_follower(self.hard.term, None);
         }
     }
 
     pub(super) fn begin_transfer(&mut self, to: NodeId) {
-        let wanted =
-            self.stance == Stance::Leader && to != self.id && self.members().voters().contains(&to);
+        let wanted = self.role == RoleState::Leader
+            && to != self.id
+            && self.members().voters().contains(&to);
         if wanted {
             self.transfer = Some((to, self.now.after(self.tuning.election)));
-            self.go_on_with_transfer();
+            self.advance_transfer();
         }
     }
 
     /// Sends `TimeoutNow` to the transfer target once its log is up to date.
-    pub(super) fn go_on_with_transfer(&mut self) {
+    pub(super) fn advance_transfer(&mut self) {
         let last = self.log.last();
         let ready = |to: &NodeId| self.peers.get(to).is_some_and(|peer| peer.matched == last);
         if let Some(to) = self.transfer.map(|(to, _)| to).filter(ready) {

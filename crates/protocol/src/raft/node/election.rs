@@ -6,12 +6,12 @@ use super::super::entry::Payload;
 use super::super::index::{Index, Term};
 use super::super::injected_bugs::Plant;
 use super::super::message::Body;
-use super::{Group, Stance};
+use super::{Group, RoleState};
 
 impl Group {
-    pub(super) fn arm_election(&mut self) {
-        let patience = self.tuning.election + self.random.shorter_than(self.tuning.election);
-        self.election_at = self.now.after(patience);
+    pub(super) fn reset_election_timer(&mut self) {
+        let timeout = self.tuning.election + self.random.shorter_than(self.tuning.election);
+        self.election_at = self.now.after(timeout);
     }
 
     pub(super) fn may_campaign(&self) -> bool {
@@ -20,59 +20,59 @@ impl Group {
     }
 
     /// Returns whether this node is the leader or has heard from it within the election timeout.
-    pub(super) fn hears_leader(&self) -> bool {
+    pub(super) fn has_live_leader(&self) -> bool {
         let lately = |heard| self.now.since(heard) < self.tuning.election;
-        match self.stance {
-            Stance::Leader => true,
+        match self.role {
+            RoleState::Leader => true,
             _ => self.leader.is_some() && self.leader_heard.is_some_and(lately),
         }
     }
 
     /// CheckQuorum: returns whether a quorum responded within the election timeout, and schedules
     /// the next check.
-    pub(super) fn is_still_followed(&mut self) -> bool {
+    pub(super) fn check_quorum(&mut self) -> bool {
         self.quorum_check_at = self.now.after(self.tuning.election);
-        self.decides(|node| self.was_heard_lately(node))
+        self.has_quorum(|node| self.is_recently_active(node))
     }
 
     /// On the leader, returns whether `node` responded within the election timeout.
-    pub(super) fn was_heard_lately(&self, node: NodeId) -> bool {
+    pub(super) fn is_recently_active(&self, node: NodeId) -> bool {
         let lately = |heard| self.now.since(heard) <= self.tuning.election;
         node == self.id || self.peers.get(&node).is_some_and(|peer| lately(peer.heard))
     }
 
     /// Becomes a follower, in a later term or in this one.
-    pub(super) fn follow(&mut self, term: Term, leader: Option<NodeId>) {
+    pub(super) fn become_follower(&mut self, term: Term, leader: Option<NodeId>) {
         if term > self.hard.term {
             self.hard.term = term;
             self.hard.vote = None;
             self.hard_changed();
         }
-        self.stance = Stance::Follower;
+        self.role = RoleState::Follower;
         self.leader = leader;
         self.transfer = None;
         self.votes.clear();
         self.peers.clear();
         self.refuse_reads();
-        self.arm_election();
+        self.reset_election_timer();
     }
 
-    pub(super) fn hear_leader(&mut self, from: NodeId) {
+    pub(super) fn on_leader_contact(&mut self, from: NodeId) {
         assert_ne!(
-            self.stance,
-            Stance::Leader,
+            self.role,
+            RoleState::Leader,
             "raft-1: {from} leads the same term"
         );
-        if self.stance != Stance::Follower || self.leader != Some(from) {
-            self.follow(self.hard.term, Some(from));
+        if self.role != RoleState::Follower || self.leader != Some(from) {
+            self.become_follower(self.hard.term, Some(from));
         }
         self.leader_heard = Some(self.now);
-        self.arm_election();
+        self.reset_election_timer();
     }
 
     /// Starts an election or, if `pre` is set, a pre-vote.
-    pub(super) fn ask_for_votes(&mut self, pre: bool, force: bool) {
-        self.arm_election();
+    pub(super) fn campaign(&mut self, pre: bool, force: bool) {
+        self.reset_election_timer();
         if !self.may_campaign() {
             return;
         }
@@ -80,10 +80,10 @@ impl Group {
         self.votes.clear();
         let term = self.hard.term.next();
         if pre {
-            self.stance = Stance::PreCandidate;
+            self.role = RoleState::PreCandidate;
             self.votes.insert(self.id, true);
         } else {
-            self.stance = Stance::Candidate;
+            self.role = RoleState::Candidate;
             self.hard.term = term;
             self.hard.vote = Some(self.id);
             self.hard_changed();
@@ -99,12 +99,12 @@ impl Group {
                 last_term,
                 force,
             };
-            self.promise(to, term, body);
+            self.send_after_persist(to, term, body);
         }
         self.count_votes();
     }
 
-    pub(super) fn asked_for_vote(
+    pub(super) fn on_vote_request(
         &mut self,
         from: NodeId,
         term: Term,
@@ -124,17 +124,17 @@ impl Group {
         if granted && !pre {
             self.hard.vote = Some(from);
             self.hard_changed();
-            self.arm_election();
+            self.reset_election_timer();
         }
         let term = if granted { term } else { self.hard.term };
-        self.promise(from, term, Body::VoteReply { pre, granted });
+        self.send_after_persist(from, term, Body::VoteReply { pre, granted });
     }
 
-    pub(super) fn received_vote(&mut self, from: NodeId, pre: bool, granted: bool) {
-        let asked = match self.stance {
-            Stance::PreCandidate => pre,
-            Stance::Candidate => !pre,
-            Stance::Follower | Stance::Leader => false,
+    pub(super) fn on_vote_response(&mut self, from: NodeId, pre: bool, granted: bool) {
+        let asked = match self.role {
+            RoleState::PreCandidate => pre,
+            RoleState::Candidate => !pre,
+            RoleState::Follower | RoleState::Leader => false,
         };
         if asked {
             self.votes.insert(from, granted);
@@ -151,25 +151,27 @@ impl Group {
     }
 
     /// Handles `TimeoutNow`: starts an election without a pre-vote.
-    pub(super) fn take_over(&mut self) {
-        if self.stance == Stance::Follower {
-            self.ask_for_votes(false, true);
+    pub(super) fn on_timeout_now(&mut self) {
+        if self.role == RoleState::Follower {
+            self.campaign(false, true);
         }
     }
 
     fn count_votes(&mut self) {
-        let won = self.decides(|node| self.votes.get(&node) == Some(&true));
-        let lost = (self.members()).forbid(|node| self.votes.get(&node) == Some(&false));
-        match self.stance {
-            Stance::PreCandidate if won => self.ask_for_votes(false, false),
-            Stance::Candidate if won => self.lead(),
-            Stance::PreCandidate | Stance::Candidate if lost => self.follow(self.hard.term, None),
+        let won = self.has_quorum(|node| self.votes.get(&node) == Some(&true));
+        let lost = (self.members()).blocks_quorum(|node| self.votes.get(&node) == Some(&false));
+        match self.role {
+            RoleState::PreCandidate if won => self.campaign(false, false),
+            RoleState::Candidate if won => self.become_leader(),
+            RoleState::PreCandidate | RoleState::Candidate if lost => {
+                self.become_follower(self.hard.term, None)
+            }
             _ => {}
         }
     }
 
-    fn lead(&mut self) {
-        self.stance = Stance::Leader;
+    fn become_leader(&mut self) {
+        self.role = RoleState::Leader;
         self.leader = Some(self.id);
         self.peers.clear();
         self.quorum_check_at = self.now.after(self.tuning.election);

@@ -12,7 +12,7 @@ use super::super::index::Index;
 use super::super::injected_bugs::Plant;
 use super::super::interface::Effect;
 use super::super::message::{Body, ReadId, Round};
-use super::{Group, Stance};
+use super::{Group, RoleState};
 
 /// Reads that wait for the leader to be confirmed, by round.
 #[derive(Clone, Debug, Default, Hash)]
@@ -30,17 +30,17 @@ struct Waiting {
 impl Group {
     /// Handles a read from the local caller.
     pub(super) fn read(&mut self, id: ReadId) {
-        match (self.stance, self.leader) {
-            (Stance::Leader, _) if self.has_committed_in_term() => self.queue_read(id, self.id),
-            (Stance::Follower, Some(leader)) => self.send(leader, Body::ReadAsk { id }),
+        match (self.role, self.leader) {
+            (RoleState::Leader, _) if self.has_committed_in_term() => self.queue_read(id, self.id),
+            (RoleState::Follower, Some(leader)) => self.send(leader, Body::ReadAsk { id }),
             _ => self.effects.push_back(Effect::ReadRefused { id }),
         }
     }
 
     /// Handles a follower's request for a read index. A request that cannot be served is dropped,
     /// and the caller retries.
-    pub(super) fn read_asked(&mut self, asker: NodeId, id: ReadId) {
-        if self.stance == Stance::Leader && self.has_committed_in_term() {
+    pub(super) fn on_read_request(&mut self, asker: NodeId, id: ReadId) {
+        if self.role == RoleState::Leader && self.has_committed_in_term() {
             self.queue_read(id, asker);
         }
     }
@@ -75,7 +75,7 @@ impl Group {
             if oldest > self.round {
                 return self.ask_next_round();
             }
-            let confirmed = self.decides(|node| {
+            let confirmed = self.has_quorum(|node| {
                 node == self.id
                     || self
                         .peers

@@ -9,12 +9,12 @@ use super::super::entry::{Entry, Payload};
 use super::super::index::{Index, Term};
 use super::super::injected_bugs::Plant;
 use super::super::message::{Body, Round};
-use super::{Group, Stance};
+use super::{Group, RoleState};
 use crate::time::Time;
 
 /// The leader's record of one follower's replication progress.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Peer {
+pub(super) struct Progress {
     /// The index of the next entry to send.
     pub(super) next: Index,
     /// The highest index known to be durable on the follower and to match the leader's log.
@@ -66,7 +66,7 @@ impl Group {
         let last = self.log.last();
         let peer = self.peers.entry(to).or_insert_with(|| {
             self.round = self.round.next();
-            Peer {
+            Progress {
                 next: last.max(Index::new(1)),
                 matched: Index::ZERO,
                 probing: true,
@@ -110,7 +110,7 @@ impl Group {
 
     /// Advances the commit index to the highest entry that is durable on a quorum.
     pub(super) fn advance_commit(&mut self) {
-        if self.stance != Stance::Leader {
+        if self.role != RoleState::Leader {
             return;
         }
         // The new commit index is the match index of some member, so only those are candidates.
@@ -118,7 +118,7 @@ impl Group {
             .members()
             .all()
             .into_iter()
-            .map(|node| self.copy_of(node));
+            .map(|node| self.match_index(node));
         let held = ends.filter(|&end| end > self.hard.commit && self.is_held_by_majority(end));
         let Some(reached) = held.max() else {
             return;
@@ -135,11 +135,11 @@ impl Group {
     }
 
     fn is_held_by_majority(&self, index: Index) -> bool {
-        self.decides(|node| self.copy_of(node) >= index)
+        self.has_quorum(|node| self.match_index(node) >= index)
     }
 
     /// Returns the highest index known to be durable on `node`.
-    fn copy_of(&self, node: NodeId) -> Index {
+    fn match_index(&self, node: NodeId) -> Index {
         if node == self.id {
             // ORDER: the leader's own copy counts when it is durable.
             return match self.planted.has(Plant::OwnCopyAtOnce) {
@@ -152,7 +152,7 @@ impl Group {
     }
 
     /// Handles an append on a follower. Accepts the entries if the logs match at `prev`.
-    pub(super) fn take_entries(
+    pub(super) fn on_append(
         &mut self,
         from: NodeId,
         (prev, prev_term): (Index, Term),
@@ -170,22 +170,22 @@ impl Group {
         if end <= self.hard.commit {
             // All of these entries are committed, so they match. Their terms may already be
             // compacted.
-            return self.promise(from, self.hard.term, reply(true, self.hard.commit));
+            return self.send_after_persist(from, self.hard.term, reply(true, self.hard.commit));
         }
         if prev >= self.log.base() && self.log.term_at(prev) != Some(prev_term) {
-            let hint = self.where_logs_may_agree(prev);
-            return self.promise(from, self.hard.term, reply(false, hint));
+            let hint = self.conflict_hint(prev);
+            return self.send_after_persist(from, self.hard.term, reply(false, hint));
         }
         for entry in entries {
-            self.take_entry(entry);
+            self.accept_entry(entry);
         }
         self.learn_commit(commit.min(end));
-        self.promise(from, self.hard.term, reply(true, end));
+        self.send_after_persist(from, self.hard.term, reply(true, end));
     }
 
     /// Returns the index that the leader should probe after a mismatch at `prev`. It skips all
     /// uncommitted entries of the conflicting term.
-    fn where_logs_may_agree(&self, prev: Index) -> Index {
+    fn conflict_hint(&self, prev: Index) -> Index {
         let mut hint = self.log.last().min(prev.previous());
         if let Some(differing) = self.log.term_at(prev) {
             while hint > self.hard.commit && self.log.term_at(hint) == Some(differing) {
@@ -195,17 +195,17 @@ impl Group {
         hint
     }
 
-    fn take_entry(&mut self, entry: Entry) {
+    fn accept_entry(&mut self, entry: Entry) {
         let index = entry.index;
         if index <= self.log.base() || self.log.term_at(index) == Some(entry.term) {
             return;
         }
         if index <= self.log.last() {
             assert!(index > self.hard.commit, "raft-2: {index:?} is committed");
-            self.log.cut(index);
+            self.log.truncate(index);
             self.durable = self.durable.min(index.previous());
             if !self.planted.has(Plant::ConfigurationKept) {
-                self.configurations.cut(index);
+                self.configurations.truncate(index);
             }
         }
         if let Payload::Change(members) = &entry.payload {
@@ -215,7 +215,7 @@ impl Group {
     }
 
     /// Handles a follower's response to an append or a snapshot.
-    pub(super) fn received_reply(
+    pub(super) fn on_append_response(
         &mut self,
         from: NodeId,
         ok: bool,
@@ -223,7 +223,7 @@ impl Group {
         prev: Index,
         round: Round,
     ) {
-        if self.stance != Stance::Leader {
+        if self.role != RoleState::Leader {
             return;
         }
         let (now, last) = (self.now, self.log.last());
@@ -255,13 +255,13 @@ impl Group {
             peer.waiting = true;
         }
         // The commit may have made this node step down.
-        if self.stance == Stance::Leader {
+        if self.role == RoleState::Leader {
             let behind = self.peers.get(&from).is_some_and(|peer| peer.next <= last);
             if behind || !ok {
                 self.replicate(from, false);
             }
             self.confirm_reads();
-            self.go_on_with_transfer();
+            self.advance_transfer();
         }
     }
 }

@@ -13,18 +13,18 @@ use super::super::message::{Body, Round};
 use super::Group;
 
 /// An unacknowledged snapshot is sent again after this many election timeouts.
-const PATIENCE: u32 = 4;
+const SNAPSHOT_RETRY_TIMEOUTS: u32 = 4;
 
 impl Group {
     /// Replaces the log up to `index` with the caller's snapshot.
     pub(super) fn compact(&mut self, index: Index, state: Arc<[u8]>) {
-        if index <= self.log.base() || index > self.handed {
+        if index <= self.log.base() || index > self.applying {
             return;
         }
         let term = self
             .log
             .term_at(index)
-            .expect("what was applied is in the log");
+            .expect("an applied index is in the log");
         let members = self.configurations.compact(index);
         self.log.replace_by(Snapshot {
             index,
@@ -41,8 +41,8 @@ impl Group {
             return;
         };
         if peer.snapshot_until.is_none_or(|until| until <= self.now) {
-            let patience = self.tuning.election * PATIENCE;
-            peer.snapshot_until = Some(self.now.after(patience));
+            let timeout = self.tuning.election * SNAPSHOT_RETRY_TIMEOUTS;
+            peer.snapshot_until = Some(self.now.after(timeout));
             let snapshot = self.log.snapshot().clone();
             self.send(to, Body::Snapshot { snapshot, round });
         } else if beat {
@@ -76,7 +76,7 @@ impl Group {
             round,
         };
         if prev <= self.hard.commit {
-            return self.promise(from, self.hard.term, reply(self.hard.commit));
+            return self.send_after_persist(from, self.hard.term, reply(self.hard.commit));
         }
         let same_history = self.log.term_at(prev) == Some(snapshot.term);
         if same_history {
@@ -87,11 +87,11 @@ impl Group {
         }
         self.log.replace_by(snapshot);
         self.learn_commit(prev);
-        self.handed = prev;
+        self.applying = prev;
         self.step.snapshot = true;
         self.step.sync = true;
         self.skipped_proposals(prev);
-        self.promise(from, self.hard.term, reply(prev));
+        self.send_after_persist(from, self.hard.term, reply(prev));
     }
 
     /// INVARIANT raft-6: proposals covered by an installed snapshot have an unknown outcome.

@@ -12,7 +12,7 @@ use crate::time::Time;
 /// Number of members that are asked to probe an unresponsive target indirectly.
 const HELPERS: usize = 3;
 /// Maximum number of unresponsive members that are probed again per interval.
-const AGAIN_PER_INTERVAL: usize = 2;
+const REPROBES_PER_INTERVAL: usize = 2;
 /// Maximum number of concurrent probes on behalf of other nodes.
 const RELAYS_MAX: usize = 256;
 
@@ -59,7 +59,7 @@ impl Detector {
             }
             let node = self.order[self.turn];
             self.turn += 1;
-            if self.state(node).is_some_and(State::is_local) && !self.is_asked(node) {
+            if self.state(node).is_some_and(State::is_local) && !self.has_recent_probe(node) {
                 return self.probe(node, Stage::Direct);
             }
         }
@@ -75,8 +75,8 @@ impl Detector {
             missed.is_some_and(|one| matches!(one.state, State::Healthy | State::Suspicious))
         });
         let mut again: Vec<_> = again.copied().collect();
-        again.retain(|node| !self.is_asked(*node));
-        for _ in 0..AGAIN_PER_INTERVAL.min(again.len()) {
+        again.retain(|node| !self.has_recent_probe(*node));
+        for _ in 0..REPROBES_PER_INTERVAL.min(again.len()) {
             let node = again.swap_remove(self.random.below(again.len()));
             self.probe(node, Stage::Indirect);
         }
@@ -84,7 +84,7 @@ impl Detector {
 
     /// Returns whether a probe of `node` from the current interval is outstanding. Older probes do
     /// not count, so that an unhealthy node with long timeouts keeps probing.
-    fn is_asked(&self, node: NodeId) -> bool {
+    fn has_recent_probe(&self, node: NodeId) -> bool {
         let (running, interval) = (self.clock.running(), self.tuning.gossip_interval);
         let is_new = |probe: &&Probe| running.since(probe.sent) < interval;
         let mut open = self.probes.values().filter(is_new);
@@ -99,7 +99,7 @@ impl Detector {
             target,
             sent,
             stage: Stage::Direct,
-            due: sent.after(self.patience()),
+            due: sent.after(self.probe_timeout()),
             helpers: Vec::new(),
             nacks: 0,
         };
@@ -111,7 +111,7 @@ impl Detector {
 
     fn ask_helpers(&mut self, number: u64, probe: &mut Probe) {
         let target = probe.target;
-        let mut helpers = self.some(HELPERS + 1, |member| member.state == State::Healthy);
+        let mut helpers = self.random_members(HELPERS + 1, |member| member.state == State::Healthy);
         helpers.retain(|helper| *helper != target);
         helpers.truncate(HELPERS);
         for helper in &helpers {
@@ -119,12 +119,12 @@ impl Detector {
         }
         probe.helpers = helpers;
         probe.stage = Stage::Indirect;
-        probe.due = self.clock.running().after(self.patience());
+        probe.due = self.clock.running().after(self.probe_timeout());
     }
 
     /// Returns the timeout of each probe stage, scaled by the local health score.
-    fn patience(&self) -> core::time::Duration {
-        self.health.stretch(self.tuning.gossip_interval / 2)
+    fn probe_timeout(&self) -> core::time::Duration {
+        self.health.scale(self.tuning.gossip_interval / 2)
     }
 
     fn number(&mut self) -> u64 {
@@ -181,7 +181,7 @@ impl Detector {
             // If the helpers sent no nacks either, the fault may be in this node's own network.
             let unexplained = probe.helpers.len().saturating_sub(probe.nacks);
             let unexplained = unexplained.max(usize::from(probe.helpers.is_empty()));
-            self.doubt_self(u32::try_from(unexplained).unwrap_or(u32::MAX));
+            self.degrade_health(u32::try_from(unexplained).unwrap_or(u32::MAX));
         }
         if is_first && !self.silent.contains(&node) {
             return self.probe(node, Stage::Indirect);
@@ -189,12 +189,12 @@ impl Detector {
         self.report(node, since.min(running), self.me);
     }
 
-    pub(super) fn doubt_self(&mut self, by: u32) {
+    pub(super) fn degrade_health(&mut self, by: u32) {
         if !self
             .planted
             .has(crate::swim::injected_bugs::Plant::NoLocalHealth)
         {
-            self.health.worse(by);
+            self.health.degrade(by);
         }
     }
 
@@ -239,7 +239,7 @@ impl Detector {
         self.probes
             .retain(|_, probe| probe.target != target || probe.sent > asked);
         if in_time {
-            self.health.better();
+            self.health.improve();
         }
         self.answered(target, lived);
     }

@@ -20,16 +20,16 @@ use crate::swim::states::Why;
 use crate::time::Time;
 
 impl Detector {
-    pub(super) fn hear(&mut self, from: NodeId, message: Message) {
+    pub(super) fn receive(&mut self, from: NodeId, message: Message) {
         let Some(member) = self.members.get(&from) else {
-            return; // removed, or not heard of yet: the topology comes first
+            return; // the sender is not in the committed membership
         };
         if message.life.generation < member.life.generation {
-            return self.tell_successor(from);
+            return self.notify_superseded(from);
         }
-        self.learn_life(from, message.life);
-        for rumor in &message.rumors {
-            self.hear_rumor(*rumor);
+        self.record_liveness(from, message.life);
+        for update in &message.rumors {
+            self.apply_update(*update);
         }
         match message.body {
             Body::Ping { number } => self.send(from, Body::Ack { number }),
@@ -42,42 +42,42 @@ impl Detector {
     }
 
     /// Informs a process with an outdated generation that a later one exists.
-    fn tell_successor(&mut self, to: NodeId) {
-        let rumor = self
+    fn notify_superseded(&mut self, to: NodeId) {
+        let update = self
             .members
             .get(&to)
-            .and_then(|member| self.rumor(to, member));
+            .and_then(|member| self.update(to, member));
         let message = Message {
             life: self.life,
             body: Body::News,
-            rumors: rumor.into_iter().collect(),
+            rumors: update.into_iter().collect(),
         };
         self.effects.push_back(Effect::Send { to, message });
     }
 
-    fn hear_rumor(&mut self, rumor: Rumor) {
-        if rumor.node == self.me {
-            return self.hear_of_self(rumor);
+    fn apply_update(&mut self, update: Rumor) {
+        if update.node == self.me {
+            return self.apply_update_about_self(update);
         }
-        let Some(member) = self.members.get(&rumor.node) else {
+        let Some(member) = self.members.get(&update.node) else {
             return;
         };
         // INVARIANT member-2: ignore gossip about an earlier liveness.
-        if self.is_later(member.life, rumor.life) {
+        if self.is_later(member.life, update.life) {
             return;
         }
-        self.learn_life(rumor.node, rumor.life);
+        self.record_liveness(update.node, update.life);
         let Claim::Silent {
             silent_for,
             reporter,
-        } = rumor.claim
+        } = update.claim
         else {
             return;
         };
-        if reporter != rumor.node && self.is_known(reporter) {
+        if reporter != update.node && self.is_known(reporter) {
             let age = u64::try_from(silent_for.as_micros()).unwrap_or(u64::MAX);
             let since = self.clock.running().micros().saturating_sub(age);
-            self.report(rumor.node, Time::from_micros(since), reporter);
+            self.report(update.node, Time::from_micros(since), reporter);
         }
     }
 
@@ -85,27 +85,27 @@ impl Detector {
         node == self.me || self.members.contains_key(&node)
     }
 
-    fn hear_of_self(&mut self, rumor: Rumor) {
-        if rumor.life.generation > self.life.generation {
-            let generation = rumor.life.generation;
+    fn apply_update_about_self(&mut self, update: Rumor) {
+        if update.life.generation > self.life.generation {
+            let generation = update.life.generation;
             if self.successor < Some(generation) {
                 self.successor = Some(generation);
                 self.effects.push_back(Effect::Superseded { generation });
             }
             return;
         }
-        let is_old = rumor.life < self.life;
-        let is_good = rumor.claim == Claim::Alive && rumor.life == self.life;
+        let is_old = update.life < self.life;
+        let is_good = update.claim == Claim::Alive && update.life == self.life;
         if is_old || is_good || self.planted.has(Plant::NoRefutation) {
             return;
         }
-        self.life = rumor.life.refuted();
-        self.doubt_self(1);
-        self.say(self.me, None);
+        self.life = update.life.refuted();
+        self.degrade_health(1);
+        self.gossip(self.me, None);
     }
 
     /// Records a later liveness of `node` and clears its suspicion. An earlier liveness is ignored.
-    fn learn_life(&mut self, node: NodeId, life: Life) {
+    fn record_liveness(&mut self, node: NodeId, life: Life) {
         let Some(member) = self.members.get(&node) else {
             return;
         };
@@ -116,10 +116,10 @@ impl Detector {
         if let Some(member) = self.members.get_mut(&node) {
             member.life = life;
         }
-        self.start_anew(node);
-        self.say(node, None);
+        self.clear_suspicion(node);
+        self.gossip(node, None);
         let generation = life.generation;
-        self.judge(
+        self.update_state(
             node,
             if is_restart {
                 Why::Restarted { generation }
@@ -136,8 +136,8 @@ impl Detector {
         life > other
     }
 
-    pub(super) fn say(&mut self, node: NodeId, reporter: Option<NodeId>) {
-        self.rumors.add(Topic { node, reporter });
+    pub(super) fn gossip(&mut self, node: NodeId, reporter: Option<NodeId>) {
+        self.queue.add(Topic { node, reporter });
     }
 
     /// Sends the digest of this node's view to `to`.
@@ -150,7 +150,7 @@ impl Detector {
         if digest == self.digest() {
             return;
         }
-        self.tell_all(from);
+        self.send_full_state(from);
         if !is_answer {
             self.compare(from, true);
         }
@@ -173,7 +173,7 @@ impl Detector {
     }
 
     /// Sends this node's full view to `to`, split into as many messages as needed.
-    fn tell_all(&mut self, to: NodeId) {
+    fn send_full_state(&mut self, to: NodeId) {
         let empty = Message {
             life: self.life,
             body: Body::News,
@@ -184,17 +184,17 @@ impl Detector {
         let all: Vec<_> = self
             .members
             .iter()
-            .filter_map(|(node, member)| self.rumor(*node, member))
+            .filter_map(|(node, member)| self.update(*node, member))
             .collect();
-        for rumor in all {
-            let len = rumor.to_vec().len();
+        for update in all {
+            let len = update.to_vec().len();
             if len > room {
                 let message = core::mem::replace(&mut message, empty.clone());
                 self.effects.push_back(Effect::Send { to, message });
                 room = room_at_first;
             }
             room -= len;
-            message.rumors.push(rumor);
+            message.rumors.push(update);
         }
         self.effects.push_back(Effect::Send { to, message });
     }

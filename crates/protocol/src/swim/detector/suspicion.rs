@@ -38,8 +38,8 @@ impl Detector {
         }
         silence.reporters.push(reporter);
         self.silent.insert(node);
-        self.say(node, Some(reporter));
-        self.judge(node, Why::Answered);
+        self.gossip(node, Some(reporter));
+        self.update_state(node, Why::Answered);
     }
 
     /// Records that `node` responded to this node and was alive at `lived`.
@@ -57,18 +57,18 @@ impl Detector {
                 self.silent.remove(&node);
             }
         }
-        self.judge(node, Why::Answered);
+        self.update_state(node, Why::Answered);
     }
 
-    pub(super) fn judge_all(&mut self) {
+    pub(super) fn update_all_states(&mut self) {
         for node in self.silent.iter().copied().collect::<Vec<_>>() {
-            self.judge(node, Why::Answered);
+            self.update_state(node, Why::Answered);
         }
     }
 
     /// Moves a member to its current state, one transition at a time. `why` is the reason to record
     /// if it becomes healthy.
-    pub(super) fn judge(&mut self, node: NodeId, why: Why) {
+    pub(super) fn update_state(&mut self, node: NodeId, why: Why) {
         let (running, confirmable) = (self.clock.running(), self.confirmable());
         while let Some(member) = self.members.get(&node) {
             let Some(next) = member.next_state(running, &self.tuning, confirmable) else {
@@ -116,7 +116,7 @@ impl Detector {
     fn propose(&mut self, node: NodeId) {
         if self.is_to_be_proposed(node) {
             // Re-evaluate the guard, because the process may have been paused since the last tick.
-            self.look_at_brake();
+            self.update_guard();
             if !self.is_to_be_proposed(node) {
                 return;
             }
@@ -131,8 +131,12 @@ impl Detector {
 
     fn is_to_be_proposed(&self, node: NodeId) -> bool {
         let (running, tuning) = (self.clock.running(), self.tuning);
-        let has_brake = !self.planted.has(Plant::NoBrake);
-        let braked = if has_brake { self.braked } else { Time::ZERO };
+        let has_guard = !self.planted.has(Plant::NoBrake);
+        let guard_active_at = if has_guard {
+            self.guard_active_at
+        } else {
+            Time::ZERO
+        };
         let member = self.members.get(&node);
         let Some(member) = member.filter(|member| member.state == State::Down) else {
             return false;
@@ -141,21 +145,23 @@ impl Detector {
             .proposed
             .map(|last| last.after(tuning.down_threshold));
         let is_due = |since: Time| {
-            let since = since.max(braked).after(tuning.permanent_failure_threshold);
+            let since = since
+                .max(guard_active_at)
+                .after(tuning.permanent_failure_threshold);
             running >= again.map_or(since, |again| since.max(again))
         };
         member.silent_since().is_some_and(is_due)
     }
 
     /// Re-evaluates the failure guard. Runs at least once per gossip interval.
-    pub(super) fn look_at_brake(&mut self) {
-        self.brake = self.find_brake();
+    pub(super) fn update_guard(&mut self) {
+        self.brake = self.evaluate_guard();
         if self.brake.is_some() {
-            self.braked = self.clock.running();
+            self.guard_active_at = self.clock.running();
         }
     }
 
-    fn find_brake(&self) -> Option<Brake> {
+    fn evaluate_guard(&self) -> Option<Brake> {
         if !self.is_member {
             return Some(Brake::NoMember);
         }

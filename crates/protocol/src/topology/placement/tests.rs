@@ -350,14 +350,14 @@ proptest! {
         let candidates: Vec<_> = machines.iter().map(|one| Candidate {
             node: one.node, weight: one.weight, zone: &one.zone, holds: one.holds,
         }).collect();
-        let mut board = Board::new(&candidates, &empty(64), wants, Planted::default());
-        prop_assume!(!board.nodes.is_empty());
-        board.trim();
-        board.fill();
-        board.mend_zones();
-        board.even();
-        prop_assert_eq!(board.loads(), board.quotas.clone());
-        prop_assert_eq!(board.quotas.iter().sum::<usize>(), 64 * board.len);
+        let mut solver = Solver::new(&candidates, &empty(64), wants, Planted::default());
+        prop_assume!(!solver.nodes.is_empty());
+        solver.trim();
+        solver.fill();
+        solver.spread_over_zones();
+        solver.balance();
+        prop_assert_eq!(solver.loads(), solver.quotas.clone());
+        prop_assert_eq!(solver.quotas.iter().sum::<usize>(), 64 * solver.len);
     }
 }
 
@@ -376,7 +376,7 @@ fn planted_defects_are_noticed() {
                 holds: true,
             })
             .collect();
-        let planted = Planted(Some(plant));
+        let planted = Planted::new(plant);
         let before = place_with(&candidates[..8], &empty(64), 3, Goal::Balance, planted).table;
         let placement = place_with(&candidates, &before, 3, Goal::Balance, planted);
         let shape =

@@ -53,35 +53,31 @@ impl Topology {
         };
         let unique: BTreeSet<_> = names(true).map(|node| &node.name).collect();
         if unique.len() != names(true).count() {
-            return Err(whole("two nodes of one name"));
+            return Err(whole("two nodes have the same name"));
         }
         let unique: BTreeSet<_> = self.namespaces.values().map(|one| &one.name).collect();
         if unique.len() != self.namespaces.len() {
-            return Err(whole("two namespaces of one name"));
+            return Err(whole("two namespaces have the same name"));
         }
         let last = self.namespaces.keys().next_back();
         if self
             .next_namespace
             .is_some_and(|next| last.is_some_and(|last| *last >= next))
         {
-            return Err(whole(
-                "an id of a namespace that was issued is to be issued again",
-            ));
+            return Err(whole("the next namespace id has already been issued"));
         }
         let counted = [self.epoch.get(), self.next_incarnation];
         if counted
             .iter()
             .any(|&number| number == 0 || number > NUMBER_MAX)
         {
-            return Err(whole(
-                "an epoch or an incarnation that counting does not lead to",
-            ));
+            return Err(whole("the epoch or the next incarnation is out of range"));
         }
-        if !self.settings.are_sound() {
-            return Err(whole("settings that make no sense"));
+        if !self.settings.are_valid() {
+            return Err(whole("the settings are invalid"));
         }
         if names(false).any(|node| self.holds(node.id)) {
-            return Err(whole("a removed node holds something"));
+            return Err(whole("a removed node hosts a replica"));
         }
         for (id, partition) in self.partition_ids().zip(&self.partitions) {
             self.check_partition(partition)
@@ -106,38 +102,37 @@ impl Topology {
             partition.replicas.len() <= usize::from(REPLICAS_MAX),
             "too many replicas",
         )?;
-        holds(6, distinct(&partition.wanted), "a node is wanted twice")?;
-        let known = |one: &super::Replica| self.nodes.contains_key(&one.node);
         holds(
             6,
-            all().all(known),
-            "a replica on a node that was never there",
+            distinct(&partition.wanted),
+            "a node is listed twice in the target placement",
         )?;
+        let known = |one: &super::Replica| self.nodes.contains_key(&one.node);
+        holds(6, all().all(known), "a replica on an unknown node")?;
         let gone = partition.gone.iter().map(|gone| gone.incarnation);
-        let stints: alloc::vec::Vec<_> = all().map(|one| one.incarnation).chain(gone).collect();
-        holds(
-            26,
-            distinct(&stints),
-            "an incarnation stands for two stints",
-        )?;
-        let issued = stints.iter().all(|&stint| self.was_issued(stint));
-        holds(26, issued, "an incarnation that nobody issued")?;
+        let incarnations: alloc::vec::Vec<_> =
+            all().map(|one| one.incarnation).chain(gone).collect();
+        holds(26, distinct(&incarnations), "an incarnation is used twice")?;
+        let issued = incarnations
+            .iter()
+            .all(|&incarnation| self.was_issued(incarnation));
+        holds(26, issued, "an incarnation that was never issued")?;
         let epochs = [partition.epoch, partition.members_since];
         holds(
             3,
             epochs.iter().all(|at| *at <= self.epoch),
-            "an epoch ahead of all",
+            "an epoch later than the topology's",
         )?;
         holds(
             3,
             partition.members_since <= partition.epoch,
-            "members changed unseen",
+            "the replicas changed without a new epoch",
         )?;
         if let Some(moves) = &partition.transition {
             holds(
                 4,
                 moves.joins.is_some() || moves.leaves.is_some(),
-                "nobody moves",
+                "a move without a joining or leaving replica",
             )?;
             let gone = moves.stage == Stage::Cleanup;
             let here = moves
@@ -146,14 +141,22 @@ impl Topology {
             holds(
                 4,
                 here != gone || moves.leaves.is_none(),
-                "a leaver that is none",
+                "the leaving node does not match the move stage",
             )?;
-            holds(4, moves.left.is_some() == gone, "a leaver before its time")?;
-            holds(4, moves.began <= moves.since, "a stage before its move")?;
+            holds(
+                4,
+                moves.left.is_some() == gone,
+                "the former replica does not match the move stage",
+            )?;
+            holds(
+                4,
+                moves.began <= moves.since,
+                "a stage that began before its move",
+            )?;
             holds(
                 21,
                 partition.new_set().next().is_some(),
-                "nobody behind a move",
+                "a move that leaves no replica",
             )?;
         }
         Ok(())

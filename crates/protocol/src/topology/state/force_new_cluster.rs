@@ -26,7 +26,7 @@ impl Topology {
         self.member(survivor)?;
         self.cluster = cluster;
         for id in self.partition_ids() {
-            self.leave_to(id, survivor);
+            self.assign_to(id, survivor);
         }
         let since = self.next_epoch();
         for node in self.nodes.values_mut() {
@@ -45,7 +45,7 @@ impl Topology {
         Ok(self)
     }
 
-    fn leave_to(&mut self, id: PartitionId, survivor: NodeId) {
+    fn assign_to(&mut self, id: PartitionId, survivor: NodeId) {
         let since = self.next_epoch();
         let partition = &self.partitions[id.index()];
         let left = partition.transition.as_ref().and_then(|moves| moves.left);

@@ -47,16 +47,16 @@ impl Topology {
             }
             since = since.max(gone.since);
         }
-        let living = || self.nodes.values().filter(|node| node.state.lives());
+        let active = || self.nodes.values().filter(|node| node.state.lives());
         let looked = |node: NodeId| clear.iter().any(|&(one, at)| one == node && at >= since);
-        let counted = living().filter(|node| looked(node.id)).count();
+        let counted = active().filter(|node| looked(node.id)).count();
         if !self.planted.has(Plant::ClosedWithHints) {
-            enough(counted, living().count())?;
+            enough(counted, active().count())?;
         }
         for &(id, incarnation) in closing {
             let since = self.next_epoch();
             self.touch(id)
-                .set_gone(incarnation, GoneStage::Closed, since);
+                .set_retirement_stage(incarnation, GoneStage::Closed, since);
         }
         Ok(if closing.is_empty() {
             Changed::Nothing
@@ -88,7 +88,7 @@ impl Topology {
         let with = all().map(|replica| replica.incarnation).collect();
         let since = self.next_epoch();
         self.touch(id)
-            .set_gone(incarnation, GoneStage::Settled { with }, since);
+            .set_retirement_stage(incarnation, GoneStage::Settled { with }, since);
         Ok(Changed::Something)
     }
 
@@ -128,7 +128,7 @@ impl Partition {
                 (gone.stage, gone.since) = (GoneStage::Retired, since);
             }
         }
-        self.insert_gone(Gone {
+        self.insert_retired(Gone {
             incarnation,
             up_to,
             stage: GoneStage::Retired,
@@ -144,7 +144,7 @@ impl Partition {
                 gone.stage = GoneStage::Open { minter };
             }
         }
-        self.insert_gone(Gone {
+        self.insert_retired(Gone {
             incarnation: old,
             up_to: None,
             stage: GoneStage::Open { minter },
@@ -152,7 +152,7 @@ impl Partition {
         });
     }
 
-    fn insert_gone(&mut self, gone: Gone) {
+    fn insert_retired(&mut self, gone: Gone) {
         let place = self
             .gone
             .binary_search_by_key(&gone.incarnation, |one| one.incarnation);
@@ -162,12 +162,12 @@ impl Partition {
         }
     }
 
-    fn set_gone(&mut self, incarnation: Incarnation, stage: GoneStage, since: Epoch) {
+    fn set_retirement_stage(&mut self, incarnation: Incarnation, stage: GoneStage, since: Epoch) {
         let gone = self
             .gone
             .iter_mut()
             .find(|gone| gone.incarnation == incarnation);
-        let gone = gone.expect("it was looked up");
+        let gone = gone.expect("the caller has checked the incarnation");
         (gone.stage, gone.since) = (stage, since);
     }
 }

@@ -39,11 +39,11 @@ impl Topology {
                 let member = at.members().any(|replica| replica.node == *node);
                 member || self.nodes.get(node).is_some_and(|node| stays(node.state))
             };
-            let sound = (1..=usize::from(REPLICAS_MAX)).contains(&nodes.len())
+            let valid = (1..=usize::from(REPLICAS_MAX)).contains(&nodes.len())
                 && distinct(nodes)
                 && distinct(&ids)
                 && nodes.iter().all(may_hold);
-            if !sound {
+            if !valid {
                 let partition = *partition;
                 return Err(Refused::InvalidPlan { partition });
             }
@@ -127,8 +127,8 @@ impl Topology {
             // Shrink the set only when all target replicas exist and are in sync.
             (None, Some(leaver)) => {
                 let mut stay = partition.replicas.iter().filter(|one| one.node != leaver);
-                let sound = missing().next().is_none() && stay.all(|one| !one.rebuilding);
-                (sound && partition.replicas.len() > 1).then_some(Step { joins, leaves })
+                let valid = missing().next().is_none() && stay.all(|one| !one.rebuilding);
+                (valid && partition.replicas.len() > 1).then_some(Step { joins, leaves })
             }
         }
     }
@@ -177,7 +177,7 @@ impl Topology {
             since = Epoch::default();
         }
         if moves.joins.is_none() {
-            check_whole(stay())?;
+            check_in_sync(stay())?;
             enough(count(sources, stay(), since), stay().count())?;
         } else {
             let rebuilding_too = self.planted.has(Plant::StreamedFromRebuilding);
@@ -204,7 +204,7 @@ impl Topology {
             self.check_fence(partition, fence, others.iter().copied(), moves.began)?;
         } else {
             // The leaving replica may be the last one that is in sync.
-            check_whole(partition.new_set())?;
+            check_in_sync(partition.new_set())?;
         }
         self.set_stage(id, Stage::ReadNew);
         Ok(Changed::Something)
@@ -213,8 +213,8 @@ impl Topology {
     pub(super) fn use_new(&mut self, id: PartitionId, began: Epoch, applied: &[Witness]) -> Change {
         let (partition, moves) = self.at_stage(id, began, Stage::ReadNew)?;
         match &moves.joins {
-            Some(joiner) => check_whole([joiner].into_iter())?,
-            None => check_whole(partition.new_set())?,
+            Some(joiner) => check_in_sync([joiner].into_iter())?,
+            None => check_in_sync(partition.new_set())?,
         }
         let old = || partition.replicas.iter();
         let needed = self.needed(partition, meets_quorum(partition.replicas.len()), old());
@@ -295,7 +295,7 @@ impl Topology {
                 self.end_move(id, None);
             }
             Stage::ReadNew => {
-                self.check_way_back(id)?;
+                self.check_abort_is_safe(id)?;
                 self.partitions[id.index()].wanted.clear();
                 self.set_stage(id, Stage::Back);
             }
@@ -315,7 +315,7 @@ impl Topology {
         let new: Vec<_> = partition.new_set().copied().collect();
         let needed = self.needed(partition, meets_quorum(new.len()), new.iter());
         enough(count(applied, new.iter(), moves.since), needed)?;
-        self.check_way_back(id)?;
+        self.check_abort_is_safe(id)?;
         let joiner = moves.joins.map(|joiner| joiner.incarnation);
         let since = self.next_epoch();
         self.touch(id).members_since = since;
@@ -325,11 +325,11 @@ impl Topology {
 
     /// INVARIANT topology-21: do not drop the joining replica if the old set has too few in-sync
     /// replicas to rebuild from.
-    fn check_way_back(&self, id: PartitionId) -> Result<(), Refused> {
+    fn check_abort_is_safe(&self, id: PartitionId) -> Result<(), Refused> {
         let old = &self.find_partition(id)?.replicas;
         let whole = old.iter().filter(|one| !one.rebuilding).count();
         if whole < meets_quorum(old.len()) {
-            return check_whole(old.iter());
+            return check_in_sync(old.iter());
         }
         Ok(())
     }
@@ -344,14 +344,14 @@ impl Topology {
             partition.retire(incarnation, None, since);
         }
         self.arrange(id);
-        self.ease(id);
+        self.clear_accepted_loss(id);
         if let Some(moves) = moves {
             let joins = moves.joins.map(|joiner| joiner.node);
             moves
                 .leaves
                 .into_iter()
                 .chain(joins)
-                .for_each(|node| self.let_go(node));
+                .for_each(|node| self.finish_removal(node));
         }
     }
 
@@ -397,7 +397,7 @@ impl Topology {
     }
 }
 
-fn check_whole<'a>(mut replicas: impl Iterator<Item = &'a Replica>) -> Result<(), Refused> {
+fn check_in_sync<'a>(mut replicas: impl Iterator<Item = &'a Replica>) -> Result<(), Refused> {
     match replicas.find(|replica| replica.rebuilding) {
         Some(replica) => Err(Refused::Rebuilding { node: replica.node }),
         None => Ok(()),

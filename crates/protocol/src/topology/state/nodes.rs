@@ -102,7 +102,7 @@ impl Topology {
             NodeState::Removing => return Err(Refused::NodeGoes { node: id }),
             NodeState::Joined | NodeState::Removed => {}
         }
-        self.check_left(id, fewer)?;
+        self.check_remaining_nodes(id, fewer)?;
         self.set_state(id, NodeState::Leaving);
         Ok(Changed::Layout)
     }
@@ -147,12 +147,12 @@ impl Topology {
         }
         // Remove a leaving node that fails, unless its data may still be needed.
         let next = match state {
-            NodeState::Leaving if self.can_do_without(id) => NodeState::Removing,
+            NodeState::Leaving if self.is_rebuildable_without(id) => NodeState::Removing,
             _ => NodeState::PermanentlyFailed,
         };
         self.set_state(id, next);
         self.end_cleanups_of(id);
-        self.let_go(id);
+        self.finish_removal(id);
         Ok(Changed::Layout)
     }
 
@@ -173,10 +173,10 @@ impl Topology {
             NodeState::PermanentlyFailed => {}
             _ => return Err(Refused::NodeLives { node: id }),
         }
-        self.check_left(id, fewer)?;
+        self.check_remaining_nodes(id, fewer)?;
         self.check_copies(id)?;
         self.set_state(id, NodeState::Removing);
-        self.let_go(id);
+        self.finish_removal(id);
         Ok(Changed::Layout)
     }
 
@@ -191,12 +191,12 @@ impl Topology {
         }
         // If the successor already has a replica of a partition, the old node's replica gets no
         // replacement there. Apply the same check as for `leave`.
-        let nobody_follows = |partition: &Partition| {
+        let lacks_replacement = |partition: &Partition| {
             let nodes = partition.intended();
             nodes.contains(&old) && nodes.contains(&new)
         };
-        if self.partitions.iter().any(nobody_follows) {
-            self.check_left(old, false)?;
+        if self.partitions.iter().any(lacks_replacement) {
+            self.check_remaining_nodes(old, false)?;
         }
         if state == NodeState::PermanentlyFailed {
             self.check_copies(old)?;
@@ -210,12 +210,12 @@ impl Topology {
             let mut nodes = self.partitions[partition.index()].intended();
             if nodes.contains(&old) && !nodes.contains(&new) {
                 let place = nodes.iter_mut().find(|node| **node == old);
-                *place.expect("it is in there") = new;
+                *place.expect("the old node is in the list") = new;
                 self.want(partition, nodes);
             }
         }
         self.set_state(old, next);
-        self.let_go(old);
+        self.finish_removal(old);
         Ok(Changed::Layout)
     }
 
@@ -226,7 +226,7 @@ impl Topology {
         if self.settings != *before {
             return Err(Refused::SettingsChanged);
         }
-        if !after.are_sound() {
+        if !after.are_valid() {
             return Err(Refused::InvalidSettings);
         }
         let replicas = self.settings.replicas != after.replicas;
@@ -262,7 +262,7 @@ impl Topology {
     }
 
     /// Checks that enough nodes remain without `id`.
-    fn check_left(&self, id: NodeId, fewer: bool) -> Result<(), Refused> {
+    fn check_remaining_nodes(&self, id: NodeId, fewer: bool) -> Result<(), Refused> {
         let others = self.members().filter(|node| node.id != id);
         let left = others.filter(|node| stays(node.state)).count();
         let left = u32::try_from(left).unwrap_or(u32::MAX);
@@ -278,7 +278,7 @@ impl Topology {
 
     /// Returns whether all replicas of `id` can be rebuilt from other nodes without losing
     /// acknowledged writes.
-    fn can_do_without(&self, id: NodeId) -> bool {
+    fn is_rebuildable_without(&self, id: NodeId) -> bool {
         let is_source = |one: &&Replica| one.node != id && !one.rebuilding && self.lives(one.node);
         let mut held = self.partitions.iter().filter(|at| at.replica(id).is_some());
         held.all(|at| {
@@ -309,7 +309,7 @@ impl Topology {
     }
 
     /// Marks a node in the state `Removing` as removed once it hosts no replicas.
-    pub(super) fn let_go(&mut self, id: NodeId) {
+    pub(super) fn finish_removal(&mut self, id: NodeId) {
         let state = self.nodes.get(&id).map(|node| node.state);
         if state == Some(NodeState::Removing) && !self.holds(id) {
             self.set_state(id, NodeState::Removed);
@@ -325,13 +325,13 @@ fn check_node(
     weight: u32,
 ) -> Result<(), Refused> {
     let addresses = [peer_address, client_address];
-    let sound = is_name(name)
+    let valid = is_name(name)
         && addresses
             .iter()
             .all(|text| (1..=TEXT_LEN_MAX).contains(&text.len()))
         && zone.len() <= TEXT_LEN_MAX
         && (1..=WEIGHT_MAX).contains(&weight);
-    sound.then_some(()).ok_or(Refused::InvalidNode)
+    valid.then_some(()).ok_or(Refused::InvalidNode)
 }
 
 /// Names of nodes and namespaces: 1 to 63 of `a`–`z`, `0`–`9`, `.`, `_` and `-`, beginning with a letter or a

@@ -175,7 +175,7 @@ impl Topology {
         if let Some(replica) = partition.member_mut(|one| one.incarnation == incarnation) {
             replica.rebuilding = false;
         }
-        self.ease(id);
+        self.clear_accepted_loss(id);
         Ok(Changed::Something)
     }
 
@@ -227,7 +227,7 @@ impl Topology {
     }
 
     /// Clears `loss_accepted` once the partition has recovered.
-    pub(super) fn ease(&mut self, id: PartitionId) {
+    pub(super) fn clear_accepted_loss(&mut self, id: PartitionId) {
         let partition = &self.partitions[id.index()];
         let in_order = |one: &Replica| !one.rebuilding && self.lives(one.node);
         let over = partition.transition.is_none() && partition.replicas.iter().all(in_order);
