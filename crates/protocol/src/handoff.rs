@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn handoff_1_a_node_has_one_page_at_a_time_and_a_pile_goes_on_until_it_is_empty() {
+    fn handoff_1_queues_drain_with_one_page_in_flight_per_node() {
         let mut trial = Trial::new(&[pile(1, 3), pile(1, 5), pile(2, 3)], 1 << 30);
         assert_eq!(trial.asked(), [(1, pile(1, 3)), (2, pile(2, 3))]);
         assert_eq!(trial.handoff.next_deadline(), None);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn handoff_2_bytes_take_their_time() {
+    fn handoff_2_delivery_is_rate_limited() {
         let mut trial = Trial::new(&[pile(1, 0), pile(2, 0)], 1000);
         trial.asked();
         trial.handed(1, Handed::Some(500));
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn handoff_3_a_pile_that_is_not_taken_holds_up_no_other() {
+    fn handoff_3_a_rejected_queue_does_not_block_others() {
         let mut trial = Trial::new(&[pile(1, 7), pile(1, u16::MAX)], 1 << 30);
         for (number, partition) in [(1, 7), (2, u16::MAX), (3, 7), (4, u16::MAX)] {
             assert_eq!(trial.asked(), [(number, pile(1, partition))]);

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_seed_decides_and_limits_hold() {
+    fn output_is_deterministic_and_within_limits() {
         let (mut one, mut other) = (Random::new(7), Random::new(7));
         for _ in 0..1000 {
             let wait = one.shorter_than(Duration::from_millis(1));

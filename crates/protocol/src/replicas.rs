@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stage_says_who_is_read_and_who_mints() {
+    fn move_stage_determines_readers_and_origins() {
         let replicas = [
             replica(1, Part::Leaves, false),
             replica(2, Part::Stays, true),
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_table_is_refused() {
+    fn invalid_replica_lists_are_rejected() {
         let new = |stage, replicas: &[Replica]| ReplicaSet::new(Epoch::new(1), stage, replicas);
         let stays = |node| replica(node, Part::Stays, false);
         assert_eq!(new(Stage::Settled, &[]), Err(NoReplicaSet::Empty));

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_goes_up_and_stops_at_its_end() {
+    fn time_arithmetic_saturates() {
         let second = Duration::from_secs(1);
         let time = Time::from_micros(5).after(second);
         assert_eq!(time.micros(), 1_000_005);

@@ -162,7 +162,7 @@ mod tests {
     use ringwood_types::{Clock, Incarnation, Version};
 
     #[test]
-    fn a_time_lies_between_what_it_is_told() {
+    fn timestamps_stay_within_their_bounds() {
         let at = Hlc::from_bits;
         assert_eq!(time(at(9), at(3), at(4), at(9)), Ok(at(9)));
         assert_eq!(time(at(1), at(3), at(7), at(9)), Ok(at(8)));
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn guests_and_those_who_lag_do_not_mint_where_the_last_write_wins() {
+    fn only_in_sync_owners_mint_last_write_wins_versions() {
         let may = |role: Role, conflict| role.may_mint(conflict).is_ok();
         for role in [Role::Rebuilding, Role::Guest] {
             assert!(may(role, Conflict::Siblings) && !may(role, Conflict::LastWriteWins));
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn contexts_that_were_never_given_out_are_refused() {
+    fn forged_contexts_are_rejected() {
         let me = Incarnation::new(1);
         let clocks = Clocks::new(me, Clock::new(), Clock::new());
         let of = |incarnation, counter| {
@@ -208,7 +208,7 @@ mod tests {
     /// One client keeps writing with the context of its last response, while another client's
     /// sibling survives.
     #[test]
-    fn contexts_stay_short_where_nothing_stays_below() {
+    fn contexts_are_compacted_below_surviving_siblings() {
         let me = Incarnation::new(1);
         let clocks = Clocks::new(me, Clock::new(), Clock::new());
         let put = |held: &Object, context: Past, counter| {

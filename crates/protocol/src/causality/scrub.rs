@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn honest_replicas_are_left_alone_however_far_each_has_come() {
+    fn lagging_replicas_are_not_reported_as_corrupt() {
         let life = life();
         for (conflict, n) in CONFLICTS
             .into_iter()
@@ -151,7 +151,7 @@ mod tests {
     /// Invariants 1 and 10: for every stage of a key, one of two to five replicas is rolled back to
     /// each earlier stage.
     #[test]
-    fn one_that_went_back_is_mended_or_disputed_and_misleads_nobody() {
+    fn a_rolled_back_replica_is_restored_or_disputed_without_affecting_others() {
         let life = life();
         let pairs = (0..6).flat_map(|right| (0..right).map(move |wrong| (right, wrong)));
         for (conflict, (right, wrong)) in pairs.flat_map(|pair| CONFLICTS.map(|one| (one, pair))) {
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_alone_holds_replaces_nothing_that_most_do() {
+    fn a_minority_version_does_not_replace_a_majority_version() {
         let [_, (right, _), (stray, seen), ..] = life();
         for conflict in CONFLICTS {
             let verdict = judge(
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_whose_time_has_changed_beats_nothing() {
+    fn a_version_with_a_corrupt_timestamp_supersedes_nothing() {
         let (right, seen) = &life()[2];
         let mut changed = right.siblings()[0].clone();
         changed.version.time = Hlc::at(99);

@@ -98,7 +98,7 @@ mod tests {
     use ringwood_types::Clock;
 
     #[test]
-    fn the_word_is_given_when_everybody_was_asked_in_one_epoch() {
+    fn gap_closes_after_pulling_from_all_replicas_of_one_epoch() {
         let [old, new, a, b] = [1, 2, 3, 4].map(Incarnation::new);
         let mut clocks = Clocks::new(new, Clock::new(), Clock::new());
         let mut start = Start::new(old, &[a, b]);

@@ -258,7 +258,7 @@ mod tests {
 
     /// Compares the result for every subset of responses with a literal reading of the rules.
     #[test]
-    fn quorum_2_counts_are_as_the_rules_say() {
+    fn quorum_2_counts_match_the_rules() {
         let mut checked = 0_u64;
         for (stage, table) in tables() {
             let set = ReplicaSet::new(Epoch::new(1), stage, &table).unwrap();
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_say_what_there_is() {
+    fn impossible_levels_report_the_replica_counts() {
         let table = [stays(1), stays(2), replica(3, Part::Stays, true)];
         let set = ReplicaSet::new(Epoch::new(1), Stage::Settled, &table).unwrap();
         let of = |level| ReadQuorum::of(&set, level).map(|quorum| quorum.answers());

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn any_two_deciding_sets_meet_also_across_each_change() {
+    fn quorums_intersect_across_each_change() {
         let all = |_| true;
         let start = members(&[1, 2, 3], &[4, 5], &[]);
         let joint = start
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_forbids_leaves_no_majority() {
+    fn a_blocking_set_leaves_no_quorum() {
         let joint = members(&[2, 3, 4], &[], &[1, 2, 3]);
         for no in 0..32u64 {
             let says_no = |node: NodeId| no >> node.get() & 1 == 1;
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_that_make_no_sense_are_refused() {
+    fn invalid_changes_are_rejected() {
         let start = members(&[1], &[2], &[]);
         let change = |change, caught_up: bool| start.changed(change, |_| caught_up);
         assert_eq!(change(Change::AddLearner(NodeId::new(2)), true), None);
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_decides_for_nobody() {
+    fn an_empty_configuration_has_no_quorum() {
         assert!(!Members::default().is_quorum(|_| true));
         assert!(Members::default().blocks_quorum(|_| false));
     }

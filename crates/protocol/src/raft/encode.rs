@@ -406,15 +406,15 @@ mod tests {
     fn there_and_back<T: Encoded + PartialEq + fmt::Debug>(value: &T) {
         let bytes = value.to_vec();
         assert_eq!(T::decode(&bytes).as_ref(), Ok(value));
-        for truncate in 0..bytes.len() {
-            assert!(T::decode(&bytes[..truncate]).is_err(), "cut at {cut}");
+        for cut in 0..bytes.len() {
+            assert!(T::decode(&bytes[..cut]).is_err(), "cut at {cut}");
         }
         assert!(T::decode(&[&bytes[..], &[0]].concat()).is_err());
     }
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_back(message in messages(), commit in index(), vote: Option<u64>) {
+        fn encoding_round_trips(message in messages(), commit in index(), vote: Option<u64>) {
             there_and_back(&message);
             let (term, vote) = (message.term, vote.map(NodeId::new));
             there_and_back(&HardState {
@@ -429,7 +429,7 @@ mod tests {
         }
 
         #[test]
-        fn a_changed_message_is_another_one_or_none(message in messages(), at: prop::sample::Index, to: u8) {
+        fn a_mutated_message_decodes_differently_or_fails(message in messages(), at: prop::sample::Index, to: u8) {
             let mut bytes = message.to_vec();
             let at = at.index(bytes.len());
             bytes[at] = to;
@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_overflow_or_is_no_piece_of_a_log_is_refused() {
+    fn overflowing_numbers_and_invalid_appends_are_rejected() {
         let entry = |index, term| Entry {
             index: Index::new(index),
             term: Term::new(term),
@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_this_to_the_byte() {
+    fn encoding_matches_the_golden_bytes() {
         let members = Members::from_parts([NodeId::new(1), NodeId::new(2)], [NodeId::new(3)], []);
         let payloads = [
             Payload::Empty,

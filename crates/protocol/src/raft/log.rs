@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cut_and_written_anew_is_unwritten() {
+    fn entries_replaced_after_truncation_are_unwritten() {
         let mut log = log();
         assert_eq!(indexes(&log.take_unwritten()), [7]);
         log.push(entry(8, 2));
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_of_this_history_keeps_what_is_behind_it() {
+    fn a_matching_snapshot_keeps_later_entries() {
         let mut log = log();
         log.replace_by(snapshot(6, 2));
         assert_eq!((log.base(), log.last()), (Index::new(6), Index::new(7)));

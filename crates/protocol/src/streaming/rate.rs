@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_is_taken_than_a_second_ahead() {
+    fn burst_is_limited_to_one_second_of_credit() {
         let now = Time::from_micros(10 * SECOND);
         let mut rate = Rate::new(now, 1000);
         assert_eq!(rate.take(now, 500), now.after(Duration::from_millis(500)));

@@ -192,7 +192,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_back(message in messages()) {
+        fn encoding_round_trips(message in messages()) {
             let bytes = message.to_vec();
             prop_assert_eq!(Message::decode(&bytes), Ok(message.clone()));
             let mut len = 0;
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_this_to_the_byte() {
+    fn encoding_matches_the_golden_bytes() {
         let node = NodeId::new;
         let life = |generation, refutation| Life {
             generation,

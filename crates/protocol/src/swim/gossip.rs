@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn member_4_each_is_said_so_often_the_newest_and_least_said_first() {
+    fn member_4_retransmissions_are_bounded_and_prioritised() {
         let mut rumors = GossipQueue::default();
         (1..=3).for_each(|node| rumors.add(topic(node, None)));
         assert_eq!(sent(&mut rumors, 2, 2), [3, 2]);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_void_is_not_said() {
+    fn forgotten_updates_are_not_sent() {
         let mut rumors = GossipQueue::default();
         rumors.add(topic(1, None));
         rumors.add(topic(1, Some(5)));

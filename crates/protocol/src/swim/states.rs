@@ -150,7 +150,7 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn member_1_the_edges_are_these() {
+    fn member_1_only_the_listed_transitions_are_legal() {
         let edges: Vec<_> = State::ALL
             .into_iter()
             .flat_map(|from| State::ALL.map(|to| (from, to)))
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn reasons_are_words() {
+    fn silence_is_displayed_with_its_reporters() {
         let why = |reporters| Why::Silent {
             silent_for: Duration::from_millis(5250),
             reporter: NodeId::new(2),

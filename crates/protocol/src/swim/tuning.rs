@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_must_make_sense_together() {
+    fn inconsistent_thresholds_are_rejected() {
         let good = Tuning::default();
         assert_eq!(good.checked(), Ok(good));
         let seconds = Duration::from_secs;

@@ -49,7 +49,7 @@ mod tests {
     use ringwood_types::Epoch;
 
     #[test]
-    fn what_is_forgotten_is_refused_and_no_longer_applied() {
+    fn commands_older_than_the_window_are_rejected() {
         let mut dedup = DedupTable::default();
         let id = |proposer, number| CommandId {
             proposer: NodeId::new(proposer),

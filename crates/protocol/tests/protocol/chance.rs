@@ -1,4 +1,4 @@
-//! Chance from a seed, for worlds.
+//! A seeded random number generator for the simulations.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Transfers: whom they ask, when they have enough, and that the topology agrees.
+//! Tests of partition streaming: source selection, completion, throttling, and agreement with the
+//! topology's checks.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ struct Run {
     took: Duration,
 }
 
-/// Does a task, with answers that take a millisecond each.
+/// Runs a task in which each response takes one millisecond.
 fn run(task: Task, mut answer: impl FnMut(Source, Path, u32) -> Result<Page, Failure>) -> Run {
     let mut now = Time::from_micros(5);
     let mut transfer = Transfer::new(now, task, 0);
@@ -48,7 +49,7 @@ fn run(task: Task, mut answer: impl FnMut(Source, Path, u32) -> Result<Page, Fai
     panic!("it does not end: {transfer:?}");
 }
 
-/// Gives it a turn, as soon as it wants one.
+/// Gives the transfer a turn as soon as it is ready.
 fn ask(transfer: &mut Transfer) -> (u64, Source) {
     transfer.handle(transfer.ready_at().unwrap(), Input::Turn);
     match transfer.poll_effect() {
@@ -105,7 +106,7 @@ fn transfer_1_a_joiner_takes_everything_from_the_leaver_or_from_enough_others() 
         let mut cluster = moving();
         cluster.must(cluster.streamed(enough.clone()));
     }
-    // The leaver's disk is lost: it is no source any more.
+    // The leaving replica loses its disk and stops being a source.
     let start = start_of(2);
     cluster.must(Command::NewIncarnation {
         node: node(2),
@@ -120,7 +121,7 @@ fn transfer_1_a_joiner_takes_everything_from_the_leaver_or_from_enough_others() 
 }
 
 #[test]
-fn transfer_1_who_had_not_applied_the_epoch_is_asked_again() {
+fn transfer_1_a_source_behind_the_epoch_is_read_again() {
     let mut cluster = moving();
     let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
     let epoch = cluster.epoch();
@@ -132,7 +133,7 @@ fn transfer_1_who_had_not_applied_the_epoch_is_asked_again() {
 }
 
 #[test]
-fn transfer_1_those_that_stay_take_what_the_leaver_has() {
+fn transfer_1_remaining_replicas_pull_from_the_leaver() {
     let mut cluster = Cluster::of(3);
     cluster.want(&[1, 2]);
     cluster.must(Command::Begin { partition: P0 });
@@ -146,7 +147,7 @@ fn transfer_1_those_that_stay_take_what_the_leaver_has() {
 }
 
 #[test]
-fn transfer_1_a_rebuilding_replica_takes_everything_from_enough_whole_ones() {
+fn transfer_1_a_rebuild_streams_from_enough_in_sync_replicas() {
     let mut cluster = Cluster::of(3);
     let start = start_of(2);
     cluster.must(Command::NewIncarnation {
@@ -168,9 +169,9 @@ fn transfer_1_a_rebuilding_replica_takes_everything_from_enough_whole_ones() {
     assert_eq!(Task::of(&cluster.topology, P0, node(2)), None);
 }
 
-/// What it was to rebuild from leaves its partition before it is done.
+/// The source of the rebuild leaves the partition before the rebuild is done.
 #[test]
-fn transfer_1_a_rebuilding_replica_goes_on_with_whoever_is_there() {
+fn transfer_1_a_rebuild_continues_when_its_sources_change() {
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
     cluster.must(Command::NewIncarnation {
@@ -208,7 +209,7 @@ fn transfer_1_a_rebuilding_replica_goes_on_with_whoever_is_there() {
 }
 
 #[test]
-fn a_repair_asks_everybody_once_and_leaves_out_who_is_silent() {
+fn a_repair_reads_each_source_once_and_skips_unresponsive_ones() {
     let cluster = Cluster::of(3);
     let task = Task::repair(&cluster.topology, P0, node(2), &[]).unwrap();
     let run = run(task, |source, path, _| match path {
@@ -230,7 +231,7 @@ fn a_repair_asks_everybody_once_and_leaves_out_who_is_silent() {
 }
 
 #[test]
-fn a_full_disk_of_its_own_is_no_reason_to_ask_somebody_else() {
+fn a_full_destination_disk_does_not_switch_the_source() {
     let cluster = moving();
     let epoch = cluster.epoch();
     let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
@@ -242,7 +243,7 @@ fn a_full_disk_of_its_own_is_no_reason_to_ask_somebody_else() {
     assert!(run.took > Duration::from_secs(60), "it waits");
 }
 
-/// An answer that comes when it was given up belongs to nothing.
+/// A response that arrives after its request has timed out is ignored.
 #[test]
 fn late_answers_are_ignored() {
     let cluster = moving();
@@ -269,15 +270,15 @@ fn late_answers_are_ignored() {
 }
 
 #[test]
-fn a_repair_does_not_ask_whom_it_spares() {
+fn a_repair_skips_spared_sources() {
     let cluster = Cluster::of(3);
     let task = Task::repair(&cluster.topology, P0, node(1), &cluster.word(&[2])).unwrap();
     let run = run(task, |source, _, _| last_page(source, cluster.epoch()));
     assert_eq!((nodes(&run), run.done.len()), (vec![3], 2));
 }
 
-/// Milliseconds until 100 partitions of one page each have come at 100 pages a second, but for the first, whose source
-/// is `silent`. Behind each page the disk wants a `rest`.
+/// Returns the milliseconds needed for 100 one-page partitions at 100 pages per second. The first
+/// `silent` transfers get no response, and the disk needs `rest` after each page.
 fn throttled(silent: usize, rest: Duration, requests_wait: bool) -> u64 {
     let cluster = moving();
     let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
@@ -308,13 +309,13 @@ fn throttled(silent: usize, rest: Duration, requests_wait: bool) -> u64 {
 }
 
 #[test]
-fn throttle_1_small_partitions_take_as_long_as_the_throughput_says_or_the_disk() {
+fn throttle_1_small_partitions_are_limited_by_throughput_or_disk() {
     assert_eq!(throttled(0, Duration::ZERO, false), 960);
     assert_eq!(throttled(0, Duration::ZERO, true), 4 * 960);
     assert_eq!(throttled(0, Duration::from_millis(100), false), 2400);
 }
 
 #[test]
-fn throttle_2_silent_sources_lose_their_places() {
+fn throttle_2_unresponsive_sources_lose_their_slots() {
     assert!((1000..2000).contains(&throttled(20, Duration::ZERO, false)));
 }

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_follow_weights_within_what_zones_allow() {
+    fn shares_follow_weights_within_zone_limits() {
         let plain = of_zones(256, 3, &[(100, 1), (100, 1), (100, 1), (100, 1)]);
         assert_eq!(plain, [fixed(192); 4]);
         // A heavy zone holds no partition twice as long as there are zones enough.

@@ -94,7 +94,7 @@ fn max_and_mean(machines: &[Machine], table: &[Vec<NodeId>]) -> (usize, f64) {
 }
 
 #[test]
-fn placement_2_equal_nodes_hold_the_same_and_stand_first_as_often() {
+fn placement_2_equal_nodes_get_equal_replicas_and_primaries() {
     for nodes in [3, 4, 5, 6, 7, 10, 16, 33, 100] {
         for zones in [1, 3, 5] {
             let machines = equal(nodes, zones);
@@ -116,7 +116,7 @@ fn placement_2_equal_nodes_hold_the_same_and_stand_first_as_often() {
 }
 
 #[test]
-fn placement_2_with_five_and_six_nodes_nobody_has_a_twentieth_too_much() {
+fn placement_2_five_and_six_nodes_are_within_five_percent() {
     for nodes in [5, 6] {
         let machines = equal(nodes, 1);
         let placement = run(&machines, &empty(256), 3, Goal::Balance);
@@ -126,7 +126,7 @@ fn placement_2_with_five_and_six_nodes_nobody_has_a_twentieth_too_much() {
 }
 
 #[test]
-fn placement_3_a_node_that_joins_takes_its_share_and_nobody_else_moves() {
+fn placement_3_a_join_moves_only_the_new_nodes_share() {
     for nodes in [3u64, 4, 5, 9, 20, 50] {
         let before = run(&equal(nodes, 1), &empty(256), 3, Goal::Balance).table;
         let machines = equal(nodes + 1, 1);
@@ -142,7 +142,7 @@ fn placement_3_a_node_that_joins_takes_its_share_and_nobody_else_moves() {
 }
 
 #[test]
-fn placement_3_a_node_that_leaves_gives_what_it_held_and_nobody_else_moves() {
+fn placement_3_a_leave_moves_only_the_leaving_nodes_replicas() {
     for nodes in [4u64, 5, 6, 10, 30] {
         let mut machines = equal(nodes, 1);
         let before = run(&machines, &empty(256), 3, Goal::Balance).table;
@@ -210,7 +210,7 @@ fn fewer_replicas_wanted_leaves_fewer_and_moves_none() {
 }
 
 #[test]
-fn nobody_to_hold_anything_is_a_shortage() {
+fn no_eligible_node_is_a_shortage() {
     let placement = run(&[], &[vec![NodeId::new(1)]], 3, Goal::Balance);
     assert_eq!(placement.table, [vec![]]);
     assert_eq!(
@@ -226,7 +226,7 @@ fn no_replicas_wanted_are_none_placed() {
 }
 
 #[test]
-fn who_holds_what_together_is_spread() {
+fn co_replicas_are_spread_over_the_cluster() {
     let machines = equal(20, 1);
     let table = run(&machines, &empty(256), 3, Goal::Balance).table;
     for one in &machines {
@@ -287,7 +287,7 @@ fn events() -> impl Strategy<Value = Event> {
 
 proptest! {
     #[test]
-    fn placement_1_and_2_over_random_clusters_and_their_lives(
+    fn placement_1_and_2_hold_in_random_cluster_histories(
         mut machines in clusters(),
         lives in proptest::collection::vec((events(), any::<bool>()), 0..6),
         partitions in prop_oneof![Just(1usize), Just(16), Just(64)],
@@ -346,7 +346,7 @@ proptest! {
 
     /// The share of each node with three replicas, zones and weights: computed, and then held.
     #[test]
-    fn placement_2_nobody_is_off_its_quota(machines in clusters(), wants in 1usize..5) {
+    fn placement_2_every_node_meets_its_quota(machines in clusters(), wants in 1usize..5) {
         let candidates: Vec<_> = machines.iter().map(|one| Candidate {
             node: one.node, weight: one.weight, zone: &one.zone, holds: one.holds,
         }).collect();
@@ -363,7 +363,7 @@ proptest! {
 
 #[cfg(feature = "plant")]
 #[test]
-fn planted_defects_are_noticed() {
+fn injected_bugs_are_detected() {
     use crate::topology::injected_bugs::Plant;
     let caught = |plant: Plant| {
         let machines = equal(12, 4);

@@ -1,5 +1,7 @@
-//! Random lives of a counter at three replicas, over the rules of causality: messages that are late or come again,
-//! exchanges, deletes, purges. And the shortcuts that CAUSALITY refutes, each of which is found.
+//! Random histories of a counter on three replicas, with late and duplicate messages, anti-entropy,
+//! deletes and purges.
+//!
+//! The tests must also detect each counter shortcut that `models/CAUSALITY.md` refutes.
 
 use ringwood_protocol::causality::{Clocks, Conflict, Views, Way, exchange};
 use ringwood_types::{Clock, Dot, Hlc, Incarnation, Kind, Object, Past, Sibling, Version, counter};
@@ -9,21 +11,21 @@ const NODES: usize = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shortcut {
     None,
-    /// Row 43: a delete says which versions it takes, and not what they had counted.
+    /// Row 43: a delete lists the versions that it removes, but not their sums.
     DeletesTakeVersions,
-    /// Row 44: a delete takes all that is ever counted in the sums that it has read.
+    /// Row 44: a delete also removes later increments of the slots that it has read.
     BirthsKilled,
-    /// Row 45: a delete counts down by what was read.
+    /// Row 45: a delete is a decrement by the value that was read.
     DeletesCountDown,
-    /// Row 46: a delete is taken off a sum that has not counted that far.
+    /// Row 46: a delete is subtracted from a sum that lacks some of the deleted increments.
     TakenFromOlderSums,
-    /// Row 47: a delete is forgotten though a sum still has what it has taken.
+    /// Row 47: a tombstone is purged while a sum still includes the deleted increments.
     TakenForgotten,
-    /// Row 48: a delete is forgotten once everybody has seen it.
+    /// Row 48: a tombstone is purged as soon as all replicas have seen it.
     StableIsEnough,
-    /// Row 49: whoever counts again after a delete goes on with the old sum.
+    /// Row 49: an actor continues its old sum after a delete.
     NoNewBirth,
-    /// Row 50: a delete takes what its minter has.
+    /// Row 50: a delete uses its origin's state instead of a quorum read.
     MinterIsAsked,
 }
 
@@ -38,7 +40,7 @@ struct World {
     shortcut: Shortcut,
     nodes: Vec<Node>,
     sent: Vec<Object>,
-    /// What each increment was worth, and whether a delete has taken it.
+    /// Each increment, its amount, and whether a delete has removed it.
     counted: Vec<(Dot, i64, bool)>,
 }
 
@@ -102,7 +104,7 @@ impl World {
         let (me, next) = (node.clocks.incarnation(), node.last + 1);
         let mut object = node.held.clone();
         if self.shortcut == Shortcut::NoNewBirth {
-            // As if no delete had ever taken its sum altogether.
+            // Continue as if no delete had removed the whole sum.
             let sums = self.sent.iter().rev().flat_map(Object::siblings);
             let mine = |one: &&Sibling| one.kind == Kind::Counted && one.dot().incarnation == me;
             object = sums
@@ -124,7 +126,8 @@ impl World {
         self.deliver(self.sent.len() - 1, (at + 1) % NODES);
     }
 
-    /// A client reads two replicas and deletes; with `is_twice` another does at the same time.
+    /// A client reads two replicas and deletes. With `is_twice`, a second client does so
+    /// concurrently.
     fn delete(&mut self, at: usize, with: usize, is_twice: bool) -> Result<(), String> {
         let mut read = self.nodes[at].held.clone();
         let others = self.nodes[with].held.clone();
@@ -138,7 +141,8 @@ impl World {
         if self.shortcut != Shortcut::DeletesTakeVersions {
             delete.value = counter::take(&read).into();
         }
-        // What was acknowledged stands at two of three: one of the two that were read has it.
+        // An acknowledged write is on two of three replicas, so one of the two that were read has
+        // it.
         let mut all = self.nodes[at].held.clone();
         all.join(&others);
         let context = all.context();
@@ -224,7 +228,8 @@ impl World {
         node.held = rest;
     }
 
-    /// At rest everybody says the same: what was counted and not taken.
+    /// After convergence, every replica must return the sum of the increments that were not
+    /// deleted.
     fn check(&mut self) -> Result<(), String> {
         for _ in 0..3 {
             for pair in 0..NODES * NODES {
@@ -273,7 +278,7 @@ fn run(seed: u64, shortcut: Shortcut) -> Result<(), String> {
 }
 
 #[test]
-fn counter_1_and_2_whatever_is_late_or_comes_again() {
+fn counter_1_and_2_hold_with_late_and_duplicate_messages() {
     for seed in 0..5000 {
         assert_eq!(run(seed, Shortcut::None), Ok(()), "seed {seed}");
     }

@@ -1,10 +1,10 @@
-//! Random and exhaustive histories of three replicas, over the real rules of causality.
+//! Checks the causality invariants in random and exhaustive histories of three replicas.
 
 use super::replicas::{NODES, World, late_between_pages, run};
 use ringwood_protocol::causality::Conflict;
 
 #[test]
-fn causality_1_to_4_random_histories_where_siblings_stay() {
+fn causality_1_to_4_hold_in_random_multi_value_histories() {
     for seed in 0..3000 {
         let result = run(seed, Conflict::Siblings, |clocks| clocks);
         assert_eq!(result, Ok(()), "seed {seed}");
@@ -12,7 +12,7 @@ fn causality_1_to_4_random_histories_where_siblings_stay() {
 }
 
 #[test]
-fn causality_1_to_4_random_histories_where_the_last_write_wins() {
+fn causality_1_to_4_hold_in_random_last_write_wins_histories() {
     for seed in 0..3000 {
         let result = run(seed, Conflict::LastWriteWins, |clocks| clocks);
         assert_eq!(result, Ok(()), "seed {seed}");
@@ -26,7 +26,8 @@ fn causality_2_a_late_message_between_two_pages_brings_nothing_back() {
     }
 }
 
-/// Every history of so many steps over one key, with at most three writes; everybody gossips before a purge.
+/// Explores every history of `depth` steps on one key, with at most three writes. All replicas
+/// gossip before a purge.
 fn every(world: &World, depth: usize, count: &mut u64) {
     *count += 1;
     world.check().unwrap();

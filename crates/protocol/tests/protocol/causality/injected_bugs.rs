@@ -1,4 +1,4 @@
-//! Tests of the tests: every shortcut planted in the rules of causality is found.
+//! Checks that the causality tests detect every injected bug.
 
 use super::replicas;
 use super::replicas::run;
@@ -59,7 +59,7 @@ fn found(why: &str) -> Result<(), String> {
 }
 
 #[test]
-fn rows_56_to_59_what_a_crash_leaves_open() {
+fn rows_56_to_59_counter_gaps_after_a_crash() {
     let open: replicas::Dress = |clocks| clocks.with_plant(Plant::GapLeftOpen);
     let crash = scripts::crash_of_a_minter;
     assert_eq!(crash(Minter::Strict, PLAIN), Ok(()));
@@ -88,7 +88,7 @@ fn row_10_gossip_goes_with_its_incarnation() {
 }
 
 #[test]
-fn row_19_who_is_rebuilt_does_not_mint() {
+fn row_19_a_rebuilding_replica_does_not_mint() {
     assert_eq!(scripts::mint_after_a_wipe(Role::Rebuilding), Ok(()));
     let planted = scripts::mint_after_a_wipe(Role::Whole);
     assert_eq!(planted, found("write 2 is back at 0"));

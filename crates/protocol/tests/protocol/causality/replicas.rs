@@ -1,5 +1,7 @@
-//! Three replicas of a partition in memory, over the real rules of causality, with what truly happened
-//! beside them. Every message ever sent may arrive anywhere, at any time, any number of times.
+//! A harness of three in-memory replicas that run the causality rules, with a reference history to
+//! check them against.
+//!
+//! Any sent message may be delivered to any replica, at any time, any number of times.
 
 pub mod scripts;
 
@@ -15,13 +17,13 @@ const W: u32 = 2;
 
 pub type Dress = fn(Clocks) -> Clocks;
 
-/// A write, as it truly was.
+/// A write in the reference history.
 #[derive(Clone)]
 struct Op {
     key: u8,
     version: Version,
     is_dead: bool,
-    /// The writes that its client had read, and those that they had.
+    /// The writes that its client had read, transitively.
     read: Vec<usize>,
     sent: Object,
     acks: u8,
@@ -34,12 +36,12 @@ struct Node {
     counter: u64,
     hybrid: Hlc,
     data: BTreeMap<u8, Object>,
-    /// Clocks of runs that were begun here.
+    /// The clocks of the streaming sessions that began on this replica.
     coming: Clock,
     views: Views,
 }
 
-/// A partition on its way from one replica to another, a key at a time.
+/// A streaming session that copies a partition one key at a time.
 #[derive(Clone)]
 struct Run {
     to: usize,
@@ -253,7 +255,8 @@ impl World {
         }
     }
 
-    /// The next page of a run, read from its source as that is now. Most runs break off.
+    /// Transfers the next page of a session from the source's current state. Most sessions are
+    /// interrupted.
     pub fn page(&mut self, at: usize) {
         let at = at % self.runs.len();
         let mut run = self.runs.swap_remove(at);
@@ -359,8 +362,8 @@ impl World {
             .get_or_insert_with(|| (of, self.nodes[of].clone()));
     }
 
-    /// A disk is lost, or comes back from its image: a new incarnation, rebuilt from all others. Everybody
-    /// applies the epoch at once.
+    /// Wipes a disk or restores it from an image, and rebuilds the new incarnation from all other
+    /// replicas. All replicas apply the epoch immediately.
     pub fn lose_disk(
         &mut self,
         at: usize,
@@ -382,7 +385,7 @@ impl World {
         Ok(())
     }
 
-    /// The new incarnation, before it has heard anything.
+    /// Installs a new incarnation that has not received anything yet.
     fn replace_disk(&mut self, at: usize) {
         self.gone.push(self.nodes[at].clocks.incarnation());
         let incarnation = Incarnation::new(self.next);
@@ -435,7 +438,7 @@ impl World {
             }
     }
 
-    /// What must hold at any time, at every replica.
+    /// Checks the safety invariants on every replica.
     pub fn check(&self) -> Check {
         for (at, node) in self.nodes.iter().enumerate() {
             let seen = |op: usize| node.clocks.seen().covers(self.ops[op].version.dot);
@@ -444,7 +447,8 @@ impl World {
                     .data
                     .get(&op.key)
                     .is_some_and(|o| o.get(op.version.dot).is_some());
-                // What a source had seen and has no more may go before the source's clock is merged.
+                // A version that the source has seen and removed may disappear before the source's
+                // clock is merged.
                 let coming = |u: usize| node.coming.covers(self.ops[u].version.dot);
                 let is_replaced = |by: &dyn Fn(usize) -> bool| {
                     (0..self.ops.len()).any(|u| by(u) && self.replaces(u, w))
@@ -466,7 +470,7 @@ impl World {
         Ok(())
     }
 
-    /// Everybody meets everybody; all that is dead goes; then every message arrives once more.
+    /// Synchronises all replicas, purges all tombstones, and then delivers every message again.
     pub fn heal(&mut self) -> Check {
         let pairs: Vec<(usize, usize)> =
             (0..NODES * NODES).map(|i| (i / NODES, i % NODES)).collect();
@@ -531,7 +535,7 @@ impl Chance {
     }
 }
 
-/// What was deleted and purged comes late to a replica that is being rebuilt, between two pages.
+/// Delivers a deleted and purged version to a rebuilding replica between two pages.
 pub fn late_between_pages(conflict: Conflict, dress: Dress) -> Check {
     let mut world = World::new(conflict, dress);
     world.write(0, 0, false, None, 1);
@@ -549,7 +553,7 @@ pub fn late_between_pages(conflict: Conflict, dress: Dress) -> Check {
     world.heal()
 }
 
-/// A random history, then healed.
+/// Runs a random history and then heals the replicas.
 pub fn run(seed: u64, conflict: Conflict, dress: Dress) -> Check {
     let mut chance = Chance(seed);
     let mut world = World::new(conflict, dress);

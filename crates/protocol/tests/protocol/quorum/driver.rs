@@ -1,4 +1,4 @@
-//! Drives one coordinator by hand and writes down what it wants done.
+//! A harness that steps one write coordinator and records its effects as text.
 
 pub mod reads;
 
@@ -13,7 +13,7 @@ use ringwood_protocol::quorum::{
 };
 use ringwood_types::{Dot, Epoch, Hlc, Incarnation, NodeId, Version};
 
-/// A table under construction.
+/// A builder for a replica set.
 #[derive(Clone)]
 pub struct Table {
     epoch: u64,
@@ -44,7 +44,7 @@ pub fn settled(epoch: u64, nodes: &[u64]) -> Table {
     }
 }
 
-/// 4 takes the place of 1, beside 2 and 3.
+/// A move in which node 4 replaces node 1, while 2 and 3 stay.
 pub fn moving(epoch: u64, stage: Stage) -> Table {
     let mut table = settled(epoch, &[1, 2, 3, 4]);
     table.stage = stage;
@@ -53,7 +53,7 @@ pub fn moving(epoch: u64, stage: Stage) -> Table {
     table
 }
 
-/// What is written, and by whom.
+/// The parameters of a write and its coordinator.
 #[derive(Clone)]
 pub struct Plan {
     pub me: u64,
@@ -125,7 +125,7 @@ pub fn tuning() -> Tuning {
     Tuning::default()
 }
 
-/// A write that is led by hand.
+/// A write that a test drives step by step.
 pub struct Script {
     write: Write,
     now: Time,
@@ -191,7 +191,7 @@ impl Script {
         self.handle(Input::Abandoned);
     }
 
-    /// Lets it be so many milliseconds behind the beginning.
+    /// Advances the time to `millis` after the start.
     pub fn at(&mut self, millis: u64) {
         self.now = Time::from_micros(1000 * millis);
         self.handle(Input::Wake);
@@ -210,7 +210,7 @@ impl Script {
         failures.map(|(node, failure)| (node.get(), failure))
     }
 
-    /// What it wanted since the last time, and whether it is over.
+    /// Returns the effects since the last call, and whether the write has finished.
     pub fn take_effects(&mut self) -> String {
         let mut lines = Vec::new();
         while let Some(effect) = self.write.poll_effect() {

@@ -1,5 +1,7 @@
-//! One read in a siblings namespace, at every moment of the life of its key: writes, a delete, repairs and
-//! purges at three replicas, in every order, between any two answers of the read.
+//! Exhaustive search of one multi-value read on three replicas.
+//!
+//! Writes, a delete, repairs and purges happen in every order, between any two responses to the
+//! read.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -12,17 +14,17 @@ use ringwood_protocol::quorum::read::{Ask, Effect, Input, Joinable, Outcome, Rea
 use ringwood_protocol::quorum::{Attempt, Nodes};
 use ringwood_types::NodeId;
 
-/// The versions of the story, by dot: what each replaces. The third is a tombstone.
+/// The causal history of each version, by dot. The third version is a tombstone.
 const PASTS: [&[u8]; 4] = [&[], &[], &[0], &[0, 1]];
 const TOMBSTONE: u8 = 2;
-/// Who mints them: 0 and 1 do not know of each other, 2 has read 0, 3 has read 0 and 1.
+/// The origin of each version. 0 and 1 are concurrent, 2 has read 0, and 3 has read 0 and 1.
 const MINTERS: [u64; 4] = [1, 3, 2, 2];
 
 fn replaces(one: u8, other: u8) -> bool {
     PASTS[usize::from(one)].contains(&other)
 }
 
-/// What a replica holds of the key, and what it has seen of it (rules 4, 7, 8 and 9).
+/// A replica's stored and seen versions of the key (rules 4, 7, 8 and 9).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Replica {
     held: BTreeSet<u8>,
@@ -49,7 +51,7 @@ impl Replica {
     }
 }
 
-/// The same, as an answer: the seen-clock only where it is exact.
+/// A read response. It includes the seen-clock only if it is exact.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct State {
     held: BTreeSet<u8>,
@@ -98,18 +100,18 @@ enum Kind {
 
 #[derive(Clone)]
 struct World {
-    /// By node; the first is nobody.
+    /// Indexed by node id. Index 0 is unused.
     replicas: Vec<Replica>,
     minted: u8,
     messages: Vec<Message>,
     read: Option<Read<State>>,
-    /// At two replicas when the read began.
+    /// The versions that were on two replicas when the read began.
     acknowledged: BTreeSet<u8>,
     found: Option<BTreeSet<u8>>,
     pulls_left: u8,
 }
 
-/// How the read is asked.
+/// The parameters of the read.
 #[derive(Clone, Copy, Debug)]
 struct Scope {
     best: u64,
@@ -170,7 +172,7 @@ impl World {
         true
     }
 
-    /// Rule 7: everybody has seen it and what it replaces.
+    /// Rule 7: purges once all replicas have seen the tombstone and its history.
     fn purge(&mut self, node: usize) -> bool {
         let stable = |dot: &u8| {
             self.replicas[1..]
@@ -254,7 +256,8 @@ impl World {
         self.pump();
     }
 
-    /// What was acknowledged shows, or what took its place; and nothing that it replaces.
+    /// Checks that the result has each acknowledged version or a successor, and no version that it
+    /// supersedes.
     fn wrong(&self) -> Option<String> {
         let found = self.found.as_ref()?;
         let gone = |dot: u8| {
@@ -324,7 +327,7 @@ impl Scope {
         next
     }
 
-    /// How many states there are and how many reads ended in them, or what is wrong in one.
+    /// Returns the numbers of states and of completed reads, or the first violation.
     fn explore(&self, pulls: u8) -> Result<(usize, usize), String> {
         let mut seen = HashSet::new();
         let mut open = vec![World::new(pulls)];
@@ -359,7 +362,7 @@ impl Scope {
 }
 
 #[test]
-fn read_2_no_read_shows_what_was_replaced_before_it_began() {
+fn read_2_no_read_returns_a_previously_superseded_version() {
     let mut all = BTreeMap::new();
     // With one repair, or with one version more, there are two million states each.
     let long = std::env::var_os("RINGWOOD_COORDINATOR_STATES").is_some();
@@ -382,7 +385,7 @@ fn read_2_no_read_shows_what_was_replaced_before_it_began() {
 
 #[cfg(feature = "plant")]
 #[test]
-fn what_is_purged_between_two_answers_is_found() {
+fn ignoring_a_purge_between_two_responses_is_detected() {
     for plant in [Plant::AbsenceIgnored, Plant::FirstAnswerOnly] {
         let found = Scope::all(3).into_iter().find_map(|mut scope| {
             scope.plant = Some(plant);

@@ -1,5 +1,7 @@
-//! Up to three writes of one key at three replicas: every order in which messages arrive, up to a [`Bound`], with messages lost
-//! and replicas waited for in vain, for every order of clocks and every choice of coordinators.
+//! Exhaustive search of up to three writes of one key on three replicas.
+//!
+//! Up to a [`Bound`], it covers every message order, lost messages and timeouts, for every ordering
+//! of the clocks and every choice of coordinators.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
@@ -41,7 +43,7 @@ struct State {
 /// A client's write.
 #[derive(Clone, Debug, Hash)]
 struct Asked {
-    /// Until it is over: states that differ only in how it got there are one.
+    /// Dropped when the write finishes, so that states which differ only in its history are merged.
     coordinator: Option<Shared<Write>>,
     is_answered: bool,
     acknowledged: Option<Version>,
@@ -49,7 +51,7 @@ struct Asked {
     behind: [bool; WRITES_MAX],
 }
 
-/// A part that most steps leave alone: it is neither copied nor hashed again.
+/// A part of the state that most steps do not change, shared together with its cached hash.
 #[derive(Clone, Debug)]
 struct Shared<T>(Rc<T>, u64);
 
@@ -76,17 +78,17 @@ fn fingerprint(of: &impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(of)
 }
 
-/// How much may happen in one history, each at any moment.
+/// The limits of one history.
 #[derive(Clone, Copy, Debug, Hash)]
 struct Bound {
     writes: usize,
     /// A message is lost, or a coordinator's time is up while messages are under way.
     faults: u8,
-    /// A message arrives before older ones, however many. `None`: as often as can be.
+    /// How often a message may overtake older ones. `None` means no limit.
     overtakings: Option<u8>,
 }
 
-/// Where clocks stand, and how much happens.
+/// The clock offsets and the bound of a search.
 #[derive(Clone, Copy, Debug)]
 struct Scope {
     skews: [i64; 3],
@@ -162,7 +164,7 @@ impl Scope {
         }
     }
 
-    /// Every state that can come next.
+    /// Returns all successor states.
     fn next(&self, state: &State) -> Vec<State> {
         let (mut next, left) = (Vec::new(), state.left);
         let mut go = |step: &dyn Fn(&mut State)| {
@@ -179,7 +181,7 @@ impl Scope {
                     then.deliver(message);
                 });
             }
-            // Nobody notices when a message is lost: so in its turn.
+            // The moment of a loss is unobservable, so lose a message only when it is next.
             if left.faults > 0 && (place == 0 || left.overtakings.is_none()) {
                 go(&|then| {
                     then.left.faults -= 1;
@@ -210,7 +212,8 @@ impl Scope {
 }
 
 impl State {
-    /// Leaves out what makes no difference: answers that nobody waits for, and an order that nothing keeps.
+    /// Normalises the state: drops responses that no coordinator awaits, and irrelevant message
+    /// order.
     fn tidy(&mut self) {
         self.messages.retain(|message| match *message {
             Message::Mint(..) | Message::Store(..) => true,
@@ -320,7 +323,7 @@ impl State {
         self.handle(write, input);
     }
 
-    /// Invariant 28 and durability, for whatever two replicas show.
+    /// Checks invariant 28 and durability for every pair of replicas.
     fn wrong(&self) -> Option<String> {
         for (one, other) in [(1, 2), (1, 3), (2, 3)] {
             let shown = [one, other].map(|node: usize| self.replicas[node].0.kept);
@@ -343,7 +346,7 @@ impl State {
         None
     }
 
-    /// Nothing is left to happen.
+    /// Checks a state without successors.
     fn at_rest(&self) -> Option<String> {
         let open = self.writes.iter().any(|one| !one.is_answered);
         open.then(|| "a write was never answered".to_owned())
@@ -382,7 +385,7 @@ fn explore(scope: &Scope, all: &mut Visited) -> Option<String> {
     None
 }
 
-/// Goes through all that a bound allows.
+/// Explores all histories within a bound.
 fn exhaust(writes: usize, faults: u8, overtakings: Option<u8>) {
     let mut all = Visited::default();
     for scope in Scope::all(writes, faults, overtakings) {
@@ -397,7 +400,8 @@ fn two_writes_in_every_order_of_messages() {
     exhaust(2, 0, None);
 }
 
-/// `RINGWOOD_COORDINATOR_BOUNDS` says how far, where there is more to spend: writes, faults and overtakings, as in `3,2,1 2,1,any`.
+/// `RINGWOOD_COORDINATOR_BOUNDS` sets larger bounds as writes, faults and overtakings, for example
+/// `3,2,1 2,1,any`.
 #[test]
 fn writes_with_faults_in_every_order_up_to_a_bound() {
     let bounds = std::env::var("RINGWOOD_COORDINATOR_BOUNDS");

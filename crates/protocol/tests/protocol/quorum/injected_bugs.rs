@@ -1,4 +1,4 @@
-//! Tests of the tests: every shortcut of a coordinator, and of what replicas answer it, is found.
+//! Checks that the quorum tests detect every injected bug in coordinators and in replica responses.
 
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::injected_bugs::Plant;
@@ -20,7 +20,7 @@ fn must_find(name: &str, budget: u64, defect: impl Fn(&mut Plan)) {
 }
 
 #[test]
-fn there_is_nothing_to_find_without_a_defect() {
+fn no_violation_is_found_without_an_injected_bug() {
     for aim in [Aim::Wipe, Aim::Move, Aim::Repairs] {
         for seed in 0..300 {
             let mut plan = Plan::new(seed);
@@ -78,7 +78,7 @@ fn every_shortcut_of_an_answer_is_found() {
     }
 }
 
-/// Row 40. That replicas refuse such a request too is their own affair.
+/// Row 40. Replicas also reject such a request, which is not tested here.
 #[test]
 fn a_rebuilding_replica_that_is_asked_to_mint_is_noticed() {
     let table = driver::settled(1, &[1, 2]).and_rebuilding(3);
@@ -98,15 +98,15 @@ fn a_rebuilding_replica_that_is_asked_to_mint_is_noticed() {
     assert_eq!((minter(right), minter(wrong)), (1, 3));
 }
 
-/// One of two writes in a duel.
+/// One of two competing writes.
 struct Fencer {
     write: Write,
     stores: Vec<(u64, Attempt, Kept)>,
     reply: Option<Outcome>,
 }
 
-/// Row 42: two writes in lock-step, 3 being down. Each message of the one arrives when the other has just
-/// been minted again.
+/// Row 42: two writes run in lockstep while node 3 is down. Each message of one write arrives just
+/// after the other was re-versioned.
 fn duel(plant: Option<Plant>) -> [Option<Outcome>; 2] {
     let mut replicas: Vec<_> = (0..3).map(|node| Replica::new(node, 0, None)).collect();
     let mut now = Time::ZERO;
@@ -148,7 +148,7 @@ fn duel(plant: Option<Plant>) -> [Option<Outcome>; 2] {
             fencer.write.handle(now, Input::Wake);
         }
         fence(fencer, number, now, &mut replicas);
-        // It paused: it goes on before the other has its turn.
+        // Let a paused write continue before the other takes its turn.
         while fencer.stores.is_empty() && fencer.reply.is_none() {
             now = now.max(fencer.write.next_deadline().unwrap());
             fencer.write.handle(now, Input::Wake);
@@ -194,7 +194,7 @@ fn fence(fencer: &mut Fencer, number: usize, now: Time, replicas: &mut [Replica]
 }
 
 #[test]
-fn a_duel_ends_where_all_second_mintings_go_to_one_place() {
+fn competing_writes_finish_when_re_versioned_on_one_replica() {
     let stands = |outcome| matches!(outcome, Some(Outcome::Applied { .. }));
     let right = duel(None);
     assert!(right.into_iter().all(stands), "{right:?}");

@@ -1,4 +1,4 @@
-//! The walks of single reads, step by step: what goes in, and what is wanted done.
+//! Scripted quorum reads: each test feeds in responses and checks the resulting effects.
 
 use ringwood_protocol::quorum::{Failure, Health, Level, Stage};
 use ringwood_types::Epoch;
@@ -11,7 +11,7 @@ fn three() -> ReadPlan {
 }
 
 #[test]
-fn the_best_are_asked_and_agree() {
+fn the_preferred_replicas_are_queried_and_agree() {
     let mut plan = three();
     plan.best = vec![3, 1];
     let mut read: ReadScript<Latest> = plan.read();
@@ -23,7 +23,7 @@ fn the_best_are_asked_and_agree() {
 }
 
 #[test]
-fn whoever_is_behind_is_repaired_when_the_client_has_its_answer() {
+fn stale_replicas_are_repaired_after_the_reply() {
     let mut read: ReadScript<Latest> = three().read();
     read.skip_effects();
     read.state(1, &[4]);
@@ -32,21 +32,21 @@ fn whoever_is_behind_is_repaired_when_the_client_has_its_answer() {
 }
 
 #[test]
-fn siblings_are_joined_and_both_learn_of_the_others() {
+fn siblings_are_merged_and_repaired_on_both_replicas() {
     let mut read: ReadScript<Values> = three().read();
     read.skip_effects();
     read.state(1, &[1, 2]);
     read.state(2, &[2, 3]);
-    // Each may have seen what only the other has, and something since that it has purged.
+    // Each replica may have seen the other's version, and purged a successor of it.
     read.expect("exact n1; exact n2");
     read.exact(1, &[1, 2], &[]);
     read.exact(2, &[2, 3], &[]);
     read.expect("found {1, 2, 3} [1, 2]; repair n1 {1, 2, 3}; repair n2 {1, 2, 3}; over");
 }
 
-/// n1 answers before it hears of a delete; n2 when everybody has heard of it, and it has purged it.
+/// n1 responds before it receives a delete. n2 responds after it has purged the tombstone.
 #[test]
-fn read_2_what_one_has_purged_is_not_shown_because_another_had_it() {
+fn read_2_a_stale_replica_does_not_resurrect_a_purged_key() {
     let mut plan = three();
     plan.digests = true;
     let mut read: ReadScript<Latest> = plan.read();
@@ -56,14 +56,14 @@ fn read_2_what_one_has_purged_is_not_shown_because_another_had_it() {
     read.expect("exact n2");
     read.exact(2, &[], &[5, 6]);
     read.expect("found 0 [1, 2]; repair n1 0; over");
-    // It never had it.
+    // n2 never had the version.
     let mut read: ReadScript<Latest> = plan.read();
     read.state(1, &[5]);
     read.digest(2, &[]);
     read.skip_effects();
     read.exact(2, &[], &[4]);
     read.expect("found 5 [1, 2]; repair n2 5; over");
-    // It does not say: somebody else has to.
+    // If the exact state does not arrive, another replica is queried.
     let mut read: ReadScript<Latest> = plan.read();
     read.state(1, &[5]);
     read.digest(2, &[]);
@@ -75,7 +75,7 @@ fn read_2_what_one_has_purged_is_not_shown_because_another_had_it() {
 }
 
 #[test]
-fn what_nobody_has_is_found_to_be_nothing() {
+fn a_key_on_no_replica_reads_as_absent() {
     let mut plan = three();
     plan.digests = true;
     let mut read: ReadScript<Values> = plan.read();
@@ -93,10 +93,10 @@ fn a_digest_counts_when_the_state_includes_it() {
     read.expect("read n1; digest n2");
     read.digest(2, &[4]);
     read.expect("");
-    // It is behind, which needs no second question.
+    // The replica is stale, so no second request is needed.
     read.state(1, &[5]);
     read.expect("found 5 [1, 2]; repair n2 5; over");
-    // It is ahead: it is asked for its state.
+    // The replica is ahead, so its state is fetched.
     let mut read: ReadScript<Latest> = plan.read();
     read.skip_effects();
     read.state(1, &[5]);
@@ -118,7 +118,7 @@ fn a_state_that_does_not_come_is_fetched_elsewhere() {
     read.state(2, &[5]);
     read.digest(3, &[5]);
     read.expect("found 5 [2, 3]");
-    // n1 is waited for a little longer: it may be behind.
+    // The read waits a little longer for n1, which may be stale.
     read.state(1, &[4]);
     read.expect("repair n1 5; over");
     // Or fails at once.
@@ -144,7 +144,7 @@ fn a_replica_whose_state_will_not_come_has_not_answered() {
 }
 
 #[test]
-fn one_more_is_asked_when_one_fails_or_is_slow() {
+fn another_replica_is_queried_after_a_failure_or_the_hedge_delay() {
     let mut read: ReadScript<Latest> = three().read();
     read.expect("read n1; read n2");
     read.failed(1, Failure::Overloaded);
@@ -169,7 +169,7 @@ fn one_more_is_asked_when_one_fails_or_is_slow() {
 }
 
 #[test]
-fn read_5_the_deadline_ends_it() {
+fn read_5_the_deadline_ends_the_read() {
     let mut read: ReadScript<Latest> = three().read();
     read.state(2, &[5]);
     read.at(20);
@@ -200,7 +200,7 @@ fn read_1_rebuilding_and_pending_replicas_are_not_asked() {
     let plan = ReadPlan::new(settled(1, &[1, 2]).and_rebuilding(3));
     let mut read: ReadScript<Latest> = plan.read();
     read.expect("read n1; read n2");
-    // Nor is the answer of a stranger one.
+    // A response from a node that is not a replica does not count either.
     read.state(3, &[9]);
     read.state(7, &[9]);
     read.state(1, &[5]);
@@ -236,7 +236,7 @@ fn read_3_a_monotonic_read_is_durable_before_it_is_answered() {
     read.repaired(2);
     read.expect("found 5 [1, 2]; over");
 
-    // Somebody else has to have it, where the one that is behind does not take it.
+    // If the stale replica rejects the repair, another one is repaired.
     let mut read: ReadScript<Latest> = plan.read();
     read.skip_effects();
     read.state(1, &[5]);
@@ -244,7 +244,7 @@ fn read_3_a_monotonic_read_is_durable_before_it_is_answered() {
     read.expect("repair n2 5");
     read.not_repaired(2, Failure::DiskFull);
     read.expect("repair n3 5");
-    // What comes meanwhile is not what is being made durable.
+    // A state that arrives during the repair does not change the result.
     read.state(3, &[6]);
     read.repaired(3);
     read.expect("found 5 [1, 2, 3]; repair n2 5; over");
@@ -258,7 +258,7 @@ fn read_3_a_monotonic_read_is_durable_before_it_is_answered() {
     read.expect("repair n2 5; repair n3 5; refused 2/2: NotRepaired; over");
 }
 
-/// Its disk lets writes wait, and what is in memory it says at once. Another may have it already.
+/// The stale replica reads quickly but writes slowly. Another replica may already store the result.
 #[test]
 fn a_read_does_not_wait_for_one_slow_disk() {
     let mut plan = three();
@@ -277,7 +277,7 @@ fn a_read_does_not_wait_for_one_slow_disk() {
 }
 
 #[test]
-fn read_3_during_a_move_both_sets_have_it() {
+fn read_3_during_a_move_both_sets_are_repaired() {
     let mut plan = ReadPlan::new(moving(3, Stage::WriteBoth));
     plan.monotonic = true;
     let mut read: ReadScript<Latest> = plan.read();
@@ -289,7 +289,7 @@ fn read_3_during_a_move_both_sets_have_it() {
     read.repaired(4);
     read.expect("found 5 [1, 2]; over");
 
-    // What is nowhere is brought to nobody.
+    // An absent key needs no repair.
     let mut read: ReadScript<Latest> = plan.read();
     read.skip_effects();
     read.state(1, &[]);
@@ -310,14 +310,15 @@ fn a_fenced_read_goes_on_in_the_later_epoch() {
     read.expect("");
     read.renewed(&moving(4, Stage::ReadNew));
     read.expect("read n2 #2 e4; read n3 #2 e4");
-    // What has come is kept, but answers count anew; late ones of the earlier epoch do not.
+    // Received states are kept, but the quorum is counted again. Late responses of the earlier
+    // epoch do not count.
     read.state(2, &[6]);
     read.state_of(2, 2, &[4]);
     read.state_of(2, 3, &[4]);
     read.expect("found 6 [2, 3]; repair n2 6; repair n3 6; over");
 }
 
-/// read-3: what an earlier attempt has brought somebody may lack what was found since.
+/// read-3: a repair from an earlier attempt may lack versions found since.
 #[test]
 fn a_fenced_repair_goes_on_in_the_later_epoch() {
     let mut plan = three();
@@ -339,7 +340,7 @@ fn a_fenced_repair_goes_on_in_the_later_epoch() {
 }
 
 #[test]
-fn nobody_waits_for_a_client_that_is_gone() {
+fn an_abandoned_read_ends_immediately() {
     let mut read: ReadScript<Latest> = three().read();
     read.skip_effects();
     read.abandon();

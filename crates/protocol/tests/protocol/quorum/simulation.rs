@@ -1,15 +1,15 @@
-//! Coordinators over replicas in memory, in many small worlds.
+//! Runs quorum coordinators against in-memory replicas in many seeded simulations.
 
 use super::world::{Plan, Report, World};
 
-/// Seeds from the environment, where there are more to spend.
+/// Returns the number of seeds. `RINGWOOD_COORDINATOR_SEEDS` overrides it.
 fn seeds() -> u64 {
     let asked = std::env::var("RINGWOOD_COORDINATOR_SEEDS").ok();
     asked.and_then(|text| text.parse().ok()).unwrap_or(400)
 }
 
 #[test]
-fn what_was_acknowledged_before_a_write_began_never_wins_over_it() {
+fn an_earlier_acknowledged_write_never_wins_over_a_later_one() {
     let mut all = Report::default();
     for seed in 0..seeds() {
         let report = World::run(&Plan::new(seed));
@@ -31,7 +31,7 @@ fn what_was_acknowledged_before_a_write_began_never_wins_over_it() {
         all.repaired_before += report.repaired_before;
     }
     println!("{all:?}");
-    // What is to be tested did happen.
+    // Check that the simulations reached the rare cases.
     let rare = [
         all.not_applied,
         all.unknown,

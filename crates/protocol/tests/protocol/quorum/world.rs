@@ -1,6 +1,8 @@
-//! A small world for coordinators of one key: four replicas in memory with skewed clocks, a network that
-//! loses, delays and repeats, replicas that go down and come back, purges, one move or one lost disk; from
-//! one seed. What must hold is checked at every step.
+//! A seeded simulation of the coordinators of one key.
+//!
+//! It has four in-memory replicas with skewed clocks, and a network that loses, delays and
+//! duplicates messages. Replicas crash, restart and purge, and there is one move or one lost disk.
+//! Invariants are checked after every step.
 
 mod check;
 mod life;
@@ -27,14 +29,14 @@ const NODES: u64 = 5;
 const WRITES: usize = 24;
 const READS: usize = 12;
 
-/// Where a world is led that looks for what needs luck.
+/// Biases a simulation towards a rare scenario.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Aim {
     #[default]
     Nothing,
-    /// The disk of 3 is lost when it has one of two copies of what was just acknowledged.
+    /// Node 3 loses its disk while it has one of the two copies of an acknowledged write.
     Wipe,
-    /// A move, each step of which comes behind an answer.
+    /// A move advances by one stage after each reply.
     Move,
     /// Deletes, repairs and purges overtake messages.
     Repairs,
@@ -61,14 +63,14 @@ impl Plan {
     }
 }
 
-/// What was seen in one run.
+/// The statistics of one run.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     pub violation: Option<String>,
     pub applied: u64,
     pub not_applied: u64,
     pub unknown: u64,
-    /// Acknowledged at a later minting than the first.
+    /// Writes that were acknowledged after re-versioning.
     pub minted_again: u64,
     pub hints: u64,
     pub renewed: u64,
@@ -79,9 +81,9 @@ pub struct Report {
     pub reads: u64,
     pub reads_refused: u64,
     pub repairs: u64,
-    /// Replicas that were asked what they have seen.
+    /// Requests for an exact state.
     pub doubts: u64,
-    /// Monotonic reads that had to make something durable.
+    /// Monotonic reads that needed a blocking repair.
     pub repaired_before: u64,
 }
 
@@ -105,7 +107,7 @@ enum Event {
     Answer(usize, Input),
     Wake(usize),
     Replay(u64, Kept),
-    /// Repair, purge, learning of epochs, going down and coming up.
+    /// A background event: repair, purge, a new epoch, a crash or a restart.
     Life,
     Step,
     Read(reads::Event),
@@ -114,7 +116,7 @@ enum Event {
 #[derive(Debug)]
 struct Running {
     write: Write,
-    /// Counts for the order: last-write-wins, strict.
+    /// Whether this is a strict last-write-wins write, whose order is checked.
     strict: bool,
     tombstone: bool,
     /// Writes acknowledged before it began.
@@ -123,19 +125,19 @@ struct Running {
     abandoned: bool,
 }
 
-/// What a seed draws before anything happens: worlds of very different kinds find different things.
+/// The fault rates of one seed. They vary widely, because different mixes find different bugs.
 #[derive(Clone, Debug)]
 struct Mix {
     skew_ms: u64,
-    /// Messages that take their time, of a thousand.
+    /// Delayed messages, per thousand.
     slow: u64,
-    /// Messages that get lost, of a thousand.
+    /// Lost messages, per thousand.
     lost: u64,
-    /// Repairs, purges and so on.
+    /// The rate of background events.
     lively: u64,
-    /// Of a thousand writes.
+    /// Deletes per thousand writes.
     deletes: u64,
-    /// The ring changes right behind an answer.
+    /// The ring changes immediately after a reply.
     step_behind_answer: bool,
 }
 
@@ -146,12 +148,12 @@ pub struct World {
     now: u64,
     queue: BTreeMap<(u64, u64), Event>,
     sequence: u64,
-    /// By node; the first is nobody.
+    /// Indexed by node id. Index 0 is unused.
     replicas: Vec<Replica>,
     ring: Ring,
     writes: BTreeMap<usize, Running>,
     reads: Vec<reads::Running>,
-    /// What a monotonic read has shown: no later one may show less.
+    /// The latest result of a monotonic read. No later one may return an earlier version.
     shown: Option<Version>,
     minted: Vec<Kept>,
     purged: Vec<Purged>,
@@ -159,7 +161,7 @@ pub struct World {
     /// Writes that begin when this one is answered.
     chains: BTreeMap<usize, usize>,
     wiped: Option<u64>,
-    /// The next write is coordinated by the one that has not heard of the last.
+    /// The next write is coordinated by the node that has not received the last one.
     aimed: bool,
     report: Report,
 }
@@ -231,7 +233,8 @@ impl World {
         world
     }
 
-    /// Some writes begin at a moment of their own, others when their client has the last one's answer.
+    /// Schedules the writes. Some start at a fixed time, others when the previous write gets its
+    /// reply.
     fn lay_out(&mut self) {
         let mut last = None;
         for write in 0..WRITES {
@@ -270,7 +273,7 @@ impl World {
         self.schedule_at(self.now + wait, event);
     }
 
-    /// How long a message takes: mostly little, sometimes for ever, nearly.
+    /// Returns a message latency: usually short, occasionally very long.
     fn latency(&mut self) -> u64 {
         match self.chance.permille(self.mix.slow) {
             false => self.chance.range(100, 3_000),
@@ -483,7 +486,7 @@ impl World {
             return self.schedule(wait, fail(Failure::Unreachable));
         }
         if self.chance.permille(self.mix.lost) {
-            // Lost, which the sender may hear of.
+            // The message is lost, and the sender may be notified.
             if self.chance.permille(500) {
                 let wait = self.latency();
                 self.schedule(wait, fail(Failure::Silent));

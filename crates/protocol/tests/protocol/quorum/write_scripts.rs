@@ -1,4 +1,4 @@
-//! The walks of single writes and reads, step by step: what goes in, and what is wanted done.
+//! Scripted quorum writes: each test feeds in responses and checks the resulting effects.
 
 use ringwood_protocol::quorum::write::Conflict;
 use ringwood_protocol::quorum::{Failure, Health, Level, Stage};
@@ -20,17 +20,17 @@ fn a_healthy_write_is_minted_once_and_stored_everywhere() {
 }
 
 #[test]
-fn who_is_no_replica_has_the_first_of_the_table_mint() {
+fn a_non_replica_coordinator_mints_on_the_first_replica() {
     let mut write = Plan::new(9, settled(1, &[1, 2, 3])).write();
     write.expect("mint n1 #1 e1 (0, 1250]");
-    // A replica has its own.
+    // A coordinator that is a replica mints locally.
     let mut write = Plan::new(2, settled(1, &[1, 2, 3])).write();
     write.expect("mint n2 #1 e1 (0, 1250]");
-    // But where its disk lets writes wait, another does.
+    // If its disk is slow, another replica mints.
     let mut plan = Plan::new(2, settled(1, &[1, 2, 3]));
     plan.health = vec![(2, Health::Suspicious)];
     plan.write().expect("mint n1 #1 e1 (0, 1250]");
-    // One that is not heard comes last, one that is down not at all.
+    // A suspicious replica is tried last, and one that is down is not tried.
     let mut plan = Plan::new(9, settled(1, &[1, 2, 3]));
     plan.health = vec![(1, Health::Suspicious), (2, Health::Down)];
     let mut write = plan.write();
@@ -64,9 +64,9 @@ fn a_minter_that_refuses_did_nothing_and_leaves_no_trace() {
     );
 }
 
-/// n2 holds something of time 1500, which was acknowledged; n3 has not heard of it, and is slow.
+/// n2 stores an acknowledged version with time 1500. n3 lacks it and is slow.
 #[test]
-fn write_2_what_is_older_is_minted_again_above_it() {
+fn write_2_a_superseded_write_is_re_versioned_above_the_conflict() {
     let mut write = Plan::new(3, settled(1, &[1, 2, 3])).write();
     write.expect("mint n3 #1 e1 (0, 1250]");
     write.minted(1, 1001);
@@ -75,9 +75,9 @@ fn write_2_what_is_older_is_minted_again_above_it() {
     // n1 may still hold it: then the order is right.
     write.expect("");
     write.older(1, 1, 1400);
-    // It goes to the first of the table, not to this node: all who mint again meet there.
+    // Re-versioning uses the first replica of the table, like every other coordinator.
     write.expect("mint n1 #2 e1 (1500, 1750]");
-    // An answer for the first minting is none for the second.
+    // A response for the first version does not count for the second.
     write.held(2, 1);
     write.expect("");
     write.minted(2, 1501);
@@ -90,7 +90,7 @@ fn write_2_what_is_older_is_minted_again_above_it() {
 }
 
 #[test]
-fn one_older_does_not_forbid_the_others_to_vouch() {
+fn one_older_response_does_not_prevent_an_order_quorum() {
     let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
     write.expect("mint n1 #1 e1 (0, 1250]");
     write.minted(1, 1001);
@@ -101,7 +101,7 @@ fn one_older_does_not_forbid_the_others_to_vouch() {
 }
 
 #[test]
-fn a_silent_replica_is_not_waited_for_when_something_later_is_known() {
+fn an_unresponsive_replica_is_not_awaited_after_a_known_conflict() {
     let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
     write.minted(1, 1001);
     write.older(2, 1, 1500);
@@ -113,12 +113,12 @@ fn a_silent_replica_is_not_waited_for_when_something_later_is_known() {
 }
 
 #[test]
-fn write_2_the_next_minter_is_above_what_a_silent_one_may_have_minted() {
+fn write_2_the_next_origin_mints_above_an_unanswered_limit() {
     let mut write = Plan::new(2, settled(1, &[1, 2, 3])).write();
     write.expect("mint n2 #1 e1 (0, 1250]");
     write.at(250);
     write.expect("mint n1 #2 e1 (1250, 1500]");
-    // Its answer is too late to count, and known to be below.
+    // Its response is too late to count, and its version is known to be earlier.
     write.minted(1, 1100);
     write.expect("");
     write.minted(2, 1251);
@@ -141,7 +141,7 @@ fn a_lost_request_to_mint_leaves_the_outcome_unknown() {
 }
 
 #[test]
-fn a_slow_minter_is_waited_for_when_nobody_else_will() {
+fn a_slow_origin_is_awaited_when_no_other_remains() {
     let mut write = Plan::new(1, settled(1, &[1, 2, 3]))
         .level(Level::One)
         .write();
@@ -150,7 +150,7 @@ fn a_slow_minter_is_waited_for_when_nobody_else_will() {
     write.expect("mint n2 #2 e1 (1250, 1500]");
     write.failed(2, 2, Failure::Unreachable);
     write.expect("mint n3 #3 e1 (1250, 1500]");
-    // It comes while the last one is being asked.
+    // The response arrives while the last candidate is being asked.
     write.minted(1, 1001);
     write.expect("");
     write.failed(3, 3, Failure::Unreachable);
@@ -158,7 +158,7 @@ fn a_slow_minter_is_waited_for_when_nobody_else_will() {
 }
 
 #[test]
-fn write_4_silence_that_turns_out_to_be_a_refusal_is_one() {
+fn write_4_a_late_rejection_means_not_applied() {
     let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
     write.at(250);
     write.failed(1, 1, Failure::Overloaded);
@@ -171,7 +171,7 @@ fn write_4_silence_that_turns_out_to_be_a_refusal_is_one() {
 }
 
 #[test]
-fn a_clock_ahead_is_given_room_once_and_not_beyond_the_skew() {
+fn the_limit_is_raised_once_and_only_within_the_skew() {
     let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
     write.expect("mint n1 #1 e1 (0, 1250]");
     write.failed(1, 1, Failure::AboveLimit(Hlc::at(1400)));
@@ -183,7 +183,7 @@ fn a_clock_ahead_is_given_room_once_and_not_beyond_the_skew() {
 }
 
 #[test]
-fn a_minter_outside_its_bounds_is_passed_over_and_its_version_beaten() {
+fn an_origin_outside_its_bounds_is_skipped_and_superseded() {
     let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
     write.minted(1, 1251);
     write.expect("mint n1 #1 e1 (0, 1250]; mint n2 #2 e1 (1251, 1501]");
@@ -192,7 +192,7 @@ fn a_minter_outside_its_bounds_is_passed_over_and_its_version_beaten() {
 }
 
 #[test]
-fn the_context_of_a_client_is_a_time_to_be_above() {
+fn a_write_is_minted_above_the_client_context() {
     let mut plan = Plan::new(1, settled(1, &[1, 2, 3]));
     plan.context = 1200;
     plan.write().expect("mint n1 #1 e1 (1200, 1450]");
@@ -211,7 +211,7 @@ fn a_strict_write_without_its_replicas_is_refused_before_it_is_minted() {
 }
 
 #[test]
-fn too_few_answers_are_an_unknown_outcome_that_names_who_has_it() {
+fn too_few_acks_give_an_unknown_outcome_with_the_known_copies() {
     let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
     write.minted(1, 1001);
     write.skip_effects();
@@ -222,7 +222,7 @@ fn too_few_answers_are_an_unknown_outcome_that_names_who_has_it() {
 }
 
 #[test]
-fn write_5_the_deadline_ends_it_wherever_it_is() {
+fn write_5_the_deadline_ends_the_write_in_every_phase() {
     let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
     write.minted(1, 1001);
     write.skip_effects();
@@ -230,7 +230,7 @@ fn write_5_the_deadline_ends_it_wherever_it_is() {
     write.expect("");
     write.at(1000);
     write.expect("unknown [1]/3: Deadline; hint n2 at n1 #1; hint n3 at n1 #1; over");
-    // Without the patience of others it is the only moment.
+    // With no other replica to try, the deadline is the only timer.
     let mut write = Plan::new(1, settled(1, &[1])).write();
     write.skip_effects();
     write.at(1000);
@@ -238,7 +238,7 @@ fn write_5_the_deadline_ends_it_wherever_it_is() {
 }
 
 #[test]
-fn stores_go_on_behind_the_answer_until_the_deadline() {
+fn replication_continues_after_the_reply_until_the_deadline() {
     let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
     write.minted(1, 1001);
     write.held(2, 1);
@@ -258,7 +258,7 @@ fn write_3_nothing_is_minted_for_a_client_that_is_gone() {
     write.older(2, 1, 1500);
     write.older(3, 1, 1500);
     write.expect("over");
-    // Nor is anybody else asked.
+    // No other replica is asked either.
     let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
     write.skip_effects();
     write.abandon();
@@ -268,7 +268,7 @@ fn write_3_nothing_is_minted_for_a_client_that_is_gone() {
 }
 
 #[test]
-fn rounds_end_and_are_apart() {
+fn re_versioning_is_bounded_and_backs_off() {
     let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
     write.skip_effects();
     for round in 1..=4_u64 {
@@ -288,7 +288,7 @@ fn rounds_end_and_are_apart() {
 }
 
 #[test]
-fn sloppy_one_stands_with_the_last_replica_and_its_hints_follow() {
+fn sloppy_one_succeeds_with_one_replica_and_hints_the_rest() {
     let mut plan = Plan::new(1, settled(1, &[1, 2, 3])).level(Level::One);
     plan.health = vec![(2, Health::Down), (3, Health::Down)];
     plan.sloppy = true;
@@ -318,7 +318,7 @@ fn sloppy_quorum_counts_a_hint_for_the_replica_it_is_kept_for() {
 }
 
 #[test]
-fn a_strict_write_takes_no_hint_for_a_copy() {
+fn a_strict_write_does_not_count_hints() {
     let mut plan = Plan::new(1, settled(1, &[1, 2, 3]));
     plan.fallbacks = vec![7, 8];
     let mut write = plan.write();
@@ -364,10 +364,10 @@ fn siblings_are_counted_without_an_order_and_never_minted_twice() {
 }
 
 #[test]
-fn a_rebuilding_replica_counts_for_what_is_durable_and_not_for_the_order() {
+fn a_rebuilding_replica_counts_for_durability_but_not_for_order() {
     let table = settled(2, &[1, 2]).and_rebuilding(3);
     let mut write = Plan::new(3, table).write();
-    // Nor does it mint, though it coordinates.
+    // The rebuilding replica does not mint, although it coordinates.
     write.expect("mint n1 #1 e2 (0, 1250]");
     write.minted(1, 1001);
     write.expect("store n2 #1 e2 1001; store n3 #1 e2 1001");
@@ -378,12 +378,12 @@ fn a_rebuilding_replica_counts_for_what_is_durable_and_not_for_the_order() {
 }
 
 #[test]
-fn a_move_needs_both_quorums_and_the_read_set_vouches() {
+fn a_move_needs_both_quorums_and_checks_order_in_the_read_set() {
     let mut write = Plan::new(1, moving(3, Stage::WriteBoth)).write();
     write.expect("mint n1 #1 e3 (0, 1250]");
     write.minted(1, 1001);
     write.expect("store n2 #1 e3 1001; store n3 #1 e3 1001; store n4 #1 e3 1001");
-    // n4 is pending: what it holds says nothing of the order.
+    // n4 is pending, so its response does not count for the order check.
     write.held(4, 1);
     write.older(3, 1, 1500);
     write.expect("");
@@ -420,12 +420,12 @@ fn a_fenced_write_goes_on_in_the_later_epoch() {
     write.skip_effects();
     write.failed(1, 1, Failure::Fenced(Epoch::new(3)));
     write.expect("renew e3");
-    // Not that one.
+    // A replica set that is not newer is ignored.
     write.renewed(settled(1, &[1, 2, 3]));
     write.expect("");
     write.renewed(moving(3, Stage::WriteBoth));
     write.expect("mint n1 #2 e3 (0, 1250]");
-    // Minted, and then fenced: minted again in the later one, above the first.
+    // A write that is fenced after minting is re-versioned in the later epoch.
     write.minted(2, 1001);
     write.skip_effects();
     write.failed(2, 2, Failure::Fenced(Epoch::new(4)));
@@ -433,7 +433,7 @@ fn a_fenced_write_goes_on_in_the_later_epoch() {
     write.expect("renew e4");
     write.renewed(moving(4, Stage::ReadNew));
     write.expect("mint n1 #3 e4 (1001, 1251]");
-    // Nobody brings the next one.
+    // The later epoch never arrives.
     write.failed(1, 3, Failure::Fenced(Epoch::new(5)));
     write.expect("renew e5");
     write.at(1000);
@@ -459,7 +459,7 @@ fn siblings_are_stored_again_in_the_later_epoch_and_counted_anew() {
 }
 
 #[test]
-fn what_strangers_and_repetitions_say_changes_nothing() {
+fn duplicate_and_foreign_responses_are_ignored() {
     let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
     write.skip_effects();
     write.held(2, 1);

@@ -1,14 +1,15 @@
-//! Every choice there is in a small world: deliver any message or none, write or crash at any point,
-//! stand for election at any time.
+//! Exhaustive search of small Raft groups: any message may be delivered or lost, and any node may
+//! write, crash or campaign at any point.
 //!
-//! What is visited is bounded by `RINGWOOD_CONSENSUS_STATES`; a run says where it was cut.
+//! `RINGWOOD_CONSENSUS_STATES` bounds the number of visited states. A run reports if it was cut
+//! short.
 
 use std::collections::HashSet;
 
 use super::small::Small;
 use ringwood_protocol::raft::Role;
 
-/// How much may happen in one future.
+/// The limits of one history.
 #[derive(Clone, Copy, Debug, Hash)]
 struct Budget {
     elections: u32,
@@ -46,7 +47,7 @@ fn explore(small: Small, budget: Budget, states_max: usize) -> Explored {
         budget,
         depth: 0,
     }];
-    // Deep first: what waits is then as long as one future, and not as broad as all of them.
+    // Depth-first search keeps the stack proportional to the length of one history.
     while let Some(node) = waiting.pop() {
         explored.depth = explored.depth.max(node.depth);
         for next in choices(&node) {
@@ -87,7 +88,7 @@ fn choices(node: &Node) -> Vec<Node> {
     };
     let Node { small, budget, .. } = node;
     for at in 0..small.net.len() {
-        // One that is lost is one that is never chosen.
+        // A lost message is one that is never chosen.
         choose(*budget, &|small| small.deliver(at));
     }
     for id in small.ids() {
@@ -157,7 +158,7 @@ fn two_nodes_two_elections_and_a_crash() {
 }
 
 #[test]
-fn three_nodes_behind_an_election() {
+fn three_nodes_after_an_election() {
     let mut led = Small::new(3, 3, true, None);
     led.elect(1, &[2]);
     let budget = Budget {
@@ -171,7 +172,7 @@ fn three_nodes_behind_an_election() {
 
 #[cfg(feature = "plant")]
 #[test]
-fn defects_are_found_among_all_choices() {
+fn exhaustive_search_detects_injected_bugs() {
     use ringwood_protocol::raft::injected_bugs::Plant;
 
     let budget = Budget {
@@ -180,8 +181,8 @@ fn defects_are_found_among_all_choices() {
         crashes: 0,
         heartbeats: 1,
     };
-    // Only a sole voter could win by a vote that is not durable: others ask behind it. What needs more
-    // elections than this the seeded worlds find.
+    // Only a sole voter can win with a vote that is not durable, because other candidates send
+    // their requests after the sync. The seeded simulations find bugs that need more elections.
     let defect = Plant::OwnVoteAtOnce;
     let explored = explore(Small::new(1, 1, false, Some(defect)), budget, 100);
     let (depth, why) = explored.violation.expect("it is not found");

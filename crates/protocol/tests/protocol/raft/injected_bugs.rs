@@ -1,4 +1,4 @@
-//! Tests of the tests: every defect planted in the protocol, or in the node around it, is found.
+//! Checks that the Raft simulation detects injected bugs in the protocol and in its caller.
 
 use super::world::{NodeDefect, Plan, World};
 use ringwood_protocol::raft::injected_bugs::Plant;
@@ -7,7 +7,7 @@ fn first_found(budget: u64, defect: impl Fn(&mut Plan)) -> Option<(u64, String)>
     (0..budget).find_map(|seed| {
         let mut plan = Plan::new(seed);
         defect(&mut plan);
-        // A member that notices the damage itself has found it too.
+        // A failed assertion in a node also counts as a detection.
         match std::panic::catch_unwind(|| World::run(&plan)) {
             Ok(report) => report
                 .violation
@@ -25,13 +25,13 @@ fn must_find(name: &str, budget: u64, defect: impl Fn(&mut Plan)) {
 }
 
 #[test]
-fn there_is_nothing_to_find_without_a_defect() {
+fn no_violation_is_found_without_an_injected_bug() {
     assert_eq!(first_found(20, |_| ()), None);
     assert_eq!(first_found(20, |plan| plan.aim_at_votes = true), None);
 }
 
 #[test]
-fn every_defect_of_the_node_is_found() {
+fn every_injected_caller_bug_is_detected() {
     for (defect, budget) in [
         (NodeDefect::AckBeforeDurable, 500),
         (NodeDefect::PersistedEarly, 50),
@@ -48,10 +48,10 @@ fn every_defect_of_the_node_is_found() {
     }
 }
 
-/// Those that random worlds find. `consensus_scripts` finds the others: a leader that counts copies of
-/// older terms, a change before a commit, and three about members.
+/// The bugs that random simulations find. `scripts` finds the others: committing entries of earlier
+/// terms by counting, a change before a commit, and three configuration bugs.
 #[test]
-fn every_defect_of_the_protocol_is_found() {
+fn every_injected_protocol_bug_is_detected() {
     for (defect, budget) in [
         (Plant::VoteWithoutComparing, 50),
         (Plant::ReadWithoutRound, 500),

@@ -1,9 +1,9 @@
-//! The order of `consensus`, held against what a disk really has.
+//! Checks the ordering rules of the `raft` module against a node's durable state.
 
 use ringwood_protocol::raft::{Body, Entry, Message, Role, Status, Stored};
 use ringwood_types::NodeId;
 
-/// A message that leaves at once is of a term that is durable.
+/// Checks that the term of a sent message is durable.
 pub fn check_sent(durable: &Stored, message: &Message) -> Result<(), String> {
     let asks_only = matches!(
         message.body,
@@ -22,7 +22,7 @@ pub fn check_sent(durable: &Stored, message: &Message) -> Result<(), String> {
     ))
 }
 
-/// Who leads has its own vote on its disk.
+/// Checks that a leader's own vote is durable.
 pub fn check_leads(durable: &Stored, node: NodeId, status: &Status) -> Result<(), String> {
     let elected = durable.hard.term == status.term && durable.hard.vote == Some(node);
     if status.role != Role::Leader || elected {
@@ -34,7 +34,7 @@ pub fn check_leads(durable: &Stored, node: NodeId, status: &Status) -> Result<()
     ))
 }
 
-/// What is applied stands on the disk.
+/// Checks that an applied entry is durable.
 pub fn check_applied(durable: &Stored, entry: &Entry) -> Result<(), String> {
     let stands = entry.index <= durable.snapshot.index || durable.entries.contains(entry);
     if stands {

@@ -1,4 +1,4 @@
-//! Stories that random worlds seldom tell, step by step.
+//! Scripted Raft scenarios that random simulations rarely reach.
 
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::{
@@ -22,7 +22,8 @@ fn figure_8(planted: Planted) -> Option<String> {
         (small.role(1), small.term(1), small.last(1)),
         (Role::Leader, 2, 2)
     );
-    // Nobody hears of its entry; 3 leads with another one, of which nobody hears.
+    // No node receives its entry. Node 3 becomes leader with another entry, which no node receives
+    // either.
     small.elect(3, &[2]);
     assert_eq!(
         (small.role(3), small.term(3), small.last(3)),
@@ -57,24 +58,24 @@ fn raft_3_copies_of_an_older_terms_entry_commit_nothing() {
     assert_eq!(figure_8(None), None);
 }
 
-/// A leader that has committed nothing in its term may not know what the members are.
+/// A leader that has committed nothing in its term may not know the current configuration.
 ///
-/// Four nodes. 1 appends its own removal of 4 and is gone before anybody hears; 2 is elected by all
-/// four and adds 5, which commits. If 1 may be elected by {1, 3} and change at once, two majorities
-/// that do not meet decide.
+/// There are four nodes. Node 1 appends the removal of 4 and fails before replicating it. Node 2 is
+/// elected and makes another change. If it may do so immediately, two disjoint majorities can
+/// commit.
 fn change_before_commit(planted: Planted) -> Option<String> {
     let mut small = Small::new(5, 4, true, planted);
     small.elect(1, &[2, 3]);
     small.talk(&[1, 2, 3, 4]);
     small.wake(1);
     small.talk(&[1, 2, 3, 4]);
-    // 1 begins to make do without 4, of which nobody hears.
+    // Node 1 appends the removal of 4, which no node receives.
     small.change(1, 100, Change::Remove(node(4)));
     small.lose_all();
     small.elect(2, &[3, 4]);
     assert_eq!(small.role(2), Role::Leader);
     small.talk(&[2, 4]);
-    // 2 has committed nothing of its own, and takes a change all the same: without 3.
+    // Node 2 has committed nothing in its term, but accepts the removal of 3.
     small.change(2, 101, Change::Remove(node(3)));
     let refused = small.outcomes.get(&101) == Some(&Outcome::NotApplied);
     if refused {
@@ -99,7 +100,7 @@ fn raft_4_no_change_before_a_commit_of_the_term() {
 }
 
 #[test]
-fn a_sole_voter_that_crashes_does_not_take_back_what_its_learner_has() {
+fn a_crashed_sole_voter_does_not_contradict_its_learner() {
     let mut small = Small::new(2, 1, false, None);
     small.wake(1);
     small.write_all(1);
@@ -109,7 +110,7 @@ fn a_sole_voter_that_crashes_does_not_take_back_what_its_learner_has() {
     small.wake(1);
     small.talk(&[1, 2]);
     assert_eq!(small.applied(2), small.applied(1));
-    // Elected again, with nothing of that term on its disk: nothing of it may have left.
+    // It is re-elected with nothing of that term on disk, so it must not have sent anything in it.
     small.crash(1, 0);
     small.wake(1);
     let before = small.net.len();
@@ -174,7 +175,7 @@ fn joint_change(planted: Planted) {
 }
 
 #[test]
-fn raft_4_two_votes_come_and_go_jointly_and_neither_of_the_two_is_needed() {
+fn raft_4_two_voters_change_jointly_and_neither_is_required() {
     let mut small = Small::new(3, 3, true, None);
     small.elect(1, &[2]);
     small.talk(&[1, 2, 3]);
@@ -217,7 +218,7 @@ fn configurations(planted: Planted) {
     settle(&mut small, 2, &[1, 2, 3, 4]);
     assert_eq!(small.members(1).voters().len(), 4, "its entry was cut off");
     assert_eq!(small.outcomes[&1], Outcome::NotApplied);
-    // 3 hears nothing of what follows, until only a snapshot can tell it.
+    // Node 3 misses the following entries until it needs a snapshot.
     small.change(2, 2, Change::Remove(node(1)));
     small.propose(2, 3);
     settle(&mut small, 2, &[2, 4]);
@@ -239,7 +240,7 @@ fn a_learner_that_lags_gets_no_vote() {
 }
 
 fn lagging_learner(planted: Planted) {
-    // Three are a majority without it: nothing else speaks against its vote.
+    // Three nodes form a majority without it, so only its lag can prevent the promotion.
     let mut small = Small::new(4, 3, true, planted);
     small.elect(1, &[2]);
     small.talk(&[1, 2, 3]);
@@ -276,7 +277,7 @@ fn a_member_that_is_empty_gets_a_snapshot_whose_members_lack_it() {
 }
 
 #[test]
-fn a_member_that_comes_back_with_an_empty_disk_is_told_everything() {
+fn a_member_with_an_empty_disk_receives_the_whole_log() {
     let mut small = Small::new(3, 3, true, None);
     small.elect(1, &[2]);
     small.talk(&[1, 2, 3]);
@@ -311,7 +312,7 @@ fn raft_1_a_member_that_lost_its_disk_does_not_vote_twice_in_a_term() {
             small.write_all(from);
         }
     };
-    // Two stand in the same term: 5 has two votes, and 1 has three.
+    // Two nodes campaign in the same term: 5 has two votes, and 1 has three.
     small.wake(5);
     ask(&mut small, 5, true, &[3, 4]);
     small.wake(1);
@@ -326,14 +327,14 @@ fn raft_1_a_member_that_lost_its_disk_does_not_vote_twice_in_a_term() {
     small.change(1, 1, Change::Remove(node(3)));
     small.talk(&[1, 2, 4]);
     assert_eq!(small.members(4).voters().len(), 4);
-    // What 5 has asked 3 for comes late.
+    // The vote request from 5 to 3 arrives late.
     small.wipe(3, 1);
     ask(&mut small, 5, false, &[3]);
     assert_eq!((small.term(1), small.term(5)), (2, 2));
     assert_ne!(small.role(5), Role::Leader);
 }
 
-/// It is told of the group's beginning first, when it was the only member.
+/// The founder first receives the start of the log, in which it was the only member.
 #[test]
 fn raft_4_a_founder_that_lost_its_disk_does_not_lead_alone() {
     let stands = |stands_from| {
@@ -347,7 +348,7 @@ fn raft_4_a_founder_that_lost_its_disk_does_not_lead_alone() {
 }
 
 #[test]
-fn who_never_answered_gets_no_vote() {
+fn a_learner_that_never_responded_is_not_promoted() {
     let mut small = Small::new(4, 3, true, None);
     small.elect(1, &[2]);
     small.talk(&[1, 2, 3]);
@@ -361,8 +362,8 @@ fn who_never_answered_gets_no_vote() {
 }
 
 #[test]
-fn raft_4_voters_do_not_shrink_to_those_who_cannot_decide() {
-    // 3 has missed a decision just now, or has missed none and is long silent.
+fn raft_4_voters_do_not_shrink_to_an_unresponsive_quorum() {
+    // Node 3 has either just missed a commit, or has missed none and has long been unresponsive.
     for just_now in [true, false] {
         let mut small = Small::new(3, 3, true, None);
         small.elect(1, &[2]);
@@ -381,9 +382,9 @@ fn raft_4_voters_do_not_shrink_to_those_who_cannot_decide() {
     }
 }
 
-/// Its disk had the entry that its late answer speaks of.
+/// A late response acknowledges an entry that was on the lost disk.
 #[test]
-fn raft_2_what_a_member_said_before_it_lost_its_disk_counts_no_more() {
+fn raft_2_acks_from_before_a_disk_loss_are_ignored() {
     let mut small = Small::new(3, 3, true, None);
     small.elect(1, &[2]);
     small.talk(&[1, 2, 3]);
@@ -481,7 +482,7 @@ fn raft_5_a_deposed_leader_answers_no_read() {
 }
 
 #[test]
-fn raft_5_an_answer_to_an_older_question_confirms_no_newer_read() {
+fn raft_5_a_response_to_an_earlier_round_confirms_no_later_read() {
     let mut small = Small::new(3, 3, true, None);
     small.elect(1, &[2]);
     small.talk(&[1, 2, 3]);
@@ -514,7 +515,7 @@ fn raft_5_an_answer_to_an_older_question_confirms_no_newer_read() {
 }
 
 #[test]
-fn a_leader_hands_over_to_a_voter_that_has_everything() {
+fn leadership_transfers_to_an_up_to_date_voter() {
     let mut small = Small::new(3, 3, true, None);
     small.elect(1, &[2]);
     small.talk(&[1, 2, 3]);
@@ -533,14 +534,14 @@ fn a_leader_hands_over_to_a_voter_that_has_everything() {
 }
 
 #[test]
-fn a_stale_rejection_makes_no_storm() {
+fn a_stale_rejection_causes_no_message_storm() {
     let mut small = Small::new(2, 2, true, None);
     small.elect(1, &[2]);
     for number in 1..4 {
         small.propose(1, number);
     }
     small.talk(&[1, 2]);
-    // A refusal of long ago comes again.
+    // An old rejection is delivered again.
     let body = Body::AppendReply {
         ok: false,
         index: Index::ZERO,
@@ -566,13 +567,13 @@ mod plants {
     }
 
     #[test]
-    fn two_majorities_are_found_that_never_met() {
+    fn disjoint_majorities_are_detected() {
         let found = change_before_commit(Some(Plant::ChangeBeforeCommit));
         assert!(found.is_some_and(|why| why.contains("raft-2")));
     }
 
     #[test]
-    fn stories_of_changes_find_their_defects() {
+    fn configuration_scripts_detect_their_injected_bugs() {
         let stories: [(Plant, fn(Planted)); 3] = [
             (Plant::OldQuorumIgnored, joint_change),
             (Plant::ConfigurationKept, configurations),

@@ -1,12 +1,13 @@
-//! A group in a seeded world of faults: nothing unsafe happens, and it converges when they stop.
+//! Runs a Raft group under seeded faults. It must stay safe, and converge after the faults stop.
 //!
-//! `RINGWOOD_CONSENSUS_SEEDS` and `RINGWOOD_CONSENSUS_FIRST` choose how many worlds are run, and from where.
+//! `RINGWOOD_CONSENSUS_SEEDS` sets the number of runs, and `RINGWOOD_CONSENSUS_FIRST` the first
+//! seed.
 
 use std::collections::BTreeMap;
 
 use super::world::{Plan, World};
 
-/// What a sweep of some hundred seeds must have seen, or it shows little.
+/// Coverage probes that a sweep of about a hundred seeds must reach.
 const SOMETIMES: &[&str] = &[
     "batches lost",
     "changes applied",
@@ -24,7 +25,7 @@ const SOMETIMES: &[&str] = &[
     "transfers asked",
 ];
 
-/// So many worlds show all of that.
+/// The number of seeds that reaches all probes.
 const SEEDS: u64 = 120;
 
 fn variable(name: &str, otherwise: u64) -> u64 {

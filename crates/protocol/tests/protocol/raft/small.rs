@@ -1,8 +1,7 @@
-//! A small world without time, in which every step is somebody's choice: for scripts, and for whoever
-//! explores all choices.
+//! A Raft harness without time, in which a script or an exhaustive search chooses every step.
 //!
-//! Timeouts are nothing here: anybody may stand for election at any moment, and no vote is withheld
-//! because a leader was just heard. What is safe here does not rest on time.
+//! Any node may campaign at any moment, and no vote is withheld because of recent contact with a
+//! leader. Safety in this harness therefore does not depend on timing.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -29,9 +28,9 @@ pub type Flying = (u64, u64, Message);
 #[derive(Clone)]
 pub struct Small {
     nodes: BTreeMap<u64, Node>,
-    /// Each once: a repeated message is the same choice again.
+    /// The messages in flight, without duplicates.
     pub net: Vec<Flying>,
-    /// What has been applied anywhere, from index 2 on.
+    /// The entries applied on any node, from index 2 on.
     chosen: Vec<Entry>,
     leaders: BTreeMap<Term, u64>,
     pub outcomes: BTreeMap<u64, Outcome>,
@@ -40,7 +39,7 @@ pub struct Small {
     quick_disks: bool,
     pub violation: Option<String>,
     planted: Planted,
-    /// It stands still, unless a script moves it: then nobody was heard lately.
+    /// Advances only when a script moves it, which expires all recent contact.
     pub now: Time,
 }
 
@@ -108,7 +107,7 @@ impl Small {
         self.nodes.keys().copied().collect()
     }
 
-    /// The same for worlds that have the same futures.
+    /// Returns a hash that is equal for equivalent states.
     pub fn fingerprint(&self) -> u64 {
         let hash = |what: &dyn Fn(&mut DefaultHasher)| {
             let mut hasher = DefaultHasher::new();
@@ -176,7 +175,7 @@ impl Small {
         self.nodes[&node].queue.len()
     }
 
-    /// The node falls and comes back; of the batches that wait the first `kept` had been written.
+    /// Crashes and restarts a node. The first `kept` pending batches survive.
     pub fn crash(&mut self, node: u64, kept: usize) {
         let one = self.nodes.get_mut(&node).unwrap();
         let mut durable = one.durable.clone();
@@ -186,7 +185,7 @@ impl Small {
         self.restart(node, durable);
     }
 
-    /// It comes up with an empty disk, and is taken in again by this leader.
+    /// Restarts a node with an empty disk, readmitted by `leader`.
     pub fn wipe(&mut self, node: u64, leader: u64) {
         let (term, last) = (Term::new(self.term(leader)), Index::new(self.last(leader)));
         self.nodes.get_mut(&node).unwrap().queue.clear();
@@ -200,21 +199,21 @@ impl Small {
         self.input(to, Input::Received { from, message });
     }
 
-    /// Delivers all that goes from one to the other, also what comes of it on the same way.
+    /// Delivers all messages from one node to another, including those that this causes.
     pub fn pass(&mut self, from: u64, to: u64) {
         while let Some(at) = self.net.iter().position(|one| (one.0, one.1) == (from, to)) {
             self.deliver(at);
         }
     }
 
-    /// Delivers the first message on this way that is wanted; whether there was one.
+    /// Delivers the first matching message on this link, and returns whether there was one.
     pub fn pass_one(&mut self, from: u64, to: u64, wanted: impl Fn(&Body) -> bool) -> bool {
         let on_way = |one: &Flying| (one.0, one.1) == (from, to) && wanted(&one.2.body);
         let at = self.net.iter().position(on_way);
         at.inspect(|at| self.deliver(*at)).is_some()
     }
 
-    /// Lets these nodes talk among each other until nothing is left to say.
+    /// Delivers messages among these nodes until none remains.
     pub fn talk(&mut self, among: &[u64]) {
         for _ in 0..10_000 {
             for &node in among {
@@ -236,14 +235,14 @@ impl Small {
         self.net.clear();
     }
 
-    /// `node` stands for election before `voters`, who hear nobody else; again where it only learns
-    /// that it has missed a term.
+    /// Runs an election of `node` among `voters` only. Retries if the node merely learns of a later
+    /// term.
     pub fn elect(&mut self, node: u64, voters: &[u64]) {
         let asked = |body: &Body| matches!(body, Body::Vote { .. } | Body::VoteReply { .. });
         for _ in 0..3 {
             self.lose_all();
             self.wake(node);
-            // The question whether it would be of use, then the vote.
+            // First the pre-vote, then the vote.
             for _ in 0..2 {
                 self.write_all(node);
                 for &voter in voters {
@@ -289,7 +288,7 @@ impl Small {
         self.nodes[&node].group.status().members
     }
 
-    /// Who leads the highest term.
+    /// Returns the leader of the highest term.
     pub fn leader(&self) -> Option<u64> {
         let leading = self
             .nodes

@@ -1,7 +1,8 @@
-//! Several members of one group in one thread: a seeded network, disks, clocks, clients and an operator.
+//! A single-threaded, seeded simulation of a Raft group with network, disks, clocks, clients and an
+//! operator.
 //!
-//! Each seed draws its own mix of faults. They go on for [`Plan::chaos`]; then the world heals, and
-//! must converge.
+//! Each seed has its own mix of faults. They last for [`Plan::chaos`], after which the group must
+//! converge.
 
 mod drive;
 mod events;
@@ -25,7 +26,7 @@ use events::{Event, Events};
 use history::History;
 use member::{Member, SnapshotState};
 
-/// A defect of the node around the protocol: the checks must find each.
+/// An injected bug in the caller of Raft. The checks must detect each one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeDefect {
     /// Messages that wait for a batch leave before it is durable.
@@ -38,13 +39,13 @@ pub enum NodeDefect {
     TermNotPersisted,
     /// A conflicting tail is overwritten but not cut.
     TailNotCut,
-    /// Reads are served at the local commit index, and nobody is asked.
+    /// Reads are served at the local commit index, without ReadIndex.
     LocalReads,
     /// A snapshot is installed without the state moving with it.
     SnapshotWithoutState,
 }
 
-/// What is run.
+/// The parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
@@ -73,7 +74,7 @@ impl Plan {
     }
 }
 
-/// What happened in a run. The counters show that rare states were reached.
+/// The result of a run. The counters show which rare states were reached.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     pub seed: u64,
@@ -93,7 +94,7 @@ pub struct World {
     events: Events,
     members: BTreeMap<NodeId, Member>,
     history: History,
-    /// Ways on which nothing arrives: from, to.
+    /// The directed links that drop all messages.
     cut: BTreeSet<(NodeId, NodeId)>,
     faults: Faults,
     healed: bool,
@@ -103,12 +104,12 @@ pub struct World {
     report: Report,
 }
 
-/// What this seed has drawn; in parts of a thousand where not said otherwise.
+/// The fault rates of this seed, per thousand unless stated otherwise.
 struct Faults {
     drop: u64,
     duplicate: u64,
     delay_max: Duration,
-    /// Crashes around the moment in which a vote is written: where the oldest bugs live.
+    /// Crashes around the write of a vote, a classic source of bugs.
     crash_at_vote: u64,
 }
 
@@ -211,7 +212,7 @@ impl World {
             if !self.healed && time > chaos_end {
                 self.heal();
             }
-            // All members must still come to what is committed by now.
+            // All members must still reach the current commit index.
             if goal.is_none() && time > goal_at {
                 goal = Some(self.history.last());
             }
@@ -530,9 +531,9 @@ impl World {
         self.events.push(self.now.after(wait), event);
     }
 
-    /// The order of effects against the disk.
+    /// Records a violation of the ordering rules.
     fn check(&mut self, held: Result<(), String>) {
-        // What a node with a defect does is no news.
+        // A node with an injected bug is expected to violate them.
         if let (Err(why), None) = (held, self.plan.defect) {
             self.fail(why);
         }

@@ -1,4 +1,4 @@
-//! Tests of the tests: every defect planted in failure detection is found.
+//! Checks that the failure detector tests detect every injected bug.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use ringwood_protocol::swim::injected_bugs::Plant;
 use ringwood_protocol::swim::{State, Tuning};
 use ringwood_types::NodeId;
 
-/// How many seeds it takes, and what is seen then.
+/// Returns the number of seeds needed to detect a bug, and the violation.
 fn first_found(budget: u64, run: impl Fn(u64) -> World) -> Option<(u64, String)> {
     (0..budget).find_map(|seed| run(seed).violation.map(|why| (seed + 1, why)))
 }
@@ -25,7 +25,7 @@ fn wild(seed: u64, plant: Option<Plant>) -> World {
     })
 }
 
-/// So many fail at once that not all of it fits one message.
+/// So many nodes fail at once that the gossip does not fit in one message.
 fn crowd(seed: u64, plant: Option<Plant>) -> World {
     let calm = Plan::calm(seed, 100, Tuning::default());
     let mut world = World::new(Plan { plant, ..calm });
@@ -35,7 +35,7 @@ fn crowd(seed: u64, plant: Option<Plant>) -> World {
     world
 }
 
-/// One that was cut off for long comes back and tells what it thinks of all others.
+/// A node returns from a long partition and gossips its suspicions of all others.
 fn hermit(seed: u64, plant: Option<Plant>) -> World {
     let calm = Plan::calm(seed, 60, Tuning::default());
     let mut world = World::new(Plan { plant, ..calm });
@@ -57,14 +57,14 @@ fn hermit(seed: u64, plant: Option<Plant>) -> World {
 }
 
 #[test]
-fn there_is_nothing_to_find_without_a_defect() {
+fn no_violation_is_found_without_an_injected_bug() {
     assert_eq!(first_found(20, |seed| wild(seed, None)), None);
     assert_eq!(first_found(1, |seed| crowd(seed, None)), None);
     assert_eq!(first_found(3, |seed| hermit(seed, None)), None);
 }
 
 #[test]
-fn every_defect_is_found() {
+fn every_injected_bug_is_detected() {
     for (plant, budget) in [
         (Plant::NoRefutation, 20),
         (Plant::NoLocalHealth, 50),

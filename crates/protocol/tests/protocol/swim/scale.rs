@@ -1,6 +1,8 @@
-//! Failure detection among many: how soon a death is known to all, and what it costs to look out for it.
+//! Measures failure detection in a large cluster: the time until all nodes detect a failure, and
+//! the traffic.
 //!
-//! `RINGWOOD_MEMBERSHIP_NODES` chooses among how many; `cargo xtask scale membership` runs it at length.
+//! `RINGWOOD_MEMBERSHIP_NODES` sets the cluster size. `cargo xtask scale membership` runs the large
+//! version.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,9 +12,9 @@ use ringwood_protocol::Time;
 use ringwood_protocol::swim::{State, Tuning};
 use ringwood_types::NodeId;
 
-/// What a run has shown.
+/// The measurements of one run.
 struct Figures {
-    /// From a death until the first, and the last, has the dead one suspicious, and down.
+    /// The time from a failure until the first and the last node see it as suspicious, and as down.
     suspicious: (Duration, Duration),
     down: (Duration, Duration),
     /// Bytes that each node sends in a second, on average: before anything happens, and around a death.
@@ -81,7 +83,7 @@ fn first_and_last(
 }
 
 #[test]
-fn a_death_is_known_to_all_and_costs_little() {
+fn failure_detection_is_fast_and_cheap_at_scale() {
     let nodes = variable("RINGWOOD_MEMBERSHIP_NODES", 50);
     let worlds = if nodes > 200 { 1 } else { 3 };
     println!(

@@ -1,4 +1,4 @@
-//! Failure detection by script: one thing goes wrong at a time, at the moment that matters.
+//! Scripted failure detector scenarios, each with one precisely timed fault.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -61,7 +61,7 @@ fn a_dead_node_is_suspicious_then_down_then_proposed_and_not_before() {
             .collect();
         let expected = (2..=nodes).map(|other| (node(other), node(1)));
         assert_eq!(by, expected.collect());
-        // Back, before anything was agreed on.
+        // The node returns before any failure is committed.
         world.start(node(1));
         world.run_for(20);
         assert!(all_are(&world, node(1), State::Healthy));
@@ -70,7 +70,7 @@ fn a_dead_node_is_suspicious_then_down_then_proposed_and_not_before() {
 }
 
 #[test]
-fn two_nodes_see_each_other_and_neither_gives_the_other_up() {
+fn two_nodes_monitor_each_other_but_propose_no_failure() {
     let mut world = calm(2);
     world.kill(node(1));
     world.run_for(2000);
@@ -83,7 +83,7 @@ fn two_nodes_see_each_other_and_neither_gives_the_other_up() {
 }
 
 #[test]
-fn a_cut_between_two_is_bridged_by_the_others() {
+fn indirect_probes_bridge_a_cut_link() {
     let mut world = calm(5);
     world.set_cut(BTreeSet::from([
         (node(1), node(2)),
@@ -95,7 +95,7 @@ fn a_cut_between_two_is_bridged_by_the_others() {
 }
 
 #[test]
-fn a_deaf_node_is_found_out_although_it_speaks() {
+fn a_node_that_sends_but_cannot_receive_is_detected() {
     let mut world = calm(5);
     let others = (2..=5).map(|other| (node(other), node(1)));
     world.set_cut(others.collect());
@@ -118,7 +118,7 @@ fn a_deaf_node_is_found_out_although_it_speaks() {
 }
 
 #[test]
-fn a_stopped_node_suspects_itself_and_nobody_else() {
+fn a_paused_node_suspects_only_itself() {
     for wait in [10, 60, 1200] {
         let mut world = calm(5);
         world.pause(node(1), Duration::from_secs(wait));
@@ -137,7 +137,7 @@ fn a_stopped_node_suspects_itself_and_nobody_else() {
 }
 
 #[test]
-fn nobody_is_given_up_while_many_are_gone() {
+fn no_failure_is_proposed_while_many_nodes_are_down() {
     // A network that breaks into two of five and three of five; into halves; and a zone of three of
     // nine that dies.
     for (nodes, gone, dies) in [(5, 2, false), (4, 2, false), (9, 3, true)] {
@@ -161,7 +161,7 @@ fn nobody_is_given_up_while_many_are_gone() {
                 Some(Brake::MostUnreachable { .. } | Brake::ManyDown { .. })
             ));
         }
-        // Back: nobody is proposed for the time in which the brake was on.
+        // After healing, the time under the failure guard does not count towards a proposal.
         world.set_cut(BTreeSet::new());
         (1..=gone).for_each(|one| world.start(node(one)));
         world.run_for(60);
@@ -172,7 +172,7 @@ fn nobody_is_given_up_while_many_are_gone() {
 }
 
 #[test]
-fn one_that_stays_dead_is_given_up_once_the_others_are_back_for_as_long() {
+fn a_dead_node_is_proposed_one_threshold_after_the_others_return() {
     let mut world = calm(5);
     world.kill(node(1));
     world.kill(node(2));
@@ -188,7 +188,7 @@ fn one_that_stays_dead_is_given_up_once_the_others_are_back_for_as_long() {
 }
 
 #[test]
-fn times_change_while_it_runs() {
+fn thresholds_change_at_run_time() {
     let mut world = calm(3);
     let tuning = Tuning {
         gossip_interval: Duration::from_millis(200),
@@ -230,7 +230,7 @@ fn times_change_while_it_runs() {
     assert!(!world.proposals.is_empty());
 }
 
-/// A detector alone, and what it did.
+/// A single detector and its effects.
 struct Alone {
     detector: Detector,
     effects: Vec<Effect>,
@@ -302,7 +302,7 @@ fn silent(of: u64, life: Life, for_: u64, reporter: u64) -> Rumor {
 }
 
 #[test]
-fn it_refutes_what_is_said_of_its_present_life_only() {
+fn only_reports_about_the_current_liveness_are_refuted() {
     let mut alone = Alone::new();
     alone.hears(2, Life::of_start(1), &[silent(1, Life::of_start(1), 9, 2)]);
     assert_eq!(alone.detector.life(), Life::of_start(2));
@@ -318,7 +318,7 @@ fn it_refutes_what_is_said_of_its_present_life_only() {
         }))
     };
     assert!(alone.effects.iter().any(says_so));
-    // Whatever is claimed, its life ends nowhere.
+    // No gossip can make its liveness overflow.
     let last = Life {
         generation: 2,
         refutation: u64::MAX,
@@ -329,7 +329,7 @@ fn it_refutes_what_is_said_of_its_present_life_only() {
 }
 
 #[test]
-fn a_later_process_with_its_id_is_told_once_and_an_earlier_one_is_told_off() {
+fn a_later_generation_is_reported_once_and_an_earlier_one_is_notified() {
     let mut alone = Alone::new();
     let later = Rumor {
         node: node(1),
@@ -348,7 +348,7 @@ fn a_later_process_with_its_id_is_told_once_and_an_earlier_one_is_told_off() {
             .effects
             .contains(&Effect::Superseded { generation: 3 })
     );
-    // An earlier process of node 2 is not answered, but told.
+    // An earlier process of node 2 gets no ack, only the later generation.
     alone.hears(
         2,
         Life::of_start(4),
@@ -375,12 +375,12 @@ fn a_later_process_with_its_id_is_told_once_and_an_earlier_one_is_told_off() {
 }
 
 #[test]
-fn what_others_say_leaves_time_to_refute_it() {
+fn remote_reports_leave_time_for_a_refutation() {
     let mut alone = Alone::new();
     let life = Life::of_start(1);
     alone.hears(2, life, &[silent(3, life, 1_000_000, 2)]);
     assert_eq!(alone.detector.state(node(3)), Some(State::Healthy));
-    // Neither a stranger nor the node itself is a witness.
+    // Neither a non-member nor the node itself counts as a reporter.
     let mut other = Alone::new();
     other.hears(2, life, &[silent(3, life, 4, 77), silent(3, life, 4, 3)]);
     assert!(
@@ -392,7 +392,7 @@ fn what_others_say_leaves_time_to_refute_it() {
 }
 
 #[test]
-fn strangers_are_not_answered_and_removed_ones_forgotten() {
+fn non_members_are_ignored_and_removed_members_are_dropped() {
     let mut alone = Alone::new();
     alone.hears(77, Life::of_start(1), &[]);
     assert!(alone.effects.is_empty());
@@ -420,7 +420,7 @@ fn strangers_are_not_answered_and_removed_ones_forgotten() {
 }
 
 #[test]
-fn what_is_committed_comes_from_any_state_and_is_taken_back() {
+fn a_committed_failure_overrides_any_state_and_can_be_revoked() {
     let mut alone = Alone::new();
     alone.members(3, Some(2));
     assert_eq!(
@@ -490,8 +490,8 @@ fn forged() -> impl Strategy<Value = Message> {
 }
 
 proptest! {
-    /// Whatever peers say, at whatever time: no panic, legal edges, messages of bounded length, and what
-    /// was once refuted stays so.
+    /// For arbitrary messages and timing: no panic, only legal transitions, bounded messages, and
+    /// refuted reports stay refuted.
     #[test]
     fn member_1_forged_messages_break_nothing(
         said in prop::collection::vec((0..6u64, 0..20_000u64, forged()), 1..60),

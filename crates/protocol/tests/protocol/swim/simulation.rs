@@ -1,13 +1,16 @@
-//! Failure detection in seeded worlds of faults: nobody that is there is called down, nobody that others
-//! reach is proposed as failed, and when faults stop all are healthy to all.
+//! Runs the failure detector under seeded faults.
 //!
-//! `RINGWOOD_MEMBERSHIP_SEEDS` and `RINGWOOD_MEMBERSHIP_FIRST` choose how many worlds are run, and from where.
+//! A running node must not be marked as down, and a reachable node must not be proposed as failed.
+//! After the faults stop, all nodes must see each other as healthy.
+//!
+//! `RINGWOOD_MEMBERSHIP_SEEDS` sets the number of runs, and `RINGWOOD_MEMBERSHIP_FIRST` the first
+//! seed.
 
 use std::collections::BTreeMap;
 
 use super::world::{Plan, World};
 
-/// What a sweep of some dozens of seeds must have seen, or it shows little.
+/// Coverage probes that a sweep of a few dozen seeds must reach.
 const SOMETIMES: &[&str] = &[
     "deaf or dumb nodes",
     "downs",
@@ -51,7 +54,7 @@ fn seeded_worlds_stay_right_and_converge() {
     );
 }
 
-/// It once found that a node which was stopped proposed a failure before it had looked at its brake.
+/// A paused node must re-evaluate its failure guard before it proposes a failure.
 #[test]
 fn seed_478_stays_right() {
     assert_eq!(World::live(Plan::wild(478)).violation, None);

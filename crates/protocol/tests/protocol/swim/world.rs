@@ -1,5 +1,6 @@
-//! A network of failure detectors, from one seed: what is said, lost, delayed and cut, who is stopped,
-//! killed and started again; and what must never be seen in it.
+//! A seeded simulation of a cluster of failure detectors, with its invariant checks.
+//!
+//! Messages are lost, delayed and partitioned, and nodes are paused, killed and restarted.
 
 mod faults;
 
@@ -15,15 +16,15 @@ use ringwood_wire::Encoded;
 
 use crate::chance::{Chance, mix};
 
-/// Nobody that was there all the time may be called down any more so long after the last fault.
+/// This long after the last fault, no running node may be marked as down.
 const SETTLED: Duration = Duration::from_secs(20);
-/// So long after it died, all know that something is wrong with a node.
+/// All nodes must suspect a dead node within this time.
 const KNOWN: Duration = Duration::from_secs(20);
 
-/// So long it may take until all have heard that a node is back.
+/// All nodes must learn of a node's return within this time.
 const HEARD_OF: Duration = Duration::from_secs(10);
 
-/// What a world is like.
+/// The parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
@@ -32,12 +33,12 @@ pub struct Plan {
     /// Of a thousand messages, how many are lost.
     pub loss: u64,
     pub delay_max: Duration,
-    /// Faults of chance until then, and then none.
+    /// Random faults occur until this time.
     pub faults_until: Time,
     pub end: Time,
     /// Proposals are carried out.
     pub commits: bool,
-    /// Keeps what everybody thought of everybody, to compare.
+    /// Whether to record every node's view of the others, for comparison.
     pub compares: bool,
     #[cfg(feature = "plant")]
     pub plant: Option<ringwood_protocol::swim::injected_bugs::Plant>,
@@ -61,7 +62,7 @@ impl Plan {
         }
     }
 
-    /// Of its own mix for each seed.
+    /// With a mix of faults that depends on the seed.
     pub fn wild(seed: u64) -> Self {
         let mut chance = Chance::new(seed);
         let tuning = Tuning {
@@ -116,14 +117,14 @@ pub struct Node {
     /// Its clock began this much before the world's.
     offset: Duration,
     paused_until: Time,
-    /// What came while it was paused.
+    /// The messages that arrived while it was paused.
     inbox: Vec<(NodeId, Vec<u8>)>,
-    /// How late it gets to what there is to do, at most.
+    /// The maximum delay before it handles an event.
     slow: Duration,
     wake_at: Option<Time>,
-    /// Until then something was wrong with it, or with the network around it.
+    /// The end of the last fault of this node or of its network.
     faulty_at: Time,
-    /// When most could last reach it, or last could not, before what is now; and since when that is so.
+    /// The last period in which most members could not reach it.
     away: Away,
 }
 
@@ -141,13 +142,13 @@ pub struct World {
     pub now: Time,
     pub chance: Chance,
     pub nodes: BTreeMap<NodeId, Node>,
-    /// What is committed.
+    /// The committed members.
     standings: Vec<Standing>,
-    /// From whom to whom nothing gets through.
+    /// The directed links that drop all messages.
     pub cut: BTreeSet<(NodeId, NodeId)>,
     events: BTreeMap<(Time, u64), Event>,
     next_event: u64,
-    /// What everybody thinks of everybody, by their own words.
+    /// Each node's view of each other node, according to its effects.
     thought: BTreeMap<(NodeId, NodeId), State>,
     pub changes: Vec<(Time, NodeId, NodeId, State)>,
     pub proposals: Vec<(Time, NodeId, NodeId)>,
@@ -156,7 +157,7 @@ pub struct World {
     pub counts: BTreeMap<&'static str, u64>,
     pub trace: u64,
     pub violation: Option<String>,
-    /// What was done to it, for whoever looks into a seed.
+    /// The injected faults, for debugging a seed.
     pub log: Vec<String>,
 }
 
@@ -208,7 +209,7 @@ impl World {
         world
     }
 
-    /// A whole life of a world: faults, and the time after them.
+    /// Runs a whole simulation: the faults, then the recovery.
     pub fn live(plan: Plan) -> Self {
         let mut world = Self::new(plan);
         let (faults, end) = (world.plan.faults_until, world.plan.end);
@@ -335,7 +336,7 @@ impl World {
         self.input(id, Input::Wake);
     }
 
-    /// Cut apart, or joined again; marks all that are touched by it.
+    /// Sets the partitioned links, and marks all affected nodes as faulty.
     pub fn set_cut(&mut self, cut: BTreeSet<(NodeId, NodeId)>) {
         let touched = self.cut.symmetric_difference(&cut);
         let touched: BTreeSet<_> = touched.flat_map(|(from, to)| [*from, *to]).collect();
@@ -348,12 +349,12 @@ impl World {
         self.cut = cut;
     }
 
-    /// Something is wrong with it, or was until now.
+    /// Records that the node is or was faulty until this moment.
     fn touch(&mut self, id: NodeId) {
         self.nodes.get_mut(&id).unwrap().faulty_at = self.now;
     }
 
-    /// To be called behind each change of what runs and what is cut.
+    /// Updates reachability. Call this after each change to processes or links.
     fn look_who_is_away(&mut self) {
         if !self.plan.compares {
             return;
@@ -362,7 +363,7 @@ impl World {
             let (now, is_away) = (self.now, !self.is_reachable(id));
             let away = &mut self.nodes.get_mut(&id).unwrap().away;
             match (away.is_away, is_away) {
-                // It was back for a moment, of which others may not have heard.
+                // The node was back only briefly, which the others may not have noticed.
                 (false, true) if now.since(away.to) < HEARD_OF => {}
                 (false, true) => away.from = now,
                 (true, false) => away.to = now,
@@ -372,7 +373,8 @@ impl World {
         }
     }
 
-    /// Whether it was away for so long, and is, or came back a moment ago.
+    /// Returns whether the node was unreachable for this long, and still is or has only just
+    /// returned.
     fn was_away(&self, id: NodeId, for_: Duration) -> bool {
         let away = self.nodes[&id].away;
         let to = if away.is_away { self.now } else { away.to };
@@ -384,7 +386,8 @@ impl World {
         node.detector.is_some() && node.paused_until <= self.now
     }
 
-    /// Most members, itself included, run and hear and are heard by it.
+    /// Returns whether a majority, including the node, is running and connected to it in both
+    /// directions.
     fn is_reachable(&self, id: NodeId) -> bool {
         let open = |other: &NodeId| {
             self.runs(*other)
@@ -399,7 +402,7 @@ impl World {
         self.runs(id) && members.iter().filter(|other| open(other)).count() * 2 > members.len()
     }
 
-    /// Nothing was wrong with it for so long.
+    /// Returns whether the node has had no fault for this long.
     fn is_settled(&self, id: NodeId, for_: Duration) -> bool {
         let is_cut = self.cut.iter().any(|(from, to)| *from == id || *to == id);
         let node = &self.nodes[&id];
@@ -563,7 +566,7 @@ impl World {
             .push(format!("{} ms: {what}", self.now.micros() / 1000));
     }
 
-    /// What was agreed on comes to all.
+    /// Delivers the committed membership to all nodes.
     fn commit(&mut self) {
         for id in self.alive() {
             if self.nodes[&id].paused_until <= self.now {
@@ -606,7 +609,7 @@ impl World {
                 .as_ref()
                 .and_then(Detector::brake)
             {
-                // Where many messages are lost, nodes do right to doubt themselves now and then.
+                // With heavy message loss, a poor local health score is legitimate.
                 Some(Brake::Unwell { .. }) if self.plan.loss >= 100 => {}
                 Some(brake) => self.fail(format!("when all is well, {observer} brakes: {brake}")),
                 None => {}

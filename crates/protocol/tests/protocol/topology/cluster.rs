@@ -1,4 +1,4 @@
-//! A cluster's topology and whoever proposes commands to it, for the tests of both.
+//! A harness that applies commands to a topology and checks its invariants.
 
 pub mod history;
 
@@ -12,7 +12,7 @@ use ringwood_types::{
 };
 
 pub const P0: PartitionId = PartitionId::new(0);
-/// What the first node's store had drawn for itself.
+/// The random incarnation of the first node.
 pub const DRAWN: Incarnation = Incarnation::new(3);
 
 pub fn node(n: u64) -> NodeId {
@@ -69,7 +69,7 @@ impl Cluster {
         }
     }
 
-    /// One partition on nodes 1 to `n`, all whole.
+    /// One partition on nodes 1 to `n`, all in sync.
     pub fn of(n: u64) -> Self {
         let mut cluster = Self::new(1);
         cluster.spread(n);
@@ -138,7 +138,7 @@ impl Cluster {
         *members.find(|one| one.node == node(n)).unwrap()
     }
 
-    /// The word of the members on these nodes, given now.
+    /// Returns current attestations of the replicas on these nodes.
     pub fn word(&self, nodes: &[u64]) -> Vec<Witness> {
         let word = |n: &u64| self.word_at(*n, self.epoch());
         nodes.iter().map(word).collect()
@@ -200,7 +200,7 @@ impl Cluster {
         }
     }
 
-    /// Brings the move of the partition from `Join` to its end, everybody helping.
+    /// Runs the partition's move from `Join` to completion.
     pub fn finish(&mut self) {
         self.must(self.streamed(self.everybody()));
         self.must(self.read_new(self.everybody()));
@@ -224,7 +224,7 @@ impl Cluster {
     }
 }
 
-/// For large ones: without a look at everything after each command.
+/// Variants for large clusters, which skip the invariant check after each command.
 impl Cluster {
     pub fn must_quietly(&mut self, command: Command) {
         self.number += 1;

@@ -1,4 +1,4 @@
-//! The topology, command by command: what each does, and what it is refused without.
+//! Tests the effect and the preconditions of each topology command.
 
 use super::cluster::{Cluster, DRAWN, P0, new_node, node, origin, start_of};
 use ringwood_protocol::topology::{
@@ -12,7 +12,7 @@ fn state(cluster: &Cluster, n: u64) -> NodeState {
 }
 
 #[test]
-fn a_store_of_one_node_becomes_the_first_of_a_cluster() {
+fn a_standalone_node_bootstraps_a_cluster() {
     let topology = Topology::bootstrap(origin(16));
     assert_eq!(topology.partitions().len(), 16);
     for partition in topology.partitions() {
@@ -30,7 +30,7 @@ fn a_store_of_one_node_becomes_the_first_of_a_cluster() {
 }
 
 #[test]
-fn topology_26_what_the_first_store_had_drawn_is_never_issued() {
+fn topology_26_the_first_incarnation_is_never_issued_again() {
     let mut cluster = Cluster::of(3);
     for _ in 0..5 {
         let start = start_of(2);
@@ -49,7 +49,7 @@ fn topology_26_what_the_first_store_had_drawn_is_never_issued() {
 }
 
 #[test]
-fn a_start_that_the_disk_does_not_follow_is_refused() {
+fn a_start_with_a_stale_boot_id_is_rejected() {
     let mut cluster = Cluster::of(3);
     let started = |previous, start| Command::Start {
         node: node(2),
@@ -258,7 +258,7 @@ fn one_node_takes_the_place_of_another() {
 }
 
 #[test]
-fn who_has_its_own_replicas_takes_nobody_s_place() {
+fn a_node_does_not_replace_replicas_of_partitions_it_hosts() {
     let mut cluster = Cluster::of(3);
     let replace = Command::Replace {
         old: node(3),
@@ -274,13 +274,13 @@ fn who_has_its_own_replicas_takes_nobody_s_place() {
         fewer: false,
     };
     assert_eq!(cluster.refuses(leave), refused);
-    // With a fourth there is somebody to make the third replica anew on.
+    // A fourth node can take over the third replica.
     cluster.must(Command::AddNode { node: new_node(4) });
     cluster.must(replace);
 }
 
 #[test]
-fn a_survivor_s_cluster_has_what_it_had_and_takes_others_in() {
+fn a_forced_new_cluster_keeps_its_data_and_admits_nodes() {
     // One partition on its way from 3 to 4.
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
@@ -377,7 +377,7 @@ fn a_plan_is_refused_when_the_ring_has_changed_and_not_when_moves_go_on() {
 }
 
 #[test]
-fn another_order_moves_nothing() {
+fn reordering_replicas_moves_no_data() {
     let mut cluster = Cluster::of(3);
     cluster.want(&[3, 1, 2]);
     assert_eq!(cluster.nodes_of_p0(), [3, 1, 2]);
@@ -420,7 +420,7 @@ fn namespaces_are_made_changed_and_dropped_and_ids_never_come_back() {
 }
 
 #[test]
-fn settings_change_from_what_they_were() {
+fn settings_change_by_compare_and_swap() {
     let mut cluster = Cluster::new(1);
     let before = *cluster.topology.settings();
     let set = |before, after| Command::SetSettings { before, after };
@@ -467,7 +467,7 @@ fn settings_change_from_what_they_were() {
 }
 
 #[test]
-fn a_command_that_comes_again_is_answered_and_not_applied() {
+fn a_duplicate_command_returns_its_outcome_without_effect() {
     let mut cluster = Cluster::new(1);
     let request = |number, name: &str| Request {
         id: CommandId {
@@ -492,7 +492,7 @@ fn a_command_that_comes_again_is_answered_and_not_applied() {
 }
 
 #[test]
-fn refusals_say_what_to_do() {
+fn rejections_name_the_next_action() {
     let text = |refused: Refused| refused.to_string();
     assert!(text(Refused::NodeLives { node: node(1) }).contains("`leave`"));
     assert!(text(Refused::NodeFailed { node: node(1) }).contains("`remove`"));

@@ -1,5 +1,5 @@
-//! Random lives of clusters: what must hold, holds after every command; and the log alone makes the
-//! state.
+//! Random command histories: the invariants hold after every command, and replaying the log
+//! reproduces the state.
 
 use std::collections::BTreeSet;
 
@@ -24,20 +24,20 @@ fn lived(seed: u64, mut look: impl FnMut(&History)) -> History {
 }
 
 #[test]
-fn what_must_hold_holds_after_every_command() {
+fn invariants_hold_after_every_command() {
     let (mut applied, mut refused) = (BTreeSet::new(), BTreeSet::new());
     for seed in 0..SEEDS {
         let history = lived(seed, |_| ());
         applied.extend(history.applied());
         refused.extend(history.refused());
     }
-    // Rare ones were reached too: all kinds of commands.
+    // Every kind of command was applied, including the rare ones.
     assert_eq!(applied.len(), 31, "{applied:?}");
     assert!(refused.len() >= 22, "{refused:?}");
 }
 
 #[test]
-fn the_log_alone_makes_the_state_and_so_does_a_snapshot_with_the_rest() {
+fn replaying_the_log_or_a_snapshot_reproduces_the_state() {
     for seed in 0..SEEDS / 5 {
         let history = lived(seed, |_| ());
         let mut replayed = Topology::bootstrap(origin(4));
@@ -60,7 +60,7 @@ fn the_log_alone_makes_the_state_and_so_does_a_snapshot_with_the_rest() {
 }
 
 #[test]
-fn a_snapshot_with_a_changed_byte_is_refused_or_holds_what_must_hold() {
+fn a_mutated_snapshot_is_rejected_or_satisfies_the_invariants() {
     let history = lived(3, |_| ());
     let snapshot = history.topology.to_snapshot();
     for at in (0..snapshot.len()).step_by(7) {
@@ -77,7 +77,7 @@ fn a_snapshot_with_a_changed_byte_is_refused_or_holds_what_must_hold() {
 }
 
 #[test]
-fn what_the_data_path_sees_is_what_is_committed() {
+fn the_view_matches_the_committed_topology() {
     for seed in 0..SEEDS / 5 {
         lived(seed, |history| {
             let view = View::new(&history.topology);
@@ -109,7 +109,7 @@ fn what_the_data_path_sees_is_what_is_committed() {
 }
 
 #[test]
-fn a_plan_that_is_carried_out_ends_where_it_said() {
+fn an_executed_plan_reaches_its_target_placement() {
     for seed in 0..SEEDS / 5 {
         let mut history = lived(seed, |_| ());
         for goal in [Goal::Repair, Goal::Balance] {
@@ -135,9 +135,9 @@ fn a_plan_that_is_carried_out_ends_where_it_said() {
     }
 }
 
-/// The log and the snapshot of a version that went before: nobody may read them otherwise, now or later.
+/// The log and snapshot of an earlier version must always decode to the same state.
 #[test]
-fn what_an_earlier_version_wrote_is_read_as_it_was_meant() {
+fn fixtures_of_an_earlier_version_decode_unchanged() {
     let log = include_bytes!("../../fixtures/topology-1.log");
     let snapshot = &include_bytes!("../../fixtures/topology-1.snapshot")[..];
     let mut replayed = Topology::bootstrap(origin(4));

@@ -1,11 +1,11 @@
-//! Tests of the tests: every defect planted in the topology is found by random histories.
+//! Checks that random histories detect every injected bug in the topology.
 
 use super::cluster::history::History;
 use ringwood_protocol::topology::injected_bugs::Plant;
 
 const STEPS: usize = 400;
 
-/// The first seed that finds it, counted from 1, and what it finds.
+/// Returns the number of seeds needed to detect the bug, and the violation.
 fn first_found(budget: u64, defect: Plant) -> Option<(u64, String)> {
     (0..budget).find_map(|seed| {
         let mut history = History::with(seed, |topology| topology.planted(defect));
@@ -15,7 +15,7 @@ fn first_found(budget: u64, defect: Plant) -> Option<(u64, String)> {
 }
 
 #[test]
-fn every_defect_of_the_state_machine_is_found() {
+fn every_injected_state_machine_bug_is_detected() {
     for (defect, budget) in [
         (Plant::IncarnationKept, 20),
         (Plant::RebuiltFromOne, 50),
@@ -38,9 +38,9 @@ fn every_defect_of_the_state_machine_is_found() {
     }
 }
 
-/// Placement's own tests find these; the state machine has nothing to do with them.
+/// The unit tests of placement detect these bugs. They do not affect the state machine.
 #[test]
-fn defects_of_placement_are_none_of_the_state_machine() {
+fn placement_bugs_do_not_affect_the_state_machine() {
     for defect in [Plant::ZonesIgnored, Plant::Unbalanced] {
         assert_eq!(first_found(3, defect), None);
     }

@@ -1,4 +1,5 @@
-//! Moves, rebuilding and settling (rules 11, 13, 14, 22), stage by stage: what each is refused without.
+//! Tests the preconditions of each stage of moves, rebuilds and incarnation GC (rules 11, 13, 14
+//! and 22).
 
 use super::cluster::{Cluster, P0, new_node, node, start_of};
 use ringwood_protocol::topology::{Command, GoneStage, NodeState, Refused, Stage};
@@ -34,7 +35,7 @@ fn one_node_becomes_three_and_every_stage_waits_for_its_barrier() {
     cluster.must(cluster.read_new(cluster.word(&[1])));
     assert_eq!(few(cluster.refuses(cluster.use_new(vec![]))), (0, 1));
     cluster.must(cluster.use_new(cluster.word(&[1])));
-    // Nobody leaves: it is done.
+    // No replica leaves, so the move is complete.
     assert_eq!(cluster.nodes_of_p0(), [1, 2]);
     cluster.must(Command::Begin { partition: P0 });
     cluster.finish();
@@ -45,7 +46,7 @@ fn one_node_becomes_three_and_every_stage_waits_for_its_barrier() {
 }
 
 #[test]
-fn a_move_gives_the_leavers_place_and_its_incarnation_is_settled_at_last() {
+fn a_move_replaces_the_leaver_and_settles_its_incarnation() {
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
     let leaver = cluster.on(2).incarnation;
@@ -105,7 +106,7 @@ fn a_move_gives_the_leavers_place_and_its_incarnation_is_settled_at_last() {
 }
 
 #[test]
-fn a_joiner_streams_from_whole_replicas_only() {
+fn a_joiner_streams_only_from_in_sync_replicas() {
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
     cluster.want(&[1, 3, 4]);
@@ -150,7 +151,8 @@ fn topology_4_a_joiner_that_is_wiped_begins_again() {
         cluster.refuses(stale),
         Refused::AnotherMove { partition: P0 }
     );
-    // Behind read-new a wipe makes it rebuilding like any other, and the old set is kept until it is not.
+    // After `ReadNew`, a wiped joining replica rebuilds like any other, and the old set is kept
+    // until it is in sync.
     cluster.must(cluster.streamed(cluster.word(&[2])));
     cluster.must(cluster.read_new(cluster.word(&[1, 3])));
     cluster.must(Command::NewIncarnation {
@@ -172,7 +174,7 @@ fn topology_4_a_joiner_that_is_wiped_begins_again() {
 }
 
 #[test]
-fn a_move_is_undone_in_one_commit_before_it_is_read_and_in_two_behind() {
+fn an_abort_takes_one_commit_before_read_new_and_two_after() {
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
     for streamed in [false, true] {
@@ -236,7 +238,7 @@ fn topology_21_fewer_replicas_only_when_those_that_stay_have_everything() {
     cluster.must(cluster.abort());
     cluster.must(cluster.abort_done(cluster.word(&[1, 2])));
     assert_eq!(cluster.nodes_of_p0(), [1, 2, 3]);
-    // And none begins while somebody is rebuilding.
+    // No such move begins while a replica is rebuilding.
     cluster.want(&[1, 2]);
     let refused = cluster.refuses(Command::Begin { partition: P0 });
     assert_eq!(refused, Refused::NothingToMove { partition: P0 });
@@ -264,7 +266,7 @@ fn topology_21_there_is_no_way_back_to_replicas_that_have_lost_everything() {
 }
 
 #[test]
-fn topology_21_nobody_reads_a_smaller_set_that_is_not_whole() {
+fn topology_21_a_smaller_set_is_read_only_when_in_sync() {
     let mut cluster = Cluster::of(2);
     cluster.want(&[1]);
     cluster.must(Command::Begin { partition: P0 });
@@ -280,7 +282,7 @@ fn topology_21_nobody_reads_a_smaller_set_that_is_not_whole() {
 }
 
 #[test]
-fn topology_26_a_disk_that_lost_something_serves_again_when_enough_have_given_it_back() {
+fn topology_26_a_replica_serves_again_after_rebuilding_from_enough_sources() {
     let mut cluster = Cluster::of(3);
     let before = cluster.epoch();
     let old = cluster.on(2).incarnation;
@@ -343,7 +345,7 @@ fn topology_26_a_disk_that_lost_something_serves_again_when_enough_have_given_it
 }
 
 #[test]
-fn what_too_few_are_left_for_needs_a_persons_word() {
+fn too_few_sources_require_an_operator_to_accept_the_loss() {
     let mut cluster = Cluster::of(3);
     let lost = Command::AcceptLoss {
         partitions: vec![P0],
@@ -381,7 +383,7 @@ fn what_too_few_are_left_for_needs_a_persons_word() {
 }
 
 #[test]
-fn only_what_cannot_be_made_whole_is_stuck() {
+fn only_a_partition_that_cannot_be_rebuilt_is_stuck() {
     let mut cluster = Cluster::of(3);
     let is_stuck = |cluster: &Cluster| cluster.topology.is_stuck(cluster.p0());
     let lose = |cluster: &mut Cluster, n| {
@@ -407,7 +409,7 @@ fn only_what_cannot_be_made_whole_is_stuck() {
 }
 
 #[test]
-fn who_dies_while_it_leaves_with_the_last_copy_may_come_back() {
+fn a_failed_leaving_node_with_the_last_copy_may_return() {
     let mut cluster = Cluster::new(1);
     cluster.must(Command::AddNode { node: new_node(2) });
     let (node, fewer, by_operator) = (node(1), true, false);
@@ -417,7 +419,7 @@ fn who_dies_while_it_leaves_with_the_last_copy_may_come_back() {
 }
 
 #[test]
-fn the_only_replica_s_dead_node_is_replaced_with_a_persons_word_only() {
+fn replacing_a_failed_sole_replica_requires_accepting_the_loss() {
     let mut cluster = Cluster::new(1);
     cluster.must(Command::AddNode { node: new_node(2) });
     let dead = |by_operator| Command::MarkPermanentlyFailed {
@@ -455,7 +457,7 @@ fn the_only_replica_s_dead_node_is_replaced_with_a_persons_word_only() {
 }
 
 #[test]
-fn an_unclean_start_closes_the_old_stint_in_one_commit() {
+fn an_unclean_start_closes_the_old_incarnation_in_one_commit() {
     let mut cluster = Cluster::of(3);
     let first = cluster.on(2).incarnation;
     let unclean = |previous, start| Command::UncleanStart {
@@ -476,7 +478,7 @@ fn an_unclean_start_closes_the_old_stint_in_one_commit() {
         cluster.epoch(),
         "others ask anew"
     );
-    // The same start again changes nothing; another one speaks for both.
+    // Repeating the start changes nothing. A further start takes over both gaps.
     let epoch = cluster.epoch();
     assert_eq!(cluster.must(unclean(start_of(2), 77)).epoch, epoch);
     cluster.must(unclean(77, 78));
@@ -484,7 +486,7 @@ fn an_unclean_start_closes_the_old_stint_in_one_commit() {
     for gone in [first, second.incarnation] {
         assert_eq!(cluster.p0().gone(gone).unwrap().stage, open(third));
     }
-    // Its word is everywhere: the clocks need not list it.
+    // All replicas have its dots, so the incarnation can be pruned.
     let forget = |covered| Command::Forget {
         partition: P0,
         incarnation: first,
@@ -590,7 +592,7 @@ fn settling_waits_for_a_joiner_too() {
 }
 
 #[test]
-fn a_guest_is_retired_up_to_where_it_came() {
+fn a_guest_is_retired_up_to_its_last_counter() {
     let mut cluster = Cluster::of(3);
     let guest = cluster.topology.node(node(2)).unwrap().guest;
     let retire = |incarnation, up_to| Command::Retire {

@@ -1,4 +1,4 @@
-//! Plans: what they say, and that a large cluster is planned, held and looked up in little.
+//! Tests the contents of rebalancing plans, and the memory and time that a large cluster needs.
 
 use std::hint::black_box;
 use std::mem::size_of;
@@ -29,7 +29,7 @@ fn add(cluster: &mut Cluster, n: u64, zone: &str) {
 }
 
 #[test]
-fn a_move_is_not_called_off_while_a_replica_is_rebuilt() {
+fn a_move_is_not_cancelled_while_a_replica_is_rebuilding() {
     let mut cluster = Cluster::of(3);
     add(&mut cluster, 4, "");
     cluster.want(&[1, 3, 4]);
@@ -44,7 +44,7 @@ fn a_move_is_not_called_off_while_a_replica_is_rebuilt() {
 }
 
 #[test]
-fn a_plan_says_what_moves_why_and_how_long_it_takes() {
+fn a_plan_lists_moves_reasons_and_duration() {
     let mut cluster = Cluster::new(1);
     let plan = Plan::new(&cluster.topology, Goal::Repair, &[100 * MIB]);
     assert!(plan.is_empty());
@@ -127,7 +127,7 @@ fn a_plan_says_what_moves_why_and_how_long_it_takes() {
 }
 
 #[test]
-fn a_dead_node_keeps_its_place_where_nobody_can_take_it() {
+fn a_failed_node_keeps_replicas_that_no_node_can_take() {
     let mut cluster = Cluster::of(3);
     cluster.must(Command::MarkPermanentlyFailed {
         node: node(3),
@@ -140,7 +140,7 @@ fn a_dead_node_keeps_its_place_where_nobody_can_take_it() {
     );
     let short = Shortage::Replicas { has: 2, wants: 3 };
     assert_eq!(cluster.topology.shortages(), [(P0, short)]);
-    // A person says that it goes all the same.
+    // An operator removes the node anyway.
     cluster.must(Command::Remove {
         node: node(3),
         fewer: true,

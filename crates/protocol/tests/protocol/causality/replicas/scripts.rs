@@ -1,5 +1,8 @@
-//! Histories that chance would hardly find, by the rows of CAUSALITY. Each is run as the rules say, and with its shortcut:
-//! planted in the rules, or, where it is their caller who takes it, as an argument.
+//! Scripted histories for refuted shortcuts of `models/CAUSALITY.md` that random tests rarely
+//! reach.
+//!
+//! Each runs once correctly and once with its shortcut. The shortcut is an injected bug or, if it
+//! is a mistake of the caller, an argument.
 
 use ringwood_protocol::causality::Conflict::{self, LastWriteWins, Siblings};
 use ringwood_protocol::causality::mint::Role;
@@ -7,25 +10,25 @@ use ringwood_protocol::causality::scrub;
 
 use super::{Check, Dress, NODES, World};
 
-/// No defect in the rules.
+/// Injects no bug.
 pub const PLAIN: Dress = |clocks| clocks;
 
 /// Counters up to this one were reserved before a crash.
 const MARK: u64 = 8;
 
-/// What a minter does about the version that its crash takes.
+/// How an origin handles the version that it loses in a crash.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Minter {
-    /// It has not left before its sync; counters go on from the mark.
+    /// The version is not sent before its sync. Counters resume from the mark.
     Strict,
-    /// It has left; counters go on from the mark.
+    /// The version is sent before its sync. Counters resume from the mark.
     SendsEarly,
-    /// It has left; counters go on from the last of the log.
+    /// The version is sent before its sync. Counters resume from the end of the log.
     HasNoMark,
 }
 
 impl World {
-    /// With a put that all have.
+    /// Starts with one put that is on all replicas.
     fn with_put(conflict: Conflict, dress: Dress) -> Self {
         let mut world = Self::new(conflict, dress);
         world.write(0, 0, false, None, 1);
@@ -33,7 +36,7 @@ impl World {
         world
     }
 
-    /// The last write reaches all, and all hear of that.
+    /// Delivers the last write to all replicas and gossips their clocks.
     fn spread(&mut self) {
         (0..NODES).for_each(|to| self.deliver(self.ops() - 1, to).unwrap());
         (0..NODES * NODES).for_each(|pair| self.gossip(pair / NODES, pair % NODES));
@@ -46,7 +49,8 @@ impl World {
     }
 }
 
-/// Rows 56 to 59: the power goes before a put is synced at its minter. That puts again, and a client deletes what it reads there.
+/// Rows 56 to 59: the origin loses power before a put is synced. It accepts another put, and a
+/// client deletes the versions that it reads there.
 pub fn crash_of_a_minter(minter: Minter, dress: Dress) -> Check {
     let mut world = World::new(Siblings, dress);
     let synced = world.nodes[0].clone();
@@ -70,7 +74,7 @@ pub fn crash_of_a_minter(minter: Minter, dress: Dress) -> Check {
     world.heal()
 }
 
-/// Row 8: two disks come back from before a delete, one after the other, and the second pulls from the first.
+/// Row 8: two disks are restored in turn from before a delete, and the second pulls from the first.
 pub fn absence_at_second_hand(dress: Dress) -> Check {
     let mut world = World::with_put(Siblings, dress);
     let images = world.nodes.clone();
@@ -84,7 +88,8 @@ pub fn absence_at_second_hand(dress: Dress) -> Check {
     world.heal()
 }
 
-/// Row 10: a replica that had a delete is wiped, another looks what it may purge, and the put comes late to the first.
+/// Row 10: a replica with a tombstone is wiped, another purges, and the deleted put arrives late at
+/// the first.
 pub fn gossip_before_a_wipe(survives: bool) -> Check {
     let mut world = World::with_put(Siblings, PLAIN);
     world.write(0, 0, true, Some(0), 2);
@@ -107,7 +112,7 @@ pub fn gossip_before_a_wipe(survives: bool) -> Check {
     }
 }
 
-/// Row 19: a replica is wiped after a purge, and asked to mint as what it takes itself for.
+/// Row 19: a replica is wiped after a purge and asked to mint in the role `role`.
 pub fn mint_after_a_wipe(role: Role) -> Check {
     let mut world = World::with_put(LastWriteWins, PLAIN);
     world.delete_and_purge();
@@ -117,7 +122,8 @@ pub fn mint_after_a_wipe(role: Role) -> Check {
     world.heal()
 }
 
-/// Row 21: a replica is wiped between its word on a gone incarnation and the commit that settles it.
+/// Row 21: a replica is wiped after it attests a closed incarnation and before that incarnation is
+/// settled.
 pub fn newcomer_at_a_settling(dress: Dress) -> Check {
     let mut world = World::with_put(Siblings, dress);
     world.lose_disk(0, 0, |_| Ok(()))?;
@@ -130,7 +136,8 @@ pub fn newcomer_at_a_settling(dress: Dress) -> Check {
     world.heal()
 }
 
-/// Row 73: a replica goes back to a purged put without a sign, and another is rebuilt from it first. Then the third audits.
+/// Row 73: a replica silently rolls back to a purged put, and another rebuilds from it first. The
+/// third replica then scrubs.
 pub fn rebuilt_from_a_liar(second_is_full: bool) -> Check {
     let mut world = World::with_put(LastWriteWins, PLAIN);
     let put = world.held(1, 0);

@@ -1,4 +1,4 @@
-//! Drives one read by hand and writes down what it wants done.
+//! A harness that steps one read coordinator and records its effects as text.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,7 +33,7 @@ impl Joinable for Values {
     }
 }
 
-/// The greatest of all: its digest says nearly everything.
+/// A last-write-wins state, in which the highest number wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Latest(Values);
 
@@ -69,7 +69,7 @@ impl Joinable for Latest {
     }
 }
 
-/// A state from the numbers in it.
+/// Builds a state from a list of version numbers.
 pub trait Made: Joinable {
     fn made(numbers: &[u64]) -> Self;
     fn without(self, gone: &[u64]) -> Self;
@@ -108,7 +108,7 @@ impl Made for Latest {
     }
 }
 
-/// What is read.
+/// The parameters of a read.
 #[derive(Clone)]
 pub struct ReadPlan {
     pub table: Table,
@@ -156,7 +156,7 @@ impl ReadPlan {
     }
 }
 
-/// A read that is led by hand. Attempts are the first one unless said otherwise.
+/// A read that a test drives step by step. Responses are for the first attempt unless specified.
 pub struct ReadScript<S: Joinable> {
     read: Read<S>,
     now: Time,
@@ -181,7 +181,7 @@ impl<S: Made> ReadScript<S> {
         });
     }
 
-    /// Its exact state, with what it has seen and does not hold.
+    /// Responds with an exact state. `gone` lists the versions that were seen and removed.
     pub fn exact(&mut self, from: u64, numbers: &[u64], gone: &[u64]) {
         self.handle(Input::Answered {
             from: NodeId::new(from),
@@ -230,7 +230,7 @@ impl<S: Made> ReadScript<S> {
         self.handle(Input::Abandoned);
     }
 
-    /// Lets it be so many milliseconds behind the beginning.
+    /// Advances the time to `millis` after the start.
     pub fn at(&mut self, millis: u64) {
         self.now = Time::from_micros(1000 * millis);
         self.handle(Input::Wake);

@@ -1,4 +1,4 @@
-//! What must hold in the small world.
+//! The invariant checks of the quorum simulation.
 
 use ringwood_protocol::quorum::write::Outcome;
 use ringwood_types::NodeId;
@@ -6,7 +6,7 @@ use ringwood_types::NodeId;
 use super::replica::Kept;
 use super::{World, index};
 
-/// A tombstone that has been purged somewhere: the reason why nothing is there.
+/// A tombstone that a replica has purged, which explains an absent key.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Purged(pub(super) Kept);
 
@@ -26,7 +26,7 @@ impl World {
         }
     }
 
-    /// `write-5`, and that whoever is named has it.
+    /// Checks `write-5`, and that the reported replicas store the write.
     pub(super) fn check_reply(&mut self, write: usize, outcome: &Outcome) {
         if self.writes[&write].reply.is_some() {
             self.violated(format!("w{write} is answered twice"));
@@ -42,7 +42,7 @@ impl World {
         }
     }
 
-    /// Invariant 28, and durability: what every strict read of every live epoch may show.
+    /// Checks invariant 28 and durability for every possible strict read of every live epoch.
     pub(super) fn check_reads(&mut self) {
         for epoch in 1..=self.ring.latest() {
             let readers = self.ring.at(epoch).readers();
@@ -60,7 +60,7 @@ impl World {
         }
     }
 
-    /// What a read shows that began when these were acknowledged.
+    /// Checks the result of a read that began after the writes in `acknowledged`.
     pub(super) fn check_shown(&mut self, shown: Option<Kept>, acknowledged: u64, at: &str) {
         let acknowledged = self.writes.iter().filter_map(|(&write, running)| {
             let counted = acknowledged & 1 << write != 0;
@@ -99,7 +99,7 @@ impl World {
         }
     }
 
-    /// `write-4`, `write-5`; and where the last owners meet, they agree.
+    /// Checks `write-4`, `write-5`, and that the final owners converge.
     pub(super) fn check_end(&mut self) {
         if self.report.violation.is_some() {
             return;

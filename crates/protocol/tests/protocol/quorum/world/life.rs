@@ -1,4 +1,4 @@
-//! What happens to replicas beside requests: repair, purges, news of epochs, going down and coming back.
+//! Background events of the quorum simulation: repair, purges, new epochs, crashes and restarts.
 
 use super::check::Purged;
 use super::{World, index};

@@ -1,5 +1,5 @@
-//! Reads in the small world: each must show what was acknowledged before it began, and a monotonic one what
-//! an earlier one has shown.
+//! Reads in the quorum simulation. A read must include all writes acknowledged before it began, and
+//! a monotonic read also all earlier results.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use ringwood_types::{Dot, Epoch, NodeId, Version};
 use super::replica::Kept;
 use super::{NODES, World, index};
 
-/// What a replica holds, in a last-write-wins namespace.
+/// A replica's state in a last-write-wins namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct State {
     kept: Option<Kept>,
-    /// All that has been seen, of an exact state; else what is held.
+    /// All seen dots for an exact state, and only the stored dot otherwise.
     seen: BTreeSet<Dot>,
 }
 
@@ -27,7 +27,7 @@ impl State {
         Self { kept, seen }
     }
 
-    /// What it holds, unless `other` has seen it and does not hold it.
+    /// Returns the stored version, unless `other` has seen and removed it.
     fn left_by(&self, other: &Self) -> Option<Kept> {
         let gone = |kept: &Kept| other.seen.contains(&kept.version.dot) && other.kept != self.kept;
         self.kept.filter(|kept| !gone(kept))
@@ -82,7 +82,7 @@ pub(super) struct Running {
     monotonic: bool,
     /// Writes acknowledged when it began.
     acknowledged: u64,
-    /// What a monotonic read had shown when it began.
+    /// The latest result of a monotonic read when this read began.
     shown: Option<Version>,
     repairs: u64,
 }

@@ -1,4 +1,4 @@
-//! A replica in memory, of one key in a last-write-wins namespace: rules 1, 4, 8, 9 and 17 of CAUSALITY.
+//! An in-memory replica of one last-write-wins key (rules 1, 4, 8, 9 and 17).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,20 +6,20 @@ use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::quorum::write::Answer;
 use ringwood_types::{Dot, Hlc, Incarnation, Version};
 
-/// A shortcut of what a replica answers, by its row in CAUSALITY.
+/// An injected bug in a replica's responses, by its row in `models/CAUSALITY.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReplicaDefect {
-    /// Row 29: whose dot is covered is held.
+    /// Row 29: a version whose dot was seen is reported as held.
     SkipIsHeld,
-    /// Row 30: it is `older` only where something later is still there.
+    /// Row 30: the response is `Older` only if a later version is still stored.
     GoneIsHeld,
-    /// Row 31: tombstones are nothing to lose to.
+    /// Row 31: tombstones are ignored in the order check.
     DeadIsNothing,
     /// Row 38: minted again with the same dot.
     SameDot,
 }
 
-/// A version that lies at a replica.
+/// A version stored on a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Kept {
     pub version: Version,
@@ -30,7 +30,7 @@ pub struct Kept {
 #[derive(Clone, Debug, Hash)]
 pub struct Replica {
     pub up: bool,
-    /// What its wall clock is off, in milliseconds.
+    /// The offset of its wall clock, in milliseconds.
     pub skew_ms: i64,
     /// The epoch it has applied.
     pub epoch: u64,
@@ -61,7 +61,7 @@ impl Replica {
         }
     }
 
-    /// Its disk is lost; it goes on as a new incarnation, in the epoch that says so.
+    /// Wipes the disk. The replica continues as a new incarnation in `epoch`.
     pub fn wipe(&mut self, incarnation: u64, epoch: u64) {
         let (skew_ms, defect) = (self.skew_ms, self.defect);
         *self = Self::new(incarnation, skew_ms, defect);
@@ -131,7 +131,8 @@ impl Replica {
         }
     }
 
-    /// Rule 8, or rule 9 where the fence says so. Both have applied the same epoch.
+    /// Pulls by rule 8, or by rule 9 if the purge fence requires it. Both replicas have applied the
+    /// same epoch.
     pub fn pull(&mut self, from: &Self, whole: bool) {
         let fenced = !from.purged.is_subset(&self.seen);
         if (whole || fenced)

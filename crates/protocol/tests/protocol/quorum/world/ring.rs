@@ -1,11 +1,11 @@
-//! The epochs of one partition: at rest, one replica's place taken by another, or a disk lost.
+//! The epochs of the simulated partition: no change, one move, or one lost disk.
 
 use ringwood_protocol::quorum::{Part, Replica, ReplicaSet, Stage};
 use ringwood_types::{Epoch, NodeId};
 
 use super::replica;
 
-/// What happens to the replicas 1, 2, 3 meanwhile.
+/// The topology change of a run, which starts with the replicas 1, 2 and 3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     Nothing,
@@ -20,7 +20,7 @@ pub enum Change {
 pub struct Ring {
     pub sets: Vec<ReplicaSet>,
     change: Change,
-    /// Whom the joiner, or the wiped one, has compared with.
+    /// The sources with which the joining or wiped replica has compared.
     compared: Vec<u64>,
 }
 
@@ -62,7 +62,8 @@ impl Ring {
         self.at(epoch).contains(NodeId::new(node))
     }
 
-    /// The next step of the change, if its time has come (rules 11 and 13). Says whose disk is lost.
+    /// Takes the next step of the change if it is ready (rules 11 and 13). Returns the node that
+    /// loses its disk, if any.
     pub fn step(&mut self, replicas: &mut [replica::Replica]) -> Option<u64> {
         let next = self.latest() + 1;
         match (self.change, next) {
@@ -97,7 +98,7 @@ impl Ring {
         None
     }
 
-    /// One more full compare; whether there have been enough.
+    /// Runs one more full comparison and returns whether enough are complete.
     fn compare(
         &mut self,
         replicas: &mut [replica::Replica],

@@ -1,4 +1,4 @@
-//! What is done to the group: clients, an operator, and faults.
+//! The workload of the Raft simulation: clients, configuration changes and faults.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ impl World {
         self.members[&id].group.as_ref().map(|group| group.status())
     }
 
-    /// Whoever believes that it leads, stale ones too.
+    /// Returns all nodes in the leader role, including stale leaders.
     fn leaders(&self) -> Vec<(Status, NodeId)> {
         let all = self
             .up()

@@ -1,4 +1,4 @@
-//! What will happen, in order of time; of one moment in the order in which it was planned.
+//! The event queue of the Raft simulation, ordered by time and then by insertion.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};

@@ -1,4 +1,4 @@
-//! What has become true, and what must stay so: the checks of `raft-1`, `raft-2` and `raft-6`.
+//! The reference history of the Raft simulation, which checks `raft-1`, `raft-2` and `raft-6`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,20 +8,20 @@ use ringwood_types::NodeId;
 use crate::chance::mix;
 
 pub struct History {
-    /// What stands at each index, from 0 on: its term, and a hash of it.
+    /// The term and hash of the entry at each index, from 0 on.
     chosen: Vec<(Term, u64)>,
-    /// Of everything up to each index.
+    /// The digest of all entries up to each index.
     digests: Vec<u64>,
     leaders: BTreeMap<Term, NodeId>,
     /// Where each proposal was applied.
     landed: BTreeMap<u64, Index>,
     refused: BTreeSet<u64>,
-    /// The highest index that a client was told of.
+    /// The highest index acknowledged to a client.
     acknowledged: Index,
 }
 
 impl History {
-    /// Every group of these worlds begins behind a snapshot at index 1.
+    /// Every simulated group starts from a snapshot at index 1.
     pub fn new() -> Self {
         Self {
             chosen: vec![(Term::ZERO, 0), (Term::new(1), 0)],
@@ -64,7 +64,8 @@ impl History {
         ))
     }
 
-    /// `node`, whose state is `before`, applies `entry`. Gives the digest of its state behind it.
+    /// Records that `node`, in state `before`, applies `entry`. Returns the digest of its new
+    /// state.
     pub fn applied(
         &mut self,
         node: NodeId,
@@ -117,7 +118,8 @@ impl History {
         match outcome {
             Outcome::Applied(index) => {
                 self.acknowledged = self.acknowledged.max(index);
-                // Changes are proposals too, of which history knows no number.
+                // Configuration changes are proposals too, but the history does not track their
+                // ids.
                 if landed.is_some_and(|landed| landed != index) {
                     return Err(format!("raft-6: proposal {proposal} stands at {landed:?}"));
                 }

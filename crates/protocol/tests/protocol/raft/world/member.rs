@@ -1,4 +1,4 @@
-//! One member: its disk with a queue of batches, its clock, and the state it applies to.
+//! A simulated Raft member: its disk with a write queue, its clock and its applied state.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,14 +25,14 @@ pub struct Member {
     pub wake_at: Option<Time>,
     pub paused_until: Time,
     pub reads: BTreeMap<ReadId, Read>,
-    /// Of its clock, in parts of a thousand.
+    /// The speed of its clock, per thousand.
     rate: u64,
     offset: u64,
 }
 
 /// A read that is not answered yet.
 pub struct Read {
-    /// What had been acknowledged when it was asked.
+    /// The highest acknowledged index when the read began.
     pub floor: Index,
     pub at: Option<Index>,
 }
@@ -103,7 +103,8 @@ impl Member {
         self.group.is_some() && self.paused_until <= now
     }
 
-    /// Of what was not synced some first part stays, the rest is lost. Gives how much is lost.
+    /// Crashes the member. A prefix of the unsynced batches survives. Returns the number of lost
+    /// batches.
     pub fn crash(&mut self, kept: u64, defect: Option<NodeDefect>) -> u64 {
         self.group = None;
         self.reads.clear();
@@ -117,7 +118,7 @@ impl Member {
     }
 }
 
-/// What a batch makes of what the disk holds.
+/// Applies a batch to the durable state.
 pub fn write(durable: &mut Stored, batch: &Persist, defect: Option<NodeDefect>) {
     if let Some(hard) = batch.hard {
         let old = durable.hard;

@@ -1,4 +1,4 @@
-//! What is done to the network and its nodes.
+//! The network and process faults of the failure detector simulation.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -64,7 +64,7 @@ impl World {
         self.after(wait, Event::Reconnect);
     }
 
-    /// It hears nothing, or nobody hears it.
+    /// Drops all messages to the node, or all messages from it.
     fn cut_one_way(&mut self, id: NodeId, wait: Duration) {
         self.count("deaf or dumb nodes");
         let is_deaf = self.chance.permille(500);
@@ -87,7 +87,7 @@ impl World {
         }
     }
 
-    /// Who failed is removed, or its failure is taken back.
+    /// Removes permanently failed nodes, or revokes their failure.
     fn settle_failures(&mut self) {
         let failed = self.standings.iter().filter(|standing| standing.has_failed);
         let Some(node) = failed.map(|standing| standing.node).next() else {

@@ -1,5 +1,6 @@
-//! Random lives of clusters: commands that make sense more often than not, with the words of all, of
-//! some, and of those who say so too early; and what must hold after each.
+//! Generates random command histories and checks the invariants after each command.
+//!
+//! Most commands are valid. Their attestations are complete, incomplete or premature.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,7 @@ pub struct History {
     chance: Chance,
     joined: u64,
     number: u64,
-    /// Who each incarnation was issued to, and whether it has ever been whole and then not.
+    /// The partition and node to which each incarnation was issued.
     stints: BTreeMap<Incarnation, (PartitionId, NodeId)>,
     removed: BTreeSet<NodeId>,
     namespaces: NamespaceId,
@@ -49,7 +50,7 @@ impl History {
         }
     }
 
-    /// One more command, and what it does.
+    /// Applies one more random command and checks the result.
     pub fn step(&mut self) -> Result<(), String> {
         let command = self.command();
         if !self.log.is_empty() && self.chance.permille(50) {
@@ -175,7 +176,7 @@ impl History {
             is.epoch > was.epoch || *is == only_wanted,
             "a change without an epoch",
         )?;
-        // topology-26: for ever one stint.
+        // topology-26: an incarnation always belongs to the same replica.
         for member in is.members() {
             let owner = (id, member.node);
             let known = self.stints.insert(member.incarnation, owner);
@@ -201,7 +202,7 @@ impl History {
             !changed || is.members_since == is.epoch,
             "members changed unseen",
         )?;
-        // Whoever minted and is no member now is settled before it is forgotten.
+        // A former replica that has minted must be settled before it is pruned.
         let minted = was.replicas.iter().map(|one| one.incarnation);
         let left = is.transition.as_ref().and_then(|moves| moves.left);
         for incarnation in minted.filter(|one| !stints(is).contains(one)) {
@@ -209,7 +210,7 @@ impl History {
             let kept = is.gone(incarnation).is_some() || cleans;
             holds(kept, "an incarnation left without being settled")?;
         }
-        // topology-21: only disks and persons lose the last whole replica.
+        // topology-21: only a disk loss or an operator can remove the last in-sync replica.
         let whole = |partition: &Partition| {
             let mut readers = partition.read_set().into_iter();
             readers.any(|one| !one.rebuilding)
@@ -222,7 +223,7 @@ impl History {
         self.check_stage(before, command, id, was, is)
     }
 
-    /// topology-4: stages follow one another as rule 13 says, and sets change with them only.
+    /// topology-4: stages follow rule 13, and replica sets change only with a stage.
     fn check_stage(
         &self,
         before: &Topology,
@@ -237,7 +238,7 @@ impl History {
             (was, is) if was == is => true,
             (None, Some(Stage::Join)) => true,
             (Some(Stage::Join), Some(Stage::Streamed)) => true,
-            // Another stint of the joiner.
+            // The joining replica got a new incarnation.
             (Some(Stage::Streamed), Some(Stage::Join)) => true,
             (Some(Stage::Streamed), Some(Stage::ReadNew)) => true,
             (Some(Stage::ReadNew), Some(Stage::Cleanup | Stage::Back) | None) => true,
@@ -254,7 +255,7 @@ impl History {
             uses_new || nodes(was) == nodes(is),
             "replicas changed without a move",
         )?;
-        // Rule 13's barriers, counted here anew: with the words of this very command.
+        // Recount the barriers of rule 13 from the attestations of this command.
         let word = |since: Epoch, among: Vec<Incarnation>, words: &[Witness]| {
             let said = |one: &Incarnation| {
                 let mut words = words.iter();
@@ -370,7 +371,7 @@ impl History {
         PartitionId::new(u16::try_from(self.chance.range(0, u64::from(PARTITIONS))).unwrap())
     }
 
-    /// What members say, most of them, and most of those not too early.
+    /// Returns attestations of most replicas, most of them at a sufficient epoch.
     fn words(&mut self, partition: PartitionId) -> Vec<Witness> {
         let at = &self.topology.partitions()[partition.index()];
         let left = at.transition.as_ref().and_then(|moves| moves.left);
@@ -641,7 +642,7 @@ impl History {
         }
     }
 
-    /// How far histories go: which commands were applied at least once.
+    /// Returns the kinds of commands that were applied at least once.
     pub fn applied(&self) -> BTreeSet<String> {
         let pairs = self.log.iter().zip(&self.outcomes);
         let applied = pairs.filter(|(_, outcome)| outcome.is_ok());
@@ -660,7 +661,7 @@ fn kind(what: &impl std::fmt::Debug) -> String {
     text[..end.unwrap_or(text.len())].to_owned()
 }
 
-/// Whether two topologies differ in what they remember of commands only.
+/// Returns whether two topologies differ only in their deduplication tables.
 fn same(one: &Topology, other: &Topology) -> bool {
     one.epoch() == other.epoch()
         && one.layout() == other.layout()
@@ -681,7 +682,7 @@ impl History {
         self.topology.check().unwrap();
     }
 
-    /// All nodes live, all moves come to their ends, and all replicas are whole.
+    /// Reactivates all nodes, and completes all moves and rebuilds.
     pub fn settle_down(&mut self) {
         let failed: Vec<_> = self.topology.nodes().cloned().collect();
         for node in failed
