@@ -78,7 +78,7 @@ impl Clocks {
     /// Returns the causal history of a new multi-value version: exactly the versions that its
     /// client has read.
     ///
-    /// Without a context the history is empty, unless `takes_held` is set, as it is for a delete.
+    /// Without a context the history is empty, unless `supersedes_held` is set, as it is for a delete.
     /// The history then covers the versions in `held`. `last` is the last counter minted here.
     ///
     /// # Errors

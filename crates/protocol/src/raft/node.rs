@@ -503,7 +503,7 @@ fn refusal(prev: Index) -> Body {
 
 impl fmt::Debug for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Group")
+        f.debug_struct("RaftNode")
             .field("id", &self.id)
             .field("status", &self.status())
             .finish_non_exhaustive()

@@ -254,7 +254,6 @@ pub enum Why {
         up: usize,
     },
     /// No replica was able to mint the version.
-    // rename: NoOrigin
     NobodyMints,
     /// Too few replicas acknowledged the write, and no further response is expected.
     TooFewAnswered,
