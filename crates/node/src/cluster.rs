@@ -441,8 +441,8 @@ impl Cluster {
         number: u64,
         result: Result<Page, Failure>,
     ) {
-        let node = &self.cx.node;
-        let is_slow = |id| node.is_slow(id, Work::Read) || node.is_slow(id, Work::Write);
+        let placement = self.cx.node.placement();
+        let is_slow = |id| placement.is_slow(id, Work::Read) || placement.is_slow(id, Work::Write);
         let source = self.anti_entropy.inbound().source(partition);
         let input = scheduler::Input::Chunk {
             partition,

@@ -282,16 +282,18 @@ pub enum Effect {
     /// Peer addresses may have changed. Read them with
     /// [`Cluster::addresses`](super::Cluster::addresses).
     Addresses,
-    /// Install a new view with [`Node::set_view`](crate::Node::set_view), which blocks on disk I/O.
-    /// A view may be skipped in favour of a later one, but its namespaces must still be applied.
+    /// Install a new view with [`Placement::set_view`](crate::Placement::set_view), which blocks on
+    /// disk I/O. A view may be skipped in favour of a later one, but its namespaces must still be
+    /// applied.
     View {
         /// The topology as the data path sees it.
         view: Arc<View>,
         /// All namespaces if any has changed, for
-        /// [`Node::set_namespaces`](crate::Node::set_namespaces).
+        /// [`NamespaceAdmin::adopt`](crate::NamespaceAdmin::adopt).
         namespaces: Option<Vec<Namespace>>,
     },
-    /// Pass the complete set of unhealthy peers to [`Node::set_health`](crate::Node::set_health).
+    /// Pass the complete set of unhealthy peers to
+    /// [`Placement::set_health`](crate::Placement::set_health).
     // rename: Unhealthy
     Unwell(BTreeMap<NodeId, Health>),
     /// The result of an [`Input::Propose`].

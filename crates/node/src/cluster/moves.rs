@@ -104,7 +104,7 @@ impl Moves {
     /// while this node was marked as permanently failed.
     pub(super) fn clean_up_leftovers(&mut self, cx: &mut Context, clock_skew: &ClockSkew) {
         let topology = cx.metadata.topology();
-        let Some(topology) = topology.filter(|_| cx.node.knows_its_cluster()) else {
+        let Some(topology) = topology.filter(|_| cx.node.placement().is_known()) else {
             return;
         };
         let is_available = |one: &Replica| {

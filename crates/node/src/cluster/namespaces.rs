@@ -13,7 +13,8 @@ impl Cluster {
     /// Returns the command that creates a namespace.
     ///
     /// # Errors
-    /// The validation errors of [`Node::create_namespace`](crate::Node::create_namespace).
+    /// The validation errors of
+    /// [`NamespaceAdmin::create`](crate::NamespaceAdmin::create).
     pub fn create_namespace(&self, name: &str, policy: &Policy) -> Result<Command, NodeError> {
         let shared = &self.cx.node.shared;
         let policy = policy.clone().settled();
@@ -30,7 +31,8 @@ impl Cluster {
     /// policy has changed since the revision that this node knows.
     ///
     /// # Errors
-    /// The validation errors of [`Node::update_namespace`](crate::Node::update_namespace).
+    /// The validation errors of
+    /// [`NamespaceAdmin::update`](crate::NamespaceAdmin::update).
     pub fn update_namespace(
         &self,
         name: &str,

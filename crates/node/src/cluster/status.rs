@@ -136,7 +136,9 @@ impl Cluster {
     /// Returns the anti-entropy work that is outstanding on this node.
     #[must_use]
     pub fn backlog(&self, now: Time) -> Backlog {
-        let (hints, seconds) = (self.cx.node.hints_waiting(), |age: Duration| age.as_secs());
+        let (hints, seconds) = (self.cx.node.hints().backlog(), |age: Duration| {
+            age.as_secs()
+        });
         Backlog {
             hints: hints.count,
             hint_len: hints.len,
@@ -159,7 +161,7 @@ impl Cluster {
             "its disk is full".to_owned()
         } else if self.cx.metadata.has_stopped() {
             "it receives no topology changes until it is restarted".to_owned()
-        } else if !self.cx.node.knows_its_cluster() {
+        } else if !self.cx.node.placement().is_known() {
             "it is waiting for contact with its cluster".to_owned()
         } else {
             return None;

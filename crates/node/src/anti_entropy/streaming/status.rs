@@ -165,7 +165,7 @@ impl Streaming<'_> {
             words: statuses,
             clear,
             time: Hlc::at(self.node.engine().now()),
-            mark: self.node.disk_mark(),
+            mark: self.node.replica().watermark(),
             told: self.node.shared.disk_marks.heard(request.disk),
             living,
         }
