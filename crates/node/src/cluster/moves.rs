@@ -78,18 +78,16 @@ impl Moves {
             }
             let planner = Planner::new(cx, &self.statuses, scheduler.inbound(), partition);
             match planner.and_then(|planner| planner.next_step()) {
-                None => {}
                 Some(NextStep::Propose(command)) => self.propose(cx, now, partition, command),
                 Some(NextStep::RequestStatus(nodes)) => {
                     for node in nodes {
                         wanted.entry(node).or_default().insert(partition);
                     }
                 }
-                Some(NextStep::CleanUp) => {
-                    if self.cleaning_up.insert(partition) {
-                        cx.outbox.push(Effect::LetGo { partition });
-                    }
+                Some(NextStep::CleanUp) if self.cleaning_up.insert(partition) => {
+                    cx.outbox.push(Effect::LetGo { partition });
                 }
+                Some(NextStep::CleanUp) | None => {}
             }
         }
         for (node, partitions) in wanted {

@@ -255,7 +255,7 @@ impl Starts {
     }
 
     fn write_to(&self, db: &Db, system: &Keyspace) -> ringwood_lsm::Result<()> {
-        let mut batch = Batch::new().essential();
+        let mut batch = Batch::new().allow_on_full_disk();
         batch.put(system.id(), KEY, &self.to_vec())?;
         db.write(&batch, Durability::Synced).map(drop)
     }

@@ -113,7 +113,7 @@ impl DiskMarks {
             is_complete: self.is_complete,
             received: received.iter().map(mark).collect(),
         };
-        let mut batch = Batch::new().essential();
+        let mut batch = Batch::new().allow_on_full_disk();
         batch.put(system.id(), KEY, &known.to_vec())?;
         db.write(&batch, Durability::Synced).map(drop)
     }

@@ -357,7 +357,7 @@ impl Metadata {
             .unwrap_or_else(|| PendingBatch {
                 number: persist.number,
                 // Allowed on a full disk, because freeing space may require a committed command.
-                batch: Batch::new().essential(),
+                batch: Batch::new().allow_on_full_disk(),
                 durability: Durability::Buffered,
                 then_send: Vec::new(),
             });

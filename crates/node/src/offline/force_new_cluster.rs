@@ -180,7 +180,7 @@ impl Survivor {
     /// Fails if the synced write fails.
     // rename: mark_lost_entries
     pub fn note_losses(self) -> Result<(), OpenError> {
-        let mut batch = Batch::new().essential();
+        let mut batch = Batch::new().allow_on_full_disk();
         batch.put(self.system.id(), LOST_ENTRIES, b"")?;
         self.db.write(&batch, Durability::Synced)?;
         Ok(self.db.close()?)

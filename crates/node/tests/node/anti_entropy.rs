@@ -368,6 +368,6 @@ fn handoff_node_1_hints_do_not_wait_for_a_dead_node_that_is_no_replica() {
     let Serving::Persisting(ticket, _) = holder.serve(holder.now(), PeerRequest::Keep(keep)) else {
         panic!("it is kept")
     };
-    holder.engine().finish(ticket).unwrap();
+    holder.engine().wait_for(ticket).unwrap();
     world.steps(5 * SECOND, |world| world.found(b, "key").is_some());
 }

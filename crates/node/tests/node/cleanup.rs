@@ -197,7 +197,7 @@ fn purge_does_not_remove_a_pending_write() {
             panic!("nothing is in the way")
         };
         cluster.purge_by(0, partition, &stable);
-        node.engine().finish(ticket).unwrap();
+        node.engine().wait_for(ticket).unwrap();
         assert_eq!(cluster.content(0).len(), 1, "{name}");
     }
 }

@@ -258,7 +258,7 @@ impl Auditor {
     fn open_cases(&mut self, node: &Shared) -> Result<(), NodeError> {
         let Shared { store, catalog, .. } = node;
         let (status, ticket) = store.say(self.partition)?;
-        store.db().finish(ticket)?;
+        store.db().wait_for(ticket)?;
         self.status = status;
         while self.cases.len() < KEYS_PER_REQUEST
             && let Some(place) = self.suspects.pop_first()

@@ -122,7 +122,7 @@ impl Streaming<'_> {
         }
         let namespaces = self.catalog.by_id();
         let arrivals = self.validate(pull, chunk, &namespaces)?;
-        let mut comparing = Comparing::new(&self.store, &run, &chunk.session, pull.epoch, now);
+        let mut comparing = Comparing::new(self.store, &run, &chunk.session, pull.epoch, now);
         for arrival in arrivals {
             comparing.add(arrival)?;
         }

@@ -50,7 +50,7 @@ impl Streaming<'_> {
         if has_news {
             // ORDER: source-1.
             let (now, ticket) = self.store.say(partition)?;
-            self.store.db().finish(ticket)?;
+            self.store.db().wait_for(ticket)?;
             status = now;
         }
         let Told { stint, known, .. } = status;

@@ -145,7 +145,7 @@ impl Streaming<'_> {
         }
         // Writes become durable in order, so waiting for the last ticket covers all of them.
         if let Some(ticket) = last {
-            store.db().finish(ticket)?;
+            store.db().wait_for(ticket)?;
         }
         // ORDER: the view was read before the hints are counted. No hint of an incarnation that was
         // retired in that view can arrive afterwards.
