@@ -11,7 +11,7 @@ use ringwood_node::{
     PeerRequest, Policy, Pulled, ReplicaRequest, Reply, Request, Serving, Step,
 };
 use ringwood_protocol::causality::Path;
-use ringwood_protocol::coordinator::Failure;
+use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::View;
 use ringwood_protocol::{Time, transfer};
 use ringwood_types::PartitionId;

@@ -14,8 +14,8 @@ use ringwood_node::{
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::coordinator;
+use ringwood_protocol::streaming::{Failure, Page, Source};
 use ringwood_protocol::topology::{Command, Outcome, Topology};
-use ringwood_protocol::transfer::{Failure, Page, Source};
 use ringwood_types::{Hlc, NamespaceId, NodeId, PartitionCount, PartitionId, Routing};
 
 use crate::world::START;

@@ -5,8 +5,8 @@ use ringwood_node::{
     DEFAULT_NAMESPACE, NodeError, Payload, PeerReply, Policy, Pulled, ReplicaRequest, Serving,
 };
 use ringwood_protocol::causality::Path;
-use ringwood_protocol::coordinator::{self, write::Answer};
-use ringwood_protocol::transfer::{Failure, Task};
+use ringwood_protocol::quorum::{self, write::Answer};
+use ringwood_protocol::streaming::{Failure, Task};
 use ringwood_types::{Dot, Hlc, Incarnation, Record, Routing, Version};
 
 use crate::hints::set;
