@@ -13,7 +13,7 @@ use ringwood_node::{
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
-use ringwood_protocol::coordinator;
+use ringwood_protocol::quorum;
 use ringwood_protocol::streaming::{Failure, Page, Source};
 use ringwood_protocol::topology::{Command, Outcome, Topology};
 use ringwood_types::{Hlc, NamespaceId, NodeId, PartitionCount, PartitionId, Routing};
@@ -494,7 +494,7 @@ impl World {
                 reply.once(ticket.wait().map(drop))
             }
             // The harness does not wait for the node to receive a later topology.
-            Serving::Early(_) => PeerReply::Failed(coordinator::Failure::Refused),
+            Serving::Early(_) => PeerReply::Failed(quorum::Failure::Refused),
             other => panic!("{other:?}"),
         };
         let (asker, _) = self.machines[by].up.as_ref().unwrap();

@@ -10,7 +10,7 @@ use ringwood_lsm::ReadOptions;
 use ringwood_node::{
     Found, Join, Joined, NodeError, Payload, PeerReply, ReplicaRequest, Stopped, Survivor,
 };
-use ringwood_protocol::coordinator;
+use ringwood_protocol::quorum;
 use ringwood_protocol::topology::{Command, NodeState, Refused, Wanted};
 use ringwood_types::{Hlc, NodeId, RecordHead, Routing};
 
@@ -796,7 +796,7 @@ fn node_with_a_clock_ahead_assigns_no_versions() {
     // This is long before the node samples its peers again.
     world.steps(30, |world| lead(world) >= Duration::from_secs(2000));
     let refused = world.serve(1, "key", mint());
-    let beyond = coordinator::Failure::AboveLimit(Hlc::from_bits(u64::MAX));
+    let beyond = quorum::Failure::AboveLimit(Hlc::from_bits(u64::MAX));
     assert_eq!(refused, PeerReply::Failed(beyond));
     assert!(minted(&world, 0) && minted(&world, 2));
 

@@ -394,5 +394,5 @@ fn write_during_a_disk_failure_is_not_reported_as_refused() {
     let broken = disk::Failure::for_good(Class::Writes, 1, Fault::Io);
     cluster.nodes[0].disk.set_plan(FaultPlan::fail(broken));
     let reply = cluster.serve(0, b"key", mint(value("second")));
-    assert_eq!(reply, PeerReply::Failed(coordinator::Failure::DiskFailed));
+    assert_eq!(reply, PeerReply::Failed(quorum::Failure::DiskFailed));
 }
