@@ -55,6 +55,7 @@ pub(super) fn components() -> Components {
     schemas.require_fields::<json::ClusterReply>();
     schemas.require_fields::<json::NodeRow>();
     schemas.require_fields::<json::Progress>();
+    schemas.require_fields::<json::Policy>();
     schemas.list_error_codes();
     let scheme = HttpBuilder::new()
         .scheme(HttpAuthScheme::Bearer)
@@ -78,11 +79,16 @@ impl Schemas {
         self.0.extend(all);
     }
 
-    /// Marks the non-null fields of `T` as required. The type has defaults so that clients can read
-    /// older servers, but this server always sends these fields.
+    /// Marks the non-null fields of `T` as required and omits their defaults. The defaults exist
+    /// only so that clients can read older servers; this server always sends these fields.
     fn require_fields<T: ToSchema + Serialize + Default>(&mut self) {
         let sample = serde_json::to_value(T::default()).expect("response types always serialize");
         if let Some(RefOr::T(Schema::Object(object))) = self.0.get_mut(&*T::name()) {
+            for property in object.properties.values_mut() {
+                if let RefOr::T(Schema::Object(property)) = property {
+                    property.default = None;
+                }
+            }
             let names = object.properties.keys();
             object.required = names
                 .filter(|name| !sample[name].is_null())
