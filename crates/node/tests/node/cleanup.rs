@@ -13,7 +13,7 @@ use ringwood_node::{
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::View;
-use ringwood_protocol::{Time, transfer};
+use ringwood_protocol::{Time, streaming};
 use ringwood_types::PartitionId;
 
 use crate::hints::{delete, run, set};
@@ -101,7 +101,7 @@ fn source_1_chunk_racing_with_cleanup_is_void() {
     let way = (cluster.source(partition, 0), Path::Full);
     let (_, pulled) =
         while_it_lets_go(cluster, partition, |cluster| cluster.ask(1, partition, way));
-    assert_eq!(pulled, Pulled::Not(transfer::Failure::Void));
+    assert_eq!(pulled, Pulled::Not(streaming::Failure::Void));
 }
 
 #[test]
