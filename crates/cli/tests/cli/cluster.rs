@@ -406,7 +406,7 @@ fn copied_directory_serves_only_after_the_rollback_check() {
         .args(["--peer-listen=127.0.0.1:0", "--data-dir"])
         .arg(&second_copy));
     assert_eq!(refused.code, 1, "{refused:?}");
-    assert!(refused.err.contains("which runs"), "{refused:?}");
+    assert!(refused.err.contains("node running at"), "{refused:?}");
     assert_eq!(third.run(&["put", "alive", "yes"]).code, 0);
 
     second.kill();
