@@ -53,6 +53,7 @@ struct Family {
 type Families = BTreeMap<String, Family>;
 
 #[tokio::test]
+#[allow(clippy::disallowed_methods)] // the page is a file of the repository, not node data
 async fn reference_page_lists_every_metric() {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut names = BTreeSet::new();

@@ -188,6 +188,9 @@ pub struct Joining {
 impl Joining {
     /// Binds the peer port. If the node has no store yet (`is_new`), also joins through the seed
     /// nodes. `clients` is the address on which the node serves clients.
+    ///
+    /// # Errors
+    /// [`JoinError`] if the settings are invalid, the port cannot be bound, or the join fails.
     pub async fn begin(
         config: MemberConfig,
         clients: SocketAddr,
