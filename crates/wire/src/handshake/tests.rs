@@ -296,8 +296,8 @@ fn caller_can_refuse_an_authenticated_peer() {
     assert_eq!(told.why, Refused::ByPeer(reason));
     assert_eq!(
         told.to_string(),
-        "the other node refuses: node 0000000000000001 was removed from the cluster: to come back it \
-         joins as a new node, with an empty data directory"
+        "the peer refused this node: node 0000000000000001 was removed from the cluster; to add it \
+         again, start it with an empty data directory and --join"
     );
 }
 
