@@ -1,4 +1,4 @@
-//! Parts of a cluster among many nodes, simulated: what `docs/scale.md` says.
+//! Simulates single protocols on large clusters, for the figures in `docs/internals/scale.md`.
 
 mod plot;
 
@@ -24,7 +24,7 @@ enum Part {
     },
     /// What the topology of a thousand nodes takes: bytes, the plan for one more, the routing of a key.
     Topology,
-    /// Draw the table of failure detection in docs/scale.md.
+    /// Plot the failure detection table of docs/internals/scale.md.
     Plot,
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Part::Membership { nodes } => command
             .arg("swim::scale::")
             .env("RINGWOOD_MEMBERSHIP_NODES", nodes.to_string()),
-        Part::Plot => return plot::draw(&root.join("docs")),
+        Part::Plot => return plot::draw(&root.join("docs/internals")),
         Part::Topology => command.arg("topology::plan::a_thousand_nodes"),
     };
     let status = command

@@ -1,4 +1,4 @@
-//! The table of failure detection in `docs/scale.md`, drawn over the number of nodes.
+//! Plots the failure detection table of `docs/internals/scale.md` against the number of nodes.
 
 use std::fmt::Write;
 use std::fs;
