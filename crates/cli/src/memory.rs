@@ -4,7 +4,7 @@
 
 /// Releases free memory. Takes a few milliseconds, during which allocations may block.
 pub(crate) fn release() {
-    ringwood_lsm::give_back_memory();
+    ringwood_lsm::release_memory();
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     // SAFETY: `malloc_trim` takes no pointers, is thread-safe, and touches only free memory.
     unsafe {

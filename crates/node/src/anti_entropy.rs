@@ -9,7 +9,6 @@
 //! - `scheduler` decides when to stream, repair, scrub, purge tombstones and deliver hints.
 //! - `progress` holds the figures that a node reports about this work.
 
-mod forwarders;
 pub(crate) mod progress;
 pub(crate) mod scheduler;
 pub(crate) mod scrub;

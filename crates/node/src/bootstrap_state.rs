@@ -20,8 +20,7 @@ const KEY: &[u8] = b"welcome";
 
 /// The state that a new member needs before it has the topology.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: BootstrapState
-pub struct Welcome {
+pub struct BootstrapState {
     /// The id of the cluster.
     pub cluster: ClusterId,
     /// The id that the node is to use: its own, or that of the member whose lost disk it replaces.
@@ -43,7 +42,7 @@ pub struct Welcome {
     pub members: Vec<(NodeId, String)>,
 }
 
-impl Welcome {
+impl BootstrapState {
     /// Adds a write of this state to `batch`.
     pub(crate) fn store(&self, system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
         batch.put(system.id(), KEY, &self.to_vec())
@@ -66,7 +65,7 @@ impl Welcome {
     }
 }
 
-impl Encoded for Welcome {
+impl Encoded for BootstrapState {
     fn write(&self, to: &mut Writer) {
         self.cluster.write(to);
         self.node.write(to);

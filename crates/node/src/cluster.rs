@@ -55,23 +55,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::handoff::Pile;
+use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::streaming::{Failure, Page};
 use ringwood_protocol::swim::{self, State};
 use ringwood_protocol::topology::{Command, CommandId, Outcome, Refused, Settings, View};
 use ringwood_types::{NodeId, PartitionId};
 
 use crate::anti_entropy::scheduler::{self, Scheduler};
-use crate::anti_entropy::streaming::Words;
-use crate::metadata::{self, Decided};
-use crate::node::slow_peers::Work;
+use crate::anti_entropy::streaming::StatusResponse;
+use crate::metadata::{self, ProposalResult};
+use crate::node::slow_peers::OpClass;
 
-pub use interface::{Effect, Input, Message, Stopped};
-pub use message::{Join, Joined, Propose, Proposed};
-pub use node_info::Site;
+pub use interface::{Effect, Input, Message, StopReason};
+pub use message::{JoinRequest, JoinResponse, ProposeRequest, ProposeResponse};
+pub use node_info::NodeInfo;
 pub use quotas::{ClusterQuotas, Usage};
-pub use report::{AskReport, Report};
-pub use rollback_check::Awaited;
+pub use report::{NodeReport, ReportRequest};
+pub use rollback_check::StartupBlocker;
 
 use admission::Admission;
 use clock_skew::ClockSkew;
@@ -115,37 +115,43 @@ impl Cluster {
             Input::Superseded { generation } => {
                 return self.registration.on_superseded(cx, generation);
             }
-            Input::Met { node, address } => cx.peers.learn_address(&mut cx.outbox, node, address),
-            Input::Told { from, message } => self.on_message(now, from, message),
+            Input::PeerAddress { node, address } => {
+                cx.peers.learn_address(&mut cx.outbox, node, address)
+            }
+            Input::Received { from, message } => self.on_message(now, from, message),
             Input::Written { number, result } => cx.on_log_written(now, number, result),
             Input::Propose {
                 tag,
                 command,
                 until,
             } => (cx.outbox.proposals).add(now, command, Purpose::Client(tag), until),
-            Input::AskedToPropose { ask, from, propose } => {
+            Input::ProposeRequested { ask, from, propose } => {
                 self.on_propose_request(now, ask, from, propose);
             }
-            Input::AskedToJoin { ask, join } => {
+            Input::JoinRequested { ask, join } => {
                 admission::on_join_request(cx, &self.registration, now, ask, join);
             }
-            Input::Proposed { number, answer } => self.on_propose_response(now, number, answer),
-            Input::Joined { number, answer } => self.on_join_response(now, number, answer),
-            Input::Words { number, words } => self.on_status_response(now, number, words),
-            Input::Paged {
+            Input::ProposeReplied { number, answer } => {
+                self.on_propose_response(now, number, answer)
+            }
+            Input::JoinReplied { number, answer } => self.on_join_response(now, number, answer),
+            Input::StatusReplied { number, response } => {
+                self.on_status_response(now, number, response)
+            }
+            Input::ChunkPulled {
                 partition,
                 number,
                 result,
             } => self.on_chunk(now, partition, number, result),
-            Input::Handed { number, handed } => {
-                self.schedule(now, scheduler::Input::HintsDelivered { number, handed });
+            Input::HintsDelivered { number, result } => {
+                self.schedule(now, scheduler::Input::HintsDelivered { number, result });
             }
-            Input::TakenOver { partition, is_gap } => {
+            Input::HintsReceived { partition, is_gap } => {
                 self.schedule(now, scheduler::Input::HintsReceived { partition, is_gap });
             }
-            Input::Audited(result) => self.schedule(now, scheduler::Input::Scrubbed(result)),
+            Input::Scrubbed(result) => self.schedule(now, scheduler::Input::Scrubbed(result)),
             Input::Purged(span) => self.schedule(now, scheduler::Input::Purged(span)),
-            Input::LetGone { partition, applied } => {
+            Input::CleanedUp { partition, applied } => {
                 self.moves.on_cleaned_up(cx, now, partition, applied);
             }
             Input::Change(change) => cx.metadata.handle(now, metadata::Input::Change(change)),
@@ -241,8 +247,8 @@ impl Cluster {
     fn on_message(&mut self, now: Time, from: NodeId, message: Message) {
         let cx = &mut self.cx;
         match message {
-            Message::Consensus(_) if self.registration.suspends_raft(cx) => {}
-            Message::Consensus(message) => {
+            Message::Raft(_) if self.registration.suspends_raft(cx) => {}
+            Message::Raft(message) => {
                 // Only a leader's message proves membership: peers also answer the vote requests
                 // of a removed node.
                 if message.is_of_leader() {
@@ -251,7 +257,7 @@ impl Cluster {
                 let received = metadata::Input::Received { from, message };
                 cx.metadata.handle(now, received);
             }
-            Message::Membership(message) => {
+            Message::Swim(message) => {
                 let received = swim::Input::Received { from, message };
                 cx.health.detector.handle(now, received);
             }
@@ -262,22 +268,26 @@ impl Cluster {
         let cx = &mut self.cx;
         match effect {
             metadata::Effect::Send { to, message } => {
-                let message = Message::Consensus(message);
-                cx.outbox.push(Effect::Tell { to, message });
+                let message = Message::Raft(message);
+                cx.outbox.push(Effect::Send { to, message });
             }
             metadata::Effect::Write { number, ticket } => cx.await_log_write(number, ticket),
             metadata::Effect::View(view) => self.on_topology(now, view),
             metadata::Effect::Decided(id, decided) => match (self.forwarded.remove(&id), decided) {
                 (Some(ask), decided) => {
                     let answer = match decided {
-                        Decided::Outcome(outcome) => Proposed::Decided(outcome),
-                        Decided::NotHere => Proposed::NotHere(cx.peers.leader(&cx.metadata)),
-                        Decided::Unknown => Proposed::Unknown,
+                        ProposalResult::Outcome(outcome) => ProposeResponse::Committed(outcome),
+                        ProposalResult::NotLeader => {
+                            ProposeResponse::NotLeader(cx.peers.leader(&cx.metadata))
+                        }
+                        ProposalResult::Unknown => ProposeResponse::Unknown,
                     };
-                    cx.outbox.push(Effect::AnswerProposed { ask, answer });
+                    cx.outbox.push(Effect::ReplyToPropose { ask, answer });
                 }
-                (None, Decided::Outcome(outcome)) => self.on_committed(now, id, outcome),
-                (None, Decided::NotHere | Decided::Unknown) => cx.outbox.proposals.retry(now, id),
+                (None, ProposalResult::Outcome(outcome)) => self.on_committed(now, id, outcome),
+                (None, ProposalResult::NotLeader | ProposalResult::Unknown) => {
+                    cx.outbox.proposals.retry(now, id)
+                }
             },
         }
     }
@@ -285,8 +295,8 @@ impl Cluster {
     fn on_detector_effect(&mut self, now: Time, effect: swim::Effect) {
         match effect {
             swim::Effect::Send { to, message } => {
-                let message = Message::Membership(message);
-                self.cx.outbox.push(Effect::Tell { to, message });
+                let message = Message::Swim(message);
+                self.cx.outbox.push(Effect::Send { to, message });
             }
             swim::Effect::Changed {
                 node,
@@ -331,7 +341,7 @@ impl Cluster {
             self.settings = settings;
             let tuning = swim::Input::Tune(health::tuning(&settings));
             cx.health.detector.handle(now, tuning);
-            cx.node.shared.hints.set(&settings);
+            cx.node.shared.hints.configure(&settings);
             let throughput = scheduler::Input::Throughput(settings.streaming_throughput);
             self.schedule(now, throughput);
         }
@@ -353,35 +363,43 @@ impl Cluster {
         }
     }
 
-    fn on_propose_request(&mut self, now: Time, ask: u64, from: NodeId, Propose(request): Propose) {
+    fn on_propose_request(
+        &mut self,
+        now: Time,
+        ask: u64,
+        from: NodeId,
+        ProposeRequest(request): ProposeRequest,
+    ) {
         let cx = &mut self.cx;
         // A peer may propose only under its own id.
         if request.id.proposer != from {
-            let answer = Proposed::NotHere(None);
-            return cx.outbox.push(Effect::AnswerProposed { ask, answer });
+            let answer = ProposeResponse::NotLeader(None);
+            return cx.outbox.push(Effect::ReplyToPropose { ask, answer });
         }
         // A retry replaces the earlier request, for which the peer has stopped waiting.
         if let Some(ask) = self.forwarded.insert(request.id, ask) {
-            let answer = Proposed::Unknown;
-            cx.outbox.push(Effect::AnswerProposed { ask, answer });
+            let answer = ProposeResponse::Unknown;
+            cx.outbox.push(Effect::ReplyToPropose { ask, answer });
         }
         cx.metadata.handle(now, metadata::Input::Propose(request));
     }
 
-    fn on_propose_response(&mut self, now: Time, number: u64, response: Option<Proposed>) {
+    fn on_propose_response(&mut self, now: Time, number: u64, response: Option<ProposeResponse>) {
         let Some(PendingRpc::Propose(id)) = self.cx.outbox.finish_rpc(number) else {
             return;
         };
         let leader = match response {
-            Some(Proposed::Decided(outcome)) => return self.on_committed(now, id, outcome),
-            Some(Proposed::NotHere(leader)) => leader,
-            Some(Proposed::Unknown) | None => None,
+            Some(ProposeResponse::Committed(outcome)) => {
+                return self.on_committed(now, id, outcome);
+            }
+            Some(ProposeResponse::NotLeader(leader)) => leader,
+            Some(ProposeResponse::Unknown) | None => None,
         };
         self.cx.set_leader_hint(leader);
         self.cx.outbox.proposals.retry(now, id);
     }
 
-    fn on_join_response(&mut self, now: Time, number: u64, response: Option<Joined>) {
+    fn on_join_response(&mut self, now: Time, number: u64, response: Option<JoinResponse>) {
         let is_leader = self.is_leader();
         let cx = &mut self.cx;
         match cx.outbox.finish_rpc(number) {
@@ -393,7 +411,7 @@ impl Cluster {
         }
     }
 
-    fn on_status_response(&mut self, now: Time, number: u64, response: Option<Words>) {
+    fn on_status_response(&mut self, now: Time, number: u64, response: Option<StatusResponse>) {
         let cx = &mut self.cx;
         let Some(PendingRpc::Status {
             purpose,
@@ -404,7 +422,7 @@ impl Cluster {
             return;
         };
         if let Some(response) = &response {
-            cx.node.shared.disk_marks.hear(response.mark);
+            cx.node.shared.disk_marks.record(response.watermark);
             (self.clock_skew).on_peer_time(cx, peer, sent_at, response.time);
         }
         match (purpose, response) {
@@ -416,7 +434,7 @@ impl Cluster {
                 self.reconciler.incarnation_gc.on_status(peer, response);
             }
             (StatusPurpose::Replication, Some(response)) => {
-                for status in response.words {
+                for status in response.statuses {
                     self.schedule(now, scheduler::Input::Status(&status));
                     self.moves.on_status(status);
                 }
@@ -426,7 +444,7 @@ impl Cluster {
                 let input = scheduler::Input::PrecheckStatus {
                     began,
                     from: peer,
-                    statuses: response.words,
+                    statuses: response.statuses,
                 };
                 self.schedule(now, input);
             }
@@ -442,7 +460,8 @@ impl Cluster {
         result: Result<Page, Failure>,
     ) {
         let placement = self.cx.node.placement();
-        let is_slow = |id| placement.is_slow(id, Work::Read) || placement.is_slow(id, Work::Write);
+        let is_slow =
+            |id| placement.is_slow(id, OpClass::Read) || placement.is_slow(id, OpClass::Write);
         let source = self.anti_entropy.inbound().source(partition);
         let input = scheduler::Input::Chunk {
             partition,
@@ -462,12 +481,12 @@ impl Cluster {
         match (cx.outbox.proposals.finish(id), outcome) {
             (Some(Purpose::Client(tag)), outcome) => {
                 let outcome = Some(outcome);
-                cx.outbox.push(Effect::Decided { tag, outcome });
+                cx.outbox.push(Effect::ProposalEnded { tag, outcome });
             }
             // INVARIANT cluster-2: the topology is sent to the process that replaced this one, so
             // only this refusal reveals the replacement.
             (Some(Purpose::Confirm), Err(Refused::AnotherStart)) => {
-                cx.outbox.stop(Stopped::Replaced);
+                cx.outbox.stop(StopReason::Replaced);
             }
             (Some(Purpose::Register | Purpose::Confirm), outcome) => match outcome {
                 Ok(_) => registration::on_accepted(cx, now),
@@ -490,8 +509,8 @@ impl Cluster {
     fn on_proposal_expired(&mut self, purpose: Purpose) {
         let cx = &mut self.cx;
         match purpose {
-            Purpose::Client(tag) => cx.outbox.push(Effect::Decided { tag, outcome: None }),
-            Purpose::Admit(ask, _) => cx.outbox.reply_to_join(ask, Joined::NotNow),
+            Purpose::Client(tag) => cx.outbox.push(Effect::ProposalEnded { tag, outcome: None }),
+            Purpose::Admit(ask, _) => cx.outbox.reply_to_join(ask, JoinResponse::RetryLater),
             Purpose::Readmit(ask, member) => self.admission.on_readmitted(cx, ask, member, None),
             Purpose::Register | Purpose::Confirm | Purpose::Internal => {}
         }
@@ -501,11 +520,11 @@ impl Cluster {
     /// and those whose partition has moved, which go to its current replicas.
     fn offer_hints(&mut self, now: Time) {
         let cx = &self.cx;
-        let queues = cx.node.shared.hints.piles();
+        let queues = cx.node.shared.hints.queues();
         let Some(view) = cx.node.view().filter(|_| !queues.is_empty()) else {
             return;
         };
-        let is_deliverable = |queue: &Pile| {
+        let is_deliverable = |queue: &HintQueue| {
             let is_replica = view.replicas(queue.partition).contains(queue.target);
             !is_replica || !cx.health.is_unhealthy(queue.target)
         };

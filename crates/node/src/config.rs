@@ -6,21 +6,20 @@ use std::time::Duration;
 use ringwood_lsm::{KeyspaceOptions, MAX_VALUE_LEN, Options};
 use ringwood_types::{PartitionCount, RecordHead, Ring};
 
-use crate::bootstrap_state::Welcome;
+use crate::bootstrap_state::BootstrapState;
 use crate::cursor::Secret;
 use crate::error::OpenError;
 
 /// The parameters that are fixed when a cluster is created and that every member shares.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: ClusterParams
-pub struct Fixed {
+pub struct ClusterParams {
     pub(crate) ring: Ring,
     pub(crate) secret: Secret,
     /// The join response, and the boot id that this node sent in its join request.
-    pub(crate) welcome: Option<(Welcome, u64)>,
+    pub(crate) welcome: Option<(BootstrapState, u64)>,
 }
 
-impl Fixed {
+impl ClusterParams {
     /// Creates the parameters from the hash ring and the secret that signs cursors.
     #[must_use]
     pub const fn new(ring: Ring, cursor_secret: [u8; 32]) -> Self {
@@ -34,7 +33,7 @@ impl Fixed {
     /// Takes the parameters from a join response. `start` is the boot id that the node sent in its
     /// join request.
     #[must_use]
-    pub const fn of(welcome: Welcome, start: u64) -> Self {
+    pub const fn of(welcome: BootstrapState, start: u64) -> Self {
         Self {
             ring: welcome.ring,
             secret: Secret(welcome.cursor_secret),
@@ -44,8 +43,7 @@ impl Fixed {
 
     /// Returns whether the cluster knows an earlier boot of this node, which means that the node
     /// has lost its disk.
-    // rename: is_rejoining
-    pub(crate) fn is_of_known_node(&self) -> bool {
+    pub(crate) fn is_rejoining(&self) -> bool {
         (self.welcome.as_ref()).is_some_and(|(welcome, _)| welcome.generation > 0)
     }
 }
@@ -70,7 +68,7 @@ pub struct NodeConfig {
     /// new one.
     pub partitions: Option<PartitionCount>,
     /// The cluster that a new store joins. With `None`, a new store draws its own parameters.
-    pub joins: Option<Fixed>,
+    pub joins: Option<ClusterParams>,
     /// The maximum size of a value. Default: 1 MiB. At most 16 MiB minus 283 bytes; see also
     /// [`NodeConfig::value_len_greatest`].
     pub value_len_max: usize,
@@ -91,8 +89,7 @@ pub struct NodeConfig {
     pub parked_scans_time: Duration,
     /// Called after an idle node has flushed its memtables. The program can use it to make its
     /// allocator return memory to the operating system.
-    // rename: on_idle
-    pub on_rest: fn(),
+    pub on_idle: fn(),
     /// The maximum time by which another node's clock may be ahead of this node's clock. Default:
     /// 500 ms.
     pub clock_skew_max: Duration,
@@ -114,7 +111,7 @@ impl NodeConfig {
             page_len_max: 8 << 20,
             parked_scans_len: 16 << 20,
             parked_scans_time: Duration::from_secs(10),
-            on_rest: || {},
+            on_idle: || {},
             clock_skew_max: Duration::from_millis(500),
         }
     }

@@ -9,12 +9,11 @@ macro_rules! states {
     ($($(#[$doc:meta])* $state:ident,)*) => {
         /// A rare state whose occurrences are counted.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        // rename: CoverageProbe
-        pub enum Rare {
+        pub enum CoverageProbe {
             $($(#[$doc])* $state,)*
         }
 
-        impl Rare {
+        impl CoverageProbe {
             /// Every probe.
             pub const ALL: &[Self] = &[$(Self::$state),*];
         }
@@ -49,10 +48,10 @@ states! {
 }
 
 thread_local! {
-    static REACHED: [Cell<u64>; Rare::ALL.len()] = const { [const { Cell::new(0) }; Rare::ALL.len()] };
+    static REACHED: [Cell<u64>; CoverageProbe::ALL.len()] = const { [const { Cell::new(0) }; CoverageProbe::ALL.len()] };
 }
 
-impl Rare {
+impl CoverageProbe {
     /// Returns how often this thread has reached the state, and resets the count.
     #[must_use]
     pub fn take_count(self) -> u64 {
@@ -67,7 +66,7 @@ impl Rare {
 /// Counts one occurrence of a [`CoverageProbe`] state.
 macro_rules! sometimes {
     ($state:ident) => {
-        $crate::coverage::Rare::$state.reach()
+        $crate::coverage::CoverageProbe::$state.reach()
     };
 }
 

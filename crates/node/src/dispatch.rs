@@ -14,11 +14,11 @@ use ringwood_env::UnixMillis;
 use ringwood_lsm::ReadTier;
 
 use crate::error::NodeError;
-use crate::eventual::coordinator::{Replicated, ReplicatedBatch, ReplicatedPage, sole_replica};
+use crate::eventual::coordinator::{PreparedBatch, PreparedKeyOp, PreparedScan, sole_replica};
 use crate::eventual::prepare::{self, Prepared};
-use crate::local::{self, Persisting, Progress};
+use crate::local::{self, PendingWrite, Progress};
 use crate::namespace::Namespace;
-use crate::node::{Node, Shared};
+use crate::node::{Node, NodeInner};
 use crate::request::{BatchItem, Consistency, ExecutionContext, Reply, Request};
 use crate::validate::Validator;
 
@@ -26,14 +26,18 @@ impl Node {
     /// Starts a request. Never waits for the disk or the network.
     ///
     /// `now` is [`Node::now`], read once for this request or for all requests that arrived with it.
-    // rename: execute
-    pub fn step(&self, now: UnixMillis, consistency: Consistency, request: Request) -> Step {
+    pub fn execute(
+        &self,
+        now: UnixMillis,
+        consistency: Consistency,
+        request: Request,
+    ) -> Execution {
         if let Request::Get { namespace, key } | Request::Head { namespace, key } = &request {
             return self.get(consistency, namespace, key);
         }
         let namespace = request.namespace();
         if let Err(error) = Validator::new(&self.shared, namespace).admit(request.cost()) {
-            return Step::Reply(Err(error));
+            return Execution::Reply(Err(error));
         }
         let cx = ExecutionContext {
             consistency,
@@ -44,10 +48,15 @@ impl Node {
     }
 
     /// Starts a [`Request::Get`]. The key is not copied if this node can answer from memory.
-    pub fn get(&self, consistency: Consistency, namespace: &Arc<Namespace>, key: &[u8]) -> Step {
+    pub fn get(
+        &self,
+        consistency: Consistency,
+        namespace: &Arc<Namespace>,
+        key: &[u8],
+    ) -> Execution {
         let shared = &*self.shared;
         if let Err(error) = Validator::new(shared, namespace).admit(1) {
-            return Step::Reply(Err(error));
+            return Execution::Reply(Err(error));
         }
         let tier = ReadTier::Memory;
         match Path::choose(shared, namespace, Some(key)) {
@@ -63,13 +72,13 @@ impl Node {
                         now: 0,
                         tier,
                     };
-                    Step::blocking(self, request, cx)
+                    Execution::blocking(self, request, cx)
                 }
-                reply => Step::Reply(reply),
+                reply => Execution::Reply(reply),
             },
             Path::Eventual => {
                 let (namespace, key) = (Arc::clone(namespace), Bytes::copy_from_slice(key));
-                Step::prepared(self, prepare::get(self, namespace, key, consistency))
+                Execution::prepared(self, prepare::get(self, namespace, key, consistency))
             }
         }
     }
@@ -104,7 +113,7 @@ enum Path {
 
 impl Path {
     /// Chooses the path for a request on one `key`, or on the whole namespace if there is none.
-    fn choose(shared: &Shared, namespace: &Namespace, key: Option<&[u8]>) -> Self {
+    fn choose(shared: &NodeInner, namespace: &Namespace, key: Option<&[u8]>) -> Self {
         // Multi-value keys have one implementation, which also runs with a single replica.
         if namespace.policy().conflicts.keeps_siblings() {
             return Self::Eventual;
@@ -116,17 +125,17 @@ impl Path {
         }
     }
 
-    fn execute(self, node: &Node, request: Request, cx: ExecutionContext) -> Step {
+    fn execute(self, node: &Node, request: Request, cx: ExecutionContext) -> Execution {
         match self {
             Self::Standalone => match local::execute(&node.shared, &request, cx) {
-                Progress::Done(reply) => Step::Reply(reply),
-                Progress::Pending(write) => Step::Persisting(write),
-                Progress::NeedsDisk => Step::blocking(node, request, cx),
+                Progress::Done(reply) => Execution::Reply(reply),
+                Progress::Pending(write) => Execution::Pending(write),
+                Progress::NeedsDisk => Execution::blocking(node, request, cx),
                 Progress::HasReplicas(write) => {
-                    Step::prepared(node, prepare::write(node, request, write, cx.consistency))
+                    Execution::prepared(node, prepare::write(node, request, write, cx.consistency))
                 }
             },
-            Self::Eventual => Step::prepared(node, prepare::request(node, request, cx)),
+            Self::Eventual => Execution::prepared(node, prepare::request(node, request, cx)),
         }
     }
 }
@@ -134,26 +143,22 @@ impl Path {
 /// The state of a request after [`Node::execute`] returns. It tells the caller how to complete it.
 #[derive(Debug)]
 #[must_use = "the request is not answered yet"]
-// rename: Execution
-pub enum Step {
+pub enum Execution {
     /// The request is complete.
     Reply(Result<Reply, NodeError>),
     /// The reply is ready once the write is durable.
-    // rename: Pending
-    Persisting(Persisting),
+    Pending(PendingWrite),
     /// The request must continue on a thread that may wait for the disk.
     Blocking(Blocking),
     /// A coordinator must run the operation on the replicas of one partition.
-    // rename: ReplicatedKey
-    Replicated(Box<Replicated>),
+    ReplicatedKey(Box<PreparedKeyOp>),
     /// A coordinator must read the page from the replicas of all partitions in the range.
-    // rename: ReplicatedScan
-    ReplicatedPage(Box<ReplicatedPage>),
+    ReplicatedScan(Box<PreparedScan>),
     /// A coordinator must run the batch on the replicas of its keys.
-    ReplicatedBatch(Box<ReplicatedBatch>),
+    ReplicatedBatch(Box<PreparedBatch>),
 }
 
-impl Step {
+impl Execution {
     /// Completes the request on this thread and returns its reply.
     ///
     /// # Errors
@@ -161,12 +166,12 @@ impl Step {
     pub fn wait(self) -> Result<Reply, NodeError> {
         match self {
             Self::Reply(reply) => reply,
-            Self::Persisting(write) => write.wait(),
+            Self::Pending(write) => write.wait(),
             Self::Blocking(blocking) => blocking.run().wait(),
-            Self::Replicated(op) => {
+            Self::ReplicatedKey(op) => {
                 sole_replica::wait(op.node().clone(), |now, until| op.begin(now, until))
             }
-            Self::ReplicatedPage(scan) => {
+            Self::ReplicatedScan(scan) => {
                 sole_replica::wait(scan.node().clone(), |now, until| scan.begin(now, until))
             }
             Self::ReplicatedBatch(batch) => {
@@ -179,8 +184,8 @@ impl Step {
         match prepared {
             Err(error) => Self::Reply(Err(error)),
             Ok(Prepared::Reply(reply)) => Self::Reply(Ok(reply)),
-            Ok(Prepared::Key(op)) => Self::Replicated(op),
-            Ok(Prepared::Scan(scan)) => Self::ReplicatedPage(scan),
+            Ok(Prepared::Key(op)) => Self::ReplicatedKey(op),
+            Ok(Prepared::Scan(scan)) => Self::ReplicatedScan(scan),
             Ok(Prepared::Batch(batch)) => Self::ReplicatedBatch(batch),
             Ok(Prepared::NeedsDisk(request, cx)) => Self::blocking(node, request, cx),
         }
@@ -216,7 +221,7 @@ pub struct Blocking {
 impl Blocking {
     /// Continues the request and waits for the disk if necessary. Never returns
     /// [`Execution::Blocking`].
-    pub fn run(self) -> Step {
+    pub fn run(self) -> Execution {
         let Self { node, request, cx } = self;
         let path = match &request {
             // Only the standalone path defers reads, and it also completes them.

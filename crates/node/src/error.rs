@@ -209,7 +209,7 @@ pub enum NodeError {
 
     /// The request did not reach its quorum. A write may have an unknown outcome.
     #[error(transparent)]
-    Replicas(Box<ReplicasError>),
+    Replicas(Box<QuorumError>),
 
     /// The key has the maximum number of siblings, or the context covers too many versions. Read
     /// the key and write with the returned context.
@@ -229,8 +229,7 @@ pub enum NodeError {
 
     /// The operation does not match the namespace's type: counters, sets or plain values.
     #[error("namespace {name:?} {reason}")]
-    // rename: WrongNamespaceType
-    OtherKind {
+    WrongNamespaceType {
         /// The namespace.
         name: String,
         /// The rest of the message: the namespace's type and its consequence for the request.
@@ -296,10 +295,9 @@ impl NodeError {
 
 /// The details of a request that did not reach its quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: QuorumError
-pub struct ReplicasError {
+pub struct QuorumError {
     /// The reason.
-    pub why: ReplicasWhy,
+    pub why: QuorumFailure,
     /// The outcome, if the request was a write.
     pub outcome: Outcome,
     /// The number of replicas that answered the read or stored the write.
@@ -312,27 +310,26 @@ pub struct ReplicasError {
 
 /// The reason why a request did not reach its quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: QuorumFailure
-pub enum ReplicasWhy {
+pub enum QuorumFailure {
     /// A read failed.
-    Read(read::Why),
+    Read(read::ReadFailure),
     /// A write failed.
-    Write(write::Why),
+    Write(write::WriteFailure),
 }
 
-impl fmt::Display for ReplicasError {
+impl fmt::Display for QuorumError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { answered, of, .. } = self;
         // Too few answers need no reason beyond the count.
         match self.why {
-            ReplicasWhy::Read(read::Why::TooFewAnswered) => {
+            QuorumFailure::Read(read::ReadFailure::TooFewAnswered) => {
                 write!(f, "only {answered} of {of} replicas answered")?;
             }
-            ReplicasWhy::Write(write::Why::TooFewAnswered) => {
+            QuorumFailure::Write(write::WriteFailure::TooFewAnswered) => {
                 write!(f, "only {answered} of {of} replicas confirmed the write")?;
             }
-            ReplicasWhy::Read(why) => write!(f, "{why}; {answered} of {of} replicas answered")?,
-            ReplicasWhy::Write(why) => {
+            QuorumFailure::Read(why) => write!(f, "{why}; {answered} of {of} replicas answered")?,
+            QuorumFailure::Write(why) => {
                 write!(f, "{why}; {answered} of {of} replicas confirmed the write")?;
             }
         }
@@ -344,7 +341,7 @@ impl fmt::Display for ReplicasError {
     }
 }
 
-impl std::error::Error for ReplicasError {}
+impl std::error::Error for QuorumError {}
 
 /// The reason why a node could not be opened. The stored data is unchanged.
 #[derive(Debug, thiserror::Error)]

@@ -17,7 +17,7 @@ use ringwood_lsm::{Batch, Keyspace};
 use ringwood_types::{ClusterId, Incarnation, NodeId, PartitionCount, Ring};
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Fixed, NodeConfig};
+use crate::config::{ClusterParams, NodeConfig};
 use crate::cursor::Secret;
 use crate::error::OpenError;
 
@@ -66,8 +66,7 @@ impl Identity {
     }
 
     /// Generates the identity of a new node. A joining node takes the parameters of its cluster.
-    pub(crate) fn draw(config: &NodeConfig) -> Self {
-        // rename: generate
+    pub(crate) fn generate(config: &NodeConfig) -> Self {
         let random: &dyn Random = &*config.engine.random;
         let mut secret = [0; 32];
         for part in secret.chunks_exact_mut(8) {
@@ -80,7 +79,7 @@ impl Identity {
             secret: Secret(secret),
         };
         match &config.joins {
-            Some(Fixed {
+            Some(ClusterParams {
                 ring,
                 secret,
                 welcome,

@@ -39,7 +39,6 @@ mod cursor;
 mod dispatch;
 mod error;
 mod eventual;
-mod forwarders;
 mod identity;
 mod injected_bugs;
 mod local;
@@ -59,48 +58,56 @@ pub mod plant {
     pub use crate::injected_bugs::{Plant, plant};
 }
 
-pub use anti_entropy::progress::{Backlog, Fill, Filled};
-pub use anti_entropy::scrub::{AuditStep, Audited, Auditor, Inquiry, Scrub, Testimony};
+mod deprecated;
+
+pub use anti_entropy::progress::{InboundStream, RepairBacklog, StreamTotals};
+pub use anti_entropy::scrub::{
+    Scrub, ScrubOutcome, ScrubRequest, ScrubResponse, ScrubSession, ScrubStep,
+};
 pub use anti_entropy::streaming::{
-    AskWords, Fingerprints, Item, Pull, Pulled, PulledPage, Streaming, Word, Words,
+    Fingerprints, PullRequest, PullResponse, PulledChunk, ReplicaStatus, StatusRequest,
+    StatusResponse, StreamEntry, Streaming,
 };
-pub use bootstrap_state::Welcome;
+pub use bootstrap_state::BootstrapState;
 pub use cluster::{
-    AskReport, Awaited, Cluster, ClusterQuotas, Effect as ClusterEffect, Input as ClusterInput,
-    Join, Joined, Message as ClusterMessage, Propose, Proposed, Report, Site, Stopped, Usage,
+    Cluster, ClusterQuotas, Effect as ClusterEffect, Input as ClusterInput, JoinRequest,
+    JoinResponse, Message as ClusterMessage, NodeInfo, NodeReport, ProposeRequest, ProposeResponse,
+    ReportRequest, StartupBlocker, StopReason, Usage,
 };
-pub use config::{Fixed, NodeConfig};
-pub use coverage::Rare;
+pub use config::{ClusterParams, NodeConfig};
+pub use coverage::CoverageProbe;
 pub use cursor::CursorError;
-pub use dispatch::{Blocking, Step};
-pub use error::{NodeError, OpenError, Outcome, ReplicasError, ReplicasWhy};
+pub use deprecated::*;
+pub use dispatch::{Blocking, Execution};
+pub use error::{NodeError, OpenError, Outcome, QuorumError, QuorumFailure};
 pub use eventual::coordinator::{
-    BatchOverReplicas, Coordinate, Effect, Gap, KeyState, OverReplicas, PageOverReplicas, Place,
-    RangeOutcome, RangePage, ReadOf, Replicated, ReplicatedBatch, ReplicatedPage, ScanOf, Tag,
-    WriteOf,
+    BatchCoordinator, Coordinator, CoverageGap, Effect, KeyCoordinator, KeyLocation, KeyState,
+    PreparedBatch, PreparedKeyOp, PreparedScan, QuorumRead, QuorumScan, QuorumWrite, RangeOutcome,
+    RangeQuery, ScanCoordinator, Tag,
 };
-pub use eventual::handoff::{HandOver, HandedOver, HandingOver, HintedHandoff};
+pub use eventual::handoff::{HintDelivery, HintDeliveryResponse, HintPage, HintedHandoff};
 pub use eventual::replica::{
-    Deferred, Found, GroupRequest, Keep, KeyRequest, Marked, Payload, PeerReply, PeerRequest,
-    RangePart, RangeRequest, ReplicaHandler, ReplicaRequest, Serving, WriteGroup,
+    Deferred, GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, RangePart, RangeRequest,
+    ReplicaExecution, ReplicaHandler, ReplicaRecord, ReplicaRequest, ReplyEnvelope, StoreHint,
+    WriteGroup,
 };
 pub use identity::Identity;
-pub use identity::watermark::DiskMark;
-pub use local::Persisting;
+pub use identity::watermark::DurableWatermark;
+pub use local::PendingWrite;
 pub use metadata::{
-    Decided, Effect as MetadataEffect, Input as MetadataInput, Metadata, MetadataLog,
+    Effect as MetadataEffect, Input as MetadataInput, Metadata, MetadataLog, ProposalResult,
 };
 pub use namespace::{ConflictPolicy, Mode, Namespace, Policy, PolicyChange, TTL_SECONDS_MAX};
 pub use node::Node;
 pub use node::maintenance::Maintenance;
 pub use node::namespace_admin::NamespaceAdmin;
 pub use node::placement::PlacementView;
-pub use node::slow_peers::Work;
+pub use node::slow_peers::OpClass;
 pub use node::statistics::NodeStatistics;
-pub use offline::force_new_cluster::Survivor;
+pub use offline::force_new_cluster::OfflineMember;
 pub use offline::reset_clock::{expiry_filters, reset_clock};
 pub use offline::user_key::{UserKey, UserKeys};
-pub use replica_acks::Answered;
+pub use replica_acks::ReplicaAcks;
 pub use request::limits::KEY_LEN_MAX;
 pub use request::{
     BatchItem, Consistency, KeyReply, NamespacePage, Page, PageEntry, Put, Reply, Request, Scan,
@@ -109,5 +116,5 @@ pub use request::{
 pub use ringwood_lsm::Durability;
 pub use ringwood_types::Routing;
 pub use storage::catalog::DEFAULT_NAMESPACE;
-pub use storage::hint_store::HintsWaiting;
-pub use storage::{Draft, Entry, KeyAt, Purged, Stable};
+pub use storage::hint_store::HintBacklog;
+pub use storage::{Draft, Entry, PartitionKey, PurgeProgress, StableClocks};

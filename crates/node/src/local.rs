@@ -14,22 +14,22 @@ use ringwood_lsm::{Durability, ReadTier};
 
 use crate::error::NodeError;
 use crate::namespace::Namespace;
-use crate::node::Shared;
-use crate::replica_acks::Answered;
+use crate::node::NodeInner;
+use crate::replica_acks::ReplicaAcks;
 use crate::request::limits::check_key;
 use crate::request::{Consistency, ExecutionContext, KeyReply, Reply, Request};
 use crate::storage::Write;
 use crate::validate::{ValidatedWrite, Validator, not_a_counter};
 
 use pending_write::DurableReply;
-pub use pending_write::Persisting;
+pub use pending_write::PendingWrite;
 
 /// The state of a request after an attempt on the standalone path.
 pub(crate) enum Progress {
     /// The request is complete.
     Done(Result<Reply, NodeError>),
     /// The write was submitted, and the reply waits until it is durable.
-    Pending(Persisting),
+    Pending(PendingWrite),
     /// Nothing was done. The request must run again on a thread that may wait for the disk.
     NeedsDisk,
     /// Nothing was written, because the partition gained a replica after the path was chosen. The
@@ -47,7 +47,11 @@ impl From<NodeError> for Progress {
 }
 
 /// Executes a request in a last-write-wins namespace.
-pub(crate) fn execute(shared: &Arc<Shared>, request: &Request, cx: ExecutionContext) -> Progress {
+pub(crate) fn execute(
+    shared: &Arc<NodeInner>,
+    request: &Request,
+    cx: ExecutionContext,
+) -> Progress {
     let namespace = request.namespace();
     let validator = Validator::new(shared, namespace);
     match request {
@@ -76,7 +80,7 @@ pub(crate) fn execute(shared: &Arc<Shared>, request: &Request, cx: ExecutionCont
             Err(error) => error.into(),
         },
         // Counters are multi-value keys, which never take this path.
-        Request::Count { key, .. } => {
+        Request::Increment { key, .. } => {
             Progress::Done(check_key(key).and_then(|()| Err(not_a_counter(namespace))))
         }
         Request::Scan { scan, .. } => match (cx.consistency.check_sole_replica(), cx.tier) {
@@ -96,7 +100,7 @@ pub(crate) fn execute(shared: &Arc<Shared>, request: &Request, cx: ExecutionCont
 
 /// Reads one key. Fails with the engine's `WouldBlock` if that needs more than `tier`.
 pub(crate) fn get(
-    shared: &Shared,
+    shared: &NodeInner,
     namespace: &Namespace,
     key: &[u8],
     consistency: Consistency,
@@ -118,7 +122,7 @@ pub(crate) fn get(
 
 /// Submits a validated put or delete to the log.
 fn submit(
-    shared: &Arc<Shared>,
+    shared: &Arc<NodeInner>,
     namespace: &Namespace,
     write: &Write<'_>,
     durability: Option<Durability>,
@@ -133,9 +137,9 @@ fn submit(
         Ok((ticket, written)) => {
             let written = written.first().expect("one result per write");
             let location = (namespace.id(), write.partition);
-            let reply = KeyReply::of_write(location, written, Answered::default());
+            let reply = KeyReply::of_write(location, written, ReplicaAcks::default());
             let reply = DurableReply::Key(reply);
-            Progress::Pending(Persisting::new(Arc::clone(shared), ticket, reply))
+            Progress::Pending(PendingWrite::new(Arc::clone(shared), ticket, reply))
         }
         Err(NodeError::HasReplicas) => Progress::HasReplicas(write.into()),
         Err(error) => {

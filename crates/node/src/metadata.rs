@@ -7,4 +7,4 @@ mod log;
 mod member;
 
 pub use log::MetadataLog;
-pub use member::{Decided, Effect, Input, Metadata};
+pub use member::{Effect, Input, Metadata, ProposalResult};

@@ -24,8 +24,7 @@ pub struct Namespace {
     pub(crate) name: String,
     pub(crate) policy: Policy,
     /// Shared by all handles of the namespace.
-    // rename: status
-    pub(crate) life: Arc<AtomicState>,
+    pub(crate) status: Arc<AtomicState>,
     /// Shared by all handles whose policy has the same rate limit.
     pub(crate) requests: Arc<TokenBucket>,
     pub(crate) share: Arc<RateShare>,
@@ -68,7 +67,7 @@ impl Namespace {
             id,
             name,
             policy,
-            life: Arc::default(),
+            status: Arc::default(),
             requests: Arc::default(),
             share: Arc::default(),
             bytes: Arc::default(),
@@ -118,7 +117,7 @@ impl Namespace {
     /// Fails if the namespace has been dropped or its drop is in doubt.
     pub(crate) fn check_alive(&self) -> Result<(), NodeError> {
         let name = || self.name.clone();
-        match self.life.get() {
+        match self.status.get() {
             State::Alive => Ok(()),
             State::Dropped => Err(NodeError::NoSuchNamespace { name: name() }),
             State::InDoubt => Err(NodeError::NamespaceInDoubt { name: name() }),

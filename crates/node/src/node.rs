@@ -28,14 +28,14 @@ use ringwood_types::{Hlc, NodeId, PartitionId};
 
 use crate::error::NodeError;
 use crate::identity::Identity;
-use crate::identity::boot_ids::Starts;
-use crate::identity::watermark::DiskMarks;
+use crate::identity::boot_ids::BootIds;
+use crate::identity::watermark::Watermarks;
 use crate::namespace::Namespace;
 use crate::request::limits::Limits;
-use crate::scan::Parked;
+use crate::scan::ScanCache;
 use crate::storage::catalog::Catalog;
-use crate::storage::hint_store::Hints;
-use crate::storage::{NotTaken, PartitionStore};
+use crate::storage::hint_store::HintStore;
+use crate::storage::{PartitionStore, Rejection};
 
 use idle::IdleTracker;
 use slow_peers::SlowPeers;
@@ -79,16 +79,15 @@ const HINTS: &str = "hints";
 /// ```
 #[derive(Clone, Debug)]
 pub struct Node {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<NodeInner>,
 }
 
 /// The state behind a [`Node`] and its clones.
 #[derive(Debug)]
-// rename: NodeInner
-pub(crate) struct Shared {
+pub(crate) struct NodeInner {
     pub(crate) store: PartitionStore,
     /// The hints stored for other nodes.
-    pub(crate) hints: Hints,
+    pub(crate) hints: HintStore,
     /// The latest known topology. `None` without a cluster, or until the first view arrives.
     pub(crate) view: ArcSwapOption<View>,
     /// Serialises changes of `view`.
@@ -98,9 +97,9 @@ pub(crate) struct Shared {
     /// The peers that are not healthy.
     unhealthy: ArcSwap<BTreeMap<NodeId, Health>>,
     slow_peers: SlowPeers,
-    pub(crate) disk_marks: DiskMarks,
+    pub(crate) disk_marks: Watermarks,
     pub(crate) catalog: Catalog,
-    pub(crate) parked: Parked,
+    pub(crate) parked: ScanCache,
     pub(crate) counters: Counters,
     pub(crate) identity: Identity,
     idle: IdleTracker,
@@ -122,7 +121,7 @@ impl Node {
     #[must_use]
     pub fn now(&self) -> UnixMillis {
         let store = &self.shared.store;
-        store.lead().not_ahead(store.db().now())
+        store.peer_time().correct_if_ahead(store.db().now())
     }
 
     /// Returns the latest hybrid timestamp that this node knows of.
@@ -133,18 +132,16 @@ impl Node {
 
     /// Returns how far this node's time is ahead of most peers, according to their last reports.
     #[must_use]
-    // rename: clock_lead
-    pub fn lead(&self) -> Duration {
+    pub fn clock_lead(&self) -> Duration {
         let store = &self.shared.store;
-        store.lead().of(store.own_time())
+        store.peer_time().lead(store.own_time())
     }
 
     /// Returns how far this node's clock is behind most peers, according to their last reports.
     /// Values that have expired on the peers stay visible here for that long.
     #[must_use]
-    // rename: clock_lag
-    pub fn lag(&self) -> Duration {
-        self.shared.store.lead().lag(Hlc::at(self.now()))
+    pub fn clock_lag(&self) -> Duration {
+        self.shared.store.peer_time().lag(Hlc::at(self.now()))
     }
 
     /// Looks up a namespace by name. This takes no lock, so call it for each request.
@@ -262,14 +259,14 @@ impl Node {
     pub fn close(self) -> Result<(), NodeError> {
         self.shared.parked.clear();
         let (db, system) = (self.shared.store.db(), self.shared.store.system());
-        if Starts::are_there(system).map_err(NodeError::from)? {
-            self.shared.disk_marks.rest(db, system)?;
+        if BootIds::exist(system).map_err(NodeError::from)? {
+            self.shared.disk_marks.save(db, system)?;
         }
         Ok(db.clone().close()?)
     }
 }
 
-impl Shared {
+impl NodeInner {
     /// Returns whether this node is the only replica of every partition.
     pub(crate) fn is_standalone(&self) -> bool {
         self.is_standalone.load(Acquire)
@@ -285,11 +282,11 @@ impl Shared {
     ///
     /// Call this after a read. If the partition was cleaned up since the read passed its fence,
     /// the read may have missed keys that exist.
-    pub(crate) fn check_still_held(&self, partition: PartitionId) -> Result<(), NotTaken> {
+    pub(crate) fn check_still_held(&self, partition: PartitionId) -> Result<(), Rejection> {
         let view = self.view.load();
         match view.as_deref().map(|view| view.replicas(partition)) {
             Some(replicas) if !replicas.contains(self.identity.node) => {
-                Err(NotTaken::Fenced(replicas.epoch()))
+                Err(Rejection::Fenced(replicas.epoch()))
             }
             _ => Ok(()),
         }

@@ -6,8 +6,7 @@ use std::sync::Arc;
 ///
 /// The default value stands for a sole replica and needs no allocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-// rename: ReplicaAcks
-pub struct Answered(Option<Arc<Acks>>);
+pub struct ReplicaAcks(Option<Arc<Acks>>);
 
 #[derive(Debug, PartialEq, Eq)]
 struct Acks {
@@ -17,7 +16,7 @@ struct Acks {
     hints: usize,
 }
 
-impl Answered {
+impl ReplicaAcks {
     /// Records that the named nodes answered, out of `of` replicas.
     pub(crate) fn new(names: Vec<String>, of: usize) -> Self {
         let hints = 0;

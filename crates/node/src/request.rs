@@ -18,7 +18,7 @@ use ringwood_types::{ContextToken, Incarnation, NamespaceId, PartitionId, Versio
 
 use crate::error::NodeError;
 use crate::namespace::Namespace;
-use crate::replica_acks::Answered;
+use crate::replica_acks::ReplicaAcks;
 use crate::storage::{Entry, Written};
 
 /// A client request, executed by [`Node::execute`](crate::Node::execute).
@@ -60,8 +60,7 @@ pub enum Request {
         durability: Option<Durability>,
     },
     /// Adds to a counter. The reply is [`KeyReply::Entry`], with the new total as decimal text.
-    // rename: Increment
-    Count {
+    Increment {
         /// A namespace whose conflict policy is a counter type.
         namespace: Arc<Namespace>,
         /// The key.
@@ -111,7 +110,7 @@ impl Request {
             | Self::Head { namespace, .. }
             | Self::Put { namespace, .. }
             | Self::Delete { namespace, .. }
-            | Self::Count { namespace, .. }
+            | Self::Increment { namespace, .. }
             | Self::Scan { namespace, .. }
             | Self::Batch { namespace, .. } => namespace,
         }
@@ -123,7 +122,7 @@ impl Request {
             Self::Get { key, .. }
             | Self::Head { key, .. }
             | Self::Delete { key, .. }
-            | Self::Count { key, .. } => Some(key),
+            | Self::Increment { key, .. } => Some(key),
             Self::Put { put, .. } => Some(&put.key),
             Self::Scan { .. } | Self::Batch { .. } => None,
         }
@@ -290,7 +289,7 @@ pub enum KeyReply {
         /// The causal context to send with the next put, if the key has a known history.
         context: Option<ContextToken>,
         /// The replicas that answered.
-        answered: Answered,
+        answered: ReplicaAcks,
     },
     /// The put succeeded.
     Stored {
@@ -301,7 +300,7 @@ pub enum KeyReply {
         /// When the value expires.
         deadline: Option<UnixMillis>,
         /// The replicas that stored the write.
-        answered: Answered,
+        answered: ReplicaAcks,
     },
     /// The delete succeeded.
     Deleted {
@@ -310,7 +309,7 @@ pub enum KeyReply {
         /// The causal context to send with the next put.
         context: ContextToken,
         /// The replicas that stored the tombstone.
-        answered: Answered,
+        answered: ReplicaAcks,
     },
 }
 
@@ -319,7 +318,7 @@ impl KeyReply {
     pub(crate) fn missing() -> Self {
         Self::Missing {
             context: None,
-            answered: Answered::default(),
+            answered: ReplicaAcks::default(),
         }
     }
 
@@ -327,7 +326,7 @@ impl KeyReply {
     pub(crate) fn of_write(
         (namespace, partition): (NamespaceId, PartitionId),
         written: &Written,
-        answered: Answered,
+        answered: ReplicaAcks,
     ) -> Self {
         let context = |version: Version| ContextToken::new(namespace, partition, version.time);
         match *written {

@@ -9,5 +9,5 @@ mod cache;
 mod merge;
 
 pub(crate) use bounds::Bounds;
-pub(crate) use cache::Parked;
-pub(crate) use merge::{Merge, Range, Shown};
+pub(crate) use cache::ScanCache;
+pub(crate) use merge::{Merge, Projection, Range};

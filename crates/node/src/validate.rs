@@ -18,20 +18,20 @@ use ringwood_types::{Context, Hlc, PartitionId, context};
 
 use crate::error::NodeError;
 use crate::namespace::{Namespace, Policy, TTL_SECONDS_MAX};
-use crate::node::Shared;
+use crate::node::NodeInner;
 use crate::request::limits::check_key;
 use crate::request::{Put, Ttl};
 use crate::storage::{self, Write};
 
 pub(crate) use batch::{BatchPlan, ItemResult, ResponseBudget};
 pub(crate) use multi_value::not_a_counter;
-pub(crate) use record::{check_content_type, is_stored, is_version};
+pub(crate) use record::{check_content_type, is_valid_record, is_version};
 pub(crate) use scan::ValidatedScan;
 
 /// Validates requests against one namespace's policy and the node's limits.
 #[derive(Clone, Copy)]
 pub(crate) struct Validator<'a> {
-    shared: &'a Shared,
+    shared: &'a NodeInner,
     namespace: &'a Namespace,
 }
 
@@ -57,7 +57,7 @@ impl From<&Write<'_>> for ValidatedWrite {
 }
 
 impl<'a> Validator<'a> {
-    pub(crate) fn new(shared: &'a Shared, namespace: &'a Namespace) -> Self {
+    pub(crate) fn new(shared: &'a NodeInner, namespace: &'a Namespace) -> Self {
         Self { shared, namespace }
     }
 
@@ -69,7 +69,7 @@ impl<'a> Validator<'a> {
         };
         // Use the monotonic clock: request time stands still while the wall clock is set back.
         let now = shared.clock.monotonic();
-        let share = namespace.share.ask(limit, cost);
+        let share = namespace.share.record_request(limit, cost);
         let taken = namespace.requests.take(share, cost, now);
         taken.map_err(|retry_after| {
             shared.counters.requests_limited.add(1);
@@ -113,7 +113,11 @@ impl<'a> Validator<'a> {
         let content_type = put.content_type.as_deref().unwrap_or_default();
         check_content_type(content_type)?;
         // INVARIANT clocks-2.
-        let deadline = expiry_time(put.ttl, policy, shared.store.lead().not_behind(now))?;
+        let deadline = expiry_time(
+            put.ttl,
+            policy,
+            shared.store.peer_time().correct_if_behind(now),
+        )?;
         let partition = shared.store.partition(namespace, &put.key);
         let context = self.context_time(partition, put.context.as_deref())?;
         self.check_quota(put, tier)?;
@@ -162,7 +166,7 @@ impl<'a> Validator<'a> {
             return Ok(());
         }
         if let Some(freed) = self.bytes_freed(put, tier)? {
-            namespace.bytes.shorten(freed.get());
+            namespace.bytes.record_shrink(freed.get());
             return Ok(());
         }
         shared.counters.puts_over_quota.add(1);

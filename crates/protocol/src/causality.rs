@@ -42,7 +42,7 @@ pub mod settle;
 pub mod start;
 pub mod store;
 
-use ringwood_types::{Clock, Dot, Incarnation};
+use ringwood_types::{Dot, DotSet, Incarnation};
 
 #[cfg(feature = "plant")]
 use self::injected_bugs::Plant;
@@ -50,27 +50,26 @@ use self::injected_bugs::Planted;
 
 pub use crate::quorum::write::{Answer, Conflict};
 pub use exchange::{Path, Received, Session};
-pub use purge::Views;
+pub use purge::PeerClocks;
 pub use scrub as audit;
 pub use settle::Closed;
-pub use start::Start;
-pub use store::{Lww, Stored, Way};
+pub use start::UncleanStart;
+pub use store::{Delivery, Lww, Stored};
 
 /// The causality metadata that a replica keeps for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: CausalState
-pub struct Clocks {
+pub struct CausalState {
     incarnation: Incarnation,
-    seen: Clock,
-    purged: Clock,
+    seen: DotSet,
+    purged: DotSet,
     closed: Closed,
     planted: Planted,
 }
 
-impl Clocks {
+impl CausalState {
     /// Restores the state of a replica that mints as `incarnation` from its stored clocks.
     #[must_use]
-    pub fn new(incarnation: Incarnation, seen: Clock, purged: Clock) -> Self {
+    pub fn new(incarnation: Incarnation, seen: DotSet, purged: DotSet) -> Self {
         Self {
             incarnation,
             seen,
@@ -96,7 +95,7 @@ impl Clocks {
 
     /// Returns the seen-clock: every dot that is stored here or known to be obsolete.
     #[must_use]
-    pub const fn seen(&self) -> &Clock {
+    pub const fn seen(&self) -> &DotSet {
         &self.seen
     }
 
@@ -105,7 +104,7 @@ impl Clocks {
     /// It covers every tombstone purged by this replica or by the source of a full comparison. Dots
     /// that it covers beyond the seen-clock belong to a comparison that has not finished.
     #[must_use]
-    pub const fn purged(&self) -> &Clock {
+    pub const fn purged(&self) -> &DotSet {
         &self.purged
     }
 
@@ -121,7 +120,7 @@ impl Clocks {
     }
 
     /// Adds dots to the seen-clock that a full scan of the partition found in local storage.
-    pub fn merge(&mut self, held: &Clock) {
+    pub fn merge(&mut self, held: &DotSet) {
         self.seen.merge(held);
     }
 

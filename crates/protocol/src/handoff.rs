@@ -26,8 +26,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Identifies the hints stored for one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-// rename: HintQueue
-pub struct Pile {
+pub struct HintQueue {
     /// The node that missed the writes.
     pub target: NodeId,
     /// The partition of the keys.
@@ -36,8 +35,7 @@ pub struct Pile {
 
 /// The result of delivering one page of hints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: HandoffResult
-pub enum Handed {
+pub enum HandoffResult {
     /// This many bytes were removed from the queue. More hints may remain.
     Some(u64),
     /// The queue is empty.
@@ -52,13 +50,13 @@ pub enum Input {
     /// The time of [`Handoff::next_deadline`] has been reached.
     Wake,
     /// Replaces the set of queues that are ready for delivery.
-    Waiting(BTreeSet<Pile>),
+    Waiting(BTreeSet<HintQueue>),
     /// An [`Effect::HandOver`] has completed.
     Handed {
         /// The number of that effect.
         number: u64,
         /// The result of the delivery.
-        handed: Handed,
+        handed: HandoffResult,
     },
     /// Sets the rate limit, in bytes per second.
     Throughput(u64),
@@ -72,14 +70,14 @@ pub enum Effect {
         /// Identifies this effect in the response.
         number: u64,
         /// The queue to deliver from.
-        pile: Pile,
+        pile: HintQueue,
     },
 }
 
 /// The hint delivery scheduler of one node.
 #[derive(Clone, Debug)]
 pub struct Handoff {
-    waiting: BTreeSet<Pile>,
+    waiting: BTreeSet<HintQueue>,
     states: BTreeMap<NodeId, TargetState>,
     rate: Rate,
     /// The earliest time at which the rate limit allows another page.
@@ -91,7 +89,7 @@ pub struct Handoff {
 /// The delivery state for one target node.
 #[derive(Clone, Debug, Default)]
 struct TargetState {
-    in_flight: Option<(u64, Pile)>,
+    in_flight: Option<(u64, HintQueue)>,
     /// The partition at which the search for the next queue starts.
     next: u16,
     failures: u32,
@@ -146,7 +144,7 @@ impl Handoff {
         due.min()
     }
 
-    fn handed(&mut self, now: Time, number: u64, handed: Handed) {
+    fn handed(&mut self, now: Time, number: u64, handed: HandoffResult) {
         let asked =
             |state: &&mut TargetState| state.in_flight.is_some_and(|(asked, _)| asked == number);
         let Some(state) = self.states.values_mut().find(asked) else {
@@ -156,15 +154,15 @@ impl Handoff {
             return;
         };
         match handed {
-            Handed::Some(len) => {
+            HandoffResult::Some(len) => {
                 state.failures = 0;
                 self.next_send_at = self.rate.take(now, len);
             }
-            Handed::All => {
+            HandoffResult::All => {
                 state.failures = 0;
                 self.waiting.remove(&pile);
             }
-            Handed::NotNow => {
+            HandoffResult::NotNow => {
                 // INVARIANT handoff-3.
                 state.next = pile.partition.get().wrapping_add(1);
                 let wait = WAIT_MIN * (1 << state.failures.min(8));
@@ -182,7 +180,7 @@ impl Handoff {
         let idle = |state: &TargetState| state.in_flight.is_none() && state.wait_until <= now;
         let idle = self.states.iter().filter(|(_, state)| idle(state));
         let next = idle.filter_map(|(&node, state)| self.next_queue(node, state.next));
-        let next: VecDeque<Pile> = next.collect();
+        let next: VecDeque<HintQueue> = next.collect();
         for pile in next {
             self.last_number += 1;
             let number = self.last_number;
@@ -195,10 +193,10 @@ impl Handoff {
     }
 
     /// Returns the first queue of `target` from partition `next` on, wrapping around at the end.
-    fn next_queue(&self, target: NodeId, next: u16) -> Option<Pile> {
+    fn next_queue(&self, target: NodeId, next: u16) -> Option<HintQueue> {
         let first_from = |partition| {
             let partition = PartitionId::new(partition);
-            let first = self.waiting.range(Pile { target, partition }..).next();
+            let first = self.waiting.range(HintQueue { target, partition }..).next();
             first.filter(|pile| pile.target == target).copied()
         };
         first_from(next).or_else(|| first_from(0))
@@ -210,8 +208,8 @@ mod tests {
     use super::*;
     use alloc::vec::Vec;
 
-    fn pile(target: u64, partition: u16) -> Pile {
-        Pile {
+    fn pile(target: u64, partition: u16) -> HintQueue {
+        HintQueue {
             target: NodeId::new(target),
             partition: PartitionId::new(partition),
         }
@@ -223,7 +221,7 @@ mod tests {
     }
 
     impl Trial {
-        fn new(piles: &[Pile], throughput: u64) -> Self {
+        fn new(piles: &[HintQueue], throughput: u64) -> Self {
             let mut handoff = Handoff::new(Time::ZERO, throughput);
             let waiting = Input::Waiting(piles.iter().copied().collect());
             handoff.handle(Time::ZERO, waiting);
@@ -231,7 +229,7 @@ mod tests {
             Self { handoff, now }
         }
 
-        fn asked(&mut self) -> Vec<(u64, Pile)> {
+        fn asked(&mut self) -> Vec<(u64, HintQueue)> {
             let next = || self.handoff.poll_effect();
             let effects = core::iter::from_fn(next);
             effects
@@ -239,7 +237,7 @@ mod tests {
                 .collect()
         }
 
-        fn handed(&mut self, number: u64, handed: Handed) {
+        fn handed(&mut self, number: u64, handed: HandoffResult) {
             self.handoff
                 .handle(self.now, Input::Handed { number, handed });
         }
@@ -259,13 +257,13 @@ mod tests {
         let mut trial = Trial::new(&[pile(1, 3), pile(1, 5), pile(2, 3)], 1 << 30);
         assert_eq!(trial.asked(), [(1, pile(1, 3)), (2, pile(2, 3))]);
         assert_eq!(trial.handoff.next_deadline(), None);
-        trial.handed(1, Handed::Some(1));
-        trial.handed(1, Handed::All); // a duplicate result is ignored
+        trial.handed(1, HandoffResult::Some(1));
+        trial.handed(1, HandoffResult::All); // a duplicate result is ignored
         assert_eq!(trial.asked(), [(3, pile(1, 3))]);
-        trial.handed(3, Handed::All);
+        trial.handed(3, HandoffResult::All);
         assert_eq!(trial.asked(), [(4, pile(1, 5))]);
-        trial.handed(4, Handed::All);
-        trial.handed(2, Handed::All);
+        trial.handed(4, HandoffResult::All);
+        trial.handed(2, HandoffResult::All);
         assert_eq!(
             (trial.asked(), trial.handoff.next_deadline()),
             (Vec::new(), None)
@@ -276,11 +274,11 @@ mod tests {
     fn handoff_2_delivery_is_rate_limited() {
         let mut trial = Trial::new(&[pile(1, 0), pile(2, 0)], 1000);
         trial.asked();
-        trial.handed(1, Handed::Some(500));
+        trial.handed(1, HandoffResult::Some(500));
         assert_eq!(trial.wait(), Duration::from_millis(500));
         assert_eq!(trial.asked(), [(3, pile(1, 0))]);
-        trial.handed(2, Handed::Some(500));
-        trial.handed(3, Handed::Some(500));
+        trial.handed(2, HandoffResult::Some(500));
+        trial.handed(3, HandoffResult::Some(500));
         assert_eq!(trial.wait(), Duration::from_secs(1), "all nodes share it");
     }
 
@@ -289,7 +287,7 @@ mod tests {
         let mut trial = Trial::new(&[pile(1, 7), pile(1, u16::MAX)], 1 << 30);
         for (number, partition) in [(1, 7), (2, u16::MAX), (3, 7), (4, u16::MAX)] {
             assert_eq!(trial.asked(), [(number, pile(1, partition))]);
-            trial.handed(number, Handed::NotNow);
+            trial.handed(number, HandoffResult::NotNow);
             assert_eq!(trial.asked(), []);
             let waited = trial.wait();
             assert_eq!(waited, WAIT_MIN * (1 << (number - 1)), "longer each time");
@@ -298,7 +296,7 @@ mod tests {
         trial
             .handoff
             .handle(trial.now, Input::Waiting(BTreeSet::new()));
-        trial.handed(5, Handed::Some(1));
+        trial.handed(5, HandoffResult::Some(1));
         assert_eq!(trial.handoff.next_deadline(), None);
     }
 }

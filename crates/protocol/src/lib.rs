@@ -51,7 +51,7 @@ pub mod coordinator {
 /// Former name of [`swim`].
 #[deprecated(note = "use `swim`")]
 pub mod membership {
-    pub use crate::swim::*;
+    pub use crate::swim::{CommittedMember as Standing, *};
 }
 
 /// Former name of [`streaming`].

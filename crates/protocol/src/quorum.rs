@@ -23,7 +23,9 @@ pub use failure::Failure;
 #[cfg(feature = "plant")]
 pub use injected_bugs as plant;
 pub use read::Read;
-pub use replicas::{Members, NoReplicaSet, Nodes, Part, REPLICAS_MAX, Replica, ReplicaSet, Stage};
+pub use replicas::{
+    InvalidReplicaSet, Members, Nodes, Part, REPLICAS_MAX, Replica, ReplicaSet, Stage,
+};
 pub use tally::{Impossible, Level, ReadQuorum, WriteQuorum};
-pub use targets::{Attempt, Health, Standing};
+pub use targets::{Attempt, Health, ReplicaTargets};
 pub use write::Write;

@@ -52,4 +52,4 @@ pub use interface::{
     Tuning,
 };
 pub use message::{Body, Message, ReadId, Round};
-pub use node::Group;
+pub use node::RaftNode;

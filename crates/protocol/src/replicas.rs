@@ -48,8 +48,7 @@ pub struct Replica {
 impl Replica {
     /// Returns an in-sync replica that is neither joining nor leaving.
     #[must_use]
-    // rename: in_sync
-    pub const fn whole(node: NodeId) -> Self {
+    pub const fn in_sync(node: NodeId) -> Self {
         Self {
             node,
             part: Part::Stays,
@@ -87,7 +86,11 @@ impl ReplicaSet {
     /// # Errors
     /// [`InvalidReplicaSet`] if the list is inconsistent. A committed topology never contains such
     /// a list.
-    pub fn new(epoch: Epoch, stage: Stage, replicas: &[Replica]) -> Result<Self, NoReplicaSet> {
+    pub fn new(
+        epoch: Epoch,
+        stage: Stage,
+        replicas: &[Replica],
+    ) -> Result<Self, InvalidReplicaSet> {
         let mut set = Self {
             epoch,
             nodes: Nodes::default(),
@@ -97,11 +100,11 @@ impl ReplicaSet {
             stage,
         };
         if replicas.len() > REPLICAS_MAX {
-            return Err(NoReplicaSet::TooMany(replicas.len()));
+            return Err(InvalidReplicaSet::TooMany(replicas.len()));
         }
         for replica in replicas {
             if set.index(replica.node).is_some() {
-                return Err(NoReplicaSet::Twice(replica.node));
+                return Err(InvalidReplicaSet::Twice(replica.node));
             }
             let index = set.nodes.push(replica.node);
             match replica.part {
@@ -114,10 +117,10 @@ impl ReplicaSet {
             }
         }
         if set.old().is_empty() || set.new_set().is_empty() {
-            return Err(NoReplicaSet::Empty);
+            return Err(InvalidReplicaSet::Empty);
         }
         if (stage == Stage::Settled) != (set.leaving.union(set.joining).is_empty()) {
-            return Err(NoReplicaSet::StageAndParts);
+            return Err(InvalidReplicaSet::StageAndParts);
         }
         Ok(set)
     }
@@ -237,8 +240,7 @@ impl fmt::Debug for ReplicaSet {
 
 /// The reason why a list of replicas is not a valid replica set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: InvalidReplicaSet
-pub enum NoReplicaSet {
+pub enum InvalidReplicaSet {
     /// The set before or after the move is empty.
     Empty,
     /// There are more than [`REPLICAS_MAX`] replicas.
@@ -249,7 +251,7 @@ pub enum NoReplicaSet {
     StageAndParts,
 }
 
-impl fmt::Display for NoReplicaSet {
+impl fmt::Display for InvalidReplicaSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Empty => f.write_str("the partition has no replicas"),
@@ -267,7 +269,7 @@ impl fmt::Display for NoReplicaSet {
     }
 }
 
-impl core::error::Error for NoReplicaSet {}
+impl core::error::Error for InvalidReplicaSet {}
 
 /// An ordered list of at most [`REPLICAS_MAX`] nodes, stored inline.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -440,22 +442,28 @@ mod tests {
     fn invalid_replica_lists_are_rejected() {
         let new = |stage, replicas: &[Replica]| ReplicaSet::new(Epoch::new(1), stage, replicas);
         let stays = |node| replica(node, Part::Stays, false);
-        assert_eq!(new(Stage::Settled, &[]), Err(NoReplicaSet::Empty));
+        assert_eq!(new(Stage::Settled, &[]), Err(InvalidReplicaSet::Empty));
         let joins = replica(1, Part::Joins, false);
-        assert_eq!(new(Stage::WriteBoth, &[joins]), Err(NoReplicaSet::Empty));
+        assert_eq!(
+            new(Stage::WriteBoth, &[joins]),
+            Err(InvalidReplicaSet::Empty)
+        );
         let twice = [stays(1), stays(1)];
-        let refused = NoReplicaSet::Twice(NodeId::new(1));
+        let refused = InvalidReplicaSet::Twice(NodeId::new(1));
         assert_eq!(new(Stage::Settled, &twice), Err(refused));
         let moves = [stays(2), joins];
         assert_eq!(
             new(Stage::Settled, &moves),
-            Err(NoReplicaSet::StageAndParts)
+            Err(InvalidReplicaSet::StageAndParts)
         );
         assert_eq!(
             new(Stage::ReadNew, &[stays(2)]),
-            Err(NoReplicaSet::StageAndParts)
+            Err(InvalidReplicaSet::StageAndParts)
         );
         let nine: alloc::vec::Vec<_> = (0..9).map(stays).collect();
-        assert_eq!(new(Stage::Settled, &nine), Err(NoReplicaSet::TooMany(9)));
+        assert_eq!(
+            new(Stage::Settled, &nine),
+            Err(InvalidReplicaSet::TooMany(9))
+        );
     }
 }

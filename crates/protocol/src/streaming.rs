@@ -26,7 +26,7 @@ use ringwood_wire::encoded_variants;
 
 use crate::causality::Path;
 use crate::time::Time;
-use crate::topology::Witness;
+use crate::topology::Attestation;
 pub(crate) use rate::Rate;
 pub use task::{Source, Task};
 pub use throttle::Throttle;
@@ -54,7 +54,7 @@ pub struct Page {
     pub rest: Duration,
     /// Set on the last page of a session: the source's incarnation and the epoch that it had
     /// applied before the first page.
-    pub ended: Option<Witness>,
+    pub ended: Option<Attestation>,
 }
 
 /// The reason why a page was not applied.
@@ -123,7 +123,7 @@ pub enum Effect {
     },
     /// The transfer has finished. Lists the sources that were read completely: enough for the task
     /// or, for a repair, all that were available.
-    Done(Vec<Witness>),
+    Done(Vec<Attestation>),
 }
 
 /// The progress of a transfer.
@@ -169,7 +169,7 @@ struct SourceState {
     failures: u32,
     failing_since: Option<Time>,
     /// Set once the source has been read completely.
-    witness: Option<Witness>,
+    witness: Option<Attestation>,
     is_abandoned: bool,
 }
 
@@ -226,8 +226,7 @@ impl Transfer {
     ///
     /// Sources can come and go during a transfer. After an operator has accepted data loss, the
     /// required count also grows as more replicas get back in sync.
-    // rename: update_task
-    pub fn turn_to(&mut self, task: &Task) -> bool {
+    pub fn update_task(&mut self, task: &Task) -> bool {
         let known = self.sources.iter().map(|one| (one.source, one.weight));
         if self.needed == task.needed && known.eq(task.sources.iter().copied()) {
             return false;

@@ -55,8 +55,8 @@ mod tuning;
 
 pub use detector::Detector;
 pub use encode::MESSAGE_LEN_MAX;
-pub use interface::{Brake, Effect, Input, MemberView, Standing};
-pub use liveness::Life;
-pub use message::{Body, Claim, Message, Rumor};
-pub use states::{State, Why};
+pub use interface::{CommittedMember, Effect, FailureGuard, Input, MemberView};
+pub use liveness::Liveness;
+pub use message::{Body, Claim, GossipUpdate, Message};
+pub use states::{State, StateReason};
 pub use tuning::{BadTuning, Tuning};

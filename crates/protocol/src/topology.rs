@@ -40,16 +40,17 @@ mod state;
 mod view;
 
 pub use command::{
-    Applied, Command, CommandId, NewNode, NodeChange, Outcome, Refused, Request, Wanted, Witness,
+    Applied, Attestation, Command, CommandId, NewNode, NodeChange, Outcome, Refused, Request,
+    TargetPlacement,
 };
 pub use dedup::REMEMBERED_MAX;
 pub use encode::Unreadable;
 #[cfg(feature = "testing")]
 pub use fixtures::settled;
 pub use model::{
-    Gone, GoneStage, Namespace, Node, NodeState, Partition, REPLICAS_MAX, Replica, Settings, Stage,
-    Transition, majority,
+    Namespace, Node, NodeState, Partition, REPLICAS_MAX, Replica, RetiredIncarnation,
+    RetirementStage, Settings, Stage, Transition, majority,
 };
-pub use plan::{Load, Move, Plan, Why};
+pub use plan::{Load, Move, MoveReason, Plan};
 pub use state::{DEFAULT_NAMESPACE, Origin, Topology, Violation};
 pub use view::{View, ViewNode};

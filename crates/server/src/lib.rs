@@ -16,6 +16,9 @@ pub mod fuzz;
 mod http;
 mod net;
 
+mod deprecated;
+
+pub use deprecated::*;
 pub use http::limits::Limits;
 pub use http::request::tokens::Tokens;
 pub use http::router::application;
@@ -23,19 +26,11 @@ pub use http::transport::connection;
 pub use http::transport::response_body::ResponseBody;
 pub use http::transport::response_budget::ResponseBudget;
 pub use net::config::ServerConfig;
-pub use net::listener::{BindError, Door};
+pub use net::listener::{BindError, BoundListener};
 pub use net::server::Server;
 pub use ringwood_api::error::ProblemBody;
 pub use ringwood_api::json::{Damage, Object, TornTail, VerifyReply, object, objects};
-pub use ringwood_service::auth::{InvalidTokens, OpenPort};
+pub use ringwood_service::auth::{ExposedPort, InvalidTokens};
 pub use ringwood_service::peer as peers;
-pub use ringwood_service::runtime::{JoinError, Joining, Member, MemberConfig, Ring};
+pub use ringwood_service::runtime::{JoinError, Joining, Member, MemberConfig, ReplicationDriver};
 pub use ringwood_wire::handshake::Secret as PeerSecret;
-
-/// The former name of [`ResponseBody`].
-#[deprecated(note = "renamed to `ResponseBody`")]
-pub type AnswerBody = ResponseBody;
-
-/// The former name of [`ResponseBudget`].
-#[deprecated(note = "renamed to `ResponseBudget`")]
-pub type Answers = ResponseBudget;

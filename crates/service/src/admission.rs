@@ -11,9 +11,9 @@ mod deadline;
 mod gauge_guard;
 mod limits;
 
-pub use budget::{Budget, Share};
+pub use budget::{Budget, Reservation};
 pub(crate) use control::Admission;
 pub use control::RequestPermit;
 pub use deadline::Deadline;
-pub use gauge_guard::Counted;
+pub use gauge_guard::GaugeGuard;
 pub use limits::Limits;

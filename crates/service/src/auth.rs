@@ -9,7 +9,7 @@ mod token_store;
 
 use ringwood_api::error::Code;
 
-pub use exposure_check::OpenPort;
+pub use exposure_check::ExposedPort;
 pub use token_store::{InvalidTokens, TokenStore};
 
 use crate::error::{Result, ServiceError};

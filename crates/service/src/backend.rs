@@ -10,14 +10,14 @@ use std::sync::{Arc, OnceLock};
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::NodeState;
 use ringwood_env::UnixMillis;
-use ringwood_node::{Coordinate, Node, NodeError, Reply, Step};
+use ringwood_node::{Coordinator, Execution, Node, NodeError, Reply};
 use ringwood_protocol::Time;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::admission::{Admission, Deadline, Limits};
 use crate::error::{Result, ServiceError};
-use crate::runtime::{Member, Ring, Unfinished};
+use crate::runtime::{DiskJobError, Member, ReplicationDriver};
 use crate::telemetry::Health;
 
 /// The shutdown stage of a server.
@@ -34,7 +34,7 @@ pub enum Stage {
 /// The node and the runtime that executes its requests.
 pub(crate) struct Backend {
     pub(crate) node: Node,
-    pub(crate) replication: Arc<Ring>,
+    pub(crate) replication: Arc<ReplicationDriver>,
     pub(crate) admission: Admission,
     member: OnceLock<Member>,
     health: Health,
@@ -49,7 +49,7 @@ impl Backend {
         stage: watch::Receiver<Stage>,
     ) -> Self {
         Self {
-            replication: Arc::new(Ring::new(node.clone(), &limits)),
+            replication: Arc::new(ReplicationDriver::new(node.clone(), &limits)),
             admission: Admission::new(limits),
             member: OnceLock::new(),
             health: Health::new(started_at),
@@ -78,7 +78,7 @@ impl Backend {
             NodeState::Stopping
         } else if engine.failure().is_some() {
             NodeState::Failed
-        } else if !self.node.knows_its_cluster() {
+        } else if !self.node.placement().is_known() {
             NodeState::Waiting
         } else if engine.is_disk_full() {
             NodeState::DiskFull
@@ -89,33 +89,33 @@ impl Backend {
     }
 
     /// Waits for the reply to a request that the node has started.
-    pub(crate) async fn complete(&self, step: Step, deadline: &Deadline) -> Result<Reply> {
+    pub(crate) async fn complete(&self, step: Execution, deadline: &Deadline) -> Result<Reply> {
         let step = match step {
-            Step::Blocking(blocking) => {
+            Execution::Blocking(blocking) => {
                 self.run_blocking(deadline, move || Ok(blocking.run()))
                     .await?
             }
             step => step,
         };
         let reply = match step {
-            Step::Reply(reply) => reply,
-            Step::Persisting(write) => match deadline.wait_for(write).await {
+            Execution::Reply(reply) => reply,
+            Execution::Pending(write) => match deadline.wait_for(write).await {
                 Some(reply) => reply,
                 None => return Err(timed_out("the write did not reach the disk", deadline)),
             },
-            Step::Replicated(request) => {
+            Execution::ReplicatedKey(request) => {
                 self.coordinate(deadline, |now, until| request.begin(now, until))
                     .await
             }
-            Step::ReplicatedPage(page) => {
+            Execution::ReplicatedScan(page) => {
                 self.coordinate(deadline, |now, until| page.begin(now, until))
                     .await
             }
-            Step::ReplicatedBatch(batch) => {
+            Execution::ReplicatedBatch(batch) => {
                 self.coordinate(deadline, |now, until| batch.begin(now, until))
                     .await
             }
-            Step::Blocking(_) => unreachable!("a request blocks on the disk at most once"),
+            Execution::Blocking(_) => unreachable!("a request blocks on the disk at most once"),
         };
         Ok(reply?)
     }
@@ -127,7 +127,7 @@ impl Backend {
         begin: impl FnOnce(Time, Time) -> C,
     ) -> impl Future<Output = C::Outcome>
     where
-        C: Coordinate<Outcome = Result<Reply, NodeError>> + Send + 'static,
+        C: Coordinator<Outcome = Result<Reply, NodeError>> + Send + 'static,
     {
         let (now, until) = (Instant::now(), deadline.expires_at());
         let coordinator = begin(self.replication.time(now), self.replication.time(until));
@@ -148,12 +148,16 @@ impl Backend {
         let overloaded = |detail| Err(ServiceError::new(Code::Overloaded, detail));
         match self.replication.disk.run(deadline.expires_at(), work).await {
             Ok(result) => Ok(result?),
-            Err(Unfinished::Queue) => overloaded("too many requests are waiting for the disk"),
-            Err(Unfinished::NotBegun) => {
+            Err(DiskJobError::QueueFull) => {
+                overloaded("too many requests are waiting for the disk")
+            }
+            Err(DiskJobError::NotStarted) => {
                 overloaded("the request timed out in the queue for the disk")
             }
-            Err(Unfinished::Slow) => Err(timed_out("the disk operation did not finish", deadline)),
-            Err(Unfinished::Panicked) => {
+            Err(DiskJobError::TimedOut) => {
+                Err(timed_out("the disk operation did not finish", deadline))
+            }
+            Err(DiskJobError::Panicked) => {
                 let detail = "the request failed with an internal error; see the server log";
                 Err(ServiceError::new(Code::Internal, detail).with_outcome(Outcome::Unknown))
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringwood_api::error::{Code, Outcome};
 use ringwood_lsm as lsm;
-use ringwood_node::{NodeError, ReplicasWhy};
+use ringwood_node::{NodeError, QuorumFailure};
 use ringwood_protocol::quorum::{read, write};
 use ringwood_protocol::topology::Refused;
 
@@ -130,18 +130,17 @@ fn code_of(error: &NodeError) -> Code {
         NodeError::TooManySiblings => Code::TooManySiblings,
         NodeError::ActorGone => Code::ActorGone,
         NodeError::CounterOverflow => Code::CounterOverflow,
-        NodeError::OtherKind { .. } => Code::OtherKind,
+        NodeError::WrongNamespaceType { .. } => Code::OtherKind,
         _ => Code::Internal,
     }
 }
 
-fn code_of_replicas(why: ReplicasWhy) -> Code {
+fn code_of_replicas(why: QuorumFailure) -> Code {
     match why {
-        ReplicasWhy::Read(read::Why::Deadline) | ReplicasWhy::Write(write::Why::Deadline) => {
-            Code::DeadlineExceeded
-        }
-        ReplicasWhy::Write(write::Why::Contended) => Code::Contended,
-        ReplicasWhy::Read(_) | ReplicasWhy::Write(_) => Code::InsufficientReplicas,
+        QuorumFailure::Read(read::ReadFailure::Deadline)
+        | QuorumFailure::Write(write::WriteFailure::Deadline) => Code::DeadlineExceeded,
+        QuorumFailure::Write(write::WriteFailure::Contended) => Code::Contended,
+        QuorumFailure::Read(_) | QuorumFailure::Write(_) => Code::InsufficientReplicas,
     }
 }
 
@@ -174,9 +173,9 @@ pub(crate) const fn code_of_refused(refused: &Refused) -> Code {
         Refused::UnknownNode { .. } => Code::NodeNotFound,
         Refused::NodeRemoved { .. } => Code::NodeRemoved,
         Refused::NameTaken { .. } | Refused::AddressTaken { .. } => Code::NodeExists,
-        Refused::NodeLives { .. } => Code::NodeLives,
+        Refused::NodeActive { .. } => Code::NodeLives,
         Refused::NodeFailed { .. } => Code::NodeFailed,
-        Refused::NodeGoes { .. } => Code::NodeLeaving,
+        Refused::NodeDeparting { .. } => Code::NodeLeaving,
         Refused::TooFewNodes { .. } | Refused::LastNode => Code::TooFewNodes,
         Refused::LastCopy { .. } => Code::LastCopy,
         Refused::RingChanged { .. } => Code::RingChanged,

@@ -38,13 +38,13 @@ async fn sweep(backend: &Backend) {
         let node = backend.node.clone();
         let sweep = move || {
             node.engine().check_directory();
-            node.sweep(node.now());
+            node.maintenance().sweep(node.now());
         };
         // The only possible error is a panic, which the panic hook has already reported.
         let _ = spawn_blocking(sweep).await;
         if reclaiming.as_ref().is_none_or(JoinHandle::is_finished) {
             let node = backend.node.clone();
-            reclaiming = Some(spawn_blocking(move || node.make_room()));
+            reclaiming = Some(spawn_blocking(move || node.maintenance().reclaim_space()));
         }
     }
 }

@@ -36,9 +36,9 @@ mod tests;
 
 pub use client::Peers;
 pub use connection::ConnectionError;
-pub use fault_proxy::{Between, Cuts, Way};
+pub use fault_proxy::{BlockedRoutes, FaultProxy, Route};
 pub use join::{join_call, node_at};
-pub use listener::{Owner, PeerListener};
+pub use listener::{PeerListener, RpcHandler};
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -13,6 +13,6 @@ mod disk_threads;
 mod member;
 mod replication;
 
-pub use disk_threads::{DiskThreads, Unfinished};
+pub use disk_threads::{DiskJobError, DiskThreads};
 pub use member::{JoinError, Joining, Member, MemberConfig};
-pub use replication::Ring;
+pub use replication::ReplicationDriver;

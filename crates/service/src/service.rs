@@ -18,7 +18,7 @@ use crate::backend::{Backend, Stage};
 use crate::data::{Counters, Kv, Sets};
 use crate::error::Result;
 use crate::housekeeping;
-use crate::runtime::{Member, Ring};
+use crate::runtime::{Member, ReplicationDriver};
 
 /// The operations of one node, independent of any protocol.
 pub struct Service {
@@ -136,7 +136,7 @@ impl Service {
 
     /// Returns the driver that runs quorum requests and serves this node as a replica.
     #[must_use]
-    pub fn replication(&self) -> &Arc<Ring> {
+    pub fn replication(&self) -> &Arc<ReplicationDriver> {
         &self.backend.replication
     }
 }

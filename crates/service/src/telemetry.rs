@@ -10,5 +10,5 @@ mod page;
 
 pub use health::Health;
 pub use histogram::Histogram;
-pub use log_limiter::Seldom;
+pub use log_limiter::LogLimiter;
 pub use page::Page;

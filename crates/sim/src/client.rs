@@ -1,7 +1,7 @@
 //! What clients do: one request after the other, of a few keys, to any node.
 
 use ringwood_env::SeededRandom;
-use ringwood_protocol::coordinator::Level;
+use ringwood_protocol::quorum::Level;
 
 use crate::history::{Kind, Terms};
 use crate::mix::Mix;

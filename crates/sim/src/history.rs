@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use ringwood_protocol::coordinator::Level;
+use ringwood_protocol::quorum::Level;
 use ringwood_types::{Dot, Incarnation, PartitionId, Version};
 
 use crate::queue::Moment;

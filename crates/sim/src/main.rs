@@ -4,7 +4,7 @@ use std::panic::catch_unwind;
 use std::process::ExitCode;
 
 use clap::Parser;
-use ringwood_node::Rare;
+use ringwood_node::CoverageProbe;
 use ringwood_sim::{Mix, SECOND, Story, World};
 use tracing_subscriber::EnvFilter;
 
@@ -54,7 +54,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let Arguments { seed, count, .. } = arguments;
     let (mut failed, mut lived) = (Vec::new(), 0);
-    let mut reached = [0; Rare::ALL.len()];
+    let mut reached = [0; CoverageProbe::ALL.len()];
     for seed in seed..seed + count {
         let lived_through = catch_unwind(|| arguments.world(seed).live());
         if !matches!(lived_through, Ok(Ok(_))) {
@@ -70,11 +70,11 @@ fn main() -> ExitCode {
             Ok(Err(violation)) => println!("{violation}"),
             Err(_) => println!("seed {seed}: a panic"),
         }
-        for (rare, worlds) in Rare::ALL.iter().zip(&mut reached) {
+        for (rare, worlds) in CoverageProbe::ALL.iter().zip(&mut reached) {
             *worlds += u64::from(rare.take_count() > 0);
         }
     }
-    for (rare, worlds) in Rare::ALL.iter().zip(reached) {
+    for (rare, worlds) in CoverageProbe::ALL.iter().zip(reached) {
         println!("{worlds:6} reached {rare:?}");
     }
     if !failed.is_empty() {

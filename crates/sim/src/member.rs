@@ -8,7 +8,8 @@ use ringwood_env::faulty::{Class, CrashMode, Failure, Fault, FaultPlan, FaultyDi
 use ringwood_env::{Clock, ManualClock, SeededRandom, UnixMillis};
 use ringwood_lsm::Ticket;
 use ringwood_node::{
-    Cluster, Deferred, Fixed, Node, NodeConfig, NodeError, PeerReply, Site, Word, reset_clock,
+    Cluster, ClusterParams, Deferred, Node, NodeConfig, NodeError, NodeInfo, PeerReply,
+    ReplicaStatus, reset_clock,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Namespace, View};
@@ -33,7 +34,7 @@ pub(crate) type Group = (PartitionId, Vec<(u64, Version)>);
 
 /// One node.
 pub(crate) struct Member {
-    pub(crate) site: Site,
+    pub(crate) site: NodeInfo,
     pub(crate) up: Option<Up>,
     /// Nobody has it in a cluster, nor wants it in one.
     pub(crate) is_spare: bool,
@@ -59,7 +60,7 @@ pub(crate) struct Member {
     generations: Vec<u64>,
     on_other_disks: usize,
     /// What it has last told others of each partition that it still has, from this disk.
-    pub(crate) said: BTreeMap<PartitionId, Word>,
+    pub(crate) said: BTreeMap<PartitionId, ReplicaStatus>,
     /// The latest time of its own that it has given to a write and answered, from this disk.
     pub(crate) minted_up_to: Hlc,
     /// Groups that it has minted and not answered.
@@ -125,7 +126,7 @@ impl Member {
         config.engine.log_segment_len = 1 << 20;
         config.partitions = PartitionCount::new(PARTITIONS);
         Self {
-            site: Site {
+            site: NodeInfo {
                 name: format!("n{at}"),
                 peer_address: at.to_string(),
                 client_address: format!("client-{at}"),
@@ -162,7 +163,7 @@ impl Member {
 
     /// Comes up with what its disk has; where that is nothing, as a member of the cluster that has welcomed it, or as
     /// the first of a new one. On a disk with faults it may stay down.
-    pub(crate) fn start(&mut self, now: Moment, joins: Option<Fixed>) {
+    pub(crate) fn start(&mut self, now: Moment, joins: Option<ClusterParams>) {
         self.show(now);
         self.life += 1;
         self.newcomer = None;
@@ -347,10 +348,10 @@ impl Up {
     /// Tells the node what was decided. What it cannot take stays news.
     pub(crate) fn learn(&mut self) -> Result<(), NodeError> {
         if let Some(namespaces) = &self.news.namespaces {
-            self.node.set_namespaces(namespaces)?;
+            self.node.namespace_admin().adopt(namespaces)?;
         }
         if let Some(view) = &self.news.view {
-            self.node.set_view(Arc::clone(view))?;
+            self.node.placement().set_view(Arc::clone(view))?;
         }
         self.news = News::default();
         Ok(())

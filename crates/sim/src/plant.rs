@@ -1,7 +1,7 @@
 //! Defects planted on purpose, which show that worlds find what they are there for.
 
 use ringwood_node::plant::Plant as NodePlant;
-use ringwood_protocol::coordinator::plant::Plant as CoordinatorPlant;
+use ringwood_protocol::quorum::plant::Plant as CoordinatorPlant;
 
 /// A defect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -22,8 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ringwood_env::{Random, SeededRandom, UnixMillis};
 use ringwood_node::{
-    ClusterInput, Coordinate, Deferred, KeyRequest, Marked, Node, NodeError, PeerReply,
-    PeerRequest, ReadOf, ReplicaRequest, Reply, ScanOf, Serving, Tag, WriteOf,
+    ClusterInput, Coordinator, Deferred, KeyRequest, Node, NodeError, PeerReply, PeerRequest,
+    QuorumRead, QuorumScan, QuorumWrite, ReplicaExecution, ReplicaRequest, Reply, ReplyEnvelope,
+    Tag,
 };
 use ringwood_protocol::topology::Command;
 use ringwood_types::{Epoch, NamespaceId, NodeId, Object, PartitionId, Routing, counter};
@@ -181,7 +182,7 @@ enum Message {
     },
     Answer {
         call: CallId,
-        answer: Marked,
+        answer: ReplyEnvelope,
     },
     Letter(Letter),
 }
@@ -203,10 +204,10 @@ struct Running {
 }
 
 enum Drive {
-    Write(WriteOf),
-    Read(ReadOf),
-    Scan(Box<ScanOf>),
-    Step(Box<dyn Coordinate<Outcome = Result<Reply, NodeError>>>),
+    Write(QuorumWrite),
+    Read(QuorumRead),
+    Scan(Box<QuorumScan>),
+    Step(Box<dyn Coordinator<Outcome = Result<Reply, NodeError>>>),
 }
 
 /// A cluster with its clients.
@@ -473,11 +474,11 @@ impl World {
             let member = &mut self.members[at];
             member.work();
             let node = member.serving().expect("it was whole").clone();
-            let serving = match node.serve(node.now(), request) {
-                Serving::Blocking(deferred) => deferred.run(node.now()),
+            let serving = match node.replica().serve(node.now(), request) {
+                ReplicaExecution::Blocking(deferred) => deferred.run(node.now()),
                 other => other,
             };
-            let Serving::Reply(PeerReply::Found(found)) = serving else {
+            let ReplicaExecution::Reply(PeerReply::Found(found)) = serving else {
                 return Err((27, format!("{id} does not answer: {serving:?}")));
             };
             let says = found.and_then(|found| says(&found.record, found.deadline, self.now));

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use ringwood_node::plant::Plant as Node;
-use ringwood_protocol::coordinator::plant::Plant as Coordinator;
+use ringwood_protocol::quorum::plant::Plant as Coordinator;
 use ringwood_sim::plant::Plant;
 use ringwood_sim::{Mix, Violation, World};
 

@@ -2,7 +2,7 @@
 //! `cargo xtask sim`.
 #![allow(clippy::unwrap_used)]
 
-use ringwood_node::Rare;
+use ringwood_node::CoverageProbe;
 use ringwood_sim::{Aim, Mix, SECOND, World, run};
 
 fn seeds() -> u64 {
@@ -33,13 +33,13 @@ fn clients_of_any_world_are_told_the_truth() {
     assert!(seeds() < 200 || disk_failed > 0 && returned > 0);
     // The others take thousands of worlds.
     let usual = [
-        Rare::Fenced,
-        Rare::AskedEarly,
-        Rare::Overtaken,
-        Rare::MintedAhead,
-        Rare::CountedBefore,
-        Rare::PurgeOutdated,
-        Rare::OlderDisk,
+        CoverageProbe::Fenced,
+        CoverageProbe::AskedEarly,
+        CoverageProbe::Overtaken,
+        CoverageProbe::MintedAhead,
+        CoverageProbe::CountedBefore,
+        CoverageProbe::PurgeOutdated,
+        CoverageProbe::OlderDisk,
     ];
     for rare in usual {
         assert!(seeds() < 200 || rare.take_count() > 0, "{rare:?}");
@@ -118,7 +118,7 @@ fn a_repair_that_comes_too_early_meets_the_purge_fence() {
         (mix.keys_rest, mix.audit_every, mix.wipe_every) = (true, SECOND, 30 * SECOND);
         mix.aim = Some(Aim::RepairWhileFilled);
         World::new(mix).live().unwrap();
-        Rare::PurgeFence.take_count() > 0
+        CoverageProbe::PurgeFence.take_count() > 0
     };
     println!("seed {}", (0..200).position(meets).unwrap());
 }

@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 
 use crate::bytes::{Reader, Writer};
 use crate::dot::{Dot, Incarnation};
-use crate::past::Past;
+use crate::past::CausalHistory;
 use crate::version::VersionVector;
 
 /// The minimum encoded size of an incarnation with one range.
@@ -27,8 +27,7 @@ const RANGE_LEN_MIN: usize = 2;
 
 /// A set of dots of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-// rename: DotSet
-pub struct Clock {
+pub struct DotSet {
     /// Sorted by incarnation. No entry is empty.
     entries: Vec<(Incarnation, Counters)>,
 }
@@ -47,7 +46,7 @@ struct Range {
     last: u64,
 }
 
-impl Clock {
+impl DotSet {
     /// The empty set.
     #[must_use]
     pub const fn new() -> Self {
@@ -80,7 +79,7 @@ impl Clock {
     /// Returns whether the set has every dot of `past`, including the dots of other keys that its
     /// vector entries span.
     #[must_use]
-    pub fn covers_past(&self, past: &Past) -> bool {
+    pub fn covers_past(&self, past: &CausalHistory) -> bool {
         self.covers_all(past.vector()) && past.singles().iter().all(|&dot| self.covers(dot))
     }
 
@@ -215,7 +214,7 @@ impl Clock {
     }
 }
 
-impl FromIterator<Dot> for Clock {
+impl FromIterator<Dot> for DotSet {
     fn from_iter<I: IntoIterator<Item = Dot>>(dots: I) -> Self {
         let mut clock = Self::new();
         dots.into_iter().for_each(|dot| {
@@ -343,11 +342,11 @@ mod tests {
         proptest::collection::btree_set((0u64..3, 1u64..14), 0..24)
     }
 
-    fn clock(set: &Set) -> Clock {
+    fn clock(set: &Set) -> DotSet {
         set.iter().map(|&(i, c)| dot(i, c)).collect()
     }
 
-    fn encoded(clock: &Clock) -> Vec<u8> {
+    fn encoded(clock: &DotSet) -> Vec<u8> {
         let mut writer = Writer::new();
         clock.write(&mut writer);
         writer.into_vec()
@@ -392,7 +391,7 @@ mod tests {
                 let at = shuffled.index(dots.len());
                 dots.rotate_left(at);
             }
-            prop_assert_eq!(dots.into_iter().rev().collect::<Clock>(), x);
+            prop_assert_eq!(dots.into_iter().rev().collect::<DotSet>(), x);
         }
 
         #[test]
@@ -408,13 +407,13 @@ mod tests {
             let x = clock(&a);
             let stored = encoded(&x);
             let mut reader = Reader(&stored);
-            prop_assert_eq!(Clock::read(&mut reader), Some(x));
+            prop_assert_eq!(DotSet::read(&mut reader), Some(x));
             prop_assert!(reader.is_empty());
             for cut in 0..stored.len() {
-                prop_assert_eq!(Clock::read(&mut Reader(&stored[..cut])), None);
+                prop_assert_eq!(DotSet::read(&mut Reader(&stored[..cut])), None);
             }
             let mut reader = Reader(&bytes);
-            if let Some(found) = Clock::read(&mut reader) {
+            if let Some(found) = DotSet::read(&mut reader) {
                 let len = bytes.len() - reader.0.len();
                 prop_assert_eq!(&encoded(&found)[..], &bytes[..len]);
             }
@@ -423,12 +422,12 @@ mod tests {
 
     #[test]
     fn handles_the_maximum_counter() {
-        let mut clock = Clock::new();
+        let mut clock = DotSet::new();
         assert!(clock.add(dot(1, u64::MAX)));
         clock.add_up_to(Incarnation::new(1), 3);
         assert!(clock.add(dot(1, u64::MAX - 1)));
         assert_eq!(clock.last(Incarnation::new(1)), u64::MAX);
         let stored = encoded(&clock);
-        assert_eq!(Clock::read(&mut Reader(&stored)), Some(clock));
+        assert_eq!(DotSet::read(&mut Reader(&stored)), Some(clock));
     }
 }

@@ -30,7 +30,7 @@ use crate::bytes::{Reader, Writer};
 use crate::dot::{Dot, Incarnation};
 use crate::hlc::Hlc;
 use crate::id::{NamespaceId, PartitionId};
-use crate::past::Past;
+use crate::past::CausalHistory;
 use crate::version::VersionVector;
 
 const VERSION: u8 = 1;
@@ -41,13 +41,14 @@ const HEADER_LEN: usize = 9;
 const TIME_HEADER_LEN: usize = 8;
 const CHECKSUM_LEN: usize = 4;
 /// The maximum length of a token, which is that of the largest causal history.
-pub const TEXT_LEN_MAX: usize = ((HEADER_LEN + Past::LEN_MAX + CHECKSUM_LEN) * 4).div_ceil(3);
+pub const TEXT_LEN_MAX: usize =
+    ((HEADER_LEN + CausalHistory::LEN_MAX + CHECKSUM_LEN) * 4).div_ceil(3);
 
 /// The state of a key that a client has read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Context {
     /// The versions that were read, in a multi-value namespace.
-    Past(Past),
+    Past(CausalHistory),
     /// The timestamp that was read, in a last-write-wins namespace. The next write must be later.
     Time(Hlc),
 }
@@ -233,7 +234,7 @@ fn read_body(
     let partition = PartitionId::new(reader.u16()?);
     let context = read_content(&mut reader)?;
     let is_short = match &context {
-        Context::Past(past) => past.len() <= Past::DOTS_MAX,
+        Context::Past(past) => past.len() <= CausalHistory::DOTS_MAX,
         Context::Time(_) => true,
     };
     (reader.is_empty() && is_short).then_some(((namespace, partition), context))
@@ -252,7 +253,7 @@ fn read_vector(reader: &mut Reader<'_>) -> Option<Context> {
 
 fn read_context(reader: &mut Reader<'_>) -> Option<Context> {
     match reader.u8()? {
-        KIND_PAST => Past::read(reader).map(Context::Past),
+        KIND_PAST => CausalHistory::read(reader).map(Context::Past),
         KIND_TIME => Some(Context::Time(Hlc::from_bits(reader.u64()?))),
         _ => None,
     }
@@ -322,7 +323,7 @@ mod tests {
     #[test]
     fn a_context_that_is_too_long_is_refused() {
         let of = |dots: usize| {
-            let mut past = Past::new();
+            let mut past = CausalHistory::new();
             for incarnation in 0..dots as u64 {
                 past.add_single(Dot {
                     incarnation: Incarnation::new(incarnation),
@@ -331,8 +332,8 @@ mod tests {
             }
             encode(HERE.0, HERE.1, &Context::Past(past))
         };
-        assert!(decode(&of(Past::DOTS_MAX), HERE.0, HERE.1).is_ok());
-        let long = decode(&of(Past::DOTS_MAX + 1), HERE.0, HERE.1);
+        assert!(decode(&of(CausalHistory::DOTS_MAX), HERE.0, HERE.1).is_ok());
+        let long = decode(&of(CausalHistory::DOTS_MAX + 1), HERE.0, HERE.1);
         assert_eq!(long, Err(ContextError::Malformed));
         let endless = "A".repeat(TEXT_LEN_MAX + 1);
         assert_eq!(

@@ -113,8 +113,7 @@ pub fn value(object: &Object) -> Option<i128> {
 /// Returns the encoded sum of replica `me` after an increment of `by` whose dot has `counter`.
 /// Returns `None` if the sum would overflow 64 bits.
 #[must_use]
-// rename: increment
-pub fn count(object: &Object, me: Incarnation, counter: u64, by: i64) -> Option<Vec<u8>> {
+pub fn increment(object: &Object, me: Incarnation, counter: u64, by: i64) -> Option<Vec<u8>> {
     let mine = sums(object).find(|(sibling, _)| sibling.dot().incarnation == me);
     let counted = match mine {
         // Copy the removed part into the sum, so that the tombstone can be purged.
@@ -135,16 +134,14 @@ pub fn count(object: &Object, me: Incarnation, counter: u64, by: i64) -> Option<
 /// Returns the amount of an increment that has no version yet. Such a draft is built by
 /// [`increment`] from an empty object and counter 0.
 #[must_use]
-// rename: draft_amount
-pub fn counted(draft: &Sibling) -> Option<i64> {
+pub fn draft_amount(draft: &Sibling) -> Option<i64> {
     Counted::of(draft).map(|counted| counted.sum)
 }
 
 /// Returns the value of a tombstone that removes all sums in `object`, and everything that the
 /// tombstones it replaces had removed.
 #[must_use]
-// rename: tombstone_value
-pub fn take(object: &Object) -> Vec<u8> {
+pub fn tombstone_value(object: &Object) -> Vec<u8> {
     let mut all = BTreeMap::new();
     let mut take = |of, removed: Removed| {
         let known = all.entry(of).or_insert(removed);

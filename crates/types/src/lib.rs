@@ -30,14 +30,17 @@ pub mod record;
 pub mod ring;
 pub mod version;
 
+mod deprecated;
+
 pub use bytes::hexadecimal;
-pub use clock::Clock;
+pub use clock::DotSet;
 pub use context::{Context, ContextError, ContextToken};
+pub use deprecated::*;
 pub use dot::{Dot, Incarnation};
 pub use hlc::{Hlc, HybridClock, SkewTooLarge};
 pub use id::{ClusterId, Epoch, NamespaceId, NodeId, PartitionId};
 pub use object::{Kind, Object, Sibling};
-pub use past::Past;
+pub use past::CausalHistory;
 pub use record::{Record, RecordError, RecordHead};
 pub use ring::{PartitionCount, Ring, Routing};
 pub use version::{Version, VersionVector};

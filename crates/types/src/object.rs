@@ -32,7 +32,7 @@ use bytes::Bytes;
 use crate::bytes::{Reader, Writer};
 use crate::dot::{Dot, Incarnation};
 use crate::hlc::Hlc;
-use crate::past::Past;
+use crate::past::CausalHistory;
 use crate::record::{self, Record, RecordError, RecordHead};
 use crate::version::Version;
 
@@ -76,7 +76,7 @@ pub struct Sibling {
     /// tombstone.
     pub deadline: Option<u64>,
     /// The versions that this one supersedes, directly or transitively.
-    pub past: Past,
+    pub past: CausalHistory,
 }
 
 /// The siblings of one key.
@@ -88,7 +88,7 @@ pub struct Object {
 impl Sibling {
     /// Creates a tombstone.
     #[must_use]
-    pub const fn tombstone(version: Version, past: Past) -> Self {
+    pub const fn tombstone(version: Version, past: CausalHistory) -> Self {
         Self {
             version,
             kind: Kind::Tombstone,
@@ -161,7 +161,7 @@ impl Sibling {
             0 => None,
             _ => Some(from.u64()?),
         };
-        let past = Past::read(from)?;
+        let past = CausalHistory::read(from)?;
         let content_type_len = usize::from(from.u8()?);
         let content_type = str::from_utf8(from.take(content_type_len)?).ok()?;
         let value = from.bytes()?;
@@ -246,7 +246,7 @@ impl Object {
     /// Returns the causal context of a client that has read all siblings (`models/CAUSALITY.md`,
     /// rule 2).
     #[must_use]
-    pub fn context(&self) -> Past {
+    pub fn context(&self) -> CausalHistory {
         self.context_of_those(|_| true)
     }
 
@@ -254,7 +254,7 @@ impl Object {
     /// those that it supersedes, but no concurrent sibling. Returns `None` if there is no such
     /// version.
     #[must_use]
-    pub fn context_of(&self, dot: Dot) -> Option<Past> {
+    pub fn context_of(&self, dot: Dot) -> Option<CausalHistory> {
         self.get(dot)?;
         Some(self.context_of_those(|one| one.dot() == dot))
     }
@@ -262,9 +262,9 @@ impl Object {
     /// Returns the causal context of a client that has read exactly the siblings for which
     /// `is_read` is true.
     #[must_use]
-    pub fn context_of_those(&self, is_read: impl Fn(&Sibling) -> bool) -> Past {
+    pub fn context_of_those(&self, is_read: impl Fn(&Sibling) -> bool) -> CausalHistory {
         let read = || self.siblings.iter().filter(|one| is_read(one));
-        let mut context = Past::new();
+        let mut context = CausalHistory::new();
         read().for_each(|one| context.merge(&one.past));
         for one in read() {
             // A vector entry covers all earlier dots of its incarnation, so it can be used only if
@@ -345,7 +345,7 @@ impl Object {
             content_type: content_type.map_err(|_| RecordError::ContentType)?.into(),
             value: stored.slice(head.value_start()..),
             deadline: deadline.filter(|_| !is_tombstone),
-            past: Past::new(),
+            past: CausalHistory::new(),
         };
         Ok(sibling.into())
     }
@@ -487,7 +487,7 @@ mod tests {
         #[test]
         fn a_record_of_one_version_is_an_object(sibling in siblings()) {
             prop_assume!(sibling.kind != Kind::Counted);
-            let sibling = Sibling { past: Past::new(), is_guest: false, ..sibling };
+            let sibling = Sibling { past: CausalHistory::new(), is_guest: false, ..sibling };
             let stored = Bytes::from(Record::of(&sibling));
             prop_assert_eq!(RecordHead::decode(&stored).unwrap().version, sibling.version);
             prop_assert_eq!(Object::decode(&stored, sibling.deadline), Ok(sibling.into()));
@@ -539,7 +539,7 @@ mod tests {
                     counter: 1,
                 },
             },
-            Past::new(),
+            CausalHistory::new(),
         );
         sibling.kind = Kind::Live;
         sibling.value = Bytes::from(vec![7; 100]);

@@ -26,14 +26,13 @@ const DOT_LEN_MAX: usize = 8 + 10;
 
 /// A set of dots of one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-// rename: CausalHistory
-pub struct Past {
+pub struct CausalHistory {
     vector: VersionVector,
     /// Sorted; the vector covers none of them.
     singles: Vec<Dot>,
 }
 
-impl Past {
+impl CausalHistory {
     /// The maximum number of vector entries and single dots. A write with a larger history is
     /// rejected.
     pub const DOTS_MAX: usize = 1024;
@@ -129,7 +128,7 @@ impl Past {
     }
 }
 
-impl From<VersionVector> for Past {
+impl From<VersionVector> for CausalHistory {
     fn from(vector: VersionVector) -> Self {
         Self {
             vector,
@@ -162,17 +161,17 @@ fn read_dots(from: &mut Reader<'_>) -> Option<Vec<Dot>> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::clock::Clock;
+    use crate::clock::DotSet;
     use proptest::prelude::*;
 
     /// Incarnations 0 to 3 are replicas, and 4 and 5 are guests.
-    pub(crate) fn pasts() -> impl Strategy<Value = Past> {
+    pub(crate) fn pasts() -> impl Strategy<Value = CausalHistory> {
         let dots = (0u64..6, 0u64..9).prop_map(|(incarnation, counter)| Dot {
             incarnation: Incarnation::new(incarnation),
             counter,
         });
         proptest::collection::vec(dots, 0..10).prop_map(|dots| {
-            let mut past = Past::new();
+            let mut past = CausalHistory::new();
             for dot in dots {
                 if dot.incarnation.get() < 4 {
                     past.add_all_to(dot);
@@ -193,7 +192,7 @@ pub(crate) mod tests {
         })
     }
 
-    fn encoded(past: &Past) -> Vec<u8> {
+    fn encoded(past: &CausalHistory) -> Vec<u8> {
         let mut writer = Writer::new();
         past.write(&mut writer);
         writer.into_vec()
@@ -216,9 +215,9 @@ pub(crate) mod tests {
 
         #[test]
         fn a_clock_covers_a_past_with_every_dot_of_it(past in pasts(), extra: Vec<bool>) {
-            let range: Clock = dots().filter(|&dot| past.covers(dot)).collect();
+            let range: DotSet = dots().filter(|&dot| past.covers(dot)).collect();
             prop_assert!(range.covers_past(&past));
-            let some: Clock = dots().zip(extra.iter().chain(core::iter::repeat(&true)))
+            let some: DotSet = dots().zip(extra.iter().chain(core::iter::repeat(&true)))
                 .filter_map(|(dot, take)| take.then_some(dot)).collect();
             prop_assert_eq!(some.covers_past(&past), some.contains(&range));
         }
@@ -227,13 +226,13 @@ pub(crate) mod tests {
         fn a_past_is_read_back_and_has_one_encoding(past in pasts(), noise: Vec<u8>) {
             let bytes = encoded(&past);
             let mut reader = Reader(&bytes);
-            prop_assert_eq!(Past::read(&mut reader), Some(past));
+            prop_assert_eq!(CausalHistory::read(&mut reader), Some(past));
             prop_assert!(reader.is_empty());
             for cut in 0..bytes.len() {
-                prop_assert_eq!(Past::read(&mut Reader(&bytes[..cut])), None);
+                prop_assert_eq!(CausalHistory::read(&mut Reader(&bytes[..cut])), None);
             }
             let mut reader = Reader(&noise);
-            if let Some(past) = Past::read(&mut reader) {
+            if let Some(past) = CausalHistory::read(&mut reader) {
                 prop_assert_eq!(encoded(&past), &noise[..noise.len() - reader.0.len()]);
             }
         }
@@ -253,7 +252,7 @@ pub(crate) mod tests {
             }
             let bytes = writer.into_vec();
             let mut reader = Reader(&bytes);
-            if let Some(past) = Past::read(&mut reader) {
+            if let Some(past) = CausalHistory::read(&mut reader) {
                 prop_assert_eq!(encoded(&past), &bytes[..bytes.len() - reader.0.len()]);
             }
         }
@@ -261,15 +260,15 @@ pub(crate) mod tests {
 
     #[test]
     fn the_longest_past_has_its_length() {
-        let mut past = Past::new();
-        for incarnation in 0..Past::DOTS_MAX as u64 {
+        let mut past = CausalHistory::new();
+        for incarnation in 0..CausalHistory::DOTS_MAX as u64 {
             past.add_all_to(Dot {
                 incarnation: Incarnation::new(incarnation),
                 counter: u64::MAX,
             });
         }
-        assert_eq!(past.len(), Past::DOTS_MAX);
-        assert!(encoded(&past).len() <= Past::LEN_MAX);
-        assert!(encoded(&past).len() >= Past::LEN_MAX - 4);
+        assert_eq!(past.len(), CausalHistory::DOTS_MAX);
+        assert!(encoded(&past).len() <= CausalHistory::LEN_MAX);
+        assert!(encoded(&past).len() >= CausalHistory::LEN_MAX - 4);
     }
 }

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use ringwood_types::{Dot, Hlc, Incarnation, Kind, Object, Past, Sibling, Version, counter};
+use ringwood_types::{
+    CausalHistory, Dot, Hlc, Incarnation, Kind, Object, Sibling, Version, counter,
+};
 
 const REPLICAS: usize = 3;
 
@@ -91,19 +93,19 @@ impl Life {
                 (
                     me,
                     Sibling {
-                        value: counter::take(&known).into(),
+                        value: counter::tombstone_value(&known).into(),
                         ..delete
                     },
                 )
             }
             Step::Count(me, by) => {
-                let mut sum = Sibling::tombstone(self.mint(me), Past::new());
+                let mut sum = Sibling::tombstone(self.mint(me), CausalHistory::new());
                 self.counted.insert(sum.dot(), by);
                 let Dot {
                     incarnation,
                     counter,
                 } = sum.dot();
-                let value = counter::count(&self.now[me], incarnation, counter, by.into());
+                let value = counter::increment(&self.now[me], incarnation, counter, by.into());
                 (sum.kind, sum.value) = (Kind::Counted, Bytes::from(value.unwrap()));
                 (me, sum)
             }

@@ -9,7 +9,7 @@ use core::fmt;
 
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_types::{
-    Clock, ClusterId, Dot, Epoch, Hlc, Incarnation, NamespaceId, NodeId, PartitionId, Version,
+    ClusterId, Dot, DotSet, Epoch, Hlc, Incarnation, NamespaceId, NodeId, PartitionId, Version,
 };
 
 mod generic;
@@ -105,7 +105,7 @@ impl Encoded for Dot {
     }
 }
 
-impl Encoded for Clock {
+impl Encoded for DotSet {
     fn write(&self, to: &mut Writer) {
         self.write(to);
     }

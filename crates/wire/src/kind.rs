@@ -165,8 +165,7 @@ impl Kind {
 }
 
 /// An RPC request, with the type of its response.
-// rename: RpcRequest
-pub trait Question: Encoded {
+pub trait RpcRequest: Encoded {
     /// The type of the response.
     type Answer: Encoded;
     /// The kind of the request.

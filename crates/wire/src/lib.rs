@@ -20,7 +20,10 @@ pub mod handshake;
 pub mod kind;
 pub mod version;
 
+mod deprecated;
+
+pub use deprecated::*;
 pub use encoded::{Encoded, Malformed};
-pub use kind::{Kind, Question};
+pub use kind::{Kind, RpcRequest};
 pub use ringwood_types::bytes::{Reader, Writer};
 pub use version::Versions;

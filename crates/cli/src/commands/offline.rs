@@ -15,7 +15,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use ringwood_api::json::{EntryReply, KeyText, NodeReply};
 use ringwood_lsm::{Db, Error, KeyRange, Loss, Options, RepairReport};
-use ringwood_node::{OpenError, Survivor, UserKey, UserKeys};
+use ringwood_node::{OfflineMember, OpenError, UserKey, UserKeys};
 use ringwood_service::admin::verify_reply;
 use serde_json::{Value, json};
 
@@ -228,13 +228,13 @@ impl Repair {
     /// Marks the directory of a cluster member as incomplete. Its clocks still cover the lost
     /// versions, so anti-entropy would never restore them.
     fn note_losses(&self, format: Format) -> Result<()> {
-        let member = match Survivor::open(&options(&self.data_dir)) {
+        let member = match OfflineMember::open(&options(&self.data_dir)) {
             Err(OpenError::NoCluster { .. }) => return Ok(()),
             member => member?,
         };
         let (name, others) = (member.name().to_owned(), member.others().join(", "));
         if !others.is_empty() {
-            member.note_losses()?;
+            member.mark_lost_entries()?;
             let message = format!(
                 "help: {name} is in a cluster with {others}, which can restore the lost data. The \
                  node will not start from this directory; start it with an empty data directory \
@@ -390,7 +390,7 @@ impl Recover {
     /// case.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
         require_directory(&self.data_dir)?;
-        let survivor = Survivor::open(&options(&self.data_dir))
+        let survivor = OfflineMember::open(&options(&self.data_dir))
             .with_context(|| format!("cannot recover {}", self.data_dir.display()))?;
         let (name, others) = (survivor.name().to_owned(), survivor.others().join(", "));
         let (partitions, whole) = survivor.partitions();
@@ -409,7 +409,7 @@ impl Recover {
             output::info(format, "nothing was changed");
             return Ok(Outcome::Error);
         }
-        let cluster = survivor.found()?;
+        let cluster = survivor.force_new_cluster()?;
         let done = json!({
             "status": "recovered",
             "cluster": cluster.to_string(),
@@ -434,10 +434,10 @@ impl Vouch {
     /// If the directory is in use, corrupt, known to be stale, or not a cluster member's.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
         require_directory(&self.data_dir)?;
-        let member = Survivor::open(&options(&self.data_dir))
+        let member = OfflineMember::open(&options(&self.data_dir))
             .with_context(|| format!("cannot vouch for {}", self.data_dir.display()))?;
         let name = member.name().to_owned();
-        if member.is_outdated() {
+        if member.is_stale() {
             bail!(
                 "other members have reported that this directory lacks writes that {name} \
                  acknowledged. Start the node; it rebuilds its data once a majority of the voters \

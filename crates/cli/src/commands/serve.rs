@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use ringwood_node::{Cluster, Node, NodeConfig};
-use ringwood_server::{Door, ServerConfig};
+use ringwood_server::{BoundListener, ServerConfig};
 use ringwood_service::runtime::Joining;
 
 use crate::config::token_file;
@@ -138,7 +138,7 @@ fn serve(config: Config, format: Format, hints: bool) -> Result<Outcome> {
                 .context(format!("cannot serve on {listen}"))
         };
         // Bind first: a node that cannot serve clients must not join a cluster.
-        let door = Door::open(config.server).map_err(bind_error)?;
+        let door = BoundListener::open(config.server).map_err(bind_error)?;
         let joining = match config.member {
             Some(member) => {
                 let joining = Joining::begin(member, listen, !has_store);
@@ -149,30 +149,30 @@ fn serve(config: Config, format: Format, hints: bool) -> Result<Outcome> {
             }
             None => None,
         };
-        let founds = joining.as_ref().and_then(Joining::founds);
+        let founds = joining.as_ref().and_then(Joining::bootstrap_address);
         let node = NodeConfig {
-            on_rest: memory::release,
-            joins: joining.as_ref().and_then(Joining::fixed),
+            on_idle: memory::release,
+            joins: joining.as_ref().and_then(Joining::cluster_params),
             ..config.node
         };
         let node = Node::open(node)
             .map_err(anyhow::Error::from)
             .with_context(|| format!("cannot open the data directory {}", data_dir.display()))?;
-        let server = door.lead_to(node.clone()).map_err(bind_error)?;
+        let server = door.into_server(node.clone()).map_err(bind_error)?;
         let member = match joining {
-            Some(joining) => Some(joining.member(&node, server.ring()).await?),
+            Some(joining) => Some(joining.member(&node, server.replication()).await?),
             None => {
                 refuse_member(&node)?;
                 None
             }
         };
         if let Some(member) = &member {
-            server.enter(member.clone());
+            server.set_member(member.clone());
         }
         let address = server.address();
         let ready = async {
             if let Some(member) = &member {
-                member.has_heard().await;
+                member.wait_for_topology().await;
             }
             announce(format, hints, address, &data_dir, started)?;
             if let Some(address) = founds {

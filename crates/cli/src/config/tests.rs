@@ -16,7 +16,7 @@ fn set(settings: &[&str]) -> Result<Loaded, ConfigError> {
 fn defaults_match_those_of_node_and_server() {
     let config = set(&[]).unwrap().check().unwrap();
     let (mut node, server) = (NodeConfig::new("ringwood-data"), ServerConfig::default());
-    node.on_rest = config.node.on_rest; // function pointers cannot be compared reliably
+    node.on_idle = config.node.on_idle; // function pointers cannot be compared reliably
     assert_eq!(format!("{:?}", config.node), format!("{node:?}"));
     assert_eq!(format!("{:?}", config.server), format!("{server:?}"));
 }

@@ -14,8 +14,7 @@ use ringwood_wire::encoded_fields;
 
 /// The progress of the stream that fills one joining or rebuilding replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: InboundStream
-pub struct Fill {
+pub struct InboundStream {
     /// The partition that is being streamed.
     pub partition: PartitionId,
     /// Bytes received since the stream began or the node started.
@@ -28,8 +27,7 @@ pub struct Fill {
 
 /// The totals of a node's inbound streams since it was last idle.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-// rename: StreamTotals
-pub struct Filled {
+pub struct StreamTotals {
     /// The number of partitions that have been streamed completely.
     pub partitions: u64,
     /// The size of those partitions, in bytes.
@@ -40,8 +38,7 @@ pub struct Filled {
 
 /// The anti-entropy work that is outstanding on one node, or on several nodes together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-// rename: RepairBacklog
-pub struct Backlog {
+pub struct RepairBacklog {
     /// The number of hints that await delivery.
     pub hints: u64,
     /// The size of those hints, in bytes.
@@ -58,11 +55,10 @@ pub struct Backlog {
     pub repair_age: Option<u64>,
     /// The longest time, in seconds, for which a partition has not been scrubbed. `None` if a
     /// partition has not been scrubbed since its node started.
-    // rename: scrub_age
-    pub audit_age: Option<u64>,
+    pub scrub_age: Option<u64>,
 }
 
-impl Backlog {
+impl RepairBacklog {
     /// Combines the backlogs of two nodes.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
@@ -74,26 +70,26 @@ impl Backlog {
             keys_disputed: self.keys_disputed.saturating_add(other.keys_disputed),
             hint_age: self.hint_age.max(other.hint_age),
             repair_age: older(self.repair_age, other.repair_age),
-            audit_age: older(self.audit_age, other.audit_age),
+            scrub_age: older(self.scrub_age, other.scrub_age),
         }
     }
 }
 
-encoded_fields!(Filled {
+encoded_fields!(StreamTotals {
     partitions,
     len,
     rate
 });
-encoded_fields!(Backlog {
+encoded_fields!(RepairBacklog {
     hints,
     hint_len,
     hints_dropped,
     keys_disputed,
     hint_age,
     repair_age,
-    audit_age
+    scrub_age
 });
-encoded_fields!(Fill {
+encoded_fields!(InboundStream {
     partition,
     len,
     rate,

@@ -131,8 +131,14 @@ impl Scheduler {
             Input::HintsDeliverable(queues) => {
                 self.drive_handoff(now, handoff::Input::Waiting(queues));
             }
-            Input::HintsDelivered { number, handed } => {
-                self.drive_handoff(now, handoff::Input::Handed { number, handed });
+            Input::HintsDelivered { number, result } => {
+                self.drive_handoff(
+                    now,
+                    handoff::Input::Handed {
+                        number,
+                        handed: result,
+                    },
+                );
             }
             Input::HintsReceived { partition, is_gap } => {
                 self.repairs.on_hints(now, partition, is_gap);

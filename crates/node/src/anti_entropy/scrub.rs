@@ -25,8 +25,8 @@ mod responder;
 
 use crate::node::Node;
 
-pub use initiator::{AuditStep, Audited, Auditor};
-pub use message::{Inquiry, Testimony};
+pub use initiator::{ScrubOutcome, ScrubSession, ScrubStep};
+pub use message::{ScrubRequest, ScrubResponse};
 
 /// A node's part in scrubs, as initiator or responder. See [`Node::scrub`].
 #[derive(Clone, Copy, Debug)]

@@ -28,8 +28,8 @@ use crate::storage::PartitionStore;
 use crate::storage::catalog::Catalog;
 
 pub use fingerprints::Fingerprints;
-pub use message::{Item, Pull, Pulled, PulledPage};
-pub use status::{AskWords, Word, Words};
+pub use message::{PullRequest, PullResponse, PulledChunk, StreamEntry};
+pub use status::{ReplicaStatus, StatusRequest, StatusResponse};
 
 /// A node's part in streaming and in exchanging replica statuses. See [`Node::streaming`].
 #[derive(Clone, Copy)]

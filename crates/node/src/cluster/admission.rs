@@ -15,10 +15,10 @@ use ringwood_types::NodeId;
 
 use super::context::Context;
 use super::interface::Effect;
-use super::message::{Join, Joined};
+use super::message::{JoinRequest, JoinResponse};
 use super::outbox::{PendingRpc, Probe, Purpose};
 use super::registration::Registration;
-use crate::bootstrap_state::Welcome;
+use crate::bootstrap_state::BootstrapState;
 use crate::metadata;
 
 /// How long the leader works on a join request. After that, the joining node must retry.
@@ -50,7 +50,7 @@ impl Admission {
         cx: &mut Context,
         now: Time,
         probe: &Probe,
-        response: Option<Joined>,
+        response: Option<JoinResponse>,
         is_leader: bool,
     ) {
         let (ask, member, newcomer) = (probe.ask, probe.member, &probe.newcomer);
@@ -58,19 +58,22 @@ impl Admission {
         let is_same_address =
             (cx.member(member)).is_some_and(|known| known.peer_address == newcomer.peer_address);
         match response {
-            Some(response) if !is_same_id || matches!(response, Joined::Lives(_)) => {
-                return cx.outbox.reply_to_join(ask, Joined::Lives(member));
+            Some(response) if !is_same_id || matches!(response, JoinResponse::MemberRunning(_)) => {
+                return cx
+                    .outbox
+                    .reply_to_join(ask, JoinResponse::MemberRunning(member));
             }
             // A member that sent the request from this address would also answer the probe. Either
             // the request is an old one, or the member will retry.
             None if is_same_id && is_same_address => {
-                return cx.outbox.reply_to_join(ask, Joined::NotNow);
+                return cx.outbox.reply_to_join(ask, JoinResponse::RetryLater);
             }
             _ => {}
         }
         if let Some(at) = (self.readmissions.iter()).position(|one| one.member == member) {
             let earlier = self.readmissions.remove(at);
-            cx.outbox.reply_to_join(earlier.ask, Joined::NotNow);
+            cx.outbox
+                .reply_to_join(earlier.ask, JoinResponse::RetryLater);
         }
         self.readmissions.push(Readmission {
             ask,
@@ -89,7 +92,8 @@ impl Admission {
         let status = cx.metadata.status();
         let is_over = |one: &mut Readmission| one.deadline <= now || !is_leader;
         for abandoned in self.readmissions.extract_if(.., is_over) {
-            cx.outbox.reply_to_join(abandoned.ask, Joined::NotNow);
+            cx.outbox
+                .reply_to_join(abandoned.ask, JoinResponse::RetryLater);
         }
         for one in &self.readmissions {
             // Raft refuses the removal if too few voters would remain. The member should then come
@@ -126,8 +130,8 @@ impl Admission {
         self.readmissions.retain(|one| one.member != member);
         match outcome {
             Some(Ok(_)) => accept(cx, ask, member),
-            Some(Err(refused)) => cx.outbox.reply_to_join(ask, Joined::Refused(refused)),
-            None => cx.outbox.reply_to_join(ask, Joined::NotNow),
+            Some(Err(refused)) => cx.outbox.reply_to_join(ask, JoinResponse::Refused(refused)),
+            None => cx.outbox.reply_to_join(ask, JoinResponse::RetryLater),
         }
     }
 }
@@ -138,7 +142,7 @@ pub(super) fn on_join_request(
     registration: &Registration,
     now: Time,
     ask: u64,
-    Join(newcomer): Join,
+    JoinRequest(newcomer): JoinRequest,
 ) {
     let claims_this_node = match newcomer.id == cx.me {
         // A request with the current boot id is this node's own, possibly delayed.
@@ -147,12 +151,14 @@ pub(super) fn on_join_request(
     };
     // INVARIANT cluster-3: this node is running.
     if claims_this_node {
-        return cx.outbox.reply_to_join(ask, Joined::Lives(cx.me));
+        return cx
+            .outbox
+            .reply_to_join(ask, JoinResponse::MemberRunning(cx.me));
     }
     if !registration.is_leader(cx) {
         let response = match cx.peers.leader(&cx.metadata) {
-            Some((leader, address)) => Joined::Ask(leader, address),
-            None => Joined::NotNow,
+            Some((leader, address)) => JoinResponse::Redirect(leader, address),
+            None => JoinResponse::RetryLater,
         };
         return cx.outbox.reply_to_join(ask, response);
     }
@@ -168,7 +174,7 @@ pub(super) fn on_join_request(
         }
         Some((NodeState::Removed, _)) => {
             let refused = Refused::NodeRemoved { node };
-            cx.outbox.reply_to_join(ask, Joined::Refused(refused));
+            cx.outbox.reply_to_join(ask, JoinResponse::Refused(refused));
         }
         // This boot was already admitted: the response was lost, or the request is a delayed one.
         // A node that was marked as permanently failed in the meantime reverses that itself.
@@ -187,7 +193,7 @@ pub(super) fn on_admitted(cx: &mut Context, ask: u64, newcomer: NewNode, outcome
             by,
             same_address: true,
         }) => probe(cx, ask, newcomer, by),
-        Err(refused) => cx.outbox.reply_to_join(ask, Joined::Refused(refused)),
+        Err(refused) => cx.outbox.reply_to_join(ask, JoinResponse::Refused(refused)),
     }
 }
 
@@ -198,9 +204,11 @@ pub(super) fn on_admitted(cx: &mut Context, ask: u64, newcomer: NewNode, outcome
 /// sent the request long ago.
 fn probe(cx: &mut Context, ask: u64, newcomer: NewNode, member: NodeId) {
     if member == cx.me {
-        return cx.outbox.reply_to_join(ask, Joined::Lives(member));
+        return cx
+            .outbox
+            .reply_to_join(ask, JoinResponse::MemberRunning(member));
     }
-    let (to, join) = (member, Join(newcomer.clone()));
+    let (to, join) = (member, JoinRequest(newcomer.clone()));
     let number = cx.outbox.start_rpc(PendingRpc::Probe(Probe {
         ask,
         newcomer,
@@ -212,14 +220,14 @@ fn probe(cx: &mut Context, ask: u64, newcomer: NewNode, member: NodeId) {
 /// Sends an admitted node its bootstrap state.
 fn accept(cx: &mut Context, ask: u64, node: NodeId) {
     let Some(topology) = cx.metadata.topology() else {
-        return cx.outbox.reply_to_join(ask, Joined::NotNow);
+        return cx.outbox.reply_to_join(ask, JoinResponse::RetryLater);
     };
     let status = cx.metadata.status();
     let known = cx.health.detector.members().find(|one| one.node == node);
     let mut members = cx.addresses();
     members.push((cx.me, cx.info.peer_address.clone()));
     members.retain(|(one, _)| *one != node);
-    let state = Welcome {
+    let state = BootstrapState {
         cluster: topology.cluster(),
         node,
         generation: known.map_or(0, |member| member.generation),
@@ -229,5 +237,5 @@ fn accept(cx: &mut Context, ask: u64, node: NodeId) {
         cursor_secret: *topology.cursor_secret(),
         members,
     };
-    (cx.outbox).reply_to_join(ask, Joined::Welcome(Box::new(state)));
+    (cx.outbox).reply_to_join(ask, JoinResponse::Accepted(Box::new(state)));
 }

@@ -17,7 +17,7 @@ use super::clock_skew::ClockSkew;
 use super::context::Context;
 use super::health::{self, PeerHealth};
 use super::moves::Moves;
-use super::node_info::Site;
+use super::node_info::NodeInfo;
 use super::outbox::Outbox;
 use super::peers::Peers;
 use super::proposals::Proposals;
@@ -27,9 +27,9 @@ use super::rollback_check::RollbackCheck;
 use super::view_publisher::ViewPublisher;
 use super::{Cluster, TICK};
 use crate::anti_entropy::scheduler::Scheduler;
-use crate::bootstrap_state::Welcome;
+use crate::bootstrap_state::BootstrapState;
 use crate::error::OpenError;
-use crate::identity::boot_ids::Starts;
+use crate::identity::boot_ids::BootIds;
 use crate::identity::new_cluster_id;
 use crate::metadata::{Metadata, MetadataLog};
 use crate::node::Node;
@@ -42,13 +42,12 @@ impl Cluster {
     /// Fails if the store cannot be read.
     pub fn is_member(node: &Node) -> Result<bool, OpenError> {
         let system = node.shared.store.system();
-        Ok(has_log(system)? || Welcome::load(system)?.is_some())
+        Ok(has_log(system)? || BootstrapState::load(system)?.is_some())
     }
 
     /// Describes a standalone node as a cluster of one node with one replica per partition.
     #[must_use]
-    // rename: standalone_topology
-    pub fn of_one(node: &Node, info: &Site) -> Topology {
+    pub fn standalone_topology(node: &Node, info: &NodeInfo) -> Topology {
         let mut topology = Topology::bootstrap(origin(node, info, 0, ClusterId::new(0)));
         let before = *topology.settings();
         let after = Settings {
@@ -75,12 +74,12 @@ impl Cluster {
     ///
     /// # Errors
     /// [`OpenError::DamagedSystemRecord`], [`OpenError::LostEntries`], or a failed synced write.
-    pub fn open(node: &Node, info: Site, now: Time) -> Result<Self, OpenError> {
+    pub fn open(node: &Node, info: NodeInfo, now: Time) -> Result<Self, OpenError> {
         let (db, system) = (node.shared.store.db(), node.shared.store.system());
         let random = &*node.shared.random;
         let me = node.identity().node;
         check_no_lost_entries(system)?;
-        let bootstrap = Welcome::load(system)?;
+        let bootstrap = BootstrapState::load(system)?;
         if !has_log(system)? {
             match &bootstrap {
                 Some(state) => Metadata::join(db, system.clone(), me, state.log_end)?,
@@ -89,7 +88,7 @@ impl Cluster {
         }
         // INVARIANT starts-2: use the wall clock. The store's time can be ahead of it by an amount
         // that a replacement disk would not know.
-        let boot_ids = Starts::begin(db, system, random, node.shared.clock.wall())?;
+        let boot_ids = BootIds::begin(db, system, random, node.shared.clock.wall())?;
         let generation = boot_ids.generation();
         node.shared.disk_marks.set_own(boot_ids.disk());
         let check = RollbackCheck::begin(now, boot_ids.is_copied(db));
@@ -99,7 +98,7 @@ impl Cluster {
         let topology = metadata.topology();
         let settings = topology.map_or_else(Settings::default, |topology| *topology.settings());
         let is_member = topology.is_some_and(|topology| topology.node(me).is_some());
-        node.shared.hints.set(&settings);
+        node.shared.hints.configure(&settings);
         let tuning = health::tuning(&settings);
         let detector = Detector::new(me, generation, tuning, random.next_u64(), now);
         let mut cluster = Self {
@@ -135,23 +134,23 @@ fn has_log(system: &Keyspace) -> Result<bool, OpenError> {
 }
 
 /// Makes a standalone node the first member of a new cluster.
-fn create_cluster(node: &Node, info: &Site) -> Result<(), OpenError> {
+fn create_cluster(node: &Node, info: &NodeInfo) -> Result<(), OpenError> {
     let (db, system) = (node.shared.store.db(), node.shared.store.system());
     let random = &*node.shared.random;
     let boot_id = random.next_u64();
     let mut batch = Batch::new();
-    Starts::put_first(db, system, &mut batch, boot_id, 0)?;
+    BootIds::put_first(db, system, &mut batch, boot_id, 0)?;
     db.write(&batch, Durability::Synced)?;
     let first = Topology::bootstrap(origin(node, info, boot_id, new_cluster_id(random)));
     Metadata::bootstrap(db, system.clone(), node.identity().node, &first)
 }
 
-fn origin(node: &Node, info: &Site, boot_id: u64, cluster: ClusterId) -> Origin {
+fn origin(node: &Node, info: &NodeInfo, boot_id: u64, cluster: ClusterId) -> Origin {
     let identity = node.identity();
     let (namespaces, next_namespace) = node.shared.catalog.committed();
     Origin {
         cluster,
-        node: info.as_new(identity.node, boot_id),
+        node: info.to_new_node(identity.node, boot_id),
         incarnation: identity.incarnation,
         ring: identity.ring,
         cursor_secret: *identity.cursor_secret(),

@@ -26,7 +26,7 @@ use ringwood_types::{Hlc, NodeId};
 use super::context::Context;
 use super::outbox::StatusPurpose;
 use crate::coverage::sometimes;
-use crate::storage::Heard;
+use crate::storage::PeerClockOffset;
 
 /// The usual time between two samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -42,7 +42,7 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct ClockSkew {
     /// When this node started.
     since: Time,
-    samples: BTreeMap<NodeId, Heard>,
+    samples: BTreeMap<NodeId, PeerClockOffset>,
     /// The peer that was sampled last. Peers are sampled in round-robin order.
     last: Option<NodeId>,
     sampled_at: Time,
@@ -86,7 +86,8 @@ impl ClockSkew {
         };
         if peer != cx.me {
             let (earliest, latest) = (minus(cx.node.shared.clock.monotonic()), minus(sent_at));
-            self.samples.insert(peer, Heard { earliest, latest });
+            self.samples
+                .insert(peer, PeerClockOffset { earliest, latest });
             self.evaluate(cx);
         }
     }
@@ -95,12 +96,12 @@ impl ClockSkew {
     pub(super) fn tick(&mut self, cx: &mut Context, now: Time) {
         let topology = cx.metadata.topology();
         let nodes = topology.into_iter().flat_map(|topology| topology.nodes());
-        let peers = nodes.filter(|node| node.id != cx.me && node.state.lives());
+        let peers = nodes.filter(|node| node.id != cx.me && node.state.is_active());
         let peers: Vec<NodeId> = peers.map(|node| node.id).collect();
         self.samples.retain(|node, _| peers.contains(node));
         let store = &cx.node.shared.store;
         // If two clocks disagree, a third one decides.
-        let enough = match store.lead().is_off(store.own_time()) {
+        let enough = match store.peer_time().is_skewed(store.own_time()) {
             true => peers.len().min(STARTUP_SAMPLES),
             false => peers.len().div_ceil(2).min(STARTUP_SAMPLES),
         };
@@ -125,27 +126,27 @@ impl ClockSkew {
     /// INVARIANT clocks-1: passes the samples to the store, which assigns versions.
     fn evaluate(&mut self, cx: &Context) {
         let store = &cx.node.shared.store;
-        store.lead().set(self.samples.values());
+        store.peer_time().set(self.samples.values());
         // INVARIANT clocks-3. ORDER: read the wall clock first. A store that follows that clock is
         // then never behind the reading.
         let wall = cx.node.shared.clock.wall();
         let is_held_back = store.db().now() < wall;
         let samples = self.samples.values();
         let agreeing = samples
-            .filter(|one| store.lead().agrees(**one, wall))
+            .filter(|one| store.peer_time().agrees(**one, wall))
             .count();
         if is_held_back && 2 * agreeing >= self.samples.len().max(1) {
             sometimes!(ClockConfirmed);
             store.db().confirm_clock(wall);
         }
         let time = store.own_time();
-        let is_ahead = store.lead().is_too_long(time);
+        let is_ahead = store.peer_time().is_too_far_ahead(time);
         if std::mem::replace(&mut self.is_ahead, is_ahead) == is_ahead {
             return;
         }
         match is_ahead {
             true => tracing::warn!(
-                ahead = ?store.lead().of(time),
+                ahead = ?store.peer_time().lead(time),
                 "this node's time is ahead of most other nodes, so they assign versions to its \
                  writes. Correct this machine's clock. If the clocks are already correct, stop the \
                  node and run `ringwood reset-clock`"

@@ -9,12 +9,12 @@ use ringwood_types::NodeId;
 
 use super::health::PeerHealth;
 use super::interface::Effect;
-use super::message::Propose;
-use super::node_info::Site;
+use super::message::ProposeRequest;
+use super::node_info::NodeInfo;
 use super::outbox::{Outbox, PendingRpc, StatusPurpose};
 use super::peers::Peers;
 use crate::anti_entropy::scheduler::{self, Scheduler};
-use crate::bootstrap_state::Welcome;
+use crate::bootstrap_state::BootstrapState;
 use crate::error::OpenError;
 use crate::metadata::{self, Metadata};
 use crate::node::Node;
@@ -27,7 +27,7 @@ const WRITES_PER_LOG: u64 = 1 << 40;
 pub(super) struct Context {
     pub(super) node: Node,
     pub(super) me: NodeId,
-    pub(super) info: Site,
+    pub(super) info: NodeInfo,
     pub(super) metadata: Metadata,
     /// How often a readmission has replaced the Raft log during this boot.
     pub(super) log_resets: u64,
@@ -81,7 +81,7 @@ impl Context {
                 self.outbox.push(Effect::Propose {
                     to,
                     number,
-                    propose: Propose(request),
+                    propose: ProposeRequest(request),
                 });
             }
         }
@@ -112,17 +112,16 @@ impl Context {
                     number,
                     source,
                     path,
-                } => Effect::Page {
+                } => Effect::PullChunk {
                     partition,
                     number,
                     source,
                     path,
                 },
-                scheduler::Effect::DeliverHints { number, queue } => Effect::HandOver {
-                    number,
-                    pile: queue,
-                },
-                scheduler::Effect::Scrub { partition, after } => Effect::Audit { partition, after },
+                scheduler::Effect::DeliverHints { number, queue } => {
+                    Effect::DeliverHints { number, queue }
+                }
+                scheduler::Effect::Scrub { partition, after } => Effect::Scrub { partition, after },
                 scheduler::Effect::Purge {
                     partition,
                     stable,
@@ -158,7 +157,7 @@ impl Context {
     }
 
     /// Replaces the Raft log with the empty log of a new member, after a readmission.
-    pub(super) fn reset_log(&mut self, now: Time, state: &Welcome) -> Result<(), OpenError> {
+    pub(super) fn reset_log(&mut self, now: Time, state: &BootstrapState) -> Result<(), OpenError> {
         let (db, system) = (self.node.shared.store.db(), self.node.shared.store.system());
         // ORDER: store the bootstrap state first. The topology is deleted with the old log, and
         // after a crash no other record holds the peers' addresses.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_protocol::quorum::Health;
-use ringwood_protocol::swim::{self, Detector, Standing, State};
+use ringwood_protocol::swim::{self, CommittedMember, Detector, State};
 use ringwood_protocol::topology::{NodeState, Settings, Topology};
 use ringwood_types::NodeId;
 
@@ -45,7 +45,7 @@ impl PeerHealth {
             None => self.unhealthy.remove(&node),
         };
         if before != health {
-            outbox.push(Effect::Unwell(self.unhealthy.clone()));
+            outbox.push(Effect::Unhealthy(self.unhealthy.clone()));
         }
     }
 }
@@ -54,9 +54,9 @@ impl PeerHealth {
 pub(super) fn members(topology: &Topology) -> swim::Input {
     let nodes = topology.nodes();
     let members = nodes.filter(|one| one.state != NodeState::Removed);
-    let states = members.map(|one| Standing {
+    let states = members.map(|one| CommittedMember {
         node: one.id,
-        has_failed: !one.state.lives(),
+        has_failed: !one.state.is_active(),
     });
     swim::Input::Members(states.collect())
 }

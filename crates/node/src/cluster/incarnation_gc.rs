@@ -16,13 +16,13 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{
-    Command, Gone, GoneStage, Node, NodeState, Partition, Topology, Witness,
+    Attestation, Command, Node, NodeState, Partition, RetiredIncarnation, RetirementStage, Topology,
 };
-use ringwood_types::{Clock, Epoch, Incarnation, NodeId, PartitionId};
+use ringwood_types::{DotSet, Epoch, Incarnation, NodeId, PartitionId};
 
 use super::context::Context;
 use super::outbox::StatusPurpose;
-use crate::anti_entropy::streaming::{Word, Words};
+use crate::anti_entropy::streaming::{ReplicaStatus, StatusResponse};
 
 /// The time between two passes. Each pass evaluates the responses to the previous one.
 const PASS_INTERVAL: Duration = Duration::from_secs(2);
@@ -44,7 +44,7 @@ pub(super) struct IncarnationGc {
 struct Responses {
     /// Each node with an epoch: it holds no hint of an incarnation that was retired by that epoch.
     hint_free: Vec<(NodeId, Epoch)>,
-    statuses: BTreeMap<(PartitionId, Incarnation), Word>,
+    statuses: BTreeMap<(PartitionId, Incarnation), ReplicaStatus>,
 }
 
 impl IncarnationGc {
@@ -86,7 +86,7 @@ impl IncarnationGc {
             .skip(self.cursor % with_retired.len().max(1));
         let batch: Vec<_> = batch.take(BATCH_MAX.min(with_retired.len())).collect();
         self.cursor += batch.len();
-        let active = topology.nodes().filter(|node| node.state.lives());
+        let active = topology.nodes().filter(|node| node.state.is_active());
         let targets = active.filter(|node| !with_retired.is_empty() || is_drained(node));
         let targets: Vec<_> = targets
             .map(|node| {
@@ -105,10 +105,12 @@ impl IncarnationGc {
         }
     }
 
-    pub(super) fn on_status(&mut self, from: NodeId, response: Words) {
-        self.responses.hint_free.push((from, response.clear));
-        for status in response.words {
-            let replica = (status.partition, status.witness.incarnation);
+    pub(super) fn on_status(&mut self, from: NodeId, response: StatusResponse) {
+        self.responses
+            .hint_free
+            .push((from, response.hint_free_epoch));
+        for status in response.statuses {
+            let replica = (status.partition, status.attestation.incarnation);
             self.responses.statuses.insert(replica, status);
         }
     }
@@ -129,15 +131,15 @@ impl Responses {
         topology: &Topology,
         partitions: &[(PartitionId, &Partition)],
     ) -> Option<Command> {
-        let mut active = topology.nodes().filter(|node| node.state.lives());
+        let mut active = topology.nodes().filter(|node| node.state.is_active());
         let clear = |node: NodeId| self.hint_free.iter().find(|(one, _)| *one == node);
         let clear_in = active.try_fold(topology.epoch(), |least, node| {
             clear(node.id).map(|(_, epoch)| least.min(*epoch))
         })?;
         let retired = partitions.iter().flat_map(|(id, partition)| {
             let gone = partition.gone.iter();
-            let gone =
-                gone.filter(|gone| gone.stage == GoneStage::Retired && gone.since <= clear_in);
+            let gone = gone
+                .filter(|gone| gone.stage == RetirementStage::Retired && gone.since <= clear_in);
             gone.map(|gone| (*id, gone.incarnation))
         });
         let closing: Vec<_> = retired.collect();
@@ -148,27 +150,33 @@ impl Responses {
     }
 
     /// Returns the command that settles a closed incarnation or prunes a settled one, if it is due.
-    fn next_step(&self, partition: PartitionId, at: &Partition, gone: &Gone) -> Option<Command> {
+    fn next_step(
+        &self,
+        partition: PartitionId,
+        at: &Partition,
+        gone: &RetiredIncarnation,
+    ) -> Option<Command> {
         let incarnation = gone.incarnation;
         // A status from before the last change of replicas is no evidence about the current set.
         let since = gone.since.max(at.members_since);
         let statuses = at.members().map(|one| {
             let status = self.statuses.get(&(partition, one.incarnation))?;
-            (status.witness.applied >= since).then_some(status)
+            (status.attestation.applied >= since).then_some(status)
         });
-        let statuses: Vec<&Word> = statuses.collect::<Option<_>>()?;
+        let statuses: Vec<&ReplicaStatus> = statuses.collect::<Option<_>>()?;
         let attestations =
-            || -> Vec<Witness> { statuses.iter().map(|status| status.witness).collect() };
+            || -> Vec<Attestation> { statuses.iter().map(|status| status.attestation).collect() };
         match gone.stage {
-            GoneStage::Closed => {
-                let seen: Vec<Clock> = statuses
+            RetirementStage::Closed => {
+                let seen: Vec<DotSet> = statuses
                     .iter()
                     .map(|status| status.seen.of(incarnation))
                     .collect();
                 // A replica that may store more than its seen-clock covers must reconcile the clock
                 // first.
-                let is_reconciled =
-                    |(status, seen): (&&Word, &Clock)| seen.contains(&status.taken.of(incarnation));
+                let is_reconciled = |(status, seen): (&&ReplicaStatus, &DotSet)| {
+                    seen.contains(&status.taken.of(incarnation))
+                };
                 let agree = seen.windows(2).all(|two| two[0] == two[1])
                     && statuses.iter().zip(&seen).all(is_reconciled);
                 agree.then(|| Command::Settle {
@@ -177,16 +185,16 @@ impl Responses {
                     agreed: attestations(),
                 })
             }
-            GoneStage::Settled { .. } => {
+            RetirementStage::Settled { .. } => {
                 let end = gone.up_to.unwrap_or(u64::MAX);
-                let covers = |status: &&Word| status.seen.base(incarnation) >= end;
+                let covers = |status: &&ReplicaStatus| status.seen.base(incarnation) >= end;
                 statuses.iter().all(covers).then(|| Command::Forget {
                     partition,
                     incarnation,
                     covered: attestations(),
                 })
             }
-            GoneStage::Retired | GoneStage::Open { .. } => None,
+            RetirementStage::Retired | RetirementStage::Open { .. } => None,
         }
     }
 }

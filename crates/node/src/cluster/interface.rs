@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ringwood_lsm::{Error, Ticket};
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
-use ringwood_protocol::handoff::{Handed, Pile};
+use ringwood_protocol::handoff::{HandoffResult, HintQueue};
 use ringwood_protocol::quorum::Health;
 use ringwood_protocol::raft::{self, Change};
 use ringwood_protocol::streaming::{Failure, Page, Source};
@@ -15,20 +15,18 @@ use ringwood_protocol::swim;
 use ringwood_protocol::topology::{Command, Namespace, Outcome, View};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
-use super::message::{Join, Joined, Propose, Proposed};
-use crate::anti_entropy::scrub::Audited;
-use crate::anti_entropy::streaming::{AskWords, Words};
-use crate::storage::{KeyAt, Purged, Stable};
+use super::message::{JoinRequest, JoinResponse, ProposeRequest, ProposeResponse};
+use crate::anti_entropy::scrub::ScrubOutcome;
+use crate::anti_entropy::streaming::{StatusRequest, StatusResponse};
+use crate::storage::{PartitionKey, PurgeProgress, StableClocks};
 
 /// A one-way message between control planes. It may be lost, because both protocols retransmit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     /// A Raft message of the metadata group.
-    // rename: Raft
-    Consensus(raft::Message),
+    Raft(raft::Message),
     /// A SWIM message of the failure detector.
-    // rename: Swim
-    Membership(swim::Message),
+    Swim(swim::Message),
 }
 
 /// An event for the control plane.
@@ -42,16 +40,14 @@ pub enum Input {
         generation: u64,
     },
     /// A peer has announced its address. The caller must have authenticated the peer.
-    // rename: PeerAddress
-    Met {
+    PeerAddress {
         /// The peer.
         node: NodeId,
         /// Its peer address.
         address: String,
     },
     /// A message has arrived. The caller must have authenticated the sender.
-    // rename: Received
-    Told {
+    Received {
         /// The sender.
         from: NodeId,
         /// The message.
@@ -74,42 +70,37 @@ pub enum Input {
         until: Time,
     },
     /// A peer forwards a command. Answered by [`Effect::ReplyToPropose`], or not at all.
-    // rename: ProposeRequested
-    AskedToPropose {
+    ProposeRequested {
         /// A number that is returned with the response.
         ask: u64,
         /// The peer, which the caller must have authenticated.
         from: NodeId,
         /// The request.
-        propose: Propose,
+        propose: ProposeRequest,
     },
     /// A node asks to join. Answered by [`Effect::ReplyToJoin`].
-    // rename: JoinRequested
-    AskedToJoin {
+    JoinRequested {
         /// A number that is returned with the response.
         ask: u64,
         /// The request.
-        join: Join,
+        join: JoinRequest,
     },
     /// The RPC of an [`Effect::Propose`] has ended.
-    // rename: ProposeReplied
-    Proposed {
+    ProposeReplied {
         /// The number from the effect.
         number: u64,
         /// The response, or `None` if the RPC failed.
-        answer: Option<Proposed>,
+        answer: Option<ProposeResponse>,
     },
     /// The RPC of an [`Effect::Join`] has ended.
-    // rename: JoinReplied
-    Joined {
+    JoinReplied {
         /// The number from the effect.
         number: u64,
         /// The response, or `None` if the RPC failed.
-        answer: Option<Joined>,
+        answer: Option<JoinResponse>,
     },
     /// The result of an [`Effect::PullChunk`].
-    // rename: ChunkPulled
-    Paged {
+    ChunkPulled {
         /// The partition from the effect.
         partition: PartitionId,
         /// The number from the effect.
@@ -118,26 +109,21 @@ pub enum Input {
         result: Result<Page, Failure>,
     },
     /// The RPC of an [`Effect::RequestStatus`] has ended.
-    // rename: StatusReplied
-    Words {
+    StatusReplied {
         /// The number from the effect.
         number: u64,
         /// The response, or `None` if the RPC failed.
-        // rename: response
-        words: Option<Words>,
+        response: Option<StatusResponse>,
     },
     /// The result of an [`Effect::DeliverHints`].
-    // rename: HintsDelivered
-    Handed {
+    HintsDelivered {
         /// The number from the effect.
         number: u64,
         /// The result of the delivery.
-        // rename: result
-        handed: Handed,
+        result: HandoffResult,
     },
     /// This node has applied a batch of hints that a peer delivered.
-    // rename: HintsReceived
-    TakenOver {
+    HintsReceived {
         /// The partition of the hints.
         partition: PartitionId,
         /// Whether hints were lost: the peer dropped some and sent an empty batch, or this node
@@ -145,13 +131,11 @@ pub enum Input {
         is_gap: bool,
     },
     /// The result of an [`Effect::Scrub`].
-    // rename: Scrubbed
-    Audited(Result<Audited, Failure>),
+    Scrubbed(Result<ScrubOutcome, Failure>),
     /// The result of an [`Effect::Purge`]. Pass the default value if the purge failed.
-    Purged(Purged),
+    Purged(PurgeProgress),
     /// The result of an [`Effect::CleanUp`].
-    // rename: CleanedUp
-    LetGone {
+    CleanedUp {
         /// The partition from the effect.
         partition: PartitionId,
         /// The epoch that this node had applied before the deletion, or `None` if the data was
@@ -166,8 +150,7 @@ pub enum Input {
 #[derive(Debug)]
 pub enum Effect {
     /// Send a message now or drop it. It must not be queued for later.
-    // rename: Send
-    Tell {
+    Send {
         /// The recipient.
         to: NodeId,
         /// The message.
@@ -180,7 +163,7 @@ pub enum Effect {
         /// A number to return with the result.
         number: u64,
         /// The request.
-        propose: Propose,
+        propose: ProposeRequest,
     },
     /// Send a join request, to probe a member whose place a newcomer claims or to have this node
     /// readmitted. Answered by [`Input::JoinReplied`].
@@ -190,14 +173,13 @@ pub enum Effect {
         /// A number to return with the result.
         number: u64,
         /// The request.
-        join: Join,
+        join: JoinRequest,
     },
     /// Pull the next chunk of a partition and apply it. Call
     /// [`Streaming::next_pull`](crate::Streaming::next_pull) here,
     /// [`Streaming::pull`](crate::Streaming::pull) on the source, and then
     /// [`Streaming::apply`](crate::Streaming::apply) here. Answered by [`Input::ChunkPulled`].
-    // rename: PullChunk
-    Page {
+    PullChunk {
         /// The partition, to return with the result.
         partition: PartitionId,
         /// A number to return with the result.
@@ -209,39 +191,33 @@ pub enum Effect {
     },
     /// Call [`Streaming::status`](crate::Streaming::status) on a node, which may be this one.
     /// Answered by [`Input::StatusReplied`].
-    // rename: RequestStatus
-    AskWords {
+    RequestStatus {
         /// The node.
         to: NodeId,
         /// A number to return with the result.
         number: u64,
         /// The request.
-        // rename: request
-        ask: AskWords,
+        request: StatusRequest,
     },
     /// Deliver the next batch of a hint queue to its replica, which may be on this node. Answered
     /// by [`Input::HintsDelivered`].
-    // rename: DeliverHints
-    HandOver {
+    DeliverHints {
         /// A number to return with the result.
         number: u64,
         /// The hint queue.
-        // rename: queue
-        pile: Pile,
+        queue: HintQueue,
     },
     /// Scrub one span of a partition, starting with [`Scrub::begin`](crate::Scrub::begin). Answered
     /// by [`Input::Scrubbed`]. Only one scrub runs at a time.
-    // rename: Scrub
-    Audit {
+    Scrub {
         /// The partition.
         partition: PartitionId,
         /// The key after which the span starts, or `None` for the start of the partition.
-        after: Option<KeyAt>,
+        after: Option<PartitionKey>,
     },
     /// Delete the data of a partition that has moved away, with
     /// [`Streaming::clean_up`](crate::Streaming::clean_up). Answered by [`Input::CleanedUp`].
-    // rename: CleanUp
-    LetGo {
+    CleanUp {
         /// The partition, to return with the result.
         partition: PartitionId,
     },
@@ -252,25 +228,23 @@ pub enum Effect {
         /// The partition.
         partition: PartitionId,
         /// The state that all replicas have reached.
-        stable: Stable,
+        stable: StableClocks,
         /// The key after which the span starts, or `None` for the start of the partition.
-        after: Option<KeyAt>,
+        after: Option<PartitionKey>,
     },
     /// Send the response to an [`Input::ProposeRequested`].
-    // rename: ReplyToPropose
-    AnswerProposed {
+    ReplyToPropose {
         /// The number from the input.
         ask: u64,
         /// The response.
-        answer: Proposed,
+        answer: ProposeResponse,
     },
     /// Send the response to an [`Input::JoinRequested`].
-    // rename: ReplyToJoin
-    AnswerJoined {
+    ReplyToJoin {
         /// The number from the input.
         ask: u64,
         /// The response.
-        answer: Joined,
+        answer: JoinResponse,
     },
     /// Wait for a write to the metadata log, and report it with [`Input::Written`].
     Write {
@@ -294,25 +268,22 @@ pub enum Effect {
     },
     /// Pass the complete set of unhealthy peers to
     /// [`Placement::set_health`](crate::Placement::set_health).
-    // rename: Unhealthy
-    Unwell(BTreeMap<NodeId, Health>),
+    Unhealthy(BTreeMap<NodeId, Health>),
     /// The result of an [`Input::Propose`].
-    // rename: ProposalEnded
-    Decided {
+    ProposalEnded {
         /// The tag from the input.
         tag: u64,
         /// The outcome, or `None` if it is unknown and the command may still be applied.
         outcome: Option<Outcome>,
     },
     /// The control plane has stopped, and the node must stop serving.
-    Stopped(Stopped),
+    Stopped(StopReason),
 }
 
 /// The reason why a node has stopped taking part in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-// rename: StopReason
-pub enum Stopped {
+pub enum StopReason {
     /// The node was removed from the cluster.
     Removed,
     /// Another process was started later from the node's data directory, or from a copy of it.
@@ -324,13 +295,12 @@ pub enum Stopped {
     Replaced,
     /// The data directory is or may be stale, and no other voter exists that could readmit the
     /// node.
-    // rename: StaleSoleVoter
-    DecidedAlone,
+    StaleSoleVoter,
     /// The control plane failed because of a bug or a disk error.
     Broken,
 }
 
-impl fmt::Display for Stopped {
+impl fmt::Display for StopReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Removed => f.write_str(
@@ -352,7 +322,7 @@ impl fmt::Display for Stopped {
                 "this node's control plane failed because of a bug or a disk error; see the log \
                  for the cause",
             ),
-            Self::DecidedAlone => f.write_str(
+            Self::StaleSoleVoter => f.write_str(
                 "the data directory is a copy that is or may be stale, and this node was the only \
                  voter, so no other node can readmit it. If the copy was taken after the node last \
                  stopped, run `ringwood vouch DIR`. Otherwise stop the node that has all the data, \
@@ -363,4 +333,4 @@ impl fmt::Display for Stopped {
     }
 }
 
-impl std::error::Error for Stopped {}
+impl std::error::Error for StopReason {}

@@ -11,68 +11,58 @@
 
 use ringwood_protocol::topology::{NewNode, Outcome, Refused, Request};
 use ringwood_types::NodeId;
-use ringwood_wire::{Encoded, Kind, Question, Reader, Writer};
+use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer};
 
-use crate::bootstrap_state::Welcome;
+use crate::bootstrap_state::BootstrapState;
 
 /// A command that a node forwards to the metadata leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: ProposeRequest
-pub struct Propose(pub Request);
+pub struct ProposeRequest(pub Request);
 
 /// The response to a [`ProposeRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: ProposeResponse
-pub enum Proposed {
+pub enum ProposeResponse {
     /// The command was committed, and every node applies or refuses it with this outcome.
-    // rename: Committed
-    Decided(Outcome),
+    Committed(Outcome),
     /// The command was not appended, because the responder is not the leader. Carries the leader
     /// and its address, if they are known.
-    // rename: NotLeader
-    NotHere(Option<(NodeId, String)>),
+    NotLeader(Option<(NodeId, String)>),
     /// The outcome is unknown. The command may be proposed again under the same id.
     Unknown,
 }
 
 /// A request to join a cluster, from a new node or from a member whose disk was lost or is stale.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: JoinRequest
-pub struct Join(pub NewNode);
+pub struct JoinRequest(pub NewNode);
 
 /// The response to a [`JoinRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: JoinResponse
-pub enum Joined {
+pub enum JoinResponse {
     /// The node is a member.
-    // rename: Accepted
-    Welcome(Box<Welcome>),
+    Accepted(Box<BootstrapState>),
     /// The cluster refuses the node.
     Refused(Refused),
     /// The node claims the place of this member, which is still running.
-    // rename: MemberRunning
-    Lives(NodeId),
+    MemberRunning(NodeId),
     /// The cluster cannot decide at present. The node may repeat the same request.
-    // rename: RetryLater
-    NotNow,
+    RetryLater,
     /// The request must go to this metadata leader, at this address.
-    // rename: Redirect
-    Ask(NodeId, String),
+    Redirect(NodeId, String),
 }
 
-impl Question for Propose {
-    type Answer = Proposed;
+impl RpcRequest for ProposeRequest {
+    type Answer = ProposeResponse;
     const KIND: Kind = Kind::Propose;
     const ANSWER: Kind = Kind::Proposed;
 }
 
-impl Question for Join {
-    type Answer = Joined;
+impl RpcRequest for JoinRequest {
+    type Answer = JoinResponse;
     const KIND: Kind = Kind::Join;
     const ANSWER: Kind = Kind::Joined;
 }
 
-impl Encoded for Propose {
+impl Encoded for ProposeRequest {
     fn write(&self, to: &mut Writer) {
         to.put(&self.0.to_bytes());
     }
@@ -83,18 +73,18 @@ impl Encoded for Propose {
     }
 }
 
-impl Encoded for Proposed {
+impl Encoded for ProposeResponse {
     fn write(&self, to: &mut Writer) {
         match self {
-            Self::Decided(Ok(applied)) => {
+            Self::Committed(Ok(applied)) => {
                 to.u8(1);
                 applied.write(to);
             }
-            Self::Decided(Err(refused)) => {
+            Self::Committed(Err(refused)) => {
                 to.u8(2);
                 refused.write(to);
             }
-            Self::NotHere(leader) => {
+            Self::NotLeader(leader) => {
                 to.u8(3);
                 leader.write(to);
             }
@@ -104,16 +94,16 @@ impl Encoded for Proposed {
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         Some(match from.u8()? {
-            1 => Self::Decided(Ok(Encoded::read(from)?)),
-            2 => Self::Decided(Err(Encoded::read(from)?)),
-            3 => Self::NotHere(Encoded::read(from)?),
+            1 => Self::Committed(Ok(Encoded::read(from)?)),
+            2 => Self::Committed(Err(Encoded::read(from)?)),
+            3 => Self::NotLeader(Encoded::read(from)?),
             4 => Self::Unknown,
             _ => return None,
         })
     }
 }
 
-impl Encoded for Join {
+impl Encoded for JoinRequest {
     fn write(&self, to: &mut Writer) {
         self.0.write(to);
     }
@@ -123,10 +113,10 @@ impl Encoded for Join {
     }
 }
 
-impl Encoded for Joined {
+impl Encoded for JoinResponse {
     fn write(&self, to: &mut Writer) {
         match self {
-            Self::Welcome(welcome) => {
+            Self::Accepted(welcome) => {
                 to.u8(1);
                 welcome.write(to);
             }
@@ -134,12 +124,12 @@ impl Encoded for Joined {
                 to.u8(2);
                 refused.write(to);
             }
-            Self::Lives(node) => {
+            Self::MemberRunning(node) => {
                 to.u8(3);
                 node.write(to);
             }
-            Self::NotNow => to.u8(4),
-            Self::Ask(leader, address) => {
+            Self::RetryLater => to.u8(4),
+            Self::Redirect(leader, address) => {
                 to.u8(5);
                 leader.write(to);
                 address.write(to);
@@ -149,11 +139,11 @@ impl Encoded for Joined {
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         Some(match from.u8()? {
-            1 => Self::Welcome(Box::new(Encoded::read(from)?)),
+            1 => Self::Accepted(Box::new(Encoded::read(from)?)),
             2 => Self::Refused(Encoded::read(from)?),
-            3 => Self::Lives(Encoded::read(from)?),
-            4 => Self::NotNow,
-            5 => Self::Ask(Encoded::read(from)?, Encoded::read(from)?),
+            3 => Self::MemberRunning(Encoded::read(from)?),
+            4 => Self::RetryLater,
+            5 => Self::Redirect(Encoded::read(from)?, Encoded::read(from)?),
             _ => return None,
         })
     }
@@ -188,25 +178,25 @@ mod tests {
             proposer: node,
             number: 3,
         };
-        assert_round_trip(&Propose(Request {
+        assert_round_trip(&ProposeRequest(Request {
             id,
             command: Command::AddNode { node: new.clone() },
         }));
-        assert_round_trip(&Join(new));
+        assert_round_trip(&JoinRequest(new));
         let applied = Applied {
             epoch: Epoch::new(4),
             namespace: None,
         };
         for proposed in [
-            Proposed::Decided(Ok(applied)),
-            Proposed::Decided(Err(Refused::LastNode)),
-            Proposed::NotHere(Some((node, "n1:7410".into()))),
-            Proposed::Unknown,
+            ProposeResponse::Committed(Ok(applied)),
+            ProposeResponse::Committed(Err(Refused::LastNode)),
+            ProposeResponse::NotLeader(Some((node, "n1:7410".into()))),
+            ProposeResponse::Unknown,
         ] {
             assert_round_trip(&proposed);
         }
         for joined in [
-            Joined::Welcome(Box::new(Welcome {
+            JoinResponse::Accepted(Box::new(BootstrapState {
                 generation: 300,
                 cluster: ClusterId::new(5),
                 node,
@@ -216,10 +206,10 @@ mod tests {
                 cursor_secret: [3; 32],
                 members: vec![(NodeId::new(1), "n1:7410".into())],
             })),
-            Joined::Refused(Refused::NodeRemoved { node }),
-            Joined::Lives(node),
-            Joined::NotNow,
-            Joined::Ask(node, "n1:7410".into()),
+            JoinResponse::Refused(Refused::NodeRemoved { node }),
+            JoinResponse::MemberRunning(node),
+            JoinResponse::RetryLater,
+            JoinResponse::Redirect(node, "n1:7410".into()),
         ] {
             assert_round_trip(&joined);
         }

@@ -13,15 +13,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::topology::{Command, Partition, Replica, Witness};
-use ringwood_types::{Clock, Epoch, NodeId, PartitionId};
+use ringwood_protocol::topology::{Attestation, Command, Partition, Replica};
+use ringwood_types::{DotSet, Epoch, NodeId, PartitionId};
 
 use super::clock_skew::ClockSkew;
 use super::context::Context;
 use super::interface::Effect;
 use super::outbox::StatusPurpose;
 use crate::anti_entropy::scheduler::{self, Scheduler};
-use crate::anti_entropy::streaming::Word;
+use crate::anti_entropy::streaming::ReplicaStatus;
 use crate::node::Node;
 
 use next_step::{NextStep, Planner, Statuses};
@@ -48,7 +48,7 @@ pub(super) struct Moves {
 impl Moves {
     pub(super) fn new(node: &Node) -> Self {
         let store = &node.shared.store;
-        let has_data = |id: &PartitionId| !store.told(*id).known.is_covered_by(&Clock::new());
+        let has_data = |id: &PartitionId| !store.status(*id).known.is_covered_by(&DotSet::new());
         Self {
             on_disk: store.ring().partitions().iter().filter(has_data).collect(),
             ..Self::default()
@@ -85,7 +85,7 @@ impl Moves {
                     }
                 }
                 Some(NextStep::CleanUp) if self.cleaning_up.insert(partition) => {
-                    cx.outbox.push(Effect::LetGo { partition });
+                    cx.outbox.push(Effect::CleanUp { partition });
                 }
                 Some(NextStep::CleanUp) | None => {}
             }
@@ -123,13 +123,13 @@ impl Moves {
                 && self.cleaning_up.insert(partition)
             {
                 tracing::info!(%partition, "deleting leftover data of a partition that other nodes hold");
-                cx.outbox.push(Effect::LetGo { partition });
+                cx.outbox.push(Effect::CleanUp { partition });
             }
         }
     }
 
-    pub(super) fn on_status(&mut self, status: Word) {
-        let replica = (status.partition, status.witness.incarnation);
+    pub(super) fn on_status(&mut self, status: ReplicaStatus) {
+        let replica = (status.partition, status.attestation.incarnation);
         self.statuses.insert(replica, status);
     }
 
@@ -155,7 +155,7 @@ impl Moves {
             let command = Command::CleanedUp {
                 partition,
                 began: transition.began,
-                leaver: Witness {
+                leaver: Attestation {
                     incarnation: left.incarnation,
                     applied,
                 },

@@ -17,7 +17,7 @@ impl Cluster {
     /// [`NamespaceAdmin::create`](crate::NamespaceAdmin::create).
     pub fn create_namespace(&self, name: &str, policy: &Policy) -> Result<Command, NodeError> {
         let shared = &self.cx.node.shared;
-        let policy = policy.clone().settled();
+        let policy = policy.clone().normalized();
         shared
             .catalog
             .check_new(name, &policy, shared.limits.namespaces_max)?;

@@ -5,8 +5,7 @@ use ringwood_types::NodeId;
 
 /// The name, addresses and placement attributes of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: NodeInfo
-pub struct Site {
+pub struct NodeInfo {
     /// The node's name: 1 to 63 characters from `a`–`z`, `0`–`9`, `.`, `_` and `-`.
     pub name: String,
     /// The address at which other nodes reach the node.
@@ -19,11 +18,10 @@ pub struct Site {
     pub weight: u32,
 }
 
-impl Site {
+impl NodeInfo {
     /// Builds the record with which the node `id` asks to join. `start` is its boot id.
     #[must_use]
-    // rename: to_new_node
-    pub fn as_new(&self, id: NodeId, start: u64) -> NewNode {
+    pub fn to_new_node(&self, id: NodeId, start: u64) -> NewNode {
         NewNode {
             id,
             name: self.name.clone(),

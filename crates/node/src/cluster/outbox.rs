@@ -10,10 +10,10 @@ use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Command, CommandId, NewNode};
 use ringwood_types::{NodeId, PartitionId};
 
-use super::interface::{Effect, Stopped};
-use super::message::Joined;
+use super::interface::{Effect, StopReason};
+use super::message::JoinResponse;
 use super::proposals::Proposals;
-use crate::anti_entropy::streaming::AskWords;
+use crate::anti_entropy::streaming::StatusRequest;
 use crate::node::Node;
 
 /// How long the node retries a command of its own. The component then proposes it again if it is
@@ -112,7 +112,7 @@ impl Outbox {
     }
 
     /// Ends this node's membership. The control plane ignores all later inputs.
-    pub(super) fn stop(&mut self, reason: Stopped) {
+    pub(super) fn stop(&mut self, reason: StopReason) {
         self.has_stopped = true;
         self.push(Effect::Stopped(reason));
     }
@@ -166,11 +166,15 @@ impl Outbox {
             StatusPurpose::RollbackCheck { disk } => disk,
             _ => 0,
         };
-        let (to, ask) = (peer, AskWords { partitions, disk });
-        self.push(Effect::AskWords { to, number, ask });
+        let (to, request) = (peer, StatusRequest { partitions, disk });
+        self.push(Effect::RequestStatus {
+            to,
+            number,
+            request,
+        });
     }
 
-    pub(super) fn reply_to_join(&mut self, ask: u64, answer: Joined) {
-        self.push(Effect::AnswerJoined { ask, answer });
+    pub(super) fn reply_to_join(&mut self, ask: u64, answer: JoinResponse) {
+        self.push(Effect::ReplyToJoin { ask, answer });
     }
 }

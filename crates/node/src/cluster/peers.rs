@@ -13,7 +13,7 @@ use ringwood_types::NodeId;
 
 use super::interface::Effect;
 use super::outbox::Outbox;
-use crate::bootstrap_state::Welcome;
+use crate::bootstrap_state::BootstrapState;
 use crate::metadata::Metadata;
 
 /// After this long without contact from a leader, a node checks whether it is still a member.
@@ -27,7 +27,7 @@ const DRAINED_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) struct Peers {
     me: NodeId,
     /// The join response. Its addresses apply until the topology reaches its epoch.
-    pub(super) bootstrap: Option<Welcome>,
+    pub(super) bootstrap: Option<BootstrapState>,
     /// Addresses that differ from the topology. The current leader may have joined or moved while
     /// this node was down.
     announced: BTreeMap<NodeId, String>,
@@ -37,7 +37,7 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub(super) const fn new(now: Time, me: NodeId, bootstrap: Option<Welcome>) -> Self {
+    pub(super) const fn new(now: Time, me: NodeId, bootstrap: Option<BootstrapState>) -> Self {
         Self {
             me,
             bootstrap,

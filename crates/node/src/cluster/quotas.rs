@@ -55,7 +55,7 @@ impl ClusterQuotas<'_> {
         });
         let usage = limited.map(|one| Usage {
             namespace: one.id(),
-            bytes: one.bytes.here(),
+            bytes: one.bytes.local_bytes(),
             demand: one.share.demand(),
         });
         usage.collect()
@@ -71,8 +71,10 @@ impl ClusterQuotas<'_> {
         }
         let held = |node: NodeId| held.get(&node).copied().unwrap_or(0);
         for namespace in self.node.shared.catalog.list() {
-            let (mut bytes, mut replicas) =
-                (namespace.bytes.here(), held(self.node.identity().node));
+            let (mut bytes, mut replicas) = (
+                namespace.bytes.local_bytes(),
+                held(self.node.identity().node),
+            );
             let mut demands = Vec::new();
             for (&node, usage) in peers {
                 if let Ok(at) = usage.binary_search_by_key(&namespace.id(), |one| one.namespace) {

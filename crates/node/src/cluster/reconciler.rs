@@ -95,7 +95,11 @@ impl Reconciler {
 
 /// Aborts the moves that wait for a permanently failed node. The next plan replaces them.
 fn abort_stuck_moves(topology: &Topology) -> impl Iterator<Item = Command> + '_ {
-    let is_lost = |node: NodeId| topology.node(node).is_none_or(|node| !node.state.lives());
+    let is_lost = |node: NodeId| {
+        topology
+            .node(node)
+            .is_none_or(|node| !node.state.is_active())
+    };
     let abort = move |(partition, at): (PartitionId, &Partition)| {
         let transition = at.transition.as_ref()?;
         let can_abort = matches!(transition.stage, Stage::Join | Stage::Streamed);

@@ -19,13 +19,13 @@ use ringwood_protocol::topology::{Command, NodeState, Refused};
 use ringwood_types::NodeId;
 
 use super::context::Context;
-use super::interface::{Effect, Stopped};
-use super::message::{Join, Joined};
+use super::interface::{Effect, StopReason};
+use super::message::{JoinRequest, JoinResponse};
 use super::outbox::{PendingRpc, Purpose};
-use super::rollback_check::{self, Awaited, RollbackCheck};
-use crate::anti_entropy::streaming::Words;
+use super::rollback_check::{self, RollbackCheck, StartupBlocker};
+use crate::anti_entropy::streaming::StatusResponse;
 use crate::coverage::sometimes;
-use crate::identity::boot_ids::Starts;
+use crate::identity::boot_ids::BootIds;
 
 /// How long a stale node that was the sole voter waits to be readmitted. If the cluster has gained
 /// no other voter since, only an operator can help.
@@ -34,7 +34,7 @@ const SOLE_VOTER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The registration state of this boot.
 #[derive(Debug)]
 pub(super) struct Registration {
-    boot_ids: Starts,
+    boot_ids: BootIds,
     /// The boot ids that may be registered for this disk, the most likely first. The list is empty
     /// if the node needs readmission, and `None` once this boot is registered.
     candidates: Option<Vec<u64>>,
@@ -47,10 +47,10 @@ pub(super) struct Registration {
 
 impl Registration {
     /// `is_member` is whether the stored topology lists this node.
-    pub(super) fn new(boot_ids: Starts, check: RollbackCheck, is_member: bool) -> Self {
+    pub(super) fn new(boot_ids: BootIds, check: RollbackCheck, is_member: bool) -> Self {
         // INVARIANT older-2: a disk that is marked as stale stays out of Raft, unless readmission
         // has already replaced its log and it is waiting for the topology.
-        let candidates = match boot_ids.is_outdated() && is_member {
+        let candidates = match boot_ids.is_stale() && is_member {
             true => Vec::new(),
             false => boot_ids.candidates(),
         };
@@ -63,7 +63,7 @@ impl Registration {
         }
     }
 
-    pub(super) const fn boot_ids(&self) -> &Starts {
+    pub(super) const fn boot_ids(&self) -> &BootIds {
         &self.boot_ids
     }
 
@@ -90,13 +90,13 @@ impl Registration {
     }
 
     /// Returns the condition that keeps this node from serving, if it may need an operator.
-    pub(super) fn blocker(&self, cx: &Context) -> Option<Awaited> {
+    pub(super) fn blocker(&self, cx: &Context) -> Option<StartupBlocker> {
         if self.needs_readmission() {
-            return Some(Awaited::Admission);
+            return Some(StartupBlocker::Admission);
         }
         let is_checking_copy = !self.is_registered() && self.check.is_copied();
         let outstanding = is_checking_copy.then(|| self.check.outstanding(cx))?;
-        (!outstanding.is_empty()).then_some(Awaited::Words(outstanding))
+        (!outstanding.is_empty()).then_some(StartupBlocker::Confirmation(outstanding))
     }
 
     /// Advances the registration. Once the boot is registered, reverses a permanent failure of this
@@ -116,7 +116,7 @@ impl Registration {
             return;
         };
         if state == NodeState::Removed {
-            return cx.outbox.stop(Stopped::Removed);
+            return cx.outbox.stop(StopReason::Removed);
         }
         if registered_id != self.boot_ids.current() {
             return self.register(cx, now);
@@ -136,7 +136,7 @@ impl Registration {
         cx: &mut Context,
         now: Time,
         peer: NodeId,
-        response: Option<&Words>,
+        response: Option<&StatusResponse>,
     ) {
         if self.check.is_finished() {
             return;
@@ -170,8 +170,8 @@ impl Registration {
                     }
                 }
             }
-            Refused::NodeRemoved { .. } | Refused::NodeGoes { .. } => {
-                cx.outbox.stop(Stopped::Removed);
+            Refused::NodeRemoved { .. } | Refused::NodeDeparting { .. } => {
+                cx.outbox.stop(StopReason::Removed);
             }
             refused => {
                 tracing::warn!(%refused, "the cluster refused to register this node's start")
@@ -181,9 +181,14 @@ impl Registration {
 
     /// Handles the response to a readmission request. A readmitted node joins Raft with an empty
     /// log. It keeps its data, which shortens the rebuild.
-    pub(super) fn on_readmission(&mut self, cx: &mut Context, now: Time, response: Option<Joined>) {
+    pub(super) fn on_readmission(
+        &mut self,
+        cx: &mut Context,
+        now: Time,
+        response: Option<JoinResponse>,
+    ) {
         match response {
-            Some(Joined::Welcome(state)) => {
+            Some(JoinResponse::Accepted(state)) => {
                 if let Err(error) = cx.reset_log(now, &state) {
                     tracing::error!(%error, "cannot reset the metadata log after readmission");
                     return;
@@ -194,9 +199,13 @@ impl Registration {
                 self.candidates = Some(vec![self.boot_ids.current()]);
                 cx.peers.bootstrap = Some(*state);
             }
-            Some(Joined::Ask(leader, address)) => cx.set_leader_hint(Some((leader, address))),
-            Some(Joined::Refused(refused)) => self.on_refused(cx, refused),
-            Some(Joined::Lives(_) | Joined::NotNow) | None => cx.set_leader_hint(None),
+            Some(JoinResponse::Redirect(leader, address)) => {
+                cx.set_leader_hint(Some((leader, address)))
+            }
+            Some(JoinResponse::Refused(refused)) => self.on_refused(cx, refused),
+            Some(JoinResponse::MemberRunning(_) | JoinResponse::RetryLater) | None => {
+                cx.set_leader_hint(None)
+            }
         }
     }
 
@@ -207,7 +216,7 @@ impl Registration {
         {
             tracing::warn!(%error, "cannot record that peers know a later start of this node");
         }
-        cx.outbox.stop(Stopped::Superseded { generation });
+        cx.outbox.stop(StopReason::Superseded { generation });
     }
 
     fn needs_readmission(&self) -> bool {
@@ -218,11 +227,11 @@ impl Registration {
     fn register(&mut self, cx: &mut Context, now: Time) {
         if self.is_registered() {
             // INVARIANT cluster-2: this boot was registered, so the other boot id is a later one.
-            return cx.outbox.stop(Stopped::Replaced);
+            return cx.outbox.stop(StopReason::Replaced);
         }
         if self.needs_readmission() {
             return match self.sole_voter_deadline {
-                Some(deadline) if deadline <= now => cx.outbox.stop(Stopped::DecidedAlone),
+                Some(deadline) if deadline <= now => cx.outbox.stop(StopReason::StaleSoleVoter),
                 _ => self.request_readmission(cx, now),
             };
         }
@@ -323,7 +332,7 @@ impl Registration {
         }
         if let Some(to) = cx.route(now, self.is_leader(cx)) {
             let number = cx.outbox.start_rpc(PendingRpc::Readmit);
-            let join = Join(cx.info.as_new(cx.me, self.boot_ids.current()));
+            let join = JoinRequest(cx.info.to_new_node(cx.me, self.boot_ids.current()));
             cx.outbox.push(Effect::Join { to, number, join });
         }
     }

@@ -10,50 +10,45 @@
 //! ```
 
 use ringwood_types::Epoch;
-use ringwood_wire::{Encoded, Kind, Question, Reader, Writer, encoded_fields};
+use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer, encoded_fields};
 
 use super::quotas::Usage;
-use crate::anti_entropy::progress::{Backlog, Fill, Filled};
+use crate::anti_entropy::progress::{InboundStream, RepairBacklog, StreamTotals};
 
 /// The request for a [`NodeReport`].
 #[derive(Clone, Copy, Debug)]
-// rename: ReportRequest
-pub struct AskReport;
+pub struct ReportRequest;
 
 /// The state of a node that is not part of the topology.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-// rename: NodeReport
-pub struct Report {
+pub struct NodeReport {
     /// A description, for operators, of a problem that keeps the node from serving fully.
-    // rename: problem
-    pub trouble: Option<String>,
+    pub problem: Option<String>,
     /// The node's unfinished inbound streams.
-    // rename: streams
-    pub fills: Vec<Fill>,
+    pub streams: Vec<InboundStream>,
     /// See [`ClusterQuotas::usage`](crate::ClusterQuotas::usage).
     pub usage: Vec<Usage>,
     /// See [`Node::data_len`](crate::Node::data_len).
     pub data_len: u64,
     /// The node's outstanding anti-entropy work.
-    pub backlog: Backlog,
+    pub backlog: RepairBacklog,
     /// The totals of the node's finished inbound streams.
-    // rename: stream_totals
-    pub filled: Filled,
+    pub stream_totals: StreamTotals,
     /// The epoch of the topology by which the node serves. `None` if it is not serving.
     pub epoch: Option<Epoch>,
 }
 
-encoded_fields!(Report {
-    trouble,
-    fills,
+encoded_fields!(NodeReport {
+    problem,
+    streams,
     usage,
     data_len,
     backlog,
-    filled,
+    stream_totals,
     epoch
 });
 
-impl Encoded for AskReport {
+impl Encoded for ReportRequest {
     fn write(&self, _: &mut Writer) {}
 
     fn read(_: &mut Reader<'_>) -> Option<Self> {
@@ -61,8 +56,8 @@ impl Encoded for AskReport {
     }
 }
 
-impl Question for AskReport {
-    type Answer = Report;
+impl RpcRequest for ReportRequest {
+    type Answer = NodeReport;
     const KIND: Kind = Kind::AskReport;
     const ANSWER: Kind = Kind::Report;
 }

@@ -24,13 +24,13 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Partition, Replica, Stage};
-use ringwood_types::{Clock, Epoch, NodeId, PartitionId};
+use ringwood_types::{DotSet, Epoch, NodeId, PartitionId};
 
 use super::context::Context;
 use super::outbox::{PendingRpc, StatusPurpose};
 use crate::anti_entropy::scheduler::shared_partitions;
-use crate::anti_entropy::streaming::{Word, Words};
-use crate::identity::boot_ids::Starts;
+use crate::anti_entropy::streaming::{ReplicaStatus, StatusResponse};
+use crate::identity::boot_ids::BootIds;
 
 /// The number of requests to an unresponsive peer, counted while other peers respond.
 const ATTEMPTS: u32 = 2;
@@ -40,19 +40,17 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The condition that keeps a node from serving data, although it can reach peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-// rename: StartupBlocker
-pub enum Awaited {
+pub enum StartupBlocker {
     /// The data directory is a copy, and these members have not confirmed that it is up to date.
-    // rename: Confirmation
-    Words(Vec<NodeId>),
+    Confirmation(Vec<NodeId>),
     /// The data directory is or may be stale, and a majority of the voters must readmit the node.
     Admission,
 }
 
-impl fmt::Display for Awaited {
+impl fmt::Display for StartupBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Words(peers) => {
+            Self::Confirmation(peers) => {
                 let peers: Vec<String> = peers.iter().map(NodeId::to_string).collect();
                 write!(
                     f,
@@ -85,7 +83,7 @@ pub(super) struct RollbackCheck {
     /// may have been the one that was cut off.
     timeouts: BTreeMap<NodeId, u32>,
     /// The dots that peers have purged. All replicas had seen them, including the ones here.
-    purged: BTreeMap<PartitionId, Clock>,
+    purged: BTreeMap<PartitionId, DotSet>,
 }
 
 impl RollbackCheck {
@@ -160,8 +158,9 @@ impl RollbackCheck {
         let is_list_newer = (cx.metadata.topology()).is_some_and(|known| known.epoch() < *epoch);
         // A member that has failed or was removed after the copy was taken will never respond.
         let is_active = |peer: NodeId| {
-            (cx.member(peer))
-                .is_none_or(|node| node.state.lives() && (!is_list_newer || active.contains(&peer)))
+            (cx.member(peer)).is_none_or(|node| {
+                node.state.is_active() && (!is_list_newer || active.contains(&peer))
+            })
         };
         let may_skip = !self.is_copied && (cx.is_sole_voter() || !self.responded.is_empty());
         let is_done = |peer: NodeId| {
@@ -180,14 +179,19 @@ impl RollbackCheck {
 
     /// Records a peer's response. One that proves the directory stale does not count as received,
     /// so that the peer is asked again if the node fails to store that verdict.
-    pub(super) fn on_response(&mut self, peer: NodeId, response: &Words, proves_stale: bool) {
+    pub(super) fn on_response(
+        &mut self,
+        peer: NodeId,
+        response: &StatusResponse,
+        proves_stale: bool,
+    ) {
         if self.responded.is_empty() {
             self.timeouts.clear();
         }
-        if response.living.0 > self.active.0 {
-            self.active.clone_from(&response.living);
+        if response.active_members.0 > self.active.0 {
+            self.active.clone_from(&response.active_members);
         }
-        for status in &response.words {
+        for status in &response.statuses {
             let purged = self.purged.entry(status.partition).or_default();
             purged.merge(&status.purged);
         }
@@ -195,7 +199,7 @@ impl RollbackCheck {
             self.responded.remove(&peer);
         } else {
             self.responded.insert(peer);
-            self.is_inconclusive |= self.is_copied && response.told.is_none();
+            self.is_inconclusive |= self.is_copied && response.peer_watermark.is_none();
         }
     }
 
@@ -218,9 +222,9 @@ impl RollbackCheck {
             if at.loss_accepted || at.replicas.iter().all(|one| one.node == cx.me) {
                 return false;
             }
-            let local = cx.node.shared.store.told(id);
+            let local = cx.node.shared.store.status(id);
             let seen = local.known.clocks().seen();
-            local.stint.incarnation != Some(mine.incarnation)
+            local.replica.incarnation != Some(mine.incarnation)
                 || (self.purged.get(&id)).is_some_and(|purged| !seen.contains(purged))
         };
         let ids = topology.ring().partitions().iter();
@@ -229,13 +233,15 @@ impl RollbackCheck {
 }
 
 /// Returns whether a peer knows a watermark or a dot of this node that the disk does not have.
-pub(super) fn proves_stale(cx: &Context, boot_ids: &Starts, response: &Words) -> bool {
-    let has_later_dot = |status: &Word| {
-        let logged = cx.node.shared.store.logged(status.partition);
+pub(super) fn proves_stale(cx: &Context, boot_ids: &BootIds, response: &StatusResponse) -> bool {
+    let has_later_dot = |status: &ReplicaStatus| {
+        let logged = cx.node.shared.store.last_logged_dot(status.partition);
         let last = status.seen.last(logged.incarnation);
         // All dots of a settled incarnation count as seen, whether or not they were ever assigned.
         last != u64::MAX && last > logged.counter
     };
-    response.told.is_some_and(|change| boot_ids.lacks(change))
-        || response.words.iter().any(has_later_dot)
+    response
+        .peer_watermark
+        .is_some_and(|change| boot_ids.lacks(change))
+        || response.statuses.iter().any(has_later_dot)
 }

@@ -9,9 +9,9 @@ use ringwood_protocol::topology::Topology;
 use ringwood_types::{ClusterId, NodeId, PartitionId};
 
 use super::Cluster;
-use super::report::Report;
-use super::rollback_check::Awaited;
-use crate::anti_entropy::progress::Backlog;
+use super::report::NodeReport;
+use super::rollback_check::StartupBlocker;
+use crate::anti_entropy::progress::RepairBacklog;
 
 impl Cluster {
     /// Returns the id of this node.
@@ -53,9 +53,8 @@ impl Cluster {
 
     /// Returns the reason why members are not being marked as permanently failed, if there is one.
     #[must_use]
-    // rename: failure_guard
-    pub const fn brake(&self) -> Option<swim::Brake> {
-        self.cx.health.detector.brake()
+    pub const fn failure_guard(&self) -> Option<swim::FailureGuard> {
+        self.cx.health.detector.failure_guard()
     }
 
     /// Returns the peer addresses of all other known nodes, ordered by id.
@@ -68,8 +67,7 @@ impl Cluster {
     /// original. The original may still be running, and peers would treat it as superseded as soon
     /// as this process contacts them.
     #[must_use]
-    // rename: original_address
-    pub fn original(&self) -> Option<String> {
+    pub fn original_address(&self) -> Option<String> {
         let registered = &self.cx.member(self.cx.me)?.peer_address;
         let has_moved = *registered != self.cx.info.peer_address;
         (self.registration.is_copied() && has_moved).then(|| registered.clone())
@@ -77,8 +75,7 @@ impl Cluster {
 
     /// Returns the condition that keeps this node from serving data, other than unreachable peers.
     #[must_use]
-    // rename: startup_blocker
-    pub fn awaits(&self) -> Option<Awaited> {
+    pub fn startup_blocker(&self) -> Option<StartupBlocker> {
         self.registration.blocker(&self.cx)
     }
 
@@ -113,40 +110,39 @@ impl Cluster {
     /// Returns the longest time for which a partition of this node has not been scrubbed, or `None`
     /// if one has not been scrubbed since the node started.
     #[must_use]
-    // rename: scrub_age
-    pub fn audit_age(&self, now: Time) -> Option<Duration> {
+    pub fn scrub_age(&self, now: Time) -> Option<Duration> {
         self.anti_entropy.scrub_age(now, self.topology())
     }
 
     /// Returns the report that this node sends to peers and operators.
     #[must_use]
-    pub fn report(&self, now: Time) -> Report {
+    pub fn report(&self, now: Time) -> NodeReport {
         let (node, inbound) = (&self.cx.node, self.anti_entropy.inbound());
-        Report {
-            trouble: self.problem(),
-            fills: inbound.progress(now),
+        NodeReport {
+            problem: self.problem(),
+            streams: inbound.progress(now),
             usage: node.cluster_quotas().usage(),
             data_len: node.data_len(),
             backlog: self.backlog(now),
-            filled: inbound.totals(now),
+            stream_totals: inbound.totals(now),
             epoch: node.view().map(|view| view.epoch()),
         }
     }
 
     /// Returns the anti-entropy work that is outstanding on this node.
     #[must_use]
-    pub fn backlog(&self, now: Time) -> Backlog {
+    pub fn backlog(&self, now: Time) -> RepairBacklog {
         let (hints, seconds) = (self.cx.node.hints().backlog(), |age: Duration| {
             age.as_secs()
         });
-        Backlog {
+        RepairBacklog {
             hints: hints.count,
             hint_len: hints.len,
             hints_dropped: hints.dropped,
             keys_disputed: self.keys_disputed(),
             hint_age: hints.age(self.cx.node.now()).map(seconds),
             repair_age: self.repair_age(now).map(seconds),
-            audit_age: self.audit_age(now).map(seconds),
+            scrub_age: self.scrub_age(now).map(seconds),
         }
     }
 
@@ -155,7 +151,7 @@ impl Cluster {
         let engine = self.cx.node.engine();
         Some(if let Some(failure) = engine.failure() {
             format!("its store has failed: {failure}")
-        } else if let Some(blocker) = self.awaits() {
+        } else if let Some(blocker) = self.startup_blocker() {
             format!("it is not serving data: {blocker}")
         } else if engine.is_disk_full() {
             "its disk is full".to_owned()

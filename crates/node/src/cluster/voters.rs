@@ -137,7 +137,7 @@ impl<'a> Selection<'a> {
     /// leader, which is certainly running, goes last.
     fn demote(&mut self) -> Option<NodeId> {
         let spare = self.voters.iter().max_by_key(|node| {
-            let is_away = (!(self.is_healthy)(node.id), !node.state.lives());
+            let is_away = (!(self.is_healthy)(node.id), !node.state.is_active());
             let follows = Some(node.id) != self.leader;
             (is_away, self.badness(node), follows, node.id)
         });

@@ -21,42 +21,38 @@ mod write;
 
 use bytes::Bytes;
 use ringwood_protocol::Time;
-use ringwood_protocol::quorum::{Attempt, Failure, Standing};
+use ringwood_protocol::quorum::{Attempt, Failure, ReplicaTargets};
 use ringwood_types::{Epoch, NamespaceId, NodeId, PartitionId};
 
 use crate::eventual::replica::{PeerReply, PeerRequest};
-use crate::node::slow_peers::Work;
+use crate::node::slow_peers::OpClass;
 
-pub use batch::{BatchOverReplicas, ReplicatedBatch};
+pub use batch::{BatchCoordinator, PreparedBatch};
 pub(crate) use key::KeyOp;
-pub use key::{OverReplicas, Replicated};
-pub use read::ReadOf;
-pub use scan::{Gap, RangeOutcome, RangePage, ScanOf};
-pub use scan_request::{PageOverReplicas, ReplicatedPage};
+pub use key::{KeyCoordinator, PreparedKeyOp};
+pub use read::QuorumRead;
+pub use scan::{CoverageGap, QuorumScan, RangeOutcome, RangeQuery};
+pub use scan_request::{PreparedScan, ScanCoordinator};
 pub use state::KeyState;
-pub use write::WriteOf;
+pub use write::QuorumWrite;
 pub(crate) use write::Writes;
 
 /// A state machine that executes one request on a set of replicas.
-// rename: Coordinator
-pub trait Coordinate {
+pub trait Coordinator {
     /// The result for the client.
     type Outcome;
 
     /// Handles a replica's response to the request with this tag.
-    // rename: on_reply
-    fn told(&mut self, now: Time, tag: Tag, reply: PeerReply);
+    fn on_reply(&mut self, now: Time, tag: Tag, reply: PeerReply);
 
     /// Handles the expiry of the time returned by [`Coordinator::next_deadline`].
     fn wake(&mut self, now: Time);
 
     /// Supplies the replica set of a later epoch, in response to [`Effect::Renew`].
-    // rename: on_renewed
-    fn renewed(&mut self, now: Time, partition: PartitionId, targets: Standing);
+    fn on_renewed(&mut self, now: Time, partition: PartitionId, targets: ReplicaTargets);
 
     /// Reports that the client has stopped waiting for the reply.
-    // rename: on_abandoned
-    fn abandoned(&mut self, now: Time);
+    fn on_abandoned(&mut self, now: Time);
 
     /// Returns the next effect to perform. Effects must be performed in order.
     fn poll_effect(&mut self) -> Option<Effect<Self::Outcome>>;
@@ -69,16 +65,14 @@ pub trait Coordinate {
     fn bytes_held(&self) -> usize;
 
     /// Reports that the request with this tag will get no response.
-    // rename: on_failure
-    fn failed(&mut self, now: Time, tag: Tag, failure: Failure) {
-        self.told(now, tag, PeerReply::Failed(failure));
+    fn on_failure(&mut self, now: Time, tag: Tag, failure: Failure) {
+        self.on_reply(now, tag, PeerReply::Failed(failure));
     }
 }
 
 /// A key with its namespace and partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: KeyLocation
-pub struct Place {
+pub struct KeyLocation {
     /// The namespace of the key.
     pub namespace: NamespaceId,
     /// The partition of the key.
@@ -109,12 +103,11 @@ impl Tag {
 
     /// Returns whether the request is a read or a write.
     #[must_use]
-    // rename: op_class
-    pub const fn work(&self) -> Work {
+    pub const fn op_class(&self) -> OpClass {
         match self.kind {
-            RequestKind::Read | RequestKind::Range => Work::Read,
+            RequestKind::Read | RequestKind::Range => OpClass::Read,
             RequestKind::Mint | RequestKind::Store | RequestKind::Hint | RequestKind::Repair => {
-                Work::Write
+                OpClass::Write
             }
         }
     }
@@ -134,8 +127,7 @@ enum RequestKind {
 #[derive(Debug)]
 pub enum Effect<O> {
     /// Send a request to a replica, which may be this node.
-    // rename: Send
-    Ask {
+    Send {
         /// The replica.
         to: NodeId,
         /// The tag to pass back with the response.
@@ -159,7 +151,7 @@ impl<O> Effect<O> {
     /// Converts the outcome of a `Reply` effect and leaves other effects unchanged.
     pub(crate) fn map<P>(self, convert: impl FnOnce(O) -> P) -> Effect<P> {
         match self {
-            Self::Ask { to, tag, request } => Effect::Ask { to, tag, request },
+            Self::Send { to, tag, request } => Effect::Send { to, tag, request },
             Self::Renew { partition, epoch } => Effect::Renew { partition, epoch },
             Self::Reply(outcome) => Effect::Reply(convert(outcome)),
         }

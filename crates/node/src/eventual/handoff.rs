@@ -21,21 +21,20 @@
 
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{ReadTier, Ticket};
-use ringwood_protocol::handoff::{Handed, Pile};
+use ringwood_protocol::handoff::{HandoffResult, HintQueue};
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::{Epoch, NodeId, PartitionId};
-use ringwood_wire::{Encoded, Kind, Question, encoded_fields};
+use ringwood_wire::{Encoded, Kind, RpcRequest, encoded_fields};
 
 use crate::error::NodeError;
-use crate::eventual::replica::{PeerReply, PeerRequest, Serving};
-use crate::identity::watermark::DiskMark;
+use crate::eventual::replica::{PeerReply, PeerRequest, ReplicaExecution};
+use crate::identity::watermark::DurableWatermark;
 use crate::node::Node;
-use crate::storage::hint_store::{Hint, HintsWaiting};
+use crate::storage::hint_store::{Hint, HintBacklog};
 
 /// A request that delivers hints to their replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: HintDelivery
-pub struct HandOver {
+pub struct HintDelivery {
     /// The topology epoch that the holder has applied.
     pub epoch: Epoch,
     /// The partition of the hints' keys.
@@ -46,63 +45,58 @@ pub struct HandOver {
 
 /// A replica's response to a [`HintDelivery`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-// rename: HintDeliveryResponse
-pub struct HandedOver {
+pub struct HintDeliveryResponse {
     /// The results for a prefix of the hints: `true` if the hint is durable, `false` if it is
     /// rejected permanently. `None` if the replica cannot accept hints at the moment.
     pub taken: Option<Vec<bool>>,
     /// The replica's durability watermark.
-    pub mark: DiskMark,
+    pub mark: DurableWatermark,
 }
 
-encoded_fields!(HandOver {
+encoded_fields!(HintDelivery {
     epoch,
     partition,
     hints
 });
-encoded_fields!(HandedOver { taken, mark });
+encoded_fields!(HintDeliveryResponse { taken, mark });
 
-impl HandedOver {
+impl HintDeliveryResponse {
     /// Returns whether the replica is missing writes that only anti-entropy can supply, because the
     /// holder dropped hints or the replica rejected some. `None` if it accepted no hints.
     #[must_use]
-    // rename: needs_repair
-    pub fn is_gap(&self, delivery: &HandOver) -> Option<bool> {
+    pub fn needs_repair(&self, delivery: &HintDelivery) -> Option<bool> {
         let taken = self.taken.as_ref()?;
         Some(delivery.hints.is_empty() || taken.contains(&false))
     }
 }
 
-impl Question for HandOver {
-    type Answer = HandedOver;
+impl RpcRequest for HintDelivery {
+    type Answer = HintDeliveryResponse;
     const KIND: Kind = Kind::HandOver;
     const ANSWER: Kind = Kind::HandedOver;
 }
 
 /// A page of a hint queue whose delivery is in progress.
 #[derive(Clone, Debug)]
-// rename: HintPage
-pub struct HandingOver {
-    queue: Pile,
+pub struct HintPage {
+    queue: HintQueue,
     hints: Vec<Hint>,
     /// The number of dropped hints that the replica has not been informed of.
     dropped: u64,
     epoch: Epoch,
 }
 
-impl HandingOver {
+impl HintPage {
     /// Returns the replica to deliver the page to.
     #[must_use]
-    // rename: target
-    pub const fn to(&self) -> NodeId {
+    pub const fn target(&self) -> NodeId {
         self.queue.target
     }
 
     /// Returns the request that delivers the page.
     #[must_use]
-    // rename: request
-    pub fn question(&self) -> HandOver {
-        HandOver {
+    pub fn request(&self) -> HintDelivery {
+        HintDelivery {
             epoch: self.epoch,
             partition: self.queue.partition,
             hints: self.hints.iter().map(|hint| hint.request.clone()).collect(),
@@ -127,21 +121,26 @@ impl Node {
 impl HintedHandoff<'_> {
     /// Returns the number, size and age of the hints that this node stores for others.
     #[must_use]
-    pub fn backlog(self) -> HintsWaiting {
-        self.node.shared.hints.waiting()
+    pub fn backlog(self) -> HintBacklog {
+        self.node.shared.hints.backlog()
     }
 
     /// Reads the next page of a hint queue. Waits for the disk.
     ///
     /// # Errors
     /// The final result of this delivery attempt, if there is nothing to send.
-    pub fn next_page(self, now: UnixMillis, queue: Pile) -> Result<HandingOver, Handed> {
-        let view = self.node.view().ok_or(Handed::NotNow)?;
-        let (hints, dropped) = self.node.shared.hints.next(queue).map_err(postpone)?;
+    pub fn next_page(self, now: UnixMillis, queue: HintQueue) -> Result<HintPage, HandoffResult> {
+        let view = self.node.view().ok_or(HandoffResult::NotNow)?;
+        let (hints, dropped) = self
+            .node
+            .shared
+            .hints
+            .read_oldest(queue)
+            .map_err(postpone)?;
         if hints.is_empty() && dropped == 0 {
-            return Err(Handed::All);
+            return Err(HandoffResult::All);
         }
-        let page = HandingOver {
+        let page = HintPage {
             queue,
             hints,
             dropped,
@@ -155,54 +154,54 @@ impl HintedHandoff<'_> {
     }
 
     /// INVARIANT handoff-node-1: moves a page to the queues of all current replicas.
-    fn requeue(self, now: UnixMillis, page: &HandingOver, replicas: &[NodeId]) -> Handed {
+    fn requeue(self, now: UnixMillis, page: &HintPage, replicas: &[NodeId]) -> HandoffResult {
         let hints = &self.node.shared.hints;
-        let Pile { partition, .. } = page.queue;
+        let HintQueue { partition, .. } = page.queue;
         for &target in replicas {
-            let queue = Pile { target, partition };
+            let queue = HintQueue { target, partition };
             if page.hints.is_empty() {
-                hints.drop_for(queue);
+                hints.record_dropped(queue);
             }
             for hint in &page.hints {
-                if let Err(error) = hints.keep(queue, &hint.request, now, || false) {
+                if let Err(error) = hints.append(queue, &hint.request, now, || false) {
                     return postpone(error);
                 }
             }
         }
-        let response = HandedOver {
+        let response = HintDeliveryResponse {
             taken: Some(vec![true; page.hints.len()]),
-            mark: DiskMark::default(),
+            mark: DurableWatermark::default(),
         };
         self.acknowledge(page, response)
     }
 
     /// Deletes the hints of a page that the replica has stored or rejected permanently.
-    pub fn acknowledge(self, page: &HandingOver, response: HandedOver) -> Handed {
+    pub fn acknowledge(self, page: &HintPage, response: HintDeliveryResponse) -> HandoffResult {
         let shared = &self.node.shared;
-        let HandingOver { queue, dropped, .. } = *page;
-        shared.disk_marks.hear(response.mark);
+        let HintPage { queue, dropped, .. } = *page;
+        shared.disk_marks.record(response.mark);
         let Some(results) = response.taken else {
-            return Handed::NotNow;
+            return HandoffResult::NotNow;
         };
         let removed = match page.hints.is_empty() {
-            true => shared.hints.told(queue, dropped),
+            true => shared.hints.acknowledge_dropped(queue, dropped),
             false => {
                 let done = page.hints.len().min(results.len());
                 let rejected = results[..done].iter().filter(|&&stored| !stored).count();
                 shared
                     .hints
-                    .let_go(queue, &page.hints[..done], rejected as u64)
+                    .remove(queue, &page.hints[..done], rejected as u64)
             }
         };
         match removed {
-            Ok(0) if !page.hints.is_empty() => Handed::NotNow,
-            Ok(len) => Handed::Some(len),
+            Ok(0) if !page.hints.is_empty() => HandoffResult::NotNow,
+            Ok(len) => HandoffResult::Some(len),
             Err(error) => postpone(error),
         }
     }
 
     /// Stores, in order, the hints that another node delivers to this one. Waits for the disk.
-    pub fn receive(self, now: UnixMillis, delivery: &HandOver) -> HandedOver {
+    pub fn receive(self, now: UnixMillis, delivery: &HintDelivery) -> HintDeliveryResponse {
         let (me, partition) = (self.node.identity().node, delivery.partition);
         let view = self.node.view().filter(|view| {
             // INVARIANT handoff-node-2.
@@ -211,7 +210,7 @@ impl HintedHandoff<'_> {
                 && view.replicas(partition).contains(me)
         });
         let Some(view) = view else {
-            return HandedOver::default();
+            return HintDeliveryResponse::default();
         };
         let epoch = view.replicas(partition).epoch();
         // Submit all hints before waiting for the first, so that they share a group commit.
@@ -222,15 +221,15 @@ impl HintedHandoff<'_> {
         let submitted: Vec<_> = submit.collect();
         let db = self.node.engine();
         let results = submitted.into_iter().map(|(ticket, reply)| {
-            let written = ticket.map_or(Ok(()), |ticket| db.finish(ticket).map(drop));
-            match reply.once(written) {
+            let written = ticket.map_or(Ok(()), |ticket| db.wait_for(ticket).map(drop));
+            match reply.after_write(written) {
                 PeerReply::Stored(_) => Some(true),
                 // INVARIANT handoff-node-2.
                 PeerReply::Failed(Failure::Refused) if db.failure().is_none() => Some(false),
                 _ => None,
             }
         });
-        HandedOver {
+        HintDeliveryResponse {
             taken: Some(results.map_while(|result| result).collect()),
             mark: self.node.replica().watermark(),
         }
@@ -248,23 +247,25 @@ impl HintedHandoff<'_> {
         let mut execution = self.node.replica().serve_from(now, request, ReadTier::Disk);
         loop {
             execution = match execution {
-                Serving::Reply(reply) => return (None, reply),
-                Serving::Persisting(ticket, reply) => return (Some(ticket), reply),
-                Serving::Behind(ticket, deferred) => {
+                ReplicaExecution::Reply(reply) => return (None, reply),
+                ReplicaExecution::Pending(ticket, reply) => return (Some(ticket), reply),
+                ReplicaExecution::Behind(ticket, deferred) => {
                     // The request can be retried whether the pending write succeeded or failed.
-                    let _ = self.node.engine().finish(ticket);
+                    let _ = self.node.engine().wait_for(ticket);
                     deferred.run(now)
                 }
-                Serving::Blocking(deferred) => deferred.run(now),
-                Serving::Early(_) => return (None, PeerReply::Failed(Failure::Overloaded)),
+                ReplicaExecution::Blocking(deferred) => deferred.run(now),
+                ReplicaExecution::Early(_) => {
+                    return (None, PeerReply::Failed(Failure::Overloaded));
+                }
             };
         }
     }
 }
 
 /// Logs a local error and leaves the hints for a later attempt.
-fn postpone(error: impl Into<NodeError>) -> Handed {
+fn postpone(error: impl Into<NodeError>) -> HandoffResult {
     let error = error.into();
     tracing::warn!(%error, "hinted handoff failed and will be retried");
-    Handed::NotNow
+    HandoffResult::NotNow
 }

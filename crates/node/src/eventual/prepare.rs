@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_types::PartitionId;
 
-use super::coordinator::{KeyOp, Replicated, ReplicatedBatch, ReplicatedPage, Writes};
+use super::coordinator::{KeyOp, PreparedBatch, PreparedKeyOp, PreparedScan, Writes};
 use super::replica::Payload;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
@@ -21,9 +21,9 @@ use crate::validate::{ValidatedScan, ValidatedWrite, Validator};
 pub(crate) enum Prepared {
     /// The reply needs no replica.
     Reply(Reply),
-    Key(Box<Replicated>),
-    Scan(Box<ReplicatedPage>),
-    Batch(Box<ReplicatedBatch>),
+    Key(Box<PreparedKeyOp>),
+    Scan(Box<PreparedScan>),
+    Batch(Box<PreparedBatch>),
     /// Validation has to read from the disk, so the request must run again on a blocking thread.
     NeedsDisk(Request, ExecutionContext),
 }
@@ -77,7 +77,7 @@ pub(crate) fn request(
             shared.counters.keys_deleted.add(1);
             write(node, request, validated, consistency)
         }
-        Request::Count {
+        Request::Increment {
             namespace,
             key,
             by,
@@ -94,7 +94,7 @@ pub(crate) fn request(
             ref namespace,
             ref items,
             ..
-        } => Ok(match ReplicatedBatch::new(node, namespace, items, cx)? {
+        } => Ok(match PreparedBatch::new(node, namespace, items, cx)? {
             Some(batch) => Prepared::Batch(Box::new(batch)),
             None => Prepared::NeedsDisk(request, cx),
         }),
@@ -168,7 +168,7 @@ fn key_op(
     let Some(targets) = node.placement().targets(location.1) else {
         return Err(NodeError::NoView);
     };
-    let op = Replicated::new(node.clone(), targets, location, consistency, op);
+    let op = PreparedKeyOp::new(node.clone(), targets, location, consistency, op);
     Ok(Prepared::Key(Box::new(op)))
 }
 
@@ -186,6 +186,6 @@ fn page(
         return Ok(Prepared::Reply(Reply::Page(Page::default())));
     }
     let level = cx.consistency.read;
-    let scan = ReplicatedPage::new(node.clone(), namespace, (scan, validated), level, cx.now);
+    let scan = PreparedScan::new(node.clone(), namespace, (scan, validated), level, cx.now);
     Ok(Prepared::Scan(Box::new(scan)))
 }

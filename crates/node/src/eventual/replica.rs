@@ -12,7 +12,7 @@ mod range;
 mod serve;
 
 pub use message::{
-    Found, GroupRequest, Keep, KeyRequest, Marked, Payload, PeerReply, PeerRequest, RangePart,
-    RangeRequest, ReplicaRequest, WriteGroup,
+    GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, RangePart, RangeRequest,
+    ReplicaRecord, ReplicaRequest, ReplyEnvelope, StoreHint, WriteGroup,
 };
-pub use serve::{Deferred, ReplicaHandler, Serving};
+pub use serve::{Deferred, ReplicaExecution, ReplicaHandler};

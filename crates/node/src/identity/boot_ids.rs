@@ -30,8 +30,7 @@ const NO_DIRECTORY: Option<u64> = Some(0);
 
 /// The boots of a node, including the current one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-// rename: BootIds
-pub(crate) struct Starts {
+pub(crate) struct BootIds {
     generation: u64,
     /// The last boot id that is known to be registered, or 0 if the disk is marked as stale.
     registered: u64,
@@ -47,7 +46,7 @@ pub(crate) struct Starts {
     directory_id: Option<u64>,
 }
 
-encoded_fields!(Starts {
+encoded_fields!(BootIds {
     generation,
     registered,
     generated,
@@ -56,7 +55,7 @@ encoded_fields!(Starts {
     directory_id
 });
 
-impl Starts {
+impl BootIds {
     /// Adds the initial record of a member to `batch`. The cluster has registered `boot_id` for the
     /// node, and knows earlier boots up to `generation`.
     pub(crate) fn put_first(
@@ -76,8 +75,7 @@ impl Starts {
     }
 
     /// Returns whether the store has a record of boots, which only cluster members have.
-    // rename: exist
-    pub(crate) fn are_there(system: &Keyspace) -> ringwood_lsm::Result<bool> {
+    pub(crate) fn exist(system: &Keyspace) -> ringwood_lsm::Result<bool> {
         Ok(system.get(KEY)?.is_some())
     }
 
@@ -97,16 +95,14 @@ impl Starts {
     }
 
     /// Returns whether the disk is marked as stale and has not been readmitted since.
-    // rename: is_stale
-    pub(crate) const fn is_outdated(&self) -> bool {
+    pub(crate) const fn is_stale(&self) -> bool {
         self.registered == 0
     }
 
     /// Durably records the last change that the registered boot left on the disk. Must be called
     /// before any other write. `is_untouched` means that nothing was written after the node's clean
     /// shutdown.
-    // rename: record_last_change
-    pub(crate) fn note_held(
+    pub(crate) fn record_last_change(
         db: &Db,
         system: &Keyspace,
         is_untouched: bool,
@@ -275,12 +271,15 @@ mod tests {
             .create_keyspace("system", KeyspaceOptions::default())
             .unwrap();
         let random = SeededRandom::new(1);
-        let begin_at = |now| Starts::begin(&db, &system, &random, now).unwrap();
+        let begin_at = |now| BootIds::begin(&db, &system, &random, now).unwrap();
         let begin = || begin_at(0);
         let mut first = begin();
         first.mark_registered(&db, &system, None).unwrap();
         let (second, third) = (begin(), begin());
-        assert_eq!([&first, &second, &third].map(Starts::generation), [1, 2, 3]);
+        assert_eq!(
+            [&first, &second, &third].map(BootIds::generation),
+            [1, 2, 3]
+        );
         // The second boot may have been registered without learning of it.
         assert!(third.candidates().contains(&first.current()));
         assert!(third.candidates().contains(&second.current()));

@@ -29,15 +29,14 @@ const DISKS_MAX: usize = 10_000;
 
 /// The sequence number up to which a disk is durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-// rename: DurableWatermark
-pub struct DiskMark {
+pub struct DurableWatermark {
     /// The id of the disk and of all its copies, or 0 if the node is not a cluster member.
     pub disk: u64,
     /// All changes up to and including this sequence number are durable.
     pub change: u64,
 }
 
-encoded_fields!(DiskMark { disk, change });
+encoded_fields!(DurableWatermark { disk, change });
 
 const KEY: &[u8] = b"marks";
 
@@ -48,7 +47,7 @@ struct Stored {
     /// run since and the record is out of date.
     after: u64,
     is_complete: bool,
-    received: Vec<DiskMark>,
+    received: Vec<DurableWatermark>,
 }
 
 encoded_fields!(Stored {
@@ -59,8 +58,7 @@ encoded_fields!(Stored {
 
 /// This node's disk id, and the watermarks that it has received from its peers.
 #[derive(Debug, Default)]
-// rename: Watermarks
-pub(crate) struct DiskMarks {
+pub(crate) struct Watermarks {
     /// The id of this node's disk.
     own: AtomicU64,
     /// The highest watermark received, by disk id.
@@ -69,10 +67,9 @@ pub(crate) struct DiskMarks {
     is_complete: bool,
 }
 
-impl DiskMarks {
+impl Watermarks {
     /// Creates the empty, complete set of a node that has never been a cluster member.
-    // rename: empty
-    pub(crate) fn none() -> Self {
+    pub(crate) fn empty() -> Self {
         Self {
             is_complete: true,
             ..Self::default()
@@ -81,8 +78,7 @@ impl DiskMarks {
 
     /// Reads the watermarks that a clean shutdown has stored. Returns `None` if there are none, or
     /// if the store has been written since.
-    // rename: load
-    pub(crate) fn at_rest(db: &Db, system: &Keyspace) -> ringwood_lsm::Result<Option<Self>> {
+    pub(crate) fn load(db: &Db, system: &Keyspace) -> ringwood_lsm::Result<Option<Self>> {
         let stored = system.get(KEY)?;
         let known = stored.and_then(|stored| Stored::decode(&stored).ok());
         let last = db.open_report().last_change.get();
@@ -100,10 +96,9 @@ impl DiskMarks {
     }
 
     /// Durably stores the watermarks. This must be the last write before the store is closed.
-    // rename: save
-    pub(crate) fn rest(&self, db: &Db, system: &Keyspace) -> ringwood_lsm::Result<()> {
+    pub(crate) fn save(&self, db: &Db, system: &Keyspace) -> ringwood_lsm::Result<()> {
         let received = self.received.load();
-        let mark = |(&disk, change): (&u64, &Arc<AtomicU64>)| DiskMark {
+        let mark = |(&disk, change): (&u64, &Arc<AtomicU64>)| DurableWatermark {
             disk,
             change: change.load(Relaxed),
         };
@@ -119,10 +114,10 @@ impl DiskMarks {
     }
 
     /// Returns this node's watermark, given that all changes up to `change` are synced.
-    pub(crate) fn own(&self, change: u64) -> DiskMark {
+    pub(crate) fn own(&self, change: u64) -> DurableWatermark {
         match self.own.load(Relaxed) {
-            0 => DiskMark::default(),
-            disk => DiskMark { disk, change },
+            0 => DurableWatermark::default(),
+            disk => DurableWatermark { disk, change },
         }
     }
 
@@ -132,8 +127,7 @@ impl DiskMarks {
     }
 
     /// Records a watermark that a peer has sent.
-    // rename: record
-    pub(crate) fn hear(&self, mark: DiskMark) {
+    pub(crate) fn record(&self, mark: DurableWatermark) {
         if mark.disk == 0 {
             return;
         }
@@ -155,8 +149,7 @@ impl DiskMarks {
 
     /// Returns the highest watermark received from a disk: 0 if there was none, and `None` if this
     /// node may have lost it.
-    // rename: highest
-    pub(crate) fn heard(&self, disk: u64) -> Option<u64> {
+    pub(crate) fn highest(&self, disk: u64) -> Option<u64> {
         let received = self.received.load();
         let received = received.get(&disk).map(|change| change.load(Relaxed));
         received.or(self.is_complete.then_some(0))

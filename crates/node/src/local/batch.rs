@@ -10,11 +10,11 @@ use ringwood_lsm::{Durability, ReadTier, Ticket};
 use ringwood_types::{Record, Version};
 
 use super::Progress;
-use super::pending_write::{BatchReply, DurableReply, Persisting};
+use super::pending_write::{BatchReply, DurableReply, PendingWrite};
 use crate::error::NodeError;
 use crate::namespace::Namespace;
-use crate::node::Shared;
-use crate::replica_acks::Answered;
+use crate::node::NodeInner;
+use crate::replica_acks::ReplicaAcks;
 use crate::request::{BatchItem, ExecutionContext, KeyReply, Reply};
 use crate::storage::{Change, Entry, Write, Written};
 use crate::validate::{BatchPlan, ItemResult};
@@ -25,7 +25,7 @@ const MULTI_GET_KEYS: usize = 16;
 
 /// Executes a batch. An error rejects the batch as a whole.
 pub(super) fn execute(
-    shared: &Arc<Shared>,
+    shared: &Arc<NodeInner>,
     namespace: &Namespace,
     items: &[BatchItem],
     durability: Option<Durability>,
@@ -48,7 +48,7 @@ pub(super) fn execute(
 }
 
 struct LocalBatch<'a> {
-    shared: &'a Arc<Shared>,
+    shared: &'a Arc<NodeInner>,
     namespace: &'a Namespace,
     plan: BatchPlan<'a>,
 }
@@ -145,7 +145,7 @@ impl LocalBatch<'_> {
         let writes = self.plan.writes.iter().zip(written);
         for (&item, (write, written)) in self.plan.write_items.iter().zip(writes) {
             let location = (namespace.id(), write.partition);
-            let reply = KeyReply::of_write(location, written, Answered::default());
+            let reply = KeyReply::of_write(location, written, ReplicaAcks::default());
             self.plan.results[item] = Some(Ok(reply));
         }
         let reply = BatchReply {
@@ -153,7 +153,7 @@ impl LocalBatch<'_> {
             dependents,
         };
         let reply = DurableReply::Batch(reply);
-        Progress::Pending(Persisting::new(Arc::clone(shared), ticket, reply))
+        Progress::Pending(PendingWrite::new(Arc::clone(shared), ticket, reply))
     }
 
     /// Returns the indexes of the items that fail if the write fails.

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use ringwood_lsm::{Error, Ticket};
 
 use crate::error::NodeError;
-use crate::node::Shared;
+use crate::node::NodeInner;
 use crate::request::{KeyReply, Reply};
 
 /// A reply that becomes available when its write is durable.
@@ -17,12 +17,11 @@ use crate::request::{KeyReply, Reply};
 /// not cancel the write.
 #[derive(Debug)]
 #[must_use = "the write is not acknowledged before this completes"]
-// rename: PendingWrite
-pub struct Persisting {
+pub struct PendingWrite {
     ticket: Ticket,
     /// Taken when the ticket completes.
     reply: Option<DurableReply>,
-    shared: Arc<Shared>,
+    shared: Arc<NodeInner>,
 }
 
 /// The reply to send if the write succeeds.
@@ -32,8 +31,8 @@ pub(super) enum DurableReply {
     Batch(BatchReply),
 }
 
-impl Persisting {
-    pub(super) fn new(shared: Arc<Shared>, ticket: Ticket, reply: DurableReply) -> Self {
+impl PendingWrite {
+    pub(super) fn new(shared: Arc<NodeInner>, ticket: Ticket, reply: DurableReply) -> Self {
         Self {
             ticket,
             reply: Some(reply),
@@ -51,7 +50,7 @@ impl Persisting {
     }
 }
 
-impl Future for Persisting {
+impl Future for PendingWrite {
     type Output = Result<Reply, NodeError>;
 
     /// # Panics
@@ -64,7 +63,7 @@ impl Future for Persisting {
 }
 
 fn finish(
-    shared: &Shared,
+    shared: &NodeInner,
     written: Result<(), Error>,
     reply: DurableReply,
 ) -> Result<Reply, NodeError> {

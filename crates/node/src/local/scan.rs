@@ -16,14 +16,14 @@ use ringwood_env::UnixMillis;
 use crate::cursor::Position;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
-use crate::node::Shared;
+use crate::node::NodeInner;
 use crate::request::{Page, Scan};
-use crate::scan::{Bounds, Merge, Range, Shown};
+use crate::scan::{Bounds, Merge, Projection, Range};
 use crate::validate::ValidatedScan;
 
 /// Reads one page. May wait for the disk.
 pub(crate) fn read_page(
-    shared: &Shared,
+    shared: &NodeInner,
     namespace: &Namespace,
     scan: &Scan,
     now: UnixMillis,
@@ -38,19 +38,19 @@ pub(crate) fn read_page(
         return Ok(Page::default());
     }
     let shown = match scan.keys_only {
-        true => Shown::Keys,
-        false => Shown::Entries,
+        true => Projection::Keys,
+        false => Projection::Entries,
     };
     let merge = resume(shared, namespace, bounds, at.as_ref(), shown, now)?;
     fill_page(shared, merge, scan.limit, len_max, range, now)
 }
 
 fn resume(
-    shared: &Shared,
+    shared: &NodeInner,
     namespace: &Namespace,
     bounds: Bounds,
     at: Option<&Position>,
-    shown: Shown,
+    shown: Projection,
     now: UnixMillis,
 ) -> Result<Merge, NodeError> {
     // INVARIANT scan-2
@@ -73,7 +73,7 @@ fn resume(
 }
 
 fn fill_page(
-    shared: &Shared,
+    shared: &NodeInner,
     mut merge: Merge,
     limit: usize,
     len_max: usize,
@@ -98,7 +98,7 @@ fn fill_page(
                 warm: 0,
                 last: last.key.to_vec(),
             };
-            let at = shared.parked.park(merge, at, now);
+            let at = shared.parked.insert(merge, at, now);
             Some(at.encode(&shared.identity.secret))
         }
         _ => None,

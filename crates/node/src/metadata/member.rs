@@ -18,7 +18,7 @@ use std::time::Duration;
 use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, Ticket};
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::{
-    self, Change, Entry, Group, Index, Message, Outcome, Payload, Persist, ProposalId, Status,
+    self, Change, Entry, Index, Message, Outcome, Payload, Persist, ProposalId, RaftNode, Status,
     Stored, Term, Tuning,
 };
 use ringwood_protocol::topology::{self, CommandId, Request, Topology, View};
@@ -40,7 +40,7 @@ const MERGED_LEN_MAX: usize = 64 << 10;
 pub struct Metadata {
     db: Db,
     log: MetadataLog,
-    raft: Group,
+    raft: RaftNode,
     /// `None` until the first snapshot has arrived.
     topology: Option<Topology>,
     applied: Index,
@@ -118,19 +118,17 @@ pub enum Effect {
     /// The topology has changed.
     View(Arc<View>),
     /// The result of a command that was proposed to this member.
-    Decided(CommandId, Decided),
+    Decided(CommandId, ProposalResult),
 }
 
 /// The result of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: ProposalResult
-pub enum Decided {
+pub enum ProposalResult {
     /// The command was committed, and every member applies or refuses it with this outcome.
     Outcome(topology::Outcome),
     /// The command was not appended, because this member is not the leader. It may be proposed to
     /// the leader.
-    // rename: NotLeader
-    NotHere,
+    NotLeader,
     /// The outcome is unknown. The command may be proposed again under the same id.
     Unknown,
 }
@@ -208,7 +206,7 @@ impl Metadata {
             Index::ZERO => None,
             _ => Some(Topology::from_snapshot(&stored.snapshot.state).map_err(damaged)?),
         };
-        let raft = Group::restore(me, seed, now, stored, tuning).map_err(damaged)?;
+        let raft = RaftNode::restore(me, seed, now, stored, tuning).map_err(damaged)?;
         let mut member = Self {
             db,
             log,
@@ -449,11 +447,11 @@ impl Metadata {
         };
         let decided = match outcome {
             Outcome::Applied(index) => match self.outcomes.remove(&index) {
-                Some(outcome) => Decided::Outcome(outcome),
-                None => Decided::Unknown,
+                Some(outcome) => ProposalResult::Outcome(outcome),
+                None => ProposalResult::Unknown,
             },
-            Outcome::NotApplied => Decided::NotHere,
-            Outcome::Unknown => Decided::Unknown,
+            Outcome::NotApplied => ProposalResult::NotLeader,
+            Outcome::Unknown => ProposalResult::Unknown,
         };
         if self.proposed.is_empty() {
             self.outcomes.clear();

@@ -206,8 +206,7 @@ impl Policy {
     /// Fills in the fields that follow from others: a namespace of sets gets the routing that sets
     /// need.
     #[must_use]
-    // rename: normalized
-    pub fn settled(mut self) -> Self {
+    pub fn normalized(mut self) -> Self {
         if self.conflicts.has_sets() && self.routing == Routing::default() {
             self.routing = SET_ROUTING;
         }
@@ -326,7 +325,7 @@ mod tests {
             ..policy()
         };
         assert_eq!(refused(scattered.clone()), "routing");
-        scattered.settled().check().unwrap();
+        scattered.normalized().check().unwrap();
         let fading = Policy {
             conflicts: ConflictPolicy::PnCounter,
             default_ttl: Some(1),
@@ -338,7 +337,7 @@ mod tests {
             default_ttl: Some(1),
             ..policy()
         };
-        assert_eq!(refused(shrinking.settled()), "default_ttl");
+        assert_eq!(refused(shrinking.normalized()), "default_ttl");
         for ttl in [0, TTL_SECONDS_MAX.unsigned_abs() + 1, u64::MAX] {
             let expiring = Policy {
                 default_ttl: Some(ttl),

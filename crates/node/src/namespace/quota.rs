@@ -74,8 +74,7 @@ pub(crate) struct RateShare {
 
 impl RateShare {
     /// Counts a request and returns this node's share of `limit`.
-    // rename: record_request
-    pub(crate) fn ask(&self, limit: u64, cost: u64) -> u64 {
+    pub(crate) fn record_request(&self, limit: u64, cost: u64) -> u64 {
         self.requests.fetch_add(cost, Relaxed);
         limit.saturating_sub(self.remote.load(Relaxed)).max(1)
     }
@@ -139,31 +138,29 @@ impl Default for SizeEstimate {
 impl SizeEstimate {
     /// Returns the estimated size across the cluster, counting each key once.
     pub(crate) fn bytes(&self) -> u64 {
-        self.here().saturating_add_signed(self.remote.load(Relaxed))
+        self.local_bytes()
+            .saturating_add_signed(self.remote.load(Relaxed))
     }
 
     pub(crate) fn set_in_cluster(&self, bytes: u64) {
-        let more = bytes.checked_signed_diff(self.here());
+        let more = bytes.checked_signed_diff(self.local_bytes());
         self.remote.store(more.unwrap_or(i64::MAX), Relaxed);
     }
 
     /// Returns the estimated size on this node.
-    // rename: local_bytes
-    pub(crate) fn here(&self) -> u64 {
+    pub(crate) fn local_bytes(&self) -> u64 {
         self.measured
             .load(Relaxed)
             .saturating_add(self.put.load(Relaxed))
     }
 
     /// Returns whether the estimate includes unflushed writes, which may already be obsolete.
-    // rename: has_unflushed_writes
-    pub(crate) fn is_guessed(&self) -> bool {
+    pub(crate) fn has_unflushed_writes(&self) -> bool {
         self.put.load(Relaxed) > 0
     }
 
     /// Records that a write shrinks a value by `by` bytes.
-    // rename: record_shrink
-    pub(crate) fn shorten(&self, by: usize) {
+    pub(crate) fn record_shrink(&self, by: usize) {
         self.written.fetch_add(by as u64, Relaxed);
     }
 
@@ -174,9 +171,8 @@ impl SizeEstimate {
 
     /// Returns whether a namespace that has reached `limit` should be compacted. `now` is monotonic
     /// time.
-    // rename: is_compaction_due
-    pub(crate) fn is_merging_due(&self, limit: u64, now: Duration) -> bool {
-        let (written, here) = (self.written(), self.here());
+    pub(crate) fn is_compaction_due(&self, limit: u64, now: Duration) -> bool {
+        let (written, here) = (self.written(), self.local_bytes());
         let Some(waited) = now.as_secs().checked_sub(self.compacted_at.load(Relaxed)) else {
             return false;
         };
@@ -186,15 +182,13 @@ impl SizeEstimate {
     }
 
     /// Records a compaction that covered `written` bytes of writes.
-    // rename: record_compaction
-    pub(crate) fn merged(&self, written: u64, now: Duration) {
+    pub(crate) fn record_compaction(&self, written: u64, now: Duration) {
         self.compacted_at.store(now.as_secs(), Relaxed);
         self.written.fetch_sub(written, Relaxed);
     }
 
-    // rename: record_failed_compaction
-    pub(crate) fn merging_failed(&self, now: Duration) {
-        self.merged(0, now + BACKOFF_AFTER_FAILURE);
+    pub(crate) fn record_failed_compaction(&self, now: Duration) {
+        self.record_compaction(0, now + BACKOFF_AFTER_FAILURE);
     }
 
     /// Records a write of `bytes` bytes.
@@ -274,7 +268,7 @@ mod tests {
         assert_eq!(estimate.bytes(), 120);
         estimate.measure(100, 7);
         assert_eq!(estimate.bytes(), 120, "it lies in memory still");
-        assert!(estimate.is_guessed());
+        assert!(estimate.has_unflushed_writes());
         estimate.measure(115, 8);
         assert_eq!(estimate.bytes(), 115);
     }
@@ -283,14 +277,15 @@ mod tests {
     fn compaction_delay_depends_on_the_bytes_written() {
         let (estimate, limit) = (SizeEstimate::default(), 400 << 20);
         estimate.measure(limit, 1);
-        estimate.merged(estimate.written(), START);
-        let is_due = |seconds| estimate.is_merging_due(limit, START + Duration::from_secs(seconds));
+        estimate.record_compaction(estimate.written(), START);
+        let is_due =
+            |seconds| estimate.is_compaction_due(limit, START + Duration::from_secs(seconds));
         assert!(!is_due(1000));
-        estimate.shorten(1);
+        estimate.record_shrink(1);
         assert!(!is_due(99) && is_due(100));
-        estimate.shorten((50 << 20) - 1);
+        estimate.record_shrink((50 << 20) - 1);
         assert!(is_due(0));
-        estimate.merging_failed(START);
+        estimate.record_failed_compaction(START);
         assert!(!is_due(299) && is_due(300));
     }
 }

@@ -5,12 +5,12 @@
 
 use ringwood_env::UnixMillis;
 
-use super::{Node, Shared};
+use super::{Node, NodeInner};
 
 /// Runs the periodic work of a node. See [`Node::maintenance`].
 #[derive(Clone, Copy, Debug)]
 pub struct Maintenance<'a> {
-    shared: &'a Shared,
+    shared: &'a NodeInner,
 }
 
 impl Node {
@@ -29,7 +29,7 @@ impl Maintenance<'_> {
     ///
     /// Call this about once per second. It may wait for the disk.
     pub fn sweep(self, now: UnixMillis) {
-        let Shared { catalog, store, .. } = self.shared;
+        let NodeInner { catalog, store, .. } = self.shared;
         self.shared.parked.sweep(now);
         if let Err(error) = self.shared.hints.expire(now) {
             tracing::warn!(%error, "failed to drop expired hints");
@@ -38,13 +38,13 @@ impl Maintenance<'_> {
         let writes = counts.keys_put + counts.keys_deleted;
         let time = self.shared.clock.monotonic();
         if self.shared.idle.became_idle(writes, time) {
-            store.write_out();
+            store.flush_idle();
             (self.shared.on_idle)();
         }
         let mut limited = catalog.list();
         limited.iter().for_each(|one| one.share.measure(time));
         limited.retain(|namespace| namespace.policy().bytes_max.is_some());
-        store.write_out_for_room(&limited, time);
+        store.flush_to_reclaim_space(&limited, time);
         if !limited.is_empty() {
             store.measure(&limited);
         }
@@ -55,22 +55,22 @@ impl Maintenance<'_> {
     ///
     /// This can take a long time. Call it periodically from a dedicated thread.
     pub fn reclaim_space(self) {
-        let Shared { catalog, store, .. } = self.shared;
+        let NodeInner { catalog, store, .. } = self.shared;
         for namespace in catalog.list() {
             let limit = namespace.policy().bytes_max.unwrap_or(u64::MAX);
             let bytes = &namespace.bytes;
             // An estimated size includes memtables. Wait for their flush, which may free enough.
-            if bytes.bytes() < limit || bytes.is_guessed() {
+            if bytes.bytes() < limit || bytes.has_unflushed_writes() {
                 continue;
             }
             let (written, now) = (bytes.written(), self.shared.clock.monotonic());
             // On a full disk the engine runs the compactions that fit on its own.
-            if !bytes.is_merging_due(limit, now) || store.db().is_disk_full() {
+            if !bytes.is_compaction_due(limit, now) || store.db().is_disk_full() {
                 continue;
             }
             match store.compact(&namespace) {
-                true => bytes.merged(written, now),
-                false => bytes.merging_failed(self.shared.clock.monotonic()),
+                true => bytes.record_compaction(written, now),
+                false => bytes.record_failed_compaction(self.shared.clock.monotonic()),
             }
         }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ringwood_protocol::topology;
 use ringwood_types::NamespaceId;
 
-use super::{Node, Shared};
+use super::{Node, NodeInner};
 use crate::cursor::Position;
 use crate::error::NodeError;
 use crate::namespace::{Namespace, Policy, PolicyChange};
@@ -22,7 +22,7 @@ const NO_NAMESPACE: NamespaceId = NamespaceId::new(0);
 /// Every change waits for the disk and is durable on return.
 #[derive(Clone, Copy, Debug)]
 pub struct NamespaceAdmin<'a> {
-    shared: &'a Shared,
+    shared: &'a NodeInner,
 }
 
 impl Node {
@@ -42,7 +42,7 @@ impl NamespaceAdmin<'_> {
     /// [`NodeError::InvalidLimit`], [`NodeError::InvalidCursor`], or [`NodeError::NoView`] if the
     /// list may be out of date.
     pub fn list(self, limit: usize, cursor: Option<&str>) -> Result<NamespacePage, NodeError> {
-        let Shared {
+        let NodeInner {
             catalog,
             identity,
             limits,
@@ -75,13 +75,13 @@ impl NamespaceAdmin<'_> {
     /// [`NodeError::InvalidNamespaceName`], [`NodeError::NamespaceExists`],
     /// [`NodeError::UnsupportedPolicy`], [`NodeError::TooManyNamespaces`], or a write's errors.
     pub fn create(self, name: &str, policy: Policy) -> Result<Arc<Namespace>, NodeError> {
-        let Shared {
+        let NodeInner {
             catalog,
             store,
             limits,
             ..
         } = self.shared;
-        catalog.create(store, name, policy.settled(), limits.namespaces_max)
+        catalog.create(store, name, policy.normalized(), limits.namespaces_max)
     }
 
     /// Changes a namespace's policy.

@@ -13,18 +13,20 @@ use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, KeyspaceOptions, Open
 use super::idle::IdleTracker;
 use super::slow_peers::SlowPeers;
 use super::statistics::Counters;
-use super::{DATA, HINTS, Node, SYSTEM, Shared};
-use crate::bootstrap_state::Welcome;
-use crate::config::{Fixed, NodeConfig};
+use super::{DATA, HINTS, Node, NodeInner, SYSTEM};
+use crate::bootstrap_state::BootstrapState;
+use crate::config::{ClusterParams, NodeConfig};
 use crate::error::OpenError;
 use crate::identity::Identity;
-use crate::identity::boot_ids::Starts;
-use crate::identity::watermark::DiskMarks;
+use crate::identity::boot_ids::BootIds;
+use crate::identity::watermark::Watermarks;
 use crate::request::limits::Limits;
-use crate::scan::Parked;
+use crate::scan::ScanCache;
 use crate::storage::catalog::Catalog;
-use crate::storage::hint_store::Hints;
-use crate::storage::{Elsewhere, Mint, PartitionStore, Remembered};
+use crate::storage::hint_store::HintStore;
+use crate::storage::{
+    IncrementIdRetention, PartitionStore, ReplicatedPartitions, VersionAllocator,
+};
 
 impl Node {
     /// Opens the node in the configured directory. Creates a new store if the directory is empty.
@@ -33,15 +35,16 @@ impl Node {
     /// [`OpenError`]. The stored data is unchanged, apart from the engine's crash recovery.
     pub fn open(config: NodeConfig) -> Result<Self, OpenError> {
         config.validate()?;
-        let elsewhere = Arc::new(Elsewhere::default());
+        let elsewhere = Arc::new(ReplicatedPartitions::default());
         let mut engine = config.engine.clone();
         engine
             .expiry_filters
-            .insert(DATA.into(), Arc::<Elsewhere>::clone(&elsewhere));
-        let increment_ids = Arc::new(Remembered::from_now(&engine.clock));
-        engine
-            .expiry_filters
-            .insert(SYSTEM.into(), Arc::<Remembered>::clone(&increment_ids));
+            .insert(DATA.into(), Arc::<ReplicatedPartitions>::clone(&elsewhere));
+        let increment_ids = Arc::new(IncrementIdRetention::from_now(&engine.clock));
+        engine.expiry_filters.insert(
+            SYSTEM.into(),
+            Arc::<IncrementIdRetention>::clone(&increment_ids),
+        );
         let db = Db::open(engine)?;
         log_open_report(db.open_report());
         check_keyspaces(&db, &config.engine.path)?;
@@ -51,26 +54,26 @@ impl Node {
         };
         let system = open_keyspace(&db, SYSTEM, system)?;
         let data = KeyspaceOptions {
-            expiry_filter: Some(Arc::<Elsewhere>::clone(&elsewhere)),
+            expiry_filter: Some(Arc::<ReplicatedPartitions>::clone(&elsewhere)),
             ..config.data.clone()
         };
         let data = open_keyspace(&db, DATA, data)?;
         let hints = open_keyspace(&db, HINTS, KeyspaceOptions::default())?;
-        let disk_marks = DiskMarks::at_rest(&db, &system)?;
-        Starts::note_held(&db, &system, disk_marks.is_some())?;
-        let disk_marks = match Starts::are_there(&system)? {
+        let disk_marks = Watermarks::load(&db, &system)?;
+        BootIds::record_last_change(&db, &system, disk_marks.is_some())?;
+        let disk_marks = match BootIds::exist(&system)? {
             true => disk_marks.unwrap_or_default(),
             // The node rejoins with an empty disk. It has lost the watermarks that it received in
             // earlier boots, so it must not claim to have received none.
-            false if config.joins.iter().any(Fixed::is_of_known_node) => DiskMarks::default(),
-            false => DiskMarks::none(),
+            false if config.joins.iter().any(ClusterParams::is_rejoining) => Watermarks::default(),
+            false => Watermarks::empty(),
         };
         let identity = load_or_create_identity(&db, &system, &data, &config)?;
         identity.check(&config)?;
         // A cluster member serves nothing until it has a view, because its partitions may have
         // other replicas.
-        let is_standalone = !Starts::are_there(&system)? && Welcome::load(&system)?.is_none();
-        let mint = Mint::open(
+        let is_standalone = !BootIds::exist(&system)? && BootstrapState::load(&system)?.is_none();
+        let mint = VersionAllocator::open(
             system.clone(),
             is_standalone,
             identity.incarnation,
@@ -81,8 +84,8 @@ impl Node {
         let catalog = Catalog::load(&system)?;
         tracing::info!(node = %identity.node, partitions = %identity.ring.partitions(), "node started");
         Ok(Self {
-            shared: Arc::new(Shared {
-                hints: Hints::open(db.clone(), hints)?,
+            shared: Arc::new(NodeInner {
+                hints: HintStore::open(db.clone(), hints)?,
                 store: PartitionStore::new(db, system, data, identity.ring, mint),
                 view: ArcSwapOption::empty(),
                 is_standalone: AtomicBool::new(is_standalone),
@@ -91,11 +94,11 @@ impl Node {
                 disk_marks,
                 view_lock: Mutex::default(),
                 catalog,
-                parked: Parked::new(config.parked_scans_len, config.parked_scans_time),
+                parked: ScanCache::new(config.parked_scans_len, config.parked_scans_time),
                 counters: Counters::default(),
                 identity,
                 idle: IdleTracker::default(),
-                on_idle: config.on_rest,
+                on_idle: config.on_idle,
                 limits: Limits::of(&config),
                 data_dir: config.engine.path,
                 clock: config.engine.clock,
@@ -152,14 +155,14 @@ fn load_or_create_identity(
             path: path.to_owned(),
         });
     }
-    let identity = Identity::draw(config);
+    let identity = Identity::generate(config);
     let mut batch = Batch::new();
     identity.store(system, &mut batch)?;
     if let Some((welcome, start)) = config.joins.iter().find_map(|joins| joins.welcome.as_ref()) {
         welcome.store(system, &mut batch)?;
-        Starts::put_first(db, system, &mut batch, *start, welcome.generation)?;
+        BootIds::put_first(db, system, &mut batch, *start, welcome.generation)?;
     }
-    Catalog::store_first(system, &mut batch)?;
+    Catalog::initialize(system, &mut batch)?;
     db.write(&batch, Durability::Synced)?;
     Ok(identity)
 }

@@ -7,20 +7,20 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Release;
 use std::sync::{Arc, PoisonError};
 
-use ringwood_protocol::quorum::{Health, Nodes, Replica, ReplicaSet, Stage, Standing};
+use ringwood_protocol::quorum::{Health, Nodes, Replica, ReplicaSet, ReplicaTargets, Stage};
 use ringwood_protocol::topology::{NodeState, View, ViewNode};
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 
-use super::slow_peers::Work;
-use super::{Node, Shared};
+use super::slow_peers::OpClass;
+use super::{Node, NodeInner};
 use crate::error::NodeError;
 use crate::namespace::Namespace;
-use crate::storage::Stint;
+use crate::storage::ReplicaState;
 
 /// Access to a node's view of replica placement and peer health. See [`Node::placement`].
 #[derive(Clone, Copy, Debug)]
 pub struct PlacementView<'a> {
-    shared: &'a Shared,
+    shared: &'a NodeInner,
 }
 
 impl Node {
@@ -31,7 +31,7 @@ impl Node {
     }
 }
 
-impl Shared {
+impl NodeInner {
     pub(crate) fn placement(&self) -> PlacementView<'_> {
         PlacementView { shared: self }
     }
@@ -48,7 +48,7 @@ impl PlacementView<'_> {
     /// The errors of a write. The previous view stays installed, although some partitions may have
     /// advanced. Call this again.
     pub fn set_view(self, view: Arc<View>) -> Result<(), NodeError> {
-        let Shared {
+        let NodeInner {
             store,
             identity,
             view: current,
@@ -62,7 +62,7 @@ impl PlacementView<'_> {
         }
         let state = |partition| replica_state(&view, partition, identity.node);
         let gains_replicas = |partition: &PartitionId| {
-            store.stint(*partition).is_alone && !state(*partition).is_alone
+            store.replica_state(*partition).is_sole_replica && !state(*partition).is_sole_replica
         };
         let replicated: Vec<_> = view
             .ring()
@@ -71,19 +71,19 @@ impl PlacementView<'_> {
             .filter(gains_replicas)
             .collect();
         if !replicated.is_empty() {
-            store.share(&replicated)?;
+            store.mark_shared(&replicated)?;
         }
         let mut all_alone = true;
         for partition in view.ring().partitions().iter() {
             let state = state(partition);
-            store.enter(partition, state)?;
-            let has_retired = |view: &View| !view.gone(partition).is_empty();
+            store.set_replica_state(partition, state)?;
+            let has_retired = |view: &View| !view.retired(partition).is_empty();
             if has_retired(&view) || current.load().as_deref().is_some_and(has_retired) {
-                store.retire(partition, view.gone(partition))?;
+                store.retire(partition, view.retired(partition))?;
             }
-            all_alone &= state.is_alone;
+            all_alone &= state.is_sole_replica;
         }
-        store.remember_epoch(view.epoch())?;
+        store.persist_epoch(view.epoch())?;
         current.store(Some(view));
         self.shared.is_standalone.store(all_alone, Release);
         Ok(())
@@ -96,11 +96,11 @@ impl PlacementView<'_> {
 
     /// Marks a node, which may be this one, as slow or not slow for a class of operations.
     /// Coordinators try slow nodes last. Returns whether the mark changed.
-    pub fn set_slow(self, node: NodeId, class: Work, is_slow: bool) -> bool {
+    pub fn set_slow(self, node: NodeId, class: OpClass, is_slow: bool) -> bool {
         self.shared.slow_peers.set(node, class, is_slow)
     }
 
-    pub(crate) fn is_slow(self, node: NodeId, class: Work) -> bool {
+    pub(crate) fn is_slow(self, node: NodeId, class: OpClass) -> bool {
         self.shared.slow_peers.contains(node, class)
     }
 
@@ -116,7 +116,7 @@ impl PlacementView<'_> {
     /// # Panics
     /// If the ring has no such partition.
     #[must_use]
-    pub fn targets(self, partition: PartitionId) -> Option<Standing> {
+    pub fn targets(self, partition: PartitionId) -> Option<ReplicaTargets> {
         let shared = self.shared;
         let view = shared.view.load();
         let unhealthy = shared.unhealthy.load();
@@ -124,13 +124,13 @@ impl PlacementView<'_> {
         let replicas = match view.as_deref() {
             Some(view) => *view.replicas(partition),
             None if shared.is_standalone() => {
-                let epoch = shared.store.stint(partition).epoch;
-                let me = [Replica::whole(shared.identity.node)];
+                let epoch = shared.store.replica_state(partition).epoch;
+                let me = [Replica::in_sync(shared.identity.node)];
                 ReplicaSet::new(epoch, Stage::Settled, &me).expect("one in-sync replica is valid")
             }
             None => return None,
         };
-        Some(Standing::new(replicas, health))
+        Some(ReplicaTargets::new(replicas, health))
     }
 
     /// Chooses the incarnation that should apply an increment of `key`. Prefers a healthy replica,
@@ -153,7 +153,7 @@ impl PlacementView<'_> {
     ) -> Result<Vec<(NodeId, Incarnation)>, NodeError> {
         let shared = self.shared;
         let Some(view) = &*shared.view.load() else {
-            let own = shared.store.stint(partition).incarnation;
+            let own = shared.store.replica_state(partition).incarnation;
             let own = own.filter(|_| shared.is_standalone());
             return Ok(vec![(shared.identity.node, own.ok_or(NodeError::NoView)?)]);
         };
@@ -192,12 +192,12 @@ impl PlacementView<'_> {
 }
 
 /// Returns the state of `node` as a replica of a partition in `view`.
-fn replica_state(view: &View, partition: PartitionId, node: NodeId) -> Stint {
+fn replica_state(view: &View, partition: PartitionId, node: NodeId) -> ReplicaState {
     let replicas = view.replicas(partition);
-    Stint {
+    ReplicaState {
         epoch: replicas.epoch(),
         incarnation: view.incarnation(partition, node),
-        is_whole: replicas.minters().as_slice().contains(&node),
-        is_alone: replicas.nodes() == [node],
+        is_in_sync: replicas.minters().as_slice().contains(&node),
+        is_sole_replica: replicas.nodes() == [node],
     }
 }

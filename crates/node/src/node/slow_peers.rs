@@ -8,8 +8,7 @@ use ringwood_types::NodeId;
 /// The class of an operation. Slowness is tracked per class, because a node with a slow disk can
 /// still serve reads from memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-// rename: OpClass
-pub enum Work {
+pub enum OpClass {
     /// Reading stored data.
     Read,
     /// Storing data durably.
@@ -18,15 +17,15 @@ pub enum Work {
 
 /// The slow nodes per operation class. The set is usually empty, and reading it takes no lock.
 #[derive(Debug, Default)]
-pub(crate) struct SlowPeers(ArcSwap<BTreeSet<(NodeId, Work)>>);
+pub(crate) struct SlowPeers(ArcSwap<BTreeSet<(NodeId, OpClass)>>);
 
 impl SlowPeers {
-    pub(crate) fn contains(&self, node: NodeId, class: Work) -> bool {
+    pub(crate) fn contains(&self, node: NodeId, class: OpClass) -> bool {
         self.0.load().contains(&(node, class))
     }
 
     /// Returns whether the state changed.
-    pub(crate) fn set(&self, node: NodeId, class: Work, is_slow: bool) -> bool {
+    pub(crate) fn set(&self, node: NodeId, class: OpClass, is_slow: bool) -> bool {
         if self.contains(node, class) == is_slow {
             return false;
         }

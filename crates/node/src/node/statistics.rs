@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use ringwood_env::Counter;
 use ringwood_protocol::quorum::{read, write};
 
-use crate::error::ReplicasWhy;
+use crate::error::QuorumFailure;
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
@@ -87,20 +87,20 @@ counters! {
 pub(crate) struct QuorumFailures(Mutex<BTreeMap<(&'static str, &'static str), u64>>);
 
 impl QuorumFailures {
-    pub(crate) fn add(&self, why: ReplicasWhy) {
-        use ReplicasWhy::{Read, Write};
+    pub(crate) fn add(&self, why: QuorumFailure) {
+        use QuorumFailure::{Read, Write};
         let names = match why {
-            Read(read::Why::Impossible(_)) => ("read", "impossible"),
-            Read(read::Why::TooFewUp(_)) => ("read", "too_few_up"),
-            Read(read::Why::TooFewAnswered) => ("read", "too_few_answered"),
-            Read(read::Why::NotRepaired) => ("read", "not_repaired"),
-            Read(read::Why::Deadline) => ("read", "deadline"),
-            Write(write::Why::Impossible(_)) => ("write", "impossible"),
-            Write(write::Why::TooFewUp { .. }) => ("write", "too_few_up"),
-            Write(write::Why::NobodyMints) => ("write", "nobody_mints"),
-            Write(write::Why::TooFewAnswered) => ("write", "too_few_answered"),
-            Write(write::Why::Deadline) => ("write", "deadline"),
-            Write(write::Why::Contended) => ("write", "contended"),
+            Read(read::ReadFailure::Impossible(_)) => ("read", "impossible"),
+            Read(read::ReadFailure::TooFewUp(_)) => ("read", "too_few_up"),
+            Read(read::ReadFailure::TooFewAnswered) => ("read", "too_few_answered"),
+            Read(read::ReadFailure::NotRepaired) => ("read", "not_repaired"),
+            Read(read::ReadFailure::Deadline) => ("read", "deadline"),
+            Write(write::WriteFailure::Impossible(_)) => ("write", "impossible"),
+            Write(write::WriteFailure::TooFewUp { .. }) => ("write", "too_few_up"),
+            Write(write::WriteFailure::NobodyMints) => ("write", "nobody_mints"),
+            Write(write::WriteFailure::TooFewAnswered) => ("write", "too_few_answered"),
+            Write(write::WriteFailure::Deadline) => ("write", "deadline"),
+            Write(write::WriteFailure::Contended) => ("write", "contended"),
         };
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *counts.entry(names).or_default() += 1;

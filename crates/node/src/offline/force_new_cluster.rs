@@ -18,10 +18,10 @@ use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, Options};
 use ringwood_protocol::topology::{NodeState, Partition, Topology};
 use ringwood_types::{ClusterId, NodeId};
 
-use crate::bootstrap_state::Welcome;
+use crate::bootstrap_state::BootstrapState;
 use crate::error::OpenError;
-use crate::identity::boot_ids::Starts;
-use crate::identity::watermark::DiskMarks;
+use crate::identity::boot_ids::BootIds;
+use crate::identity::watermark::Watermarks;
 use crate::identity::{Identity, new_cluster_id};
 use crate::metadata::Metadata;
 use crate::node::SYSTEM;
@@ -31,19 +31,18 @@ const LOST_ENTRIES: &[u8] = b"lost entries";
 
 /// The store of a stopped cluster member, opened exclusively.
 #[derive(Debug)]
-// rename: OfflineMember
-pub struct Survivor {
+pub struct OfflineMember {
     db: Db,
     system: Keyspace,
     me: NodeId,
-    boot_ids: Starts,
+    boot_ids: BootIds,
     /// The peers' watermarks, if the node was shut down cleanly.
-    watermarks: Option<DiskMarks>,
+    watermarks: Option<Watermarks>,
     topology: Topology,
     cluster: ClusterId,
 }
 
-impl Survivor {
+impl OfflineMember {
     /// Opens a node's data directory, without changing its identity or its membership.
     ///
     /// # Errors
@@ -63,9 +62,9 @@ impl Survivor {
             system => system?,
         };
         let identity = Identity::load(&system, &engine.path)?;
-        let watermarks = DiskMarks::at_rest(&db, &system)?;
-        Starts::note_held(&db, &system, watermarks.is_some())?;
-        let boot_ids = Starts::load(&system)?;
+        let watermarks = Watermarks::load(&db, &system)?;
+        BootIds::record_last_change(&db, &system, watermarks.is_some())?;
+        let boot_ids = BootIds::load(&system)?;
         let topology = Metadata::replay(system.clone())?;
         let (Some(identity), Some(boot_ids), Some(topology)) = (identity, boot_ids, topology)
         else {
@@ -124,8 +123,7 @@ impl Survivor {
     ///
     /// # Errors
     /// Fails if a synced write fails. The new cluster is created atomically.
-    // rename: force_new_cluster
-    pub fn found(self) -> Result<ClusterId, OpenError> {
+    pub fn force_new_cluster(self) -> Result<ClusterId, OpenError> {
         let Self {
             db,
             system,
@@ -139,7 +137,7 @@ impl Survivor {
         let first = first.expect("`open` has checked that the node is a member");
         Metadata::bootstrap(&db, system.clone(), me, &first)?;
         let mut batch = Batch::new();
-        Welcome::delete(&system, &mut batch)?;
+        BootstrapState::delete(&system, &mut batch)?;
         batch.delete(system.id(), LOST_ENTRIES)?;
         db.write(&batch, Durability::Synced)?;
         db.close()?;
@@ -155,9 +153,8 @@ impl Survivor {
     /// Returns whether peers have shown the directory to be stale. Its data does not count until
     /// the node has been rebuilt.
     #[must_use]
-    // rename: is_stale
-    pub fn is_outdated(&self) -> bool {
-        self.boot_ids.is_outdated()
+    pub fn is_stale(&self) -> bool {
+        self.boot_ids.is_stale()
     }
 
     /// Durably watermarks this copy as containing everything that the node had when it stopped. The node
@@ -168,7 +165,7 @@ impl Survivor {
     pub fn vouch(self) -> Result<(), OpenError> {
         self.boot_ids.vouch(&self.db, &self.system)?;
         if let Some(watermarks) = &self.watermarks {
-            watermarks.rest(&self.db, &self.system)?;
+            watermarks.save(&self.db, &self.system)?;
         }
         Ok(self.db.close()?)
     }
@@ -178,8 +175,7 @@ impl Survivor {
     ///
     /// # Errors
     /// Fails if the synced write fails.
-    // rename: mark_lost_entries
-    pub fn note_losses(self) -> Result<(), OpenError> {
+    pub fn mark_lost_entries(self) -> Result<(), OpenError> {
         let mut batch = Batch::new().allow_on_full_disk();
         batch.put(self.system.id(), LOST_ENTRIES, b"")?;
         self.db.write(&batch, Durability::Synced)?;

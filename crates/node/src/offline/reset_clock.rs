@@ -14,8 +14,8 @@ use crate::storage;
 /// versions, which the other replicas may still need.
 #[must_use]
 pub fn expiry_filters() -> BTreeMap<String, Arc<dyn ExpiryFilter>> {
-    let filter: Arc<dyn ExpiryFilter> = Arc::new(storage::Elsewhere::default());
-    let counts = Arc::new(storage::Remembered::default());
+    let filter: Arc<dyn ExpiryFilter> = Arc::new(storage::ReplicatedPartitions::default());
+    let counts = Arc::new(storage::IncrementIdRetention::default());
     BTreeMap::from([(DATA.into(), filter), (SYSTEM.into(), counts)])
 }
 
@@ -39,7 +39,7 @@ pub fn reset_clock(engine: &Options) -> Result<ClockReset, OpenError> {
     match db.keyspace(SYSTEM) {
         Ok(system) => {
             // An interrupted reset may have left the timestamp mark ahead of the engine's time.
-            if let Some(mark) = storage::take_time_back(&db, &system, reset.now)? {
+            if let Some(mark) = storage::reset_time_mark(&db, &system, reset.now)? {
                 reset.before = reset.before.max(mark);
                 reset.taken_back = true;
             }

@@ -15,7 +15,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ringwood_types::{Context, ContextError, ContextToken, PartitionId, Past, context};
+use ringwood_types::{CausalHistory, Context, ContextError, ContextToken, PartitionId, context};
 
 use crate::cursor::{Secret, equal, tag};
 use crate::namespace::Namespace;
@@ -26,7 +26,7 @@ pub(crate) fn issue(
     namespace: &Namespace,
     partition: PartitionId,
     key: &[u8],
-    past: Past,
+    past: CausalHistory,
 ) -> ContextToken {
     let mut text = context::encode(namespace.id(), partition, &Context::Past(past));
     let tag = tag(secret, &signed(namespace, key, &text));
@@ -42,7 +42,7 @@ pub(crate) fn verify(
     partition: PartitionId,
     key: &[u8],
     token: &str,
-) -> Result<Past, ContextError> {
+) -> Result<CausalHistory, ContextError> {
     let (text, given) = token.rsplit_once('.').ok_or(ContextError::Malformed)?;
     let context = context::decode(text, namespace.id(), partition)?;
     let given = URL_SAFE_NO_PAD.decode(given).ok();
@@ -70,8 +70,8 @@ mod tests {
     const SECRET: Secret = Secret([7; 32]);
     const PARTITION: PartitionId = PartitionId::new(3);
 
-    fn past(counter: u64) -> Past {
-        let mut past = Past::new();
+    fn past(counter: u64) -> CausalHistory {
+        let mut past = CausalHistory::new();
         past.add_all_to(Dot {
             incarnation: Incarnation::new(1),
             counter,

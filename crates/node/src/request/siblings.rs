@@ -7,7 +7,8 @@
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_types::{
-    ContextToken, Dot, Hlc, Incarnation, Kind, Object, PartitionId, Past, Sibling, Version, counter,
+    CausalHistory, ContextToken, Dot, Hlc, Incarnation, Kind, Object, PartitionId, Sibling,
+    Version, counter,
 };
 
 use crate::cursor::Secret;
@@ -22,7 +23,7 @@ pub(crate) struct MultiValueWrite {
     pub(crate) partition: PartitionId,
     pub(crate) operation: Operation,
     /// The causal context that the client sent, if any.
-    pub(crate) context: Option<Past>,
+    pub(crate) context: Option<CausalHistory>,
     /// The hashed idempotency id of an increment.
     pub(crate) id: Option<u128>,
 }
@@ -82,7 +83,7 @@ impl MultiValueWrite {
         };
         let by = distance(known, to);
         if by < 0 && namespace.policy().conflicts == ConflictPolicy::GCounter {
-            return Err(NodeError::OtherKind {
+            return Err(NodeError::WrongNamespaceType {
                 name: namespace.name().into(),
                 reason: "stores grow-only counters, and this counter is already greater",
             });
@@ -105,7 +106,7 @@ impl MultiValueWrite {
         };
         let is_delete = matches!(self.operation, Operation::Delete);
         // Adding an element again supersedes the stored versions of that element.
-        let takes_held = read.is_none() && (is_delete || conflicts.has_sets());
+        let replaces_all = read.is_none() && (is_delete || conflicts.has_sets());
         let blank = Sibling::tombstone(UNASSIGNED, read.unwrap_or_default());
         let known = known.map_or_else(Object::new, Object::clone);
         let sibling = match &self.operation {
@@ -121,7 +122,7 @@ impl MultiValueWrite {
                 ..blank
             },
             Operation::Delete => Sibling {
-                value: counter::take(&known).into(),
+                value: counter::tombstone_value(&known).into(),
                 ..blank
             },
             &Operation::Increment(by, _) => increment(by),
@@ -132,7 +133,7 @@ impl MultiValueWrite {
         };
         Draft {
             sibling,
-            takes_held,
+            replaces_all,
             id: self.id,
             actor: match self.operation {
                 Operation::Increment(_, actor) => actor,
@@ -149,11 +150,11 @@ fn distance(known: &Object, to: i64) -> i128 {
 
 /// Returns the draft version of an increment.
 fn increment(by: i64) -> Sibling {
-    let value = counter::count(&Object::new(), UNASSIGNED.dot.incarnation, 0, by);
+    let value = counter::increment(&Object::new(), UNASSIGNED.dot.incarnation, 0, by);
     Sibling {
         kind: Kind::Counted,
         value: value.expect("a first increment cannot overflow").into(),
-        ..Sibling::tombstone(UNASSIGNED, Past::new())
+        ..Sibling::tombstone(UNASSIGNED, CausalHistory::new())
     }
 }
 
@@ -162,10 +163,12 @@ fn increment(by: i64) -> Sibling {
 ///
 /// Each dot is listed individually. A version vector entry would also cover versions of elements
 /// outside the page.
-pub(crate) fn context_of_set<'a>(elements: impl Iterator<Item = &'a Object>) -> Option<Past> {
-    let mut context = Past::new();
+pub(crate) fn context_of_set<'a>(
+    elements: impl Iterator<Item = &'a Object>,
+) -> Option<CausalHistory> {
+    let mut context = CausalHistory::new();
     for one in elements.flat_map(|element| element.siblings()) {
-        if context.len() == Past::DOTS_MAX {
+        if context.len() == CausalHistory::DOTS_MAX {
             return None;
         }
         context.add_single(one.dot());
@@ -198,7 +201,7 @@ pub(crate) fn visible(object: &Object, now: UnixMillis) -> Vec<Sibling> {
         return vec![Sibling {
             kind: Kind::Live,
             value: value.to_string().into(),
-            ..Sibling::tombstone(latest.version, Past::new())
+            ..Sibling::tombstone(latest.version, CausalHistory::new())
         }];
     }
     let mut siblings: Vec<Sibling> = Vec::new();

@@ -66,8 +66,7 @@ impl Bounds {
 
     /// Returns the inclusive start and exclusive end of the range that remains after `last`, in the
     /// direction of the scan.
-    // rename: remaining_after
-    pub(crate) fn behind(&self, last: Option<&[u8]>) -> (Bytes, Option<Bytes>) {
+    pub(crate) fn remaining_after(&self, last: Option<&[u8]>) -> (Bytes, Option<Bytes>) {
         let lower = Bytes::copy_from_slice(&self.lower);
         let upper = self.upper.as_deref().map(Bytes::copy_from_slice);
         match (last, self.reverse) {

@@ -17,14 +17,13 @@ use ringwood_env::UnixMillis;
 
 use crate::cursor::Position;
 
-use super::merge::{Merge, Shown};
+use super::merge::{Merge, Projection};
 
 /// The maximum age of a scan that is in steady use, as a multiple of the idle timeout.
 const MAX_AGE_FACTOR: u64 = 6;
 
 /// The open scans that wait for their next page.
-// rename: ScanCache
-pub(crate) struct Parked {
+pub(crate) struct ScanCache {
     table: Mutex<Table>,
     len_max: usize,
     time: UnixMillis,
@@ -45,7 +44,7 @@ struct Slot {
     cached_at: UnixMillis,
 }
 
-impl Parked {
+impl ScanCache {
     /// Creates a cache of up to `len_max` bytes with the idle timeout `time`.
     pub(crate) fn new(len_max: usize, time: Duration) -> Self {
         Self {
@@ -56,8 +55,7 @@ impl Parked {
     }
 
     /// Caches a scan that has reached `at`. Returns the position with the scan's new cache id.
-    // rename: insert
-    pub(crate) fn park(&self, merge: Merge, mut at: Position, now: UnixMillis) -> Position {
+    pub(crate) fn insert(&self, merge: Merge, mut at: Position, now: UnixMillis) -> Position {
         let len = merge.memory_used();
         let mut table = self.lock();
         table.last_id += 1;
@@ -80,7 +78,7 @@ impl Parked {
     }
 
     /// Removes and returns the scan at position `at`, if it is still cached.
-    pub(crate) fn take(&self, at: &Position, shown: Shown, now: UnixMillis) -> Option<Merge> {
+    pub(crate) fn take(&self, at: &Position, shown: Projection, now: UnixMillis) -> Option<Merge> {
         let slot = self.lock().remove(at.warm)?;
         // Ids restart with the process, so a cursor's id may belong to an unrelated scan.
         let same = slot.at == *at && slot.merge.shown() == shown;
@@ -141,7 +139,7 @@ impl Table {
     }
 }
 
-impl fmt::Debug for Parked {
+impl fmt::Debug for ScanCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (scans, len) = self.usage();
         f.debug_struct("ScanCache")

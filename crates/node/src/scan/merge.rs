@@ -37,13 +37,12 @@ pub(crate) struct Range {
     /// In the direction of the scan.
     pub(crate) partitions: Vec<PartitionId>,
     pub(crate) bounds: Bounds,
-    pub(crate) shown: Shown,
+    pub(crate) shown: Projection,
 }
 
 /// The data that a scan returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: Projection
-pub(crate) enum Shown {
+pub(crate) enum Projection {
     /// Live keys and their values.
     Entries,
     /// Live keys only.
@@ -55,7 +54,7 @@ pub(crate) enum Shown {
     Heads,
 }
 
-impl Shown {
+impl Projection {
     /// Returns whether tombstones and expired versions are skipped.
     fn is_live_only(self) -> bool {
         matches!(self, Self::Entries | Self::Keys)
@@ -75,7 +74,7 @@ pub(crate) struct Stored {
 pub(crate) struct Merge {
     pub(crate) namespace: NamespaceId,
     bounds: Bounds,
-    shown: Shown,
+    shown: Projection,
     started_at: UnixMillis,
     snapshot: Snapshot,
     walk: PartitionIter,
@@ -308,7 +307,7 @@ impl Merge {
         !self.heap.is_empty()
     }
 
-    pub(crate) fn shown(&self) -> Shown {
+    pub(crate) fn shown(&self) -> Projection {
         self.shown
     }
 
@@ -325,12 +324,12 @@ impl Merge {
 }
 
 impl Item {
-    fn copy(key: &[u8], iter: &Iter, shown: Shown) -> Self {
+    fn copy(key: &[u8], iter: &Iter, shown: Projection) -> Self {
         let stored = iter.value();
         let (value, stored) = match stored.len() {
-            _ if shown == Shown::Keys => (Value::Omitted, &[][..]),
+            _ if shown == Projection::Keys => (Value::Omitted, &[][..]),
             // Copy a corrupt record in full, so that its reader reports the corruption.
-            len if shown == Shown::Heads => {
+            len if shown == Projection::Heads => {
                 let end = RecordHead::decode(stored).map_or(len, |head| head.value_start());
                 (Value::Copied, &stored[..end])
             }

@@ -59,8 +59,7 @@ pub(crate) struct Catalog {
 
 impl Catalog {
     /// Adds the initial catalog of a new store to `batch`.
-    // rename: initialize
-    pub(crate) fn store_first(system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
+    pub(crate) fn initialize(system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
         let next = DEFAULT_ID.next().expect("the first has a next");
         put_next(system, batch, next)?;
         put_namespace(
@@ -219,7 +218,7 @@ impl Catalog {
 
     fn remove(&self, store: &PartitionStore, namespace: &Namespace) -> Result<(), NodeError> {
         let name = &namespace.name;
-        let mut batch = Batch::new().essential();
+        let mut batch = Batch::new().allow_on_full_disk();
         batch.delete(store.system().id(), &key_of(namespace.id))?;
         store.drop_namespace(namespace, &mut batch)?;
         self.replace(|names| {
@@ -269,7 +268,7 @@ impl Catalog {
                 continue;
             }
             let following = one.id.next().unwrap_or(one.id).max(*next);
-            let mut batch = Batch::new().essential();
+            let mut batch = Batch::new().allow_on_full_disk();
             put_next(store.system(), &mut batch, following)?;
             put_namespace(store.system(), &mut batch, one.id, &one.name, &policy)?;
             write(store.db(), &batch)?;

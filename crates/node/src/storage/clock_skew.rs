@@ -20,8 +20,7 @@ const UNKNOWN: i64 = i64::MAX;
 /// The peer read its clock between request and response, so the offset is known only as an
 /// interval.
 #[derive(Clone, Copy, Debug)]
-// rename: PeerClockOffset
-pub(crate) struct Heard {
+pub(crate) struct PeerClockOffset {
     pub(crate) earliest: i64,
     pub(crate) latest: i64,
 }
@@ -50,7 +49,7 @@ impl PeerTime {
     }
 
     /// Recomputes the estimate from one sample per peer.
-    pub(crate) fn set<'a>(&self, offset: impl Iterator<Item = &'a Heard>) {
+    pub(crate) fn set<'a>(&self, offset: impl Iterator<Item = &'a PeerClockOffset>) {
         let (mut earliest, mut latest): (Vec<_>, Vec<_>) =
             offset.map(|one| (one.earliest, one.latest)).unzip();
         earliest.sort_unstable();
@@ -68,8 +67,7 @@ impl PeerTime {
     }
 
     /// Returns a lower bound on how far `time` is ahead of the peers.
-    // rename: lead
-    pub(crate) fn of(&self, time: Hlc) -> Duration {
+    pub(crate) fn lead(&self, time: Hlc) -> Duration {
         let peer_time = self.read(&self.latest).unwrap_or(UnixMillis::MAX);
         Duration::from_millis(time.millis().saturating_sub(peer_time))
     }
@@ -84,8 +82,7 @@ impl PeerTime {
 
     /// Returns `now`, or the peers' time if a majority shows that `now` is too far ahead.
     #[inline]
-    // rename: correct_if_ahead
-    pub(crate) fn not_ahead(&self, now: UnixMillis) -> UnixMillis {
+    pub(crate) fn correct_if_ahead(&self, now: UnixMillis) -> UnixMillis {
         match self.earliest.load(Relaxed) {
             UNKNOWN => now,
             _ => self.corrected(Hlc::at(now)).millis(),
@@ -93,8 +90,7 @@ impl PeerTime {
     }
 
     /// Returns `now`, or the peers' time if a majority shows that `now` is too far behind.
-    // rename: correct_if_behind
-    pub(crate) fn not_behind(&self, now: UnixMillis) -> UnixMillis {
+    pub(crate) fn correct_if_behind(&self, now: UnixMillis) -> UnixMillis {
         let peer_time = self.read(&self.earliest);
         peer_time
             .filter(|peer_time| peer_time.saturating_sub(now) > self.max_skew_ms)
@@ -102,13 +98,12 @@ impl PeerTime {
     }
 
     /// Returns whether `time` differs from the peers' time by more than the skew limit.
-    // rename: is_skewed
-    pub(crate) fn is_off(&self, time: Hlc) -> bool {
-        self.of(time).max(self.lag(time)).as_millis() > u128::from(self.max_skew_ms)
+    pub(crate) fn is_skewed(&self, time: Hlc) -> bool {
+        self.lead(time).max(self.lag(time)).as_millis() > u128::from(self.max_skew_ms)
     }
 
     /// Returns whether one peer's clock is within the skew limit of `time`.
-    pub(crate) fn agrees(&self, offset: Heard, time: UnixMillis) -> bool {
+    pub(crate) fn agrees(&self, offset: PeerClockOffset, time: UnixMillis) -> bool {
         let elapsed = u64::try_from(self.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
         let [earliest, latest] =
             [offset.earliest, offset.latest].map(|one| elapsed.saturating_add_signed(one));
@@ -117,14 +112,13 @@ impl PeerTime {
     }
 
     /// Returns whether the peers would reject a version with this timestamp.
-    // rename: is_too_far_ahead
-    pub(crate) fn is_too_long(&self, time: Hlc) -> bool {
-        self.of(time).as_millis() > u128::from(self.max_skew_ms)
+    pub(crate) fn is_too_far_ahead(&self, time: Hlc) -> bool {
+        self.lead(time).as_millis() > u128::from(self.max_skew_ms)
     }
 
     /// Returns the time to report to peers: `time`, or their time if `time` is too far ahead.
     pub(super) fn corrected(&self, time: Hlc) -> Hlc {
-        let lead = self.of(time).as_millis();
+        let lead = self.lead(time).as_millis();
         match u64::try_from(lead) {
             Ok(lead) if lead > self.max_skew_ms => Hlc::at(time.millis() - lead),
             _ => time,

@@ -8,7 +8,7 @@ use ringwood_types::{
     ContextToken, NamespaceId, PartitionId, Record, RecordError, RecordHead, Sibling, Version,
 };
 
-use crate::replica_acks::Answered;
+use crate::replica_acks::ReplicaAcks;
 
 /// A value and its metadata. The bytes are pinned in the engine's memory rather than copied; see
 /// [`Slice`].
@@ -19,7 +19,7 @@ pub struct Entry {
     namespace: NamespaceId,
     partition: PartitionId,
     deadline: Option<UnixMillis>,
-    answered: Answered,
+    answered: ReplicaAcks,
     /// In a multi-value namespace, the context that covers all siblings that were read.
     context: Option<ContextToken>,
 }
@@ -38,7 +38,7 @@ impl Entry {
             namespace,
             partition,
             deadline,
-            answered: Answered::default(),
+            answered: ReplicaAcks::default(),
             context: None,
         }))
     }
@@ -56,13 +56,13 @@ impl Entry {
             namespace,
             partition,
             deadline: sibling.deadline,
-            answered: Answered::default(),
+            answered: ReplicaAcks::default(),
             context: Some(context),
         }
     }
 
     /// Records which replicas responded to the read.
-    pub(crate) fn answered_by(mut self, answered: Answered) -> Self {
+    pub(crate) fn answered_by(mut self, answered: ReplicaAcks) -> Self {
         self.answered = answered;
         self
     }
@@ -101,7 +101,7 @@ impl Entry {
 
     /// Returns the replicas that responded to the read.
     #[must_use]
-    pub fn answered(&self) -> &Answered {
+    pub fn answered(&self) -> &ReplicaAcks {
         &self.answered
     }
 

@@ -19,10 +19,9 @@ use crate::injected_bugs::{Plant, is_planted};
 
 /// One flag per partition that is set if other nodes hold replicas of it.
 #[derive(Debug)]
-// rename: ReplicatedPartitions
-pub(crate) struct Elsewhere(Box<[AtomicBool]>);
+pub(crate) struct ReplicatedPartitions(Box<[AtomicBool]>);
 
-impl Default for Elsewhere {
+impl Default for ReplicatedPartitions {
     /// Treats all partitions as replicated. The engine consults the filter as soon as it opens,
     /// before the true state is loaded.
     fn default() -> Self {
@@ -30,13 +29,13 @@ impl Default for Elsewhere {
     }
 }
 
-impl Elsewhere {
+impl ReplicatedPartitions {
     pub(super) fn set(&self, partition: PartitionId, is_replicated: bool) {
         self.0[partition.index()].store(is_replicated, Ordering::Relaxed);
     }
 }
 
-impl ExpiryFilter for Elsewhere {
+impl ExpiryFilter for ReplicatedPartitions {
     fn may_forget(&self, key: &[u8], _deadline: UnixMillis) -> bool {
         let is_replicated = |at: PartitionId| self.0[at.index()].load(Ordering::Relaxed);
         split(key).is_none_or(|(_, partition, _)| !is_replicated(partition))
@@ -51,17 +50,16 @@ impl ExpiryFilter for Elsewhere {
 /// Keeps expired increment ids until the store has been open for one full retention period, because
 /// the wall clock may be ahead at start-up (rule 21). The default keeps them for ever.
 #[derive(Debug, Default)]
-// rename: IncrementIdRetention
-pub(crate) struct Remembered(Option<(Arc<dyn Clock>, Duration)>);
+pub(crate) struct IncrementIdRetention(Option<(Arc<dyn Clock>, Duration)>);
 
-impl Remembered {
+impl IncrementIdRetention {
     pub(crate) fn from_now(clock: &Arc<dyn Clock>) -> Self {
         let until = clock.monotonic() + Duration::from_millis(RETENTION_MS);
         Self(Some((Arc::clone(clock), until)))
     }
 }
 
-impl ExpiryFilter for Remembered {
+impl ExpiryFilter for IncrementIdRetention {
     fn may_forget(&self, _key: &[u8], _deadline: UnixMillis) -> bool {
         self.0
             .as_ref()

@@ -17,8 +17,8 @@ use ringwood_types::{Hlc, NamespaceId, PartitionId};
 use super::partition_store::PartitionStore;
 use super::seen_clock::KnownClocks;
 use super::stored_key::{PREFIX_LEN, StoredKey};
-use super::stream_session::KeyAt;
-use super::versioning::{PartitionGuard, Stint};
+use super::stream_session::PartitionKey;
+use super::versioning::{PartitionGuard, ReplicaState};
 use crate::error::NodeError;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
@@ -28,19 +28,17 @@ const NEVER_SET: &[u8] = b"never set";
 
 /// A snapshot of a replica's state and clocks for one partition.
 #[derive(Debug)]
-// rename: PartitionStatus
-pub(crate) struct Told {
-    // rename: replica
-    pub(crate) stint: Stint,
+pub(crate) struct PartitionStatus {
+    pub(crate) replica: ReplicaState,
     pub(crate) known: KnownClocks,
     /// Every version that the replica assigns later has a higher timestamp.
     pub(crate) hybrid: Hlc,
 }
 
-impl Told {
+impl PartitionStatus {
     fn now(guard: &mut PartitionGuard<'_>, partition: PartitionId) -> Self {
         Self {
-            stint: guard.replica_state(partition),
+            replica: guard.replica_state(partition),
             known: guard.seen(partition).known().clone(),
             hybrid: guard.time(),
         }
@@ -54,8 +52,7 @@ impl PartitionStore {
     }
 
     /// Returns this node's replica state for a partition.
-    // rename: replica_state
-    pub(crate) fn stint(&self, partition: PartitionId) -> Stint {
+    pub(crate) fn replica_state(&self, partition: PartitionId) -> ReplicaState {
         self.allocator.lock(&[partition]).replica_state(partition)
     }
 
@@ -64,23 +61,23 @@ impl PartitionStore {
     /// On return, all earlier sole-replica writes are visible. That is required before replicated
     /// writes are compared with stored data, because sole-replica writes are not tracked as in
     /// flight (`seen-2`).
-    // rename: mark_shared
-    pub(crate) fn share(&self, partitions: &[PartitionId]) -> Result<(), NodeError> {
+    pub(crate) fn mark_shared(&self, partitions: &[PartitionId]) -> Result<(), NodeError> {
         Ok(self.allocator.lock(partitions).mark_shared(&self.db)?)
     }
 
     /// Returns the current status of a partition, which may not be durable yet.
-    // rename: status
-    pub(crate) fn told(&self, partition: PartitionId) -> Told {
-        Told::now(&mut self.allocator.lock(&[partition]), partition)
+    pub(crate) fn status(&self, partition: PartitionId) -> PartitionStatus {
+        PartitionStatus::now(&mut self.allocator.lock(&[partition]), partition)
     }
 
     /// Returns the status of a partition and queues a sync. When the ticket completes, the status
     /// and all versions that it covers are visible and durable.
-    // rename: sync_status
-    pub(crate) fn say(&self, partition: PartitionId) -> Result<(Told, Ticket), NodeError> {
+    pub(crate) fn sync_status(
+        &self,
+        partition: PartitionId,
+    ) -> Result<(PartitionStatus, Ticket), NodeError> {
         let mut guard = self.allocator.lock(&[partition]);
-        let told = Told::now(&mut guard, partition);
+        let told = PartitionStatus::now(&mut guard, partition);
         guard.persist_time();
         let mut batch = Batch::new();
         // The engine accepts a batch with a delete even on a full disk, so a full node can still be
@@ -95,12 +92,11 @@ impl PartitionStore {
     }
 
     /// Estimates the bytes of a partition in SSTables after the key `after`. Blocks on disk I/O.
-    // rename: size_after
-    pub(crate) fn len_behind(
+    pub(crate) fn size_after(
         &self,
         namespaces: &[Arc<Namespace>],
         partition: PartitionId,
-        after: Option<&KeyAt>,
+        after: Option<&PartitionKey>,
     ) -> Result<u64, NodeError> {
         let mut len = 0;
         for id in namespaces.iter().map(|one| one.id()) {
@@ -124,7 +120,7 @@ impl PartitionStore {
         &self,
         namespaces: &[Arc<Namespace>],
         partition: PartitionId,
-        after: Option<&KeyAt>,
+        after: Option<&PartitionKey>,
         snapshot: &Snapshot,
         mut visit: impl FnMut(&Arc<Namespace>, &Iter) -> Result<ControlFlow<()>, E>,
     ) -> Result<(), E> {

@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, ReadOptions, Ticket};
-use ringwood_protocol::handoff::Pile;
+use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::topology::Settings;
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_types::{Hlc, NodeId, PartitionId};
@@ -42,8 +42,7 @@ const HINT_LEN_MAX: usize = ringwood_lsm::MAX_VALUE_LEN - 1024;
 
 /// The hints on this node, with an in-memory summary of each queue.
 #[derive(Debug)]
-// rename: HintStore
-pub(crate) struct Hints {
+pub(crate) struct HintStore {
     db: Db,
     keyspace: Keyspace,
     /// Locked while a batch is queued, so that hints reach the log in order.
@@ -52,13 +51,13 @@ pub(crate) struct Hints {
 
 #[derive(Debug)]
 struct State {
-    queues: BTreeMap<Pile, QueueSummary>,
+    queues: BTreeMap<HintQueue, QueueSummary>,
     /// Total bytes of all hints.
     len: u64,
     /// The last order that was assigned.
     last: Hlc,
     /// Hints that are queued for the log but not yet durable, with their sizes.
-    in_flight: VecDeque<(Ticket, Pile, u64)>,
+    in_flight: VecDeque<(Ticket, HintQueue, u64)>,
     len_max: u64,
     ttl_ms: u64,
 }
@@ -89,8 +88,7 @@ impl Hint {
 
 /// Totals of the hints that a node holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-// rename: HintBacklog
-pub struct HintsWaiting {
+pub struct HintBacklog {
     /// Number of hints.
     pub count: u64,
     /// Total size of the hints in bytes.
@@ -101,7 +99,7 @@ pub struct HintsWaiting {
     pub since: Option<UnixMillis>,
 }
 
-impl HintsWaiting {
+impl HintBacklog {
     /// Returns an upper bound on the age of the oldest hint.
     #[must_use]
     pub fn age(&self, now: UnixMillis) -> Option<Duration> {
@@ -110,7 +108,7 @@ impl HintsWaiting {
     }
 }
 
-impl Hints {
+impl HintStore {
     /// Loads the queue summaries. A missing or corrupt summary counts as one dropped hint.
     pub(crate) fn open(db: Db, keyspace: Keyspace) -> ringwood_lsm::Result<Self> {
         let mut queues = BTreeMap::new();
@@ -150,23 +148,21 @@ impl Hints {
             keyspace,
             state,
         };
-        hints.set(&Settings::default());
+        hints.configure(&Settings::default());
         Ok(hints)
     }
 
     /// Applies the size limit and time to live from the cluster settings.
-    // rename: configure
-    pub(crate) fn set(&self, settings: &Settings) {
+    pub(crate) fn configure(&self, settings: &Settings) {
         let mut state = self.lock();
         (state.len_max, state.ttl_ms) = (settings.hint_bytes_max, settings.hint_ttl_ms);
     }
 
     /// Stores a hint. Returns `None`, and counts the hint as dropped, if it exceeds the size limit
     /// or its origin incarnation is retired.
-    // rename: append
-    pub(crate) fn keep(
+    pub(crate) fn append(
         &self,
-        queue: Pile,
+        queue: HintQueue,
         request: &[u8],
         now: UnixMillis,
         is_retired: impl FnOnce() -> bool,
@@ -198,8 +194,7 @@ impl Hints {
     }
 
     /// Returns the oldest hints of a queue and its number of dropped hints. Blocks on disk I/O.
-    // rename: read_oldest
-    pub(crate) fn next(&self, queue: Pile) -> Result<(Vec<Hint>, u64), Error> {
+    pub(crate) fn read_oldest(&self, queue: HintQueue) -> Result<(Vec<Hint>, u64), Error> {
         let state = self.lock();
         let summary = state.summary(queue);
         let is_quiet = state.in_flight.iter().all(|(_, one, _)| *one != queue);
@@ -228,7 +223,7 @@ impl Hints {
 
     /// Resets the count of a queue that was found empty. The count may include a failed write,
     /// which would otherwise prevent this node from ever reporting that it has no hints.
-    fn reset_count(&self, queue: Pile, mut summary: QueueSummary) {
+    fn reset_count(&self, queue: HintQueue, mut summary: QueueSummary) {
         let mut state = self.lock();
         if summary.count > 0 && state.summary(queue) == summary {
             state.len = state.len.saturating_sub(summary.len);
@@ -239,8 +234,12 @@ impl Hints {
 
     /// Deletes the oldest `hints` of a queue and returns their size in bytes. `dropped` of them
     /// count as dropped, and the rest as delivered. Blocks until the delete is visible.
-    // rename: remove
-    pub(crate) fn let_go(&self, queue: Pile, hints: &[Hint], dropped: u64) -> Result<u64, Error> {
+    pub(crate) fn remove(
+        &self,
+        queue: HintQueue,
+        hints: &[Hint],
+        dropped: u64,
+    ) -> Result<u64, Error> {
         let mut state = self.lock();
         let mut summary = state.summary(queue);
         // A concurrent call may have removed some of them already.
@@ -256,7 +255,7 @@ impl Hints {
         summary.len = summary.len.saturating_sub(len);
         summary.dropped += dropped;
         summary.since = last.order;
-        let mut batch = Batch::new().essential();
+        let mut batch = Batch::new().allow_on_full_disk();
         let end = key(queue, Hlc::from_bits(last.order.to_bits() + 1));
         batch.delete_range(self.keyspace.id(), &key(queue, first.order), &end)?;
         // INVARIANT hints-1.
@@ -266,28 +265,26 @@ impl Hints {
         state.set(queue, summary);
         drop(state);
         // Wait, so that the next read does not return these hints again.
-        self.db.finish(ticket)?;
+        self.db.wait_for(ticket)?;
         Ok(len)
     }
 
     /// Counts one write that the replica missed and for which no hint is stored.
-    // rename: record_dropped
-    pub(crate) fn drop_for(&self, queue: Pile) {
+    pub(crate) fn record_dropped(&self, queue: HintQueue) {
         self.note_dropped(&mut self.lock(), queue, 1);
     }
 
     /// Records that the replica has been notified of `dropped` dropped hints.
-    // rename: acknowledge_dropped
-    pub(crate) fn told(&self, queue: Pile, dropped: u64) -> Result<u64, Error> {
+    pub(crate) fn acknowledge_dropped(&self, queue: HintQueue, dropped: u64) -> Result<u64, Error> {
         let mut state = self.lock();
         let mut summary = state.summary(queue);
         summary.dropped = summary.dropped.saturating_sub(dropped);
-        let mut batch = Batch::new().essential();
+        let mut batch = Batch::new().allow_on_full_disk();
         self.put(queue, &summary, &mut batch)?;
         let ticket = self.db.submit(&batch, Durability::Buffered)?;
         state.set(queue, summary);
         drop(state);
-        self.db.finish(ticket)?;
+        self.db.wait_for(ticket)?;
         Ok(0)
     }
 
@@ -302,13 +299,13 @@ impl Hints {
         let queues = state.queues.iter();
         let queues =
             queues.filter(|(_, summary)| summary.count > 0 && summary.since.millis() < due);
-        let queues: Vec<Pile> = queues.map(|(&queue, _)| queue).collect();
+        let queues: Vec<HintQueue> = queues.map(|(&queue, _)| queue).collect();
         drop(state);
         for queue in queues {
             loop {
-                let (hints, _) = self.next(queue)?;
+                let (hints, _) = self.read_oldest(queue)?;
                 let old = hints.partition_point(|hint| hint.order.millis() < oldest);
-                self.let_go(queue, &hints[..old], old as u64)?;
+                self.remove(queue, &hints[..old], old as u64)?;
                 if let Some(first) = hints.get(old) {
                     self.set_oldest(queue, first);
                 }
@@ -321,7 +318,7 @@ impl Hints {
     }
 
     /// Records that `first` is the oldest hint of a queue.
-    fn set_oldest(&self, queue: Pile, first: &Hint) {
+    fn set_oldest(&self, queue: HintQueue, first: &Hint) {
         if let Some(summary) = self.lock().queues.get_mut(&queue) {
             let before = Hlc::from_bits(first.order.to_bits() - 1);
             summary.since = summary.since.max(before);
@@ -329,16 +326,14 @@ impl Hints {
     }
 
     /// Returns the queues that have stored or dropped hints.
-    // rename: queues
-    pub(crate) fn piles(&self) -> Vec<Pile> {
+    pub(crate) fn queues(&self) -> Vec<HintQueue> {
         self.lock().queues.keys().copied().collect()
     }
 
-    // rename: backlog
-    pub(crate) fn waiting(&self) -> HintsWaiting {
+    pub(crate) fn backlog(&self) -> HintBacklog {
         let state = self.lock();
         let queues = || state.queues.values().filter(|summary| summary.count > 0);
-        HintsWaiting {
+        HintBacklog {
             count: queues().map(|summary| summary.count).sum(),
             len: state.len,
             dropped: state.queues.values().map(|summary| summary.dropped).sum(),
@@ -367,7 +362,7 @@ impl Hints {
 
     /// INVARIANT hints-1. Only the first drop is written to disk: the replica needs to know that
     /// hints are missing, but not how many.
-    fn note_dropped(&self, state: &mut State, queue: Pile, dropped: u64) {
+    fn note_dropped(&self, state: &mut State, queue: HintQueue, dropped: u64) {
         state.warn_on_first_drop(dropped);
         let mut summary = state.summary(queue);
         let is_noted = summary.dropped > 0;
@@ -376,7 +371,7 @@ impl Hints {
         if is_noted {
             return;
         }
-        let mut batch = Batch::new().essential();
+        let mut batch = Batch::new().allow_on_full_disk();
         let noted = self
             .put(queue, &summary, &mut batch)
             .and_then(|()| self.db.submit(&batch, Durability::Synced));
@@ -387,7 +382,7 @@ impl Hints {
 
     fn put(
         &self,
-        queue: Pile,
+        queue: HintQueue,
         summary: &QueueSummary,
         batch: &mut Batch,
     ) -> ringwood_lsm::Result<()> {
@@ -410,11 +405,11 @@ impl State {
         }
     }
 
-    fn summary(&self, queue: Pile) -> QueueSummary {
+    fn summary(&self, queue: HintQueue) -> QueueSummary {
         self.queues.get(&queue).copied().unwrap_or_default()
     }
 
-    fn set(&mut self, queue: Pile, summary: QueueSummary) {
+    fn set(&mut self, queue: HintQueue, summary: QueueSummary) {
         match summary.is_empty() {
             true => self.queues.remove(&queue),
             false => self.queues.insert(queue, summary),
@@ -463,7 +458,7 @@ fn len_of(request: &[u8]) -> u64 {
     (QUEUE_PREFIX_LEN + size_of::<u64>() + request.len()) as u64
 }
 
-fn key(queue: Pile, order: Hlc) -> [u8; QUEUE_PREFIX_LEN + 8] {
+fn key(queue: HintQueue, order: Hlc) -> [u8; QUEUE_PREFIX_LEN + 8] {
     let mut key = [0; QUEUE_PREFIX_LEN + 8];
     key[..8].copy_from_slice(&queue.target.get().to_be_bytes());
     key[8..QUEUE_PREFIX_LEN].copy_from_slice(&queue.partition.get().to_be_bytes());
@@ -471,9 +466,9 @@ fn key(queue: Pile, order: Hlc) -> [u8; QUEUE_PREFIX_LEN + 8] {
     key
 }
 
-fn queue_of_key(key: &[u8]) -> Option<Pile> {
+fn queue_of_key(key: &[u8]) -> Option<HintQueue> {
     let mut reader = Reader(key);
-    Some(Pile {
+    Some(HintQueue {
         target: NodeId::new(u64::from_be_bytes(reader.array()?)),
         partition: PartitionId::new(u16::from_be_bytes(reader.array()?)),
     })
@@ -489,7 +484,7 @@ mod tests {
 
     use super::*;
 
-    fn open(disk: &FaultyDisk) -> Hints {
+    fn open(disk: &FaultyDisk) -> HintStore {
         let options = Options {
             disk: Arc::new(disk.clone()),
             threads: 0,
@@ -500,25 +495,25 @@ mod tests {
             .keyspace("hints")
             .or_else(|_| db.create_keyspace("hints", KeyspaceOptions::default()))
             .unwrap();
-        Hints::open(db, keyspace).unwrap()
+        HintStore::open(db, keyspace).unwrap()
     }
 
-    fn queue(target: u64, partition: u16) -> Pile {
-        Pile {
+    fn queue(target: u64, partition: u16) -> HintQueue {
+        HintQueue {
             target: NodeId::new(target),
             partition: PartitionId::new(partition),
         }
     }
 
-    fn keep(hints: &Hints, queue: Pile, request: &str, now: UnixMillis) {
+    fn keep(hints: &HintStore, queue: HintQueue, request: &str, now: UnixMillis) {
         let ticket = hints
-            .keep(queue, request.as_bytes(), now, || false)
+            .append(queue, request.as_bytes(), now, || false)
             .unwrap();
-        hints.db.finish(ticket.expect("there is room")).unwrap();
+        hints.db.wait_for(ticket.expect("there is room")).unwrap();
     }
 
-    fn found(hints: &Hints, queue: Pile) -> (Vec<String>, u64) {
-        let (found, dropped) = hints.next(queue).unwrap();
+    fn found(hints: &HintStore, queue: HintQueue) -> (Vec<String>, u64) {
+        let (found, dropped) = hints.read_oldest(queue).unwrap();
         let text = |hint: Hint| String::from_utf8(hint.request.into()).unwrap();
         (found.into_iter().map(text).collect(), dropped)
     }
@@ -533,28 +528,28 @@ mod tests {
         }
         keep(&hints, other, "x", 5);
         keep(&hints, last, "y", 6);
-        let (page, _) = hints.next(one).unwrap();
-        hints.let_go(one, &page[..1], 0).unwrap();
-        hints.let_go(one, &page[..2], 0).unwrap(); // the first is gone already
-        let before = hints.waiting();
+        let (page, _) = hints.read_oldest(one).unwrap();
+        hints.remove(one, &page[..1], 0).unwrap();
+        hints.remove(one, &page[..2], 0).unwrap(); // the first is gone already
+        let before = hints.backlog();
         assert_eq!((before.count, before.since), (3, Some(5)));
         hints.db.sync().unwrap();
         disk.crash(CrashMode::LoseAll);
         let hints = open(&disk.image(1));
-        assert_eq!(hints.waiting(), before);
+        assert_eq!(hints.backlog(), before);
         keep(&hints, one, "d", 5); // the clock stands still
         assert_eq!(
             found(&hints, one),
             (vec!["c".to_owned(), "d".to_owned()], 0)
         );
-        assert_eq!(hints.piles(), [one, other, last]);
-        for queue in hints.piles() {
-            let (page, _) = hints.next(queue).unwrap();
-            hints.let_go(queue, &page, 0).unwrap();
+        assert_eq!(hints.queues(), [one, other, last]);
+        for queue in hints.queues() {
+            let (page, _) = hints.read_oldest(queue).unwrap();
+            hints.remove(queue, &page, 0).unwrap();
         }
         assert_eq!(
-            (hints.waiting(), hints.piles()),
-            (HintsWaiting::default(), vec![])
+            (hints.backlog(), hints.queues()),
+            (HintBacklog::default(), vec![])
         );
     }
 
@@ -571,11 +566,11 @@ mod tests {
         hints.put(queue, &summary, &mut batch).unwrap();
         hints.db.write(&batch, Durability::Synced).unwrap();
         let hints = open(&disk.image(1));
-        assert_eq!(hints.waiting().count, 2);
-        let (page, _) = hints.next(queue).unwrap();
-        hints.let_go(queue, &page, 0).unwrap();
+        assert_eq!(hints.backlog().count, 2);
+        let (page, _) = hints.read_oldest(queue).unwrap();
+        hints.remove(queue, &page, 0).unwrap();
         assert_eq!(found(&hints, queue), (vec![], 0));
-        assert_eq!(hints.waiting(), HintsWaiting::default());
+        assert_eq!(hints.backlog(), HintBacklog::default());
     }
 
     #[test]
@@ -583,7 +578,7 @@ mod tests {
         let disk = FaultyDisk::new(1);
         let hints = open(&disk);
         let (queue, len) = (queue(1, 0), len_of(b"a"));
-        hints.set(&Settings {
+        hints.configure(&Settings {
             hint_bytes_max: 2 * len,
             hint_ttl_ms: 1000,
             ..Settings::default()
@@ -591,22 +586,22 @@ mod tests {
         keep(&hints, queue, "a", 5000);
         keep(&hints, queue, "b", 5900);
         for _ in 0..2 {
-            assert!(hints.keep(queue, b"c", 5901, || false).unwrap().is_none());
+            assert!(hints.append(queue, b"c", 5901, || false).unwrap().is_none());
         }
         hints.expire(6000).unwrap();
-        assert_eq!(hints.waiting().count, 2, "a second is not over");
+        assert_eq!(hints.backlog().count, 2, "a second is not over");
         hints.expire(6500).unwrap();
         assert_eq!(found(&hints, queue), (vec!["b".to_owned()], 3));
-        assert_eq!(hints.waiting().since, Some(5899));
+        assert_eq!(hints.backlog().since, Some(5899));
         hints.expire(9000).unwrap();
         hints.db.sync().unwrap();
         disk.crash(CrashMode::LoseAll);
         let hints = open(&disk.image(1));
         assert_eq!(found(&hints, queue), (vec![], 4));
-        hints.drop_for(queue);
-        hints.told(queue, 4).unwrap();
-        assert_eq!(hints.waiting().dropped, 1, "what was dropped meanwhile");
-        hints.told(queue, 1).unwrap();
-        assert_eq!(hints.piles(), []);
+        hints.record_dropped(queue);
+        hints.acknowledge_dropped(queue, 4).unwrap();
+        assert_eq!(hints.backlog().dropped, 1, "what was dropped meanwhile");
+        hints.acknowledge_dropped(queue, 1).unwrap();
+        assert_eq!(hints.queues(), []);
     }
 }

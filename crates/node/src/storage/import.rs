@@ -20,10 +20,10 @@ use ringwood_protocol::causality::{Received, Session};
 use ringwood_types::{Dot, Epoch, Version};
 
 use super::partition_store::PartitionStore;
-use super::replica_write::{Arrival, NotTaken};
+use super::replica_write::{Rejection, ReplicatedVersion};
 use super::seen_clock::SeenClock;
 use super::stored_key::StoredKey;
-use super::stream_session::Run;
+use super::stream_session::StreamSession;
 use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
@@ -34,24 +34,22 @@ const KEYS_PER_RECORD: usize = 256;
 const BYTES_PER_RECORD: usize = 256 << 10;
 
 /// The source's version of one key, or the fact that the source does not have the key.
-// rename: ImportedKey
-pub(crate) struct Comparison<'a> {
+pub(crate) struct ImportedKey<'a> {
     pub(crate) namespace: Arc<Namespace>,
     pub(crate) key: StoredKey,
-    pub(crate) arrival: Option<Arrival<'a>>,
+    pub(crate) arrival: Option<ReplicatedVersion<'a>>,
 }
 
 /// Applies the keys of one page in batches.
-// rename: PageImporter
-pub(crate) struct Comparing<'a> {
+pub(crate) struct PageImporter<'a> {
     store: &'a PartitionStore,
-    stream: &'a Run,
+    stream: &'a StreamSession,
     /// The clocks that came with the page.
     session: &'a Session,
     /// The epoch in which the page was requested.
     epoch: Epoch,
     now: UnixMillis,
-    pending: Vec<Comparison<'a>>,
+    pending: Vec<ImportedKey<'a>>,
     pending_bytes: usize,
 }
 
@@ -64,10 +62,10 @@ struct Changes {
     blocker: Option<Ticket>,
 }
 
-impl<'a> Comparing<'a> {
+impl<'a> PageImporter<'a> {
     pub(crate) fn new(
         store: &'a PartitionStore,
-        stream: &'a Run,
+        stream: &'a StreamSession,
         session: &'a Session,
         epoch: Epoch,
         now: UnixMillis,
@@ -84,7 +82,7 @@ impl<'a> Comparing<'a> {
     }
 
     /// Adds a key, and applies the pending keys if they fill a log record. Blocks on disk I/O.
-    pub(crate) fn add(&mut self, one: Comparison<'a>) -> Result<(), NotTaken> {
+    pub(crate) fn add(&mut self, one: ImportedKey<'a>) -> Result<(), Rejection> {
         self.pending_bytes += one.arrival.map_or(0, |arrival| arrival.record.len());
         self.pending.push(one);
         match self.pending.len() >= KEYS_PER_RECORD || self.pending_bytes >= BYTES_PER_RECORD {
@@ -94,7 +92,7 @@ impl<'a> Comparing<'a> {
     }
 
     /// Applies all pending keys. They are visible on return. Blocks on disk I/O.
-    pub(crate) fn apply(&mut self) -> Result<(), NotTaken> {
+    pub(crate) fn apply(&mut self) -> Result<(), Rejection> {
         while !self.pending.is_empty() {
             self.apply_some()?;
         }
@@ -103,7 +101,7 @@ impl<'a> Comparing<'a> {
     }
 
     /// Applies the keys that have no conflicting write in flight, and waits for one such write.
-    fn apply_some(&mut self) -> Result<(), NotTaken> {
+    fn apply_some(&mut self) -> Result<(), Rejection> {
         let Self {
             store,
             stream,
@@ -117,11 +115,11 @@ impl<'a> Comparing<'a> {
         let replica = guard.replica_state(stream.partition);
         // INVARIANT compare-2: checked under the partition lock, which an epoch change also takes.
         if replica.incarnation != Some(session.destination) || replica.epoch != self.epoch {
-            return Err(NotTaken::Void);
+            return Err(Rejection::Stale);
         }
         guard
             .observe(session.hybrid, self.now)
-            .map_err(NotTaken::Skew)?;
+            .map_err(Rejection::Skew)?;
         let seen = guard.seen(stream.partition);
         let mut changes = Changes::default();
         for one in mem::take(&mut self.pending) {
@@ -135,13 +133,13 @@ impl<'a> Comparing<'a> {
         if batch.is_empty() {
             drop(guard);
             // The outcome does not matter: the waiting keys are compared again either way.
-            blocker.map(|ticket| store.db.finish(ticket));
+            blocker.map(|ticket| store.db.wait_for(ticket));
             return Ok(());
         }
         // INVARIANT seen-3. Dots that the session's clock covers enter the seen-clock at the end of
         // the session. Until then `maybe_stored` covers them, unless a reconciliation has cleared
         // it. Add all other dots at once.
-        let taken = seen.known().taken().clone();
+        let taken = seen.known().maybe_stored().clone();
         let is_recorded = |dot: Dot| !(stream.seen.covers(dot) && taken.covers(dot));
         let dots = written.iter().map(|(_, version)| version.dot);
         let known = seen.known().with(dots.filter(|&dot| is_recorded(dot)));
@@ -156,7 +154,7 @@ impl<'a> Comparing<'a> {
             seen.track(key.as_ref(), version, is_recorded(version.dot), &ticket);
         }
         drop(guard);
-        store.db.finish(ticket)?; // any blocking write is earlier in the log
+        store.db.wait_for(ticket)?; // any blocking write is earlier in the log
         Ok(())
     }
 
@@ -165,9 +163,9 @@ impl<'a> Comparing<'a> {
     fn decide(
         &self,
         seen: &SeenClock,
-        one: Comparison<'a>,
+        one: ImportedKey<'a>,
         changes: &mut Changes,
-    ) -> Result<Option<Comparison<'a>>, NodeError> {
+    ) -> Result<Option<ImportedKey<'a>>, NodeError> {
         let store = self.store;
         // INVARIANT catalog-2: skip keys of a dropped namespace.
         match one.namespace.check_alive() {
@@ -211,9 +209,9 @@ impl<'a> Comparing<'a> {
     fn decide_object(
         &self,
         seen: &SeenClock,
-        one: Comparison<'a>,
+        one: ImportedKey<'a>,
         changes: &mut Changes,
-    ) -> Result<Option<Comparison<'a>>, NodeError> {
+    ) -> Result<Option<ImportedKey<'a>>, NodeError> {
         // INVARIANT siblings-1.
         if let Some(ticket) = seen.later_write(one.key.as_ref(), None) {
             changes.blocker = Some(ticket);

@@ -7,13 +7,13 @@
 
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Durability, Found, ReadOptions, ReadTier, Ticket};
-use ringwood_protocol::causality::{Answer, Way};
+use ringwood_protocol::causality::{Answer, Delivery};
 use ringwood_types::{Epoch, Hlc, NamespaceId, PartitionId, RecordHead, Version};
 
 use super::partition_store::{Change, DeleteMode, PartitionStore, Write};
-use super::replica_write::{Arrival, Arrived, NotTaken, check_epoch, is_near};
+use super::replica_write::{Rejection, ReplicatedVersion, StoreOutcome, check_epoch, is_near};
 use super::stored_key::StoredKey;
-use super::versioning::{PartitionGuard, in_group};
+use super::versioning::{PartitionGuard, group_versions};
 use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::injected_bugs::{Plant, is_planted};
@@ -36,21 +36,21 @@ impl PartitionStore {
         times: (Hlc, Hlc),
         now: UnixMillis,
         tier: ReadTier,
-    ) -> Result<(Ticket, Version), NotTaken> {
-        let partition = writes.first().ok_or(NotTaken::Malformed)?.partition;
+    ) -> Result<(Ticket, Version), Rejection> {
+        let partition = writes.first().ok_or(Rejection::Malformed)?.partition;
         let mut guard = self.allocator.lock(&[partition]);
         // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
         check_epoch(epoch, guard.replica_state(partition).epoch)?;
         namespace.check_alive()?;
         let last = self.assign_versions(&mut guard, namespace, writes, times, now, tier)?;
         guard.restrict_to_keys(writes.iter().map(|write| write.key));
-        let versioned = || writes.iter().zip(in_group(last, writes.len()));
+        let versioned = || writes.iter().zip(group_versions(last, writes.len()));
         let mut batch = Batch::new();
         if writes
             .iter()
             .all(|write| matches!(write.change, Change::Delete))
         {
-            batch = batch.essential();
+            batch = batch.allow_on_full_disk();
         }
         for (write, version) in versioned() {
             self.put_write(
@@ -85,7 +85,7 @@ impl PartitionStore {
         (above, limit): (Hlc, Hlc),
         now: UnixMillis,
         tier: ReadTier,
-    ) -> Result<Version, NotTaken> {
+    ) -> Result<Version, Rejection> {
         let partition = writes[0].partition;
         let mut held = Hlc::ZERO;
         // INVARIANT ahead-1.
@@ -104,17 +104,17 @@ impl PartitionStore {
             // INVARIANT ahead-2: the timestamps of a group are consecutive, so one key's future
             // timestamp would spread to the other keys.
             if writes.len() > 1 || !is_near(floor, held, skew) {
-                return Err(NotTaken::Skew(skew));
+                return Err(Rejection::Skew(skew));
             }
             if floor >= limit {
-                return Err(NotTaken::KeyAhead(floor));
+                return Err(Rejection::KeyAhead(floor));
             }
             sometimes!(MintedAhead);
             guard.observe_stored(floor.later(1), now);
         }
         let last = guard.versions(partition, writes.len(), now);
         match last.time.max(floor.later(1)) {
-            time if time > limit => Err(NotTaken::AboveLimit(time)),
+            time if time > limit => Err(Rejection::AboveLimit(time)),
             time => Ok(Version { time, ..last }),
         }
     }
@@ -129,12 +129,12 @@ impl PartitionStore {
     pub(crate) fn store(
         &self,
         namespace: &Namespace,
-        arrivals: &[Arrival<'_>],
+        arrivals: &[ReplicatedVersion<'_>],
         epoch: Epoch,
         now: UnixMillis,
         tier: ReadTier,
-    ) -> Result<Arrived, NotTaken> {
-        let last = arrivals.last().ok_or(NotTaken::Malformed)?;
+    ) -> Result<StoreOutcome, Rejection> {
+        let last = arrivals.last().ok_or(Rejection::Malformed)?;
         let partition = last.partition;
         let mut guard = self.lock_for_store(namespace, last, epoch, now, tier)?;
         guard.restrict_to_keys(arrivals.iter().map(|one| one.key));
@@ -145,15 +145,16 @@ impl PartitionStore {
         let seen = guard.seen(partition);
         let known = seen.known();
         let mut batch = Batch::new();
-        let is_tombstone = |one: &Arrival<'_>| RecordHead::is_tombstone_stored(one.record);
+        let is_tombstone =
+            |one: &ReplicatedVersion<'_>| RecordHead::is_tombstone_stored(one.record);
         if arrivals.iter().all(is_tombstone) {
-            batch = batch.essential();
+            batch = batch.allow_on_full_disk();
         }
         let (mut answer, mut is_new, mut discarded) = (Answer::Held, false, 0);
         for arrival in arrivals {
             let version = arrival.version;
             if let Some(ticket) = seen.in_flight(version.dot) {
-                return Ok(Arrived::Behind(ticket));
+                return Ok(StoreOutcome::RetryAfter(ticket));
             }
             let key = StoredKey::new(namespace.id(), partition, arrival.key);
             // INVARIANT ceiling-1: a version above the bound wins regardless, so skip the read.
@@ -177,12 +178,12 @@ impl PartitionStore {
                 && let Some(ticket) = seen.later_write(key.as_ref(), Some(version))
             {
                 sometimes!(Overtaken);
-                return Ok(Arrived::Behind(ticket));
+                return Ok(StoreOutcome::RetryAfter(ticket));
             }
             let stored = known
                 .clocks()
-                .store_lww(newest, version, hybrid, Way::Message);
-            answer = Answer::of_all([answer, stored.answer.ok_or(NotTaken::Closed)?]);
+                .store_lww(newest, version, hybrid, Delivery::Message);
+            answer = Answer::of_all([answer, stored.answer.ok_or(Rejection::Closed)?]);
             is_new |= stored.is_new;
             discarded += usize::from(stored.is_new && !stored.is_written);
             if stored.is_written {
@@ -192,12 +193,12 @@ impl PartitionStore {
             }
         }
         if !is_new {
-            let mut batch = batch.essential();
+            let mut batch = batch.allow_on_full_disk();
             // The version may have been stored without a sync, for example by anti-entropy. This
             // synced record follows it in the log and makes it durable.
             known.write(&self.system, partition, &mut batch)?;
             let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
-            return Ok(Arrived::Stored(ticket, answer));
+            return Ok(StoreOutcome::Stored(ticket, answer));
         }
         let known = known.with(arrivals.iter().map(|arrival| arrival.version.dot));
         known.write(&self.system, partition, &mut batch)?;
@@ -210,7 +211,7 @@ impl PartitionStore {
             let key = StoredKey::new(namespace.id(), partition, arrival.key);
             seen.track(key.as_ref(), arrival.version, true, &ticket);
         }
-        Ok(Arrived::Stored(ticket, answer))
+        Ok(StoreOutcome::Stored(ticket, answer))
     }
 
     /// Returns the stored version of a key, even if it is a tombstone or has expired.
@@ -255,16 +256,16 @@ impl PartitionStore {
 mod tests {
     use super::*;
     use crate::node::Node;
-    use crate::storage::{Change, Stint};
+    use crate::storage::{Change, ReplicaState};
     use crate::{DEFAULT_NAMESPACE, NodeConfig};
     use ringwood_types::{Dot, Incarnation};
 
-    fn in_sync(epoch: u64, incarnation: Option<Incarnation>) -> Stint {
-        Stint {
+    fn in_sync(epoch: u64, incarnation: Option<Incarnation>) -> ReplicaState {
+        ReplicaState {
             epoch: Epoch::new(epoch),
             incarnation,
-            is_whole: true,
-            is_alone: false,
+            is_in_sync: true,
+            is_sole_replica: false,
         }
     }
 
@@ -294,7 +295,7 @@ mod tests {
         let begin = |node: &Node, incarnation| {
             let store = &node.shared.store;
             store
-                .enter(partition, in_sync(1, Some(incarnation)))
+                .set_replica_state(partition, in_sync(1, Some(incarnation)))
                 .unwrap();
         };
         begin(&node, first);
@@ -327,22 +328,24 @@ mod tests {
                 counter: 1,
             },
         });
-        let arrival = Arrival::new(partition, b"key", &tombstone, None).unwrap();
+        let arrival = ReplicatedVersion::new(partition, b"key", &tombstone, None).unwrap();
         let writes = [Write {
             partition,
             key: b"key",
             change: Change::Delete,
             context: Hlc::ZERO,
         }];
-        store.enter(partition, in_sync(5, None)).unwrap();
+        store
+            .set_replica_state(partition, in_sync(5, None))
+            .unwrap();
         let at = |epoch| {
             let (epoch, now) = (Epoch::new(epoch), node.now());
             let times = (Hlc::ZERO, Hlc::at(u64::MAX));
             let minted = store.mint(&namespace, &writes, epoch, times, now, ReadTier::Disk);
             let stored = store.store(&namespace, &[arrival], epoch, now, ReadTier::Disk);
             let current = |not_taken| match not_taken {
-                NotTaken::Fenced(epoch) => Some(epoch),
-                NotTaken::Ahead => None,
+                Rejection::Fenced(epoch) => Some(epoch),
+                Rejection::UnknownEpoch => None,
                 other => panic!("{other:?}"),
             };
             (

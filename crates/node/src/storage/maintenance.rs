@@ -19,8 +19,7 @@ const SPACE_FLUSH_INTERVAL: Duration = Duration::from_secs(10);
 
 impl PartitionStore {
     /// Flushes the memtables of an idle node, unless they are small.
-    // rename: flush_idle
-    pub(crate) fn write_out(&self) {
+    pub(crate) fn flush_idle(&self) {
         let keyspaces = self.db.statistics().keyspaces;
         let held: usize = keyspaces.iter().map(|one| one.memtable_bytes).sum();
         if held < IDLE_FLUSH_MIN_BYTES {
@@ -50,12 +49,12 @@ impl PartitionStore {
 
     /// Flushes the memtables if that can reclaim space: a namespace has reached its quota, or a
     /// namespace or partition was dropped. `now` is monotonic time.
-    // rename: flush_to_reclaim_space
-    pub(crate) fn write_out_for_room(&self, namespaces: &[Arc<Namespace>], now: Duration) {
+    pub(crate) fn flush_to_reclaim_space(&self, namespaces: &[Arc<Namespace>], now: Duration) {
         // The estimate counts every unflushed put. Deletes reduce it only after a flush.
         let is_over_quota = |one: &Arc<Namespace>| {
             let limit = one.policy().bytes_max;
-            limit.is_some_and(|limit| one.bytes.is_guessed() && one.bytes.bytes() >= limit)
+            limit
+                .is_some_and(|limit| one.bytes.has_unflushed_writes() && one.bytes.bytes() >= limit)
         };
         let last_space_flush = self.last_space_flush.lock();
         let mut last_space_flush = last_space_flush.unwrap_or_else(PoisonError::into_inner);

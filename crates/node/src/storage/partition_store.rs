@@ -14,7 +14,7 @@ use ringwood_env::{Counter, UnixMillis};
 use ringwood_lsm::{
     Batch, Db, Durability, Found, Iter, Keyspace, ReadOptions, ReadTier, Snapshot, Ticket,
 };
-use ringwood_protocol::topology::Gone;
+use ringwood_protocol::topology::RetiredIncarnation;
 use ringwood_types::{Dot, Epoch, Hlc, NamespaceId, PartitionId, Record, Ring, Version};
 
 use crate::error::{NodeError, Outcome};
@@ -23,7 +23,7 @@ use crate::namespace::{Namespace, State};
 use super::clock_skew::PeerTime;
 use super::entry::Entry;
 use super::stored_key::{StoredKey, namespace_range};
-use super::versioning::{Mint, Stint};
+use super::versioning::{ReplicaState, VersionAllocator};
 
 /// System key of the last topology epoch that this node applied (u64, little-endian).
 const APPLIED_EPOCH: &[u8] = b"entered";
@@ -86,7 +86,7 @@ pub(crate) struct PartitionStore {
     pub(super) system: Keyspace,
     pub(super) data: Keyspace,
     ring: Ring,
-    pub(super) allocator: Mint,
+    pub(super) allocator: VersionAllocator,
     /// Counts replicated writes that were discarded because a later version was already stored.
     pub(crate) discarded: Counter,
     /// Allows one clock reconciliation at a time, because each one scans a whole partition.
@@ -101,7 +101,7 @@ impl PartitionStore {
         system: Keyspace,
         data: Keyspace,
         ring: Ring,
-        allocator: Mint,
+        allocator: VersionAllocator,
     ) -> Self {
         Self {
             db,
@@ -124,19 +124,27 @@ impl PartitionStore {
     }
 
     /// See [`VersionAllocator::last_logged_dot`].
-    // rename: last_logged_dot
-    pub(crate) fn logged(&self, partition: PartitionId) -> Dot {
-        self.allocator.logged(partition)
+    pub(crate) fn last_logged_dot(&self, partition: PartitionId) -> Dot {
+        self.allocator.last_logged_dot(partition)
     }
 
     /// See [`VersionAllocator::set_replica_state`].
-    // rename: set_replica_state
-    pub(crate) fn enter(&self, partition: PartitionId, replica: Stint) -> Result<(), NodeError> {
-        Ok(self.allocator.enter(&self.db, partition, replica)?)
+    pub(crate) fn set_replica_state(
+        &self,
+        partition: PartitionId,
+        replica: ReplicaState,
+    ) -> Result<(), NodeError> {
+        Ok(self
+            .allocator
+            .set_replica_state(&self.db, partition, replica)?)
     }
 
     /// Replaces the list of a partition's retired incarnations. Durable on return.
-    pub(crate) fn retire(&self, partition: PartitionId, gone: &[Gone]) -> Result<(), NodeError> {
+    pub(crate) fn retire(
+        &self,
+        partition: PartitionId,
+        gone: &[RetiredIncarnation],
+    ) -> Result<(), NodeError> {
         Ok(self.allocator.retire(&self.db, partition, gone)?)
     }
 
@@ -144,9 +152,8 @@ impl PartitionStore {
     ///
     /// The sync also covers all earlier log records, including the committed metadata entries. A
     /// restarted node therefore never finds an older topology than the one that it served.
-    // rename: persist_epoch
-    pub(crate) fn remember_epoch(&self, epoch: Epoch) -> Result<(), NodeError> {
-        let mut batch = Batch::new().essential();
+    pub(crate) fn persist_epoch(&self, epoch: Epoch) -> Result<(), NodeError> {
+        let mut batch = Batch::new().allow_on_full_disk();
         batch.put(self.system.id(), APPLIED_EPOCH, &epoch.get().to_le_bytes())?;
         self.db.write(&batch, Durability::Synced)?;
         Ok(())
@@ -160,8 +167,7 @@ impl PartitionStore {
         self.allocator.own_time(self.db.now())
     }
 
-    // rename: peer_time
-    pub(crate) fn lead(&self) -> &PeerTime {
+    pub(crate) fn peer_time(&self) -> &PeerTime {
         &self.allocator.peer_time
     }
 
@@ -313,17 +319,17 @@ impl PartitionStore {
         let partitions: Vec<PartitionId> = self.ring.partitions().iter().collect();
         let mut guard = self.allocator.lock(&partitions);
         let ticket = guard.submit(&self.db, batch, Durability::Synced)?;
-        namespace.life.set(State::Dropped);
+        namespace.status.set(State::Dropped);
         drop(guard);
         ticket.wait().map(drop).map_err(|error| {
             let error = NodeError::from(error);
             // INVARIANT catalog-3.
             if error.outcome() == Outcome::Unknown {
-                namespace.life.set(State::InDoubt);
+                namespace.status.set(State::InDoubt);
                 let name = namespace.name();
                 tracing::error!(namespace = name, %error, "the outcome of dropping the namespace is unknown; it is unavailable until the node restarts");
             } else {
-                namespace.life.set(State::Alive);
+                namespace.status.set(State::Alive);
             }
             error
         })
@@ -375,7 +381,7 @@ fn decode(
 mod tests {
     use super::*;
     use crate::node::Node;
-    use crate::storage::Stint;
+    use crate::storage::ReplicaState;
     use crate::{DEFAULT_NAMESPACE, NodeConfig};
 
     fn delete(node: &Node, partition: PartitionId) -> Result<(), NodeError> {
@@ -399,14 +405,17 @@ mod tests {
         let node = Node::open(NodeConfig::new(directory.path())).unwrap();
         let partition = PartitionId::new(3);
         delete(&node, partition).unwrap();
-        let enter = |epoch, is_alone| {
-            let replica = Stint {
+        let enter = |epoch, is_sole_replica| {
+            let replica = ReplicaState {
                 epoch: Epoch::new(epoch),
                 incarnation: Some(node.identity().incarnation),
-                is_whole: true,
-                is_alone,
+                is_in_sync: true,
+                is_sole_replica,
             };
-            node.shared.store.enter(partition, replica).unwrap();
+            node.shared
+                .store
+                .set_replica_state(partition, replica)
+                .unwrap();
         };
         enter(2, false);
         assert!(matches!(
@@ -424,7 +433,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let open = || Node::open(NodeConfig::new(directory.path())).unwrap();
         let (node, partition) = (open(), PartitionId::new(3));
-        node.shared.store.share(&[partition]).unwrap();
+        node.shared.store.mark_shared(&[partition]).unwrap();
         node.close().unwrap();
         assert!(matches!(
             delete(&open(), partition),

@@ -16,13 +16,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Durability, Iter, ReadOptions};
-use ringwood_types::{Clock, Epoch, Hlc, Object, PartitionId, RecordHead, Version};
+use ringwood_types::{DotSet, Epoch, Hlc, Object, PartitionId, RecordHead, Version};
 
 use super::export::partition_range;
 use super::increment_ids::increment_id_range;
 use super::partition_store::PartitionStore;
 use super::stored_key::{PREFIX_LEN, StoredKey};
-use super::stream_session::KeyAt;
+use super::stream_session::PartitionKey;
 use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
@@ -35,29 +35,27 @@ const SPAN_LEN: u64 = 1 << 20;
 /// The knowledge shared by all replicas of a partition, which determines the versions that may be
 /// purged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: StableClocks
-pub struct Stable {
+pub struct StableClocks {
     /// The partition epoch in which the replicas reported their clocks.
     pub epoch: Epoch,
     /// The dots that every replica has seen.
-    pub seen: Clock,
+    pub seen: DotSet,
     /// Every replica has seen all versions up to this timestamp.
     pub horizon: Hlc,
     /// An earlier value of `seen`, for which all dots assigned before it was reached are stable
     /// too. The delete of a counter may be purged only when this clock covers it (rule 20).
-    pub settled: Clock,
+    pub settled: DotSet,
 }
 
 /// The result of one step of a purge scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-// rename: PurgeProgress
-pub struct Purged {
+pub struct PurgeProgress {
     /// Number of keys purged.
     pub keys: u64,
     /// Bytes scanned.
     pub len: u64,
     /// The key after which the next step continues. `None` if the scan is finished.
-    pub up_to: Option<KeyAt>,
+    pub up_to: Option<PartitionKey>,
 }
 
 impl PartitionStore {
@@ -67,12 +65,12 @@ impl PartitionStore {
         &self,
         partition: PartitionId,
         namespaces: &[Arc<Namespace>],
-        stable: &Stable,
-        after: Option<&KeyAt>,
+        stable: &StableClocks,
+        after: Option<&PartitionKey>,
         now: UnixMillis,
-    ) -> Result<Purged, NodeError> {
+    ) -> Result<PurgeProgress, NodeError> {
         let snapshot = self.db.snapshot();
-        let (mut dead, mut purged) = (Vec::new(), Purged::default());
+        let (mut dead, mut purged) = (Vec::new(), PurgeProgress::default());
         let visit = |namespace: &Arc<Namespace>, iter: &Iter| -> Result<_, NodeError> {
             let is_candidate = match Object::is_stored(iter.value()) {
                 true => {
@@ -97,10 +95,11 @@ impl PartitionStore {
                 return Ok(ControlFlow::Continue(()));
             }
             // Stop if the epoch has changed: `stable` allows no further purges.
-            purged.up_to = (self.stint(partition).epoch == stable.epoch).then(|| KeyAt {
-                namespace: namespace.id(),
-                key: Bytes::copy_from_slice(key),
-            });
+            purged.up_to =
+                (self.replica_state(partition).epoch == stable.epoch).then(|| PartitionKey {
+                    namespace: namespace.id(),
+                    key: Bytes::copy_from_slice(key),
+                });
             Ok(ControlFlow::Break(()))
         };
         self.walk(namespaces, partition, after, &snapshot, visit)?;
@@ -111,8 +110,7 @@ impl PartitionStore {
     /// Deletes all local data of a partition. Durable on return.
     ///
     /// Returns `false` and changes nothing if this node is, or is about to become, a replica.
-    // rename: drop_partition
-    pub(crate) fn let_go(
+    pub(crate) fn drop_partition(
         &self,
         partition: PartitionId,
         namespaces: &[Arc<Namespace>],
@@ -131,7 +129,7 @@ impl PartitionStore {
         if read.is_ok() && is_empty && known.emptied() == *known {
             return Ok(true); // avoid a write: this is called again after every restart
         }
-        let mut batch = Batch::new().essential();
+        let mut batch = Batch::new().allow_on_full_disk();
         for namespace in namespaces {
             let (start, end) = partition_range(namespace.id(), partition);
             batch.delete_range(self.data.id(), &start, &end)?;
@@ -147,7 +145,7 @@ impl PartitionStore {
         seen.set_known(known);
         let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
         drop(guard);
-        self.db.finish(ticket)?;
+        self.db.wait_for(ticket)?;
         Ok(true)
     }
 
@@ -155,7 +153,7 @@ impl PartitionStore {
         &self,
         partition: PartitionId,
         keys: Vec<StoredKey>,
-        stable: &Stable,
+        stable: &StableClocks,
         now: UnixMillis,
     ) -> Result<u64, NodeError> {
         let mut guard = self.allocator.lock(&[partition]);
@@ -165,7 +163,7 @@ impl PartitionStore {
             return Ok(0);
         }
         let seen = guard.seen(partition);
-        let mut batch = Batch::new().essential();
+        let mut batch = Batch::new().allow_on_full_disk();
         let options = ReadOptions {
             show_expired: true,
             ..ReadOptions::default()
@@ -215,7 +213,7 @@ impl PartitionStore {
                 seen.track(key.as_ref(), version, false, &ticket);
             }
             drop(guard);
-            self.db.finish(ticket)?;
+            self.db.wait_for(ticket)?;
         }
         Ok(purged)
     }

@@ -13,7 +13,7 @@ use std::sync::{Arc, TryLockError};
 
 use bytes::Bytes;
 use ringwood_lsm::{Batch, Durability, Iter};
-use ringwood_types::{Clock, Dot, Object, PartitionId, RecordHead};
+use ringwood_types::{Dot, DotSet, Object, PartitionId, RecordHead};
 
 use super::partition_store::PartitionStore;
 use crate::error::NodeError;
@@ -22,8 +22,7 @@ use crate::namespace::Namespace;
 impl PartitionStore {
     /// Reconciles the seen-clock of a partition if necessary. Does nothing while another
     /// reconciliation runs. Blocks on disk I/O, and the result is durable on return.
-    // rename: reconcile_clock
-    pub(crate) fn take_stock(
+    pub(crate) fn reconcile_clock(
         &self,
         partition: PartitionId,
         namespaces: &[Arc<Namespace>],
@@ -35,7 +34,7 @@ impl PartitionStore {
         drop(guard);
         // Skip the scan on a joining or rebuilding replica: it receives nearly all of the missing
         // clock entries from its sources.
-        if unreconciled.is_empty() || !replica.is_whole {
+        if unreconciled.is_empty() || !replica.is_in_sync {
             return Ok(());
         }
         let _alone = match self.reconciling.try_lock() {
@@ -44,10 +43,10 @@ impl PartitionStore {
             Err(TryLockError::WouldBlock) => return Ok(()),
         };
         // ORDER: make all queued writes visible before taking the snapshot.
-        let (_, ticket) = self.say(partition)?;
-        self.db.finish(ticket)?;
+        let (_, ticket) = self.sync_status(partition)?;
+        self.db.wait_for(ticket)?;
         let snapshot = self.db.snapshot();
-        let mut held = Clock::new();
+        let mut held = DotSet::new();
         let mut add = |dot: Dot| {
             if unreconciled.contains(&dot.incarnation) {
                 held.add(dot);
@@ -78,12 +77,12 @@ impl PartitionStore {
             return Ok(());
         }
         let known = seen.known().reconciled(&unreconciled, &held);
-        let mut batch = Batch::new().essential();
+        let mut batch = Batch::new().allow_on_full_disk();
         known.write(&self.system, partition, &mut batch)?;
         seen.set_known(known);
         let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
         drop(guard);
-        self.db.finish(ticket)?;
+        self.db.wait_for(ticket)?;
         Ok(())
     }
 }

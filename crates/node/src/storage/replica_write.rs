@@ -24,8 +24,7 @@ use crate::namespace::Namespace;
 
 /// A version of a key received from another replica, in its stored encoding.
 #[derive(Clone, Copy, Debug)]
-// rename: ReplicatedVersion
-pub(crate) struct Arrival<'a> {
+pub(crate) struct ReplicatedVersion<'a> {
     pub(super) partition: PartitionId,
     pub(super) key: &'a [u8],
     pub(super) record: &'a [u8],
@@ -33,7 +32,7 @@ pub(crate) struct Arrival<'a> {
     pub(super) deadline: Option<UnixMillis>,
 }
 
-impl<'a> Arrival<'a> {
+impl<'a> ReplicatedVersion<'a> {
     /// Parses the version from an encoded record.
     ///
     /// # Errors
@@ -73,30 +72,27 @@ pub(super) fn is_near(time: Hlc, held: Hlc, skew: SkewTooLarge) -> bool {
 }
 
 /// Checks that a request to assign a version has the partition's current epoch (`serve-1`).
-pub(super) fn check_epoch(epoch: Epoch, current: Epoch) -> Result<(), NotTaken> {
+pub(super) fn check_epoch(epoch: Epoch, current: Epoch) -> Result<(), Rejection> {
     match epoch.cmp(&current) {
         Ordering::Less if is_planted(Plant::FenceIgnored) => Ok(()),
-        Ordering::Less => Err(NotTaken::Fenced(current)),
+        Ordering::Less => Err(Rejection::Fenced(current)),
         Ordering::Equal => Ok(()),
-        Ordering::Greater => Err(NotTaken::Ahead),
+        Ordering::Greater => Err(Rejection::UnknownEpoch),
     }
 }
 
 /// The result of storing a replicated version.
 #[derive(Debug)]
-// rename: StoreOutcome
-pub(crate) enum Arrived {
+pub(crate) enum StoreOutcome {
     /// The write is queued. The answer is valid once the ticket completes.
     Stored(Ticket, Answer),
     /// The result depends on an in-flight write. Retry when its ticket completes, with any outcome.
-    // rename: RetryAfter
-    Behind(Ticket),
+    RetryAfter(Ticket),
 }
 
 /// The reason why a replica did not assign or store a version. Nothing was changed.
 #[derive(Debug)]
-// rename: Rejection
-pub(crate) enum NotTaken {
+pub(crate) enum Rejection {
     /// The version would be later than the request's time limit. Holds the replica's time.
     AboveLimit(Hlc),
     /// The key has a version with this timestamp, which is beyond both the limit and the local
@@ -107,15 +103,12 @@ pub(crate) enum NotTaken {
     /// The request's epoch is older than the partition's. Holds the partition's epoch.
     Fenced(Epoch),
     /// The request's epoch has not been applied on this node yet.
-    // rename: UnknownEpoch
-    Ahead,
+    UnknownEpoch,
     /// This node's role in the partition does not allow the request.
-    // rename: WrongRole
-    NoPart,
+    WrongRole,
     /// The request was meant for another incarnation of this node, or its session has been
     /// superseded.
-    // rename: Stale
-    Void,
+    Stale,
     /// The source has purged versions that this replica has not seen, so a full comparison is
     /// needed.
     Purged,
@@ -133,7 +126,7 @@ pub(crate) enum NotTaken {
     Node(NodeError),
 }
 
-impl<E: Into<NodeError>> From<E> for NotTaken {
+impl<E: Into<NodeError>> From<E> for Rejection {
     fn from(error: E) -> Self {
         Self::Node(error.into())
     }
@@ -144,17 +137,17 @@ impl PartitionStore {
     pub(super) fn lock_for_store(
         &self,
         namespace: &Namespace,
-        arrival: &Arrival<'_>,
+        arrival: &ReplicatedVersion<'_>,
         epoch: Epoch,
         now: UnixMillis,
         tier: ReadTier,
-    ) -> Result<PartitionGuard<'_>, NotTaken> {
+    ) -> Result<PartitionGuard<'_>, Rejection> {
         let partition = arrival.partition;
         let mut guard = self.allocator.lock(&[partition]);
         // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
         let current = guard.replica_state(partition).epoch;
         if epoch < current && !is_planted(Plant::FenceIgnored) {
-            return Err(NotTaken::Fenced(current));
+            return Err(Rejection::Fenced(current));
         }
         guard.expect_epoch(partition, epoch);
         namespace.check_alive()?;
@@ -167,7 +160,7 @@ impl PartitionStore {
             // here.
             let seen = guard.seen(partition).known().clocks().seen();
             if !is_near(time, held, skew) && !seen.covers(arrival.version.dot) {
-                return Err(NotTaken::Skew(skew));
+                return Err(Rejection::Skew(skew));
             }
             guard.observe_stored(time, now);
         }

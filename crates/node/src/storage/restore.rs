@@ -12,17 +12,20 @@ use bytes::Bytes;
 use ringwood_lsm::{Batch, Durability, ReadTier};
 use ringwood_types::{Object, PartitionId, Record};
 
-use super::export::Told;
+use super::export::PartitionStatus;
 use super::partition_store::PartitionStore;
 use super::stored_key::StoredKey;
-use super::stream_session::KeyAt;
+use super::stream_session::PartitionKey;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
 
 impl PartitionStore {
     /// Returns all stored versions of a key, or none if its record is corrupt. Blocks on disk I/O.
-    // rename: stored_versions
-    pub(crate) fn held(&self, partition: PartitionId, place: &KeyAt) -> Result<Object, NodeError> {
+    pub(crate) fn stored_versions(
+        &self,
+        partition: PartitionId,
+        place: &PartitionKey,
+    ) -> Result<Object, NodeError> {
         let found = self.record(place.namespace, partition, &place.key, ReadTier::Disk)?;
         let held =
             found.map(|found| Object::decode(&Bytes::from_owner(found.value), found.deadline));
@@ -34,12 +37,11 @@ impl PartitionStore {
     /// `then` is the partition's status at the time of the comparison. The write is visible on
     /// return but not synced: if a crash loses it, the next scrub finds the difference again.
     /// Blocks on disk I/O.
-    // rename: restore
-    pub(crate) fn mend(
+    pub(crate) fn restore(
         &self,
         namespace: &Namespace,
-        (partition, place): (PartitionId, &KeyAt),
-        then: &Told,
+        (partition, place): (PartitionId, &PartitionKey),
+        then: &PartitionStatus,
         change: impl FnOnce(Object) -> Option<Object>,
     ) -> Result<bool, NodeError> {
         let key = StoredKey::new(place.namespace, partition, &place.key);
@@ -48,13 +50,13 @@ impl PartitionStore {
         let epoch = guard.replica_state(partition).epoch;
         let seen = guard.seen(partition);
         // INVARIANT mend-1 and compare-1.
-        if epoch != then.stint.epoch
+        if epoch != then.replica.epoch
             || seen.known().clocks().purged() != then.known.clocks().purged()
             || seen.later_write(key.as_ref(), None).is_some()
         {
             return Ok(false);
         }
-        let mended = change(self.held(partition, place)?).unwrap_or_default();
+        let mended = change(self.stored_versions(partition, place)?).unwrap_or_default();
         let Some(latest) = mended.latest() else {
             return Ok(false);
         };
@@ -69,7 +71,7 @@ impl PartitionStore {
         let seen = guard.seen(partition);
         seen.track(key.as_ref(), latest.version, true, &ticket);
         drop(guard);
-        self.db.finish(ticket)?;
+        self.db.wait_for(ticket)?;
         Ok(true)
     }
 }

@@ -22,10 +22,10 @@
 //! empty.
 
 use ringwood_lsm::{Batch, Keyspace, Ticket};
-use ringwood_protocol::causality::{Clocks, Closed, Session};
-use ringwood_protocol::topology::{Gone, GoneStage};
+use ringwood_protocol::causality::{CausalState, Closed, Session};
+use ringwood_protocol::topology::{RetiredIncarnation, RetirementStage};
 use ringwood_types::bytes::{Reader, Writer};
-use ringwood_types::{Clock, Dot, Incarnation, PartitionId, Version};
+use ringwood_types::{Dot, DotSet, Incarnation, PartitionId, Version};
 
 use crate::error::OpenError;
 
@@ -44,11 +44,10 @@ pub(super) struct SeenClock {
 /// caller writes to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KnownClocks {
-    clocks: Clocks,
+    clocks: CausalState,
     /// Dots that may be stored here although the seen-clock does not cover them. They come from
     /// unfinished stream sessions and from earlier incarnations of this replica.
-    // rename: maybe_stored
-    taken: Clock,
+    maybe_stored: DotSet,
 }
 
 #[derive(Debug)]
@@ -68,15 +67,18 @@ impl SeenClock {
         incarnation: Incarnation,
     ) -> Result<Self, OpenError> {
         let key = key_of(partition);
-        let [seen, purged, taken] = match system.get(&key)? {
+        let [seen, purged, maybe_stored] = match system.get(&key)? {
             None => Default::default(),
             Some(stored) => read(&stored).ok_or_else(|| OpenError::DamagedSystemRecord {
                 record: key.escape_ascii().to_string(),
             })?,
         };
-        let clocks = Clocks::new(incarnation, seen, purged);
+        let clocks = CausalState::new(incarnation, seen, purged);
         Ok(Self {
-            known: KnownClocks { clocks, taken },
+            known: KnownClocks {
+                clocks,
+                maybe_stored,
+            },
             in_flight: Vec::new(),
             unrecorded: 0,
         })
@@ -170,33 +172,35 @@ impl SeenClock {
 
 impl KnownClocks {
     /// Returns the seen-clock and purged clock that the causality rules operate on.
-    pub(crate) fn clocks(&self) -> &Clocks {
+    pub(crate) fn clocks(&self) -> &CausalState {
         &self.clocks
     }
 
     /// Returns the dots that may be stored here without being in the seen-clock.
-    // rename: maybe_stored
-    pub(crate) fn taken(&self) -> &Clock {
-        &self.taken
+    pub(crate) fn maybe_stored(&self) -> &DotSet {
+        &self.maybe_stored
     }
 
     /// Applies the list of retired incarnations (`models/CAUSALITY.md`, rule 14). Versions of a
     /// closed incarnation are then accepted only through anti-entropy, and all dots of a settled
     /// incarnation count as seen.
-    pub(super) fn with_retired(&self, gone: &[Gone], is_replica: bool) -> Self {
+    pub(super) fn with_retired(&self, gone: &[RetiredIncarnation], is_replica: bool) -> Self {
         let mut with_retired = self.clone();
         *with_retired.clocks.closed_mut() = Closed::default();
-        for Gone {
+        for RetiredIncarnation {
             incarnation,
             up_to,
             stage,
             ..
         } in gone
         {
-            if matches!(stage, GoneStage::Closed | GoneStage::Settled { .. }) {
+            if matches!(
+                stage,
+                RetirementStage::Closed | RetirementStage::Settled { .. }
+            ) {
                 with_retired.clocks.closed_mut().close(*incarnation, *up_to);
             }
-            if let GoneStage::Settled { with } = stage
+            if let RetirementStage::Settled { with } = stage
                 && is_replica
             {
                 with_retired.clocks.settle(*incarnation, *up_to, with);
@@ -208,30 +212,31 @@ impl KnownClocks {
     /// Returns the closed incarnations that may have stored versions outside the seen-clock. No
     /// peer may be left that has seen all of those versions.
     pub(super) fn unreconciled(&self) -> Vec<Incarnation> {
-        let is_unclear = |one: &Incarnation| !self.clocks.seen().contains(&self.taken.of(*one));
+        let is_unclear =
+            |one: &Incarnation| !self.clocks.seen().contains(&self.maybe_stored.of(*one));
         let closed = self.clocks.closed().incarnations();
         closed.filter(is_unclear).collect()
     }
 
     /// Applies the result of a scan that found exactly the dots `held` for `incarnations`.
-    pub(super) fn reconciled(&self, incarnations: &[Incarnation], held: &Clock) -> Self {
+    pub(super) fn reconciled(&self, incarnations: &[Incarnation], held: &DotSet) -> Self {
         let mut reconciled = self.clone();
         for &incarnation in incarnations {
-            reconciled.taken.forget(incarnation);
+            reconciled.maybe_stored.forget(incarnation);
         }
         reconciled.clocks.merge(held);
         reconciled
     }
 
     /// Returns whether `other` covers every version that may be stored here.
-    pub(crate) fn is_covered_by(&self, other: &Clock) -> bool {
-        other.contains(self.clocks.seen()) && other.contains(&self.taken)
+    pub(crate) fn is_covered_by(&self, other: &DotSet) -> bool {
+        other.contains(self.clocks.seen()) && other.contains(&self.maybe_stored)
     }
 
     /// Returns the highest known counter of `incarnation`.
     pub(super) fn last(&self, incarnation: Incarnation) -> u64 {
-        let last = |clock: &Clock| clock.last(incarnation);
-        last(self.clocks.seen()).max(last(&self.taken))
+        let last = |clock: &DotSet| clock.last(incarnation);
+        last(self.clocks.seen()).max(last(&self.maybe_stored))
     }
 
     /// Adds `dots` to the seen-clock.
@@ -242,7 +247,7 @@ impl KnownClocks {
     }
 
     /// Records that tombstones covered by `stable` have been purged.
-    pub(super) fn purged(&self, stable: &Clock) -> Self {
+    pub(super) fn purged(&self, stable: &DotSet) -> Self {
         let mut purged = self.clone();
         purged.clocks.note_purged(stable);
         purged
@@ -251,10 +256,13 @@ impl KnownClocks {
     /// Resets the clocks after the partition's data was deleted. The old dots move to
     /// `maybe_stored`, so that the counters of earlier incarnations are never reused.
     pub(super) fn emptied(&self) -> Self {
-        let mut taken = self.taken.clone();
-        taken.merge(self.clocks.seen());
-        let clocks = Clocks::new(self.clocks.incarnation(), Clock::new(), Clock::new());
-        Self { clocks, taken }
+        let mut maybe_stored = self.maybe_stored.clone();
+        maybe_stored.merge(self.clocks.seen());
+        let clocks = CausalState::new(self.clocks.incarnation(), DotSet::new(), DotSet::new());
+        Self {
+            clocks,
+            maybe_stored,
+        }
     }
 
     /// Starts a stream session whose first page came with the clocks in `first`.
@@ -262,20 +270,20 @@ impl KnownClocks {
         let mut beginning = self.clone();
         beginning.clocks.begin(first);
         if !self.clocks.seen().contains(&first.seen) {
-            beginning.taken.merge(&first.seen);
+            beginning.maybe_stored.merge(&first.seen);
         }
         beginning
     }
 
     /// Completes a stream session. `first` is the source's seen-clock at the first page, and `last`
     /// came with the last page. Returns `None` if the session was for another incarnation.
-    pub(super) fn finish_stream(&self, first: &Clock, last: &Session) -> Option<Self> {
+    pub(super) fn finish_stream(&self, first: &DotSet, last: &Session) -> Option<Self> {
         let mut after = self.clone();
         if !after.clocks.finish_run(first, last) {
             return None;
         }
-        if after.clocks.seen().contains(&after.taken) {
-            after.taken = Clock::new();
+        if after.clocks.seen().contains(&after.maybe_stored) {
+            after.maybe_stored = DotSet::new();
         }
         Some(after)
     }
@@ -285,14 +293,17 @@ impl KnownClocks {
     /// An in-sync replica has seen all dots of its previous incarnation. A joining or rebuilding
     /// replica has not, because its disk may have been rolled back or emptied.
     pub(super) fn with_incarnation(&self, incarnation: Incarnation, is_whole: bool) -> Self {
-        let (mut seen, mut taken) = (self.clocks.seen().clone(), self.taken.clone());
+        let (mut seen, mut maybe_stored) = (self.clocks.seen().clone(), self.maybe_stored.clone());
         if !is_whole {
             let ended = self.clocks.incarnation();
-            taken.merge(&seen.of(ended));
+            maybe_stored.merge(&seen.of(ended));
             seen.forget(ended);
         }
-        let clocks = Clocks::new(incarnation, seen, self.clocks.purged().clone());
-        Self { clocks, taken }
+        let clocks = CausalState::new(incarnation, seen, self.clocks.purged().clone());
+        Self {
+            clocks,
+            maybe_stored,
+        }
     }
 
     /// Adds the clocks to `batch`. Every version that they cover must be in that batch or earlier
@@ -303,25 +314,28 @@ impl KnownClocks {
         partition: PartitionId,
         batch: &mut Batch,
     ) -> ringwood_lsm::Result<()> {
-        let Self { clocks, taken } = self;
+        let Self {
+            clocks,
+            maybe_stored,
+        } = self;
         let mut writer = Writer::new();
         clocks.seen().write(&mut writer);
-        if !(clocks.purged().is_empty() && taken.is_empty()) {
+        if !(clocks.purged().is_empty() && maybe_stored.is_empty()) {
             clocks.purged().write(&mut writer);
-            taken.write(&mut writer);
+            maybe_stored.write(&mut writer);
         }
         batch.put(system.id(), &key_of(partition), &writer.into_vec())
     }
 }
 
-fn read(stored: &[u8]) -> Option<[Clock; 3]> {
+fn read(stored: &[u8]) -> Option<[DotSet; 3]> {
     let mut reader = Reader(stored);
-    let seen = Clock::read(&mut reader)?;
-    let [purged, taken] = match reader.is_empty() {
+    let seen = DotSet::read(&mut reader)?;
+    let [purged, maybe_stored] = match reader.is_empty() {
         true => Default::default(),
-        false => [Clock::read(&mut reader)?, Clock::read(&mut reader)?],
+        false => [DotSet::read(&mut reader)?, DotSet::read(&mut reader)?],
     };
-    reader.is_empty().then_some([seen, purged, taken])
+    reader.is_empty().then_some([seen, purged, maybe_stored])
 }
 
 fn key_of(partition: PartitionId) -> [u8; SEEN.len() + 2] {

@@ -12,7 +12,9 @@
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Durability, MAX_VALUE_LEN, ReadOptions, ReadTier, Ticket};
-use ringwood_protocol::causality::{Answer, Clocks, Conflict, Session, Way, mint::NotMinted};
+use ringwood_protocol::causality::{
+    Answer, CausalState, Conflict, Delivery, Session, mint::NotMinted,
+};
 use ringwood_protocol::quorum::REPLICAS_MAX;
 use ringwood_types::{
     Epoch, Incarnation, Kind, Object, PartitionId, Record, RecordHead, Sibling, Version, counter,
@@ -20,8 +22,8 @@ use ringwood_types::{
 
 use super::increment_ids::{RETENTION_MS, increment_id_key};
 use super::partition_store::PartitionStore;
-use super::purge::Stable;
-use super::replica_write::{Arrival, Arrived, NotTaken, check_epoch};
+use super::purge::StableClocks;
+use super::replica_write::{Rejection, ReplicatedVersion, StoreOutcome, check_epoch};
 use super::seen_clock::SeenClock;
 use super::stored_key::StoredKey;
 use crate::coverage::sometimes;
@@ -40,8 +42,7 @@ pub struct Draft {
     /// For an increment, the value is the amount to add.
     pub sibling: Sibling,
     /// Whether the write supersedes all siblings that the origin replica holds.
-    // rename: replaces_all
-    pub takes_held: bool,
+    pub replaces_all: bool,
     /// The id of an increment. It is applied only once while the origin replica retains the id
     /// (`models/CAUSALITY.md`, rule 21).
     pub id: Option<u128>,
@@ -50,17 +51,14 @@ pub struct Draft {
 }
 
 /// The result of assigning a version to a [`Draft`].
-// rename: DraftOutcome
-pub(crate) enum Drafted {
+pub(crate) enum DraftOutcome {
     /// The write is queued with this version. The object is the key's state once the ticket
     /// completes.
     Minted(Ticket, Version, Object),
     /// The increment was already applied with this version. The object is the key's current state.
-    // rename: Duplicate
-    Known(Version, Object),
+    Duplicate(Version, Object),
     /// See [`StoreOutcome::RetryAfter`].
-    // rename: RetryAfter
-    Behind(Ticket),
+    RetryAfter(Ticket),
 }
 
 impl PartitionStore {
@@ -74,7 +72,7 @@ impl PartitionStore {
         epoch: Epoch,
         now: UnixMillis,
         tier: ReadTier,
-    ) -> Result<Drafted, NotTaken> {
+    ) -> Result<DraftOutcome, Rejection> {
         let mut guard = self.allocator.lock(&[partition]);
         // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
         check_epoch(epoch, guard.replica_state(partition).epoch)?;
@@ -84,11 +82,11 @@ impl PartitionStore {
         if draft.actor.is_some_and(|actor| actor != seen.incarnation())
             && !is_planted(Plant::AnyActorCounts)
         {
-            return Err(NotTaken::Void);
+            return Err(Rejection::Stale);
         }
         // INVARIANT siblings-1.
         if let Some(ticket) = seen.later_write(key.as_ref(), None) {
-            return Ok(Drafted::Behind(ticket));
+            return Ok(DraftOutcome::RetryAfter(ticket));
         }
         let known = seen.known().clone();
         let held = self.object(&key, partition, tier)?;
@@ -99,7 +97,7 @@ impl PartitionStore {
         {
             sometimes!(CountedBefore);
             let version = decode_increment_version(&counted.value)?;
-            return Ok(Drafted::Known(version, held));
+            return Ok(DraftOutcome::Duplicate(version, held));
         }
         let latest = held.latest().map(|latest| latest.version);
         let version = guard.sibling(partition, latest, now);
@@ -108,7 +106,7 @@ impl PartitionStore {
         let object = known.clocks().minted(&held, sibling);
         let mut batch = Batch::new();
         if is_delete {
-            batch = batch.essential();
+            batch = batch.allow_on_full_disk();
         }
         let known = known.with([version.dot]);
         match guard.is_alone() {
@@ -123,14 +121,14 @@ impl PartitionStore {
         known.write(&self.system, partition, &mut batch)?;
         if let Some(id) = &id {
             // Keep the id for the full period by both the engine's clock and the peers' clocks.
-            let from = self.lead().not_behind(self.db.now());
+            let from = self.peer_time().correct_if_behind(self.db.now());
             let until = Some(from.saturating_add(RETENTION_MS));
             batch.put_parts(self.system.id(), id, &[&Record::tombstone(version)], until)?;
         }
         let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
         let seen = guard.seen(partition);
         seen.track(key.as_ref(), version, false, &ticket);
-        Ok(Drafted::Minted(ticket, version, object))
+        Ok(DraftOutcome::Minted(ticket, version, object))
     }
 
     /// Merges the siblings sent by an origin replica or by read repair into the stored key. Always
@@ -138,11 +136,11 @@ impl PartitionStore {
     pub(crate) fn store_object(
         &self,
         namespace: &Namespace,
-        arrival: Arrival<'_>,
+        arrival: ReplicatedVersion<'_>,
         epoch: Epoch,
         now: UnixMillis,
         tier: ReadTier,
-    ) -> Result<Arrived, NotTaken> {
+    ) -> Result<StoreOutcome, Rejection> {
         let partition = arrival.partition;
         let incoming = arrival.object(partition)?;
         let mut guard = self.lock_for_store(namespace, &arrival, epoch, now, tier)?;
@@ -151,17 +149,17 @@ impl PartitionStore {
         let seen = guard.seen(partition);
         // INVARIANT siblings-1.
         if let Some(ticket) = seen.later_write(key.as_ref(), None) {
-            return Ok(Arrived::Behind(ticket));
+            return Ok(StoreOutcome::RetryAfter(ticket));
         }
         let held = self.object(&key, partition, tier)?;
         let known = seen.known().clone();
         let stored = known
             .clocks()
-            .store(&held, &incoming, Conflict::Siblings, Way::Message);
+            .store(&held, &incoming, Conflict::Siblings, Delivery::Message);
         // The latest sibling is the new one, because its origin gave it a timestamp above all
         // others.
         let answer = stored.answer(&held, arrival.version, hybrid);
-        let answer: Answer = answer.ok_or(NotTaken::Closed)?;
+        let answer: Answer = answer.ok_or(Rejection::Closed)?;
         // All dots of a settled incarnation count as seen, including those that no replica
         // received. Do not acknowledge such a version as stored, unless it has been superseded or
         // purged here.
@@ -173,12 +171,12 @@ impl PartitionStore {
             && known.clocks().is_settled(arrival.version.dot.incarnation)
             && !incoming.latest().is_some_and(is_obsolete)
         {
-            return Err(NotTaken::Closed);
+            return Err(Rejection::Closed);
         }
         let mut batch = Batch::new();
         let is_delete = |one: &Sibling| one.kind == Kind::Tombstone;
         if stored.dots.is_empty() || incoming.siblings().iter().all(is_delete) {
-            batch = batch.essential();
+            batch = batch.allow_on_full_disk();
         }
         if let Some(object) = &stored.object {
             self.put_object(&key, object, &mut batch)?;
@@ -192,7 +190,7 @@ impl PartitionStore {
             let version = incoming.get(dot).expect("it came with it").version;
             seen.track(key.as_ref(), version, true, &ticket);
         }
-        Ok(Arrived::Stored(ticket, answer))
+        Ok(StoreOutcome::Stored(ticket, answer))
     }
 
     /// Adds the anti-entropy change for one key to `batch`, or returns `None` if the key is
@@ -205,7 +203,7 @@ impl PartitionStore {
         key: &StoredKey,
         seen: &SeenClock,
         session: &Session,
-        arrival: Option<Arrival<'_>>,
+        arrival: Option<ReplicatedVersion<'_>>,
         partition: PartitionId,
         batch: &mut Batch,
     ) -> Result<Option<Vec<Version>>, NodeError> {
@@ -232,8 +230,8 @@ impl PartitionStore {
     pub(super) fn purge_object(
         &self,
         key: &StoredKey,
-        clocks: &Clocks,
-        stable: &Stable,
+        clocks: &CausalState,
+        stable: &StableClocks,
         held: &Object,
         now: UnixMillis,
         batch: &mut Batch,
@@ -286,7 +284,7 @@ impl PartitionStore {
 fn is_equivalent_to_purged(
     dead: &Sibling,
     held: &Object,
-    clocks: &Clocks,
+    clocks: &CausalState,
     now: UnixMillis,
 ) -> bool {
     clocks.may_purge(dead, now, clocks.purged())
@@ -302,10 +300,10 @@ fn read_options(tier: ReadTier) -> ReadOptions<'static> {
     }
 }
 
-fn decode_increment_version(stored: &[u8]) -> Result<Version, NotTaken> {
+fn decode_increment_version(stored: &[u8]) -> Result<Version, Rejection> {
     match RecordHead::decode(stored) {
         Ok(head) => Ok(head.version),
-        Err(_) => Err(NotTaken::Malformed),
+        Err(_) => Err(Rejection::Malformed),
     }
 }
 
@@ -314,25 +312,25 @@ fn build_sibling(
     draft: &Draft,
     version: Version,
     held: &Object,
-    clocks: &Clocks,
-) -> Result<Sibling, NotTaken> {
+    clocks: &CausalState,
+) -> Result<Sibling, Rejection> {
     let mut sibling = Sibling {
         version,
         ..draft.sibling.clone()
     };
     if sibling.kind == Kind::Counted {
-        let by = counter::counted(&draft.sibling).ok_or(NotTaken::Malformed)?;
+        let by = counter::draft_amount(&draft.sibling).ok_or(Rejection::Malformed)?;
         let dot = version.dot;
-        let value = counter::count(held, dot.incarnation, dot.counter, by);
-        sibling.value = value.ok_or(NotTaken::Overflow)?.into();
+        let value = counter::increment(held, dot.incarnation, dot.counter, by);
+        sibling.value = value.ok_or(Rejection::Overflow)?.into();
         return Ok(sibling);
     }
-    let context = (!draft.takes_held).then(|| sibling.past.clone());
+    let context = (!draft.replaces_all).then(|| sibling.past.clone());
     let last = version.dot.counter - 1;
-    let past = clocks.past(context, held, draft.takes_held, last);
+    let past = clocks.past(context, held, draft.replaces_all, last);
     sibling.past = past.map_err(|not_minted| match not_minted {
-        NotMinted::TooManySiblings | NotMinted::ContextTooLong => NotTaken::TooManyVersions,
-        _ => NotTaken::Malformed,
+        NotMinted::TooManySiblings | NotMinted::ContextTooLong => Rejection::TooManyVersions,
+        _ => Rejection::Malformed,
     })?;
     if sibling.value.len() > LEN_MAX {
         let (len, limit) = (sibling.value.len(), LEN_MAX);
@@ -342,7 +340,7 @@ fn build_sibling(
     let concurrent = held.siblings().iter().filter(stays);
     let concurrent: usize = concurrent.map(|one| one.value.len()).sum();
     match concurrent + sibling.value.len() > LEN_MAX {
-        true => Err(NotTaken::TooManyVersions),
+        true => Err(Rejection::TooManyVersions),
         false => Ok(sibling),
     }
 }

@@ -21,28 +21,27 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Durability};
 use ringwood_protocol::causality::{Path, Session};
-use ringwood_protocol::topology::Witness;
-use ringwood_types::{Clock, Incarnation, NamespaceId, PartitionId};
+use ringwood_protocol::topology::Attestation;
+use ringwood_types::{DotSet, Incarnation, NamespaceId, PartitionId};
 use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 
 use super::partition_store::PartitionStore;
-use super::replica_write::NotTaken;
-use super::versioning::Stint;
+use super::replica_write::Rejection;
+use super::versioning::ReplicaState;
 use crate::error::NodeError;
 
 const RUN: &[u8] = b"run/";
 
 /// A key of a partition, qualified by its namespace. Used as the position of a partition scan.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-// rename: PartitionKey
-pub struct KeyAt {
+pub struct PartitionKey {
     /// The namespace of the key.
     pub namespace: NamespaceId,
     /// The user key.
     pub key: Bytes,
 }
 
-impl Encoded for KeyAt {
+impl Encoded for PartitionKey {
     fn write(&self, to: &mut Writer) {
         self.namespace.write(to);
         to.bytes(&self.key);
@@ -58,21 +57,20 @@ impl Encoded for KeyAt {
 
 /// One resumable transfer of a partition from a source replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: StreamSession
-pub(crate) struct Run {
+pub(crate) struct StreamSession {
     pub(crate) partition: PartitionId,
     /// The source's incarnation, and the epoch that it had applied when it sent the first page.
-    pub(crate) source: Witness,
+    pub(crate) source: Attestation,
     /// The incarnation that receives the pages.
     pub(crate) destination: Incarnation,
     pub(crate) path: Path,
     /// The source's seen-clock at the first page.
-    pub(crate) seen: Clock,
+    pub(crate) seen: DotSet,
     /// The last key that was applied.
-    pub(crate) after: Option<KeyAt>,
+    pub(crate) after: Option<PartitionKey>,
 }
 
-encoded_fields!(Run {
+encoded_fields!(StreamSession {
     partition,
     source,
     destination,
@@ -81,36 +79,45 @@ encoded_fields!(Run {
     after
 });
 
-impl Run {
+impl StreamSession {
     /// Returns whether the session has this source, destination and path.
-    // rename: matches
-    pub(crate) fn is_of(&self, source: Incarnation, destination: Incarnation, path: Path) -> bool {
+    pub(crate) fn matches(
+        &self,
+        source: Incarnation,
+        destination: Incarnation,
+        path: Path,
+    ) -> bool {
         (self.source.incarnation, self.destination, self.path) == (source, destination, path)
     }
 
     /// INVARIANT run-2: a replica that has dropped the partition since the session began no longer
     /// has the earlier pages.
-    fn check_incarnation(&self, now: &Stint) -> Result<(), NotTaken> {
+    fn check_incarnation(&self, now: &ReplicaState) -> Result<(), Rejection> {
         match now.incarnation == Some(self.destination) {
             true => Ok(()),
-            false => Err(NotTaken::Void),
+            false => Err(Rejection::Stale),
         }
     }
 }
 
 impl PartitionStore {
     /// Returns the unfinished session of a partition, if there is one.
-    // rename: stream_session
-    pub(crate) fn run(&self, partition: PartitionId) -> Result<Option<Run>, NodeError> {
+    pub(crate) fn stream_session(
+        &self,
+        partition: PartitionId,
+    ) -> Result<Option<StreamSession>, NodeError> {
         let stored = self.system.get(&key_of(partition))?;
         // An undecodable session is ignored, and the stream starts again.
-        Ok(stored.and_then(|stored| Run::decode(&stored).ok()))
+        Ok(stored.and_then(|stored| StreamSession::decode(&stored).ok()))
     }
 
     /// Records the start of a session whose first page came with the clocks in `first`. Must be
     /// called before any key is applied.
-    // rename: begin_stream
-    pub(crate) fn begin(&self, stream: &Run, first: &Session) -> Result<(), NotTaken> {
+    pub(crate) fn begin_stream(
+        &self,
+        stream: &StreamSession,
+        first: &Session,
+    ) -> Result<(), Rejection> {
         let mut guard = self.allocator.lock(&[stream.partition]);
         stream.check_incarnation(&guard.replica_state(stream.partition))?;
         let seen = guard.seen(stream.partition);
@@ -123,17 +130,20 @@ impl PartitionStore {
         seen.set_known(known);
         let ticket = guard.submit(&self.db, &mut batch, Durability::Buffered)?;
         drop(guard);
-        self.db.finish(ticket)?;
+        self.db.wait_for(ticket)?;
         Ok(())
     }
 
     /// Stores the position of `stream`. Fails if the stored session is not `before`.
-    // rename: advance_stream
-    pub(crate) fn go_on(&self, stream: &Run, before: Option<&Run>) -> Result<(), NotTaken> {
+    pub(crate) fn advance_stream(
+        &self,
+        stream: &StreamSession,
+        before: Option<&StreamSession>,
+    ) -> Result<(), Rejection> {
         let mut guard = self.allocator.lock(&[stream.partition]);
         stream.check_incarnation(&guard.replica_state(stream.partition))?;
-        if self.run(stream.partition)?.as_ref() != before {
-            return Err(NotTaken::Void);
+        if self.stream_session(stream.partition)?.as_ref() != before {
+            return Err(Rejection::Stale);
         }
         let mut batch = Batch::new();
         batch.put(
@@ -143,7 +153,7 @@ impl PartitionStore {
         )?;
         let ticket = guard.submit(&self.db, &mut batch, Durability::Buffered)?;
         drop(guard);
-        self.db.finish(ticket)?;
+        self.db.wait_for(ticket)?;
         Ok(())
     }
 
@@ -151,27 +161,26 @@ impl PartitionStore {
     /// source's clock. Fails if the stored session is not `before`.
     ///
     /// The clock and all received data are durable on return.
-    // rename: finish_stream
-    pub(crate) fn end(
+    pub(crate) fn finish_stream(
         &self,
-        stream: &Run,
-        before: Option<&Run>,
+        stream: &StreamSession,
+        before: Option<&StreamSession>,
         last: &Session,
         now: UnixMillis,
-    ) -> Result<(), NotTaken> {
+    ) -> Result<(), Rejection> {
         let mut guard = self.allocator.lock(&[stream.partition]);
         stream.check_incarnation(&guard.replica_state(stream.partition))?;
-        if self.run(stream.partition)?.as_ref() != before {
-            return Err(NotTaken::Void);
+        if self.stream_session(stream.partition)?.as_ref() != before {
+            return Err(Rejection::Stale);
         }
-        guard.observe(last.hybrid, now).map_err(NotTaken::Skew)?;
+        guard.observe(last.hybrid, now).map_err(Rejection::Skew)?;
         let seen = guard.seen(stream.partition);
         // INVARIANT run-1. The purged clock comes from the last page, because the source may have
         // purged more since the first.
         let known = seen
             .known()
             .finish_stream(&stream.seen, last)
-            .ok_or(NotTaken::Void)?;
+            .ok_or(Rejection::Stale)?;
         if stream.path == Path::Fast && before.is_none() && known == *seen.known() {
             return Ok(()); // the replicas were already in sync
         }
@@ -183,7 +192,7 @@ impl PartitionStore {
         seen.set_known(known);
         let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
         drop(guard);
-        self.db.finish(ticket)?;
+        self.db.wait_for(ticket)?;
         Ok(())
     }
 }
@@ -208,16 +217,16 @@ mod tests {
         let (store, partition) = (&node.shared.store, PartitionId::new(0));
         let (me, source) = (node.identity().incarnation, Incarnation::new(9));
         let enter = |epoch, incarnation| {
-            let replica = Stint {
+            let replica = ReplicaState {
                 epoch: Epoch::new(epoch),
                 incarnation,
-                is_whole: true,
-                is_alone: false,
+                is_in_sync: true,
+                is_sole_replica: false,
             };
-            store.enter(partition, replica).unwrap();
+            store.set_replica_state(partition, replica).unwrap();
         };
         enter(1, Some(me));
-        let seen = Clock::from_iter([Dot {
+        let seen = DotSet::from_iter([Dot {
             incarnation: source,
             counter: 1,
         }]);
@@ -225,12 +234,12 @@ mod tests {
             path: Path::Fast,
             destination: me,
             seen: seen.clone(),
-            purged: Clock::new(),
+            purged: DotSet::new(),
             hybrid: Hlc::ZERO,
         };
-        let stream = Run {
+        let stream = StreamSession {
             partition,
-            source: Witness {
+            source: Attestation {
                 incarnation: source,
                 applied: Epoch::new(1),
             },
@@ -239,11 +248,14 @@ mod tests {
             seen,
             after: None,
         };
-        store.begin(&stream, &session).unwrap();
+        store.begin_stream(&stream, &session).unwrap();
         enter(2, None);
-        assert!(store.let_go(partition, &[]).unwrap());
-        let late = store.end(&stream, None, &session, node.now());
-        assert!(matches!(late, Err(NotTaken::Void)), "{late:?}");
-        assert_eq!(store.told(partition).known.clocks().seen().last(source), 0);
+        assert!(store.drop_partition(partition, &[]).unwrap());
+        let late = store.finish_stream(&stream, None, &session, node.now());
+        assert!(matches!(late, Err(Rejection::Stale)), "{late:?}");
+        assert_eq!(
+            store.status(partition).known.clocks().seen().last(source),
+            0
+        );
     }
 }

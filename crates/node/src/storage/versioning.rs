@@ -39,14 +39,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ringwood_env::{Clock, UnixMillis};
-use ringwood_lsm::{Batch, Db, Durability, Keyspace, Ticket, USUALLY_AHEAD};
-use ringwood_protocol::topology::Gone;
+use ringwood_lsm::{Batch, CLOCK_LEAD_TOLERANCE, Db, Durability, Keyspace, Ticket};
+use ringwood_protocol::topology::RetiredIncarnation;
 use ringwood_types::{
     Dot, Epoch, Hlc, HybridClock, Incarnation, PartitionCount, PartitionId, Version,
 };
 
 use super::clock_skew::PeerTime;
-use super::expiry::Elsewhere;
+use super::expiry::ReplicatedPartitions;
 use super::future_versions::FutureMark;
 use super::max_timestamp::MaxTimestamps;
 use super::seen_clock::SeenClock;
@@ -69,8 +69,7 @@ const TIME_RESERVED_MS_MAX: u64 = 10_000;
 
 /// Allocates versions, and holds the replica state and seen-clock of each partition.
 #[derive(Debug)]
-// rename: VersionAllocator
-pub(crate) struct Mint {
+pub(crate) struct VersionAllocator {
     /// The incarnation in the node's identity. A partition uses it until it receives another one.
     first_incarnation: Incarnation,
     system: Keyspace,
@@ -83,13 +82,13 @@ pub(crate) struct Mint {
     /// The time mark in milliseconds. A writer holds the lock while it raises the mark.
     time: Mutex<HighWaterMark>,
     states: Box<[Mutex<PartitionState>]>,
-    replicated: Arc<Elsewhere>,
+    replicated: Arc<ReplicatedPartitions>,
 }
 
 /// The state of one partition that its lock protects.
 #[derive(Debug)]
 struct PartitionState {
-    replica: Stint,
+    replica: ReplicaState,
     /// The highest epoch for which a coordinator has asked this node to store a write. The node is
     /// a replica in that epoch, even if it has not applied the epoch yet.
     expected_epoch: Epoch,
@@ -107,18 +106,15 @@ struct PartitionState {
 ///
 /// A node that has never shared a partition starts as the sole replica of all partitions.
 #[derive(Clone, Copy, Debug)]
-// rename: ReplicaState
-pub(crate) struct Stint {
+pub(crate) struct ReplicaState {
     /// The partition's epoch.
     pub(crate) epoch: Epoch,
     /// This node's incarnation, or `None` if it is not a replica.
     pub(crate) incarnation: Option<Incarnation>,
     /// Whether the replica is complete: it is neither joining nor rebuilding.
-    // rename: is_in_sync
-    pub(crate) is_whole: bool,
+    pub(crate) is_in_sync: bool,
     /// Whether there is no other replica, current or pending.
-    // rename: is_sole_replica
-    pub(crate) is_alone: bool,
+    pub(crate) is_sole_replica: bool,
 }
 
 /// A high-water mark, with its durable value and the raises that are still in flight.
@@ -158,20 +154,20 @@ impl HighWaterMark {
     }
 }
 
-impl Mint {
+impl VersionAllocator {
     /// Loads the marks and seen-clocks. `is_alone` is true if no other node is known to be a
     /// replica of any partition.
     pub(crate) fn open(
         system: Keyspace,
-        is_alone: bool,
+        is_sole_replica: bool,
         incarnation: Incarnation,
         partitions: PartitionCount,
         (skew_max, clock): (Duration, Arc<dyn Clock>),
-        replicated: Arc<Elsewhere>,
+        replicated: Arc<ReplicatedPartitions>,
     ) -> Result<Self, OpenError> {
         // A node that has ever shared a partition assumes other replicas until it applies a
         // topology.
-        let is_alone = is_alone && system.get(SHARED)?.is_none();
+        let is_sole_replica = is_sole_replica && system.get(SHARED)?.is_none();
         let time_mark = match system.get(TIME)? {
             Some(stored) => read_mark(TIME, &stored)?,
             None => 0,
@@ -184,13 +180,13 @@ impl Mint {
                     Some(stored) => read_dots(&key, &stored, incarnation)?,
                     None => (0, incarnation),
                 };
-                let replica = Stint {
+                let replica = ReplicaState {
                     epoch: Epoch::default(),
                     incarnation: Some(incarnation),
-                    is_whole: true,
-                    is_alone,
+                    is_in_sync: true,
+                    is_sole_replica,
                 };
-                replicated.set(partition, !is_alone);
+                replicated.set(partition, !is_sole_replica);
                 let seen = SeenClock::open(&system, partition, incarnation)?;
                 let logged = Dot {
                     incarnation,
@@ -237,8 +233,7 @@ impl Mint {
 
     /// Returns the last local dot of a partition that the log contained at start-up. No later dot
     /// was sent to another node before the restart.
-    // rename: last_logged_dot
-    pub(crate) fn logged(&self, partition: PartitionId) -> Dot {
+    pub(crate) fn last_logged_dot(&self, partition: PartitionId) -> Dot {
         let state = self.states[partition.index()].lock();
         state.unwrap_or_else(PoisonError::into_inner).logged
     }
@@ -248,22 +243,21 @@ impl Mint {
     ///
     /// # Errors
     /// Fails if the synced write fails. The partition then keeps its previous state.
-    // rename: set_replica_state
-    pub(crate) fn enter(
+    pub(crate) fn set_replica_state(
         &self,
         db: &Db,
         partition: PartitionId,
-        replica: Stint,
+        replica: ReplicaState,
     ) -> ringwood_lsm::Result<()> {
         let mut state = self.states[partition.index()]
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let present = state.seen.incarnation();
         if let Some(incarnation) = replica.incarnation.filter(|one| *one != present) {
-            self.begin_incarnation(db, partition, &mut state, (incarnation, replica.is_whole))?;
+            self.begin_incarnation(db, partition, &mut state, (incarnation, replica.is_in_sync))?;
         }
         state.replica = replica;
-        self.replicated.set(partition, !replica.is_alone);
+        self.replicated.set(partition, !replica.is_sole_replica);
         Ok(())
     }
 
@@ -275,7 +269,7 @@ impl Mint {
         &self,
         db: &Db,
         partition: PartitionId,
-        gone: &[Gone],
+        gone: &[RetiredIncarnation],
     ) -> ringwood_lsm::Result<()> {
         let mut state = self.states[partition.index()]
             .lock()
@@ -285,7 +279,7 @@ impl Mint {
         let is_replica = state.replica.incarnation.is_some();
         let known = state.seen.known().with_retired(gone, is_replica);
         if known.clocks().seen() != state.seen.known().clocks().seen() {
-            let mut batch = Batch::new().essential();
+            let mut batch = Batch::new().allow_on_full_disk();
             known.write(&self.system, partition, &mut batch)?;
             db.write(&batch, Durability::Synced)?;
         }
@@ -302,7 +296,7 @@ impl Mint {
     ) -> ringwood_lsm::Result<()> {
         state.seen.refresh(state.last);
         let known = state.seen.known().with_incarnation(incarnation, is_whole);
-        let mut batch = Batch::new().essential();
+        let mut batch = Batch::new().allow_on_full_disk();
         // Normally zero. A caller with an outdated view may name an incarnation that has ended;
         // continuing from its last counter ensures that no dot is reused.
         let last = known.last(incarnation);
@@ -358,8 +352,7 @@ impl Mint {
 ///
 /// Their timestamps and counters are consecutive, so the last version determines all of them. If a
 /// peer claims more versions than can exist, the first ones have the invalid counter 0.
-// rename: group_versions
-pub(crate) fn in_group(last: Version, count: usize) -> impl Iterator<Item = Version> {
+pub(crate) fn group_versions(last: Version, count: usize) -> impl Iterator<Item = Version> {
     (0..count as u64).rev().map(move |before| Version {
         time: Hlc::from_bits(last.time.to_bits().saturating_sub(before)),
         dot: Dot {
@@ -373,8 +366,7 @@ pub(crate) fn in_group(last: Version, count: usize) -> impl Iterator<Item = Vers
 /// means that a wrong clock raised it. Returns the old mark in that case.
 ///
 /// This is the only exception to `mint-3`. No versions may be assigned concurrently.
-// rename: reset_time_mark
-pub(crate) fn take_time_back(
+pub(crate) fn reset_time_mark(
     db: &Db,
     system: &Keyspace,
     now: UnixMillis,
@@ -383,11 +375,11 @@ pub(crate) fn take_time_back(
         return Ok(None);
     };
     let mark = read_mark(TIME, &stored)?;
-    if Duration::from_millis(mark.saturating_sub(now)) <= USUALLY_AHEAD {
+    if Duration::from_millis(mark.saturating_sub(now)) <= CLOCK_LEAD_TOLERANCE {
         return Ok(None);
     }
     // Must succeed on a full disk too, because the engine's clock has already been reset.
-    let mut batch = Batch::new().essential();
+    let mut batch = Batch::new().allow_on_full_disk();
     batch.put(system.id(), TIME, &now.to_le_bytes())?;
     // INVARIANT ahead-1: the versions with future timestamps remain stored.
     drop(FutureMark::open(system)?.raise(Hlc::at(mark), system, &mut batch)?);

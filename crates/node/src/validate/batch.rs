@@ -18,7 +18,7 @@ use ringwood_types::{PartitionId, RecordHead};
 use super::Validator;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
-use crate::node::Shared;
+use crate::node::NodeInner;
 use crate::request::limits::check_key;
 use crate::request::{BatchItem, KeyReply};
 use crate::storage::{Change, Write};
@@ -45,7 +45,7 @@ pub(crate) struct BatchPlan<'a> {
 impl<'a> BatchPlan<'a> {
     /// Validates all items. Returns `None` if the quota check needs more than `tier`.
     pub(crate) fn new(
-        shared: &Shared,
+        shared: &NodeInner,
         namespace: &Namespace,
         items: &'a [BatchItem],
         now: UnixMillis,
@@ -122,7 +122,7 @@ impl<'a> BatchPlan<'a> {
     }
 
     /// Adds the batch to the node's statistics.
-    pub(crate) fn record_statistics(&self, shared: &Shared) {
+    pub(crate) fn record_statistics(&self, shared: &NodeInner) {
         let counters = &shared.counters;
         let is_put = |write: &&Write<'_>| matches!(write.change, Change::Put { .. });
         let puts = self.writes.iter().filter(is_put).count();
@@ -141,7 +141,7 @@ impl<'a> BatchPlan<'a> {
 pub(crate) struct ResponseBudget(usize);
 
 impl ResponseBudget {
-    pub(crate) fn new(shared: &Shared) -> Self {
+    pub(crate) fn new(shared: &NodeInner) -> Self {
         Self(shared.limits.page_len_max)
     }
 

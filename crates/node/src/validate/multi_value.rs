@@ -5,7 +5,7 @@
 
 use ringwood_env::UnixMillis;
 use ringwood_lsm::ReadTier;
-use ringwood_types::{Incarnation, PartitionId, Past};
+use ringwood_types::{CausalHistory, Incarnation, PartitionId};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::Validator;
@@ -136,7 +136,7 @@ impl Validator<'_> {
         partition: PartitionId,
         key: &[u8],
         token: Option<&str>,
-    ) -> Result<Option<Past>, NodeError> {
+    ) -> Result<Option<CausalHistory>, NodeError> {
         let secret = &self.shared.identity.secret;
         let verify = |token| context_token::verify(secret, self.namespace, partition, key, token);
         Ok(token.map(verify).transpose()?)
@@ -185,7 +185,7 @@ fn check_element(namespace: &Namespace, key: &[u8]) -> Result<(), NodeError> {
 }
 
 fn wrong_type(namespace: &Namespace, reason: &'static str) -> NodeError {
-    NodeError::OtherKind {
+    NodeError::WrongNamespaceType {
         name: namespace.name().into(),
         reason,
     }

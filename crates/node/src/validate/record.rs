@@ -34,8 +34,7 @@ pub(crate) fn is_version(record: &[u8], deadline: Option<UnixMillis>) -> bool {
 
 /// Returns whether `record` is valid for the namespace's conflict policy. A multi-value record
 /// holds all versions of its key.
-// rename: is_valid_record
-pub(crate) fn is_stored(
+pub(crate) fn is_valid_record(
     namespace: &Namespace,
     record: &Bytes,
     deadline: Option<UnixMillis>,

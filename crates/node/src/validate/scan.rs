@@ -3,7 +3,7 @@
 use crate::cursor::Position;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
-use crate::node::Shared;
+use crate::node::NodeInner;
 use crate::request::Scan;
 use crate::scan::Bounds;
 
@@ -22,7 +22,7 @@ pub(crate) struct ValidatedScan {
 impl ValidatedScan {
     /// Validates the bounds, the page size and the cursor.
     pub(crate) fn new(
-        shared: &Shared,
+        shared: &NodeInner,
         namespace: &Namespace,
         scan: &Scan,
     ) -> Result<Self, NodeError> {

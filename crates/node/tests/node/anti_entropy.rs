@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use ringwood_lsm::ReadOptions;
 use ringwood_node::{
-    ClusterInput as Input, Keep, KeyRequest, Node, PeerRequest, ReplicaRequest, Serving, Stable,
-    Word,
+    ClusterInput as Input, KeyRequest, Node, PeerRequest, ReplicaExecution, ReplicaRequest,
+    ReplicaStatus, StableClocks, StoreHint,
 };
 use ringwood_protocol::causality::Path;
-use ringwood_protocol::topology::{Command, GoneStage, Partition, Stage, Wanted};
-use ringwood_protocol::transfer::{Failure, Page};
-use ringwood_types::{Clock, Dot, Hlc, Incarnation, PartitionId, Routing};
+use ringwood_protocol::streaming::{Failure, Page};
+use ringwood_protocol::topology::{Command, Partition, RetirementStage, Stage, TargetPlacement};
+use ringwood_types::{Dot, DotSet, Hlc, Incarnation, PartitionId, Routing};
 use ringwood_wire::Encoded;
 
 use crate::cluster_world::{Packet, World};
@@ -59,7 +59,7 @@ fn must(world: &mut World, at: usize, command: Command) {
 
 fn plan(world: &mut World, partition: PartitionId, machines: [usize; 3]) {
     let nodes = machines.map(|at| world.id(at)).to_vec();
-    let wanted = vec![Wanted { partition, nodes }];
+    let wanted = vec![TargetPlacement { partition, nodes }];
     let based_on = world.topology(0).unwrap().layout();
     must(world, 0, Command::ApplyPlan { based_on, wanted });
 }
@@ -80,7 +80,7 @@ fn rebuild(world: &mut World, at: usize, partitions: Vec<PartitionId>) {
 
 fn repair_now(world: &mut World, at: usize, partition: PartitionId) {
     let is_gap = true;
-    world.handle(at, Input::TakenOver { partition, is_gap });
+    world.handle(at, Input::HintsReceived { partition, is_gap });
 }
 
 /// Writes "key" on one machine. Returns the request that replicates the write.
@@ -93,16 +93,16 @@ fn write(world: &World, at: usize) -> ReplicaRequest {
 }
 
 /// Returns a clock with a dot that no replica has seen.
-fn unseen(incarnation: Incarnation) -> Clock {
+fn unseen(incarnation: Incarnation) -> DotSet {
     let counter = 1 << 40;
-    Clock::from_iter([Dot {
+    DotSet::from_iter([Dot {
         incarnation,
         counter,
     }])
 }
 
 /// Runs until the next purge of the partition on a machine, and returns its stable state.
-fn next_purge(world: &mut World, at: usize, partition: PartitionId) -> Stable {
+fn next_purge(world: &mut World, at: usize, partition: PartitionId) -> StableClocks {
     let next = |world: &World| {
         let mut purges = world.purges.iter();
         purges.find_map(|(by, of, stable)| ((*by, *of) == (at, partition)).then(|| stable.clone()))
@@ -160,7 +160,9 @@ fn precheck_does_not_skip_a_replica_that_may_store_more_than_it_has_seen() {
 fn precheck_ignores_responses_to_an_earlier_precheck() {
     let (mut world, partition) = quiet(3);
     let is_word = |(_, _, packet): &(usize, usize, Packet)| match packet {
-        Packet::Came(Input::Words { words, .. }) => words.iter().any(|said| !said.words.is_empty()),
+        Packet::Came(Input::StatusReplied { response, .. }) => {
+            response.iter().any(|said| !said.statuses.is_empty())
+        }
         _ => false,
     };
     repair_now(&mut world, 2, partition);
@@ -221,13 +223,14 @@ fn finished_stream_resumes_when_it_gains_a_source() {
     must(&mut world, 0, Command::AcceptLoss { partitions });
     let fills = |world: &World| -> usize {
         let all = world.machines.iter().flat_map(|one| &one.up);
-        all.map(|(_, one)| one.report(world.now).fills.len()).sum()
+        all.map(|(_, one)| one.report(world.now).streams.len())
+            .sum()
     };
     let complete = |world: &World| -> u64 {
         let all = world.machines.iter().flat_map(|one| &one.up);
         let fills_on = all.map(|(_, one)| one.report(world.now));
-        let fills_on = fills_on.filter(|report| !report.fills.is_empty());
-        fills_on.map(|report| report.filled.partitions).sum()
+        let fills_on = fills_on.filter(|report| !report.streams.is_empty());
+        fills_on.map(|report| report.stream_totals.partitions).sum()
     };
     pass(&mut world, 5 * SECOND);
     assert_eq!(fills(&world), 0);
@@ -272,7 +275,8 @@ fn new_replica_serves_no_reads_before_it_has_seen_all_purged_dots() {
 /// Rules 14 and 16: the dots of a settled incarnation count as seen, so no repair fetches them.
 #[test]
 fn incarnation_is_not_settled_and_blocks_purges_while_a_replica_may_have_more_dots() {
-    let clocks: [fn(&mut Word) -> &mut Clock; 2] = [|word| &mut word.seen, |word| &mut word.taken];
+    let clocks: [fn(&mut ReplicaStatus) -> &mut DotSet; 2] =
+        [|word| &mut word.seen, |word| &mut word.taken];
     for clock in clocks {
         let (mut world, partition) = quiet(4);
         let [a, b, c, d] = machines(&world, partition);
@@ -282,14 +286,14 @@ fn incarnation_is_not_settled_and_blocks_purges_while_a_replica_may_have_more_do
         }
         let [goes, stays] = [0, 1].map(|at| decided(&world, partition).replicas[at].incarnation);
         world.on_word = Box::new(move |word| {
-            if word.witness.incarnation == stays {
+            if word.attestation.incarnation == stays {
                 clock(word).merge(&unseen(goes));
             }
         });
         plan(&mut world, partition, [b, c, d]);
         assert_eq!(next_purge(&mut world, d, partition).horizon, Hlc::ZERO);
         let gone = decided(&world, partition).gone.first();
-        assert_eq!(gone.map(|gone| &gone.stage), Some(&GoneStage::Closed));
+        assert_eq!(gone.map(|gone| &gone.stage), Some(&RetirementStage::Closed));
         world.on_word = Box::new(|_| {});
         world.steps(20 * SECOND, World::at_rest);
     }
@@ -356,7 +360,7 @@ fn handoff_node_1_hints_do_not_wait_for_a_dead_node_that_is_no_replica() {
         key: "key".into(),
         request: write(&world, a),
     };
-    let keep = Keep {
+    let keep = StoreHint {
         target: world.id(d),
         partition,
         minter: at.replicas[0].incarnation,
@@ -365,7 +369,10 @@ fn handoff_node_1_hints_do_not_wait_for_a_dead_node_that_is_no_replica() {
     world.machines[d].up = None;
     pass(&mut world, 15 * SECOND);
     let holder = node(&world, a);
-    let Serving::Persisting(ticket, _) = holder.serve(holder.now(), PeerRequest::Keep(keep)) else {
+    let ReplicaExecution::Pending(ticket, _) = holder
+        .replica()
+        .serve(holder.now(), PeerRequest::StoreHint(keep))
+    else {
         panic!("it is kept")
     };
     holder.engine().wait_for(ticket).unwrap();

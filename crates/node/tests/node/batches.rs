@@ -175,7 +175,7 @@ fn batch_moves_to_a_blocking_thread_before_it_writes() {
         items: vec![put_item("new", "value"), get_item("cold"), get_item("new")],
         durability: None,
     };
-    let ringwood_node::Step::Blocking(blocking) = world.step(request) else {
+    let ringwood_node::Execution::Blocking(blocking) = world.step(request) else {
         panic!("nothing of the table is in memory yet")
     };
     assert_eq!(world.get(NS, "new"), None);

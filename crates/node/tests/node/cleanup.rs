@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use ringwood_env::faulty::{Class, CrashMode, Delay, FaultPlan};
 use ringwood_node::{
-    ConflictPolicy, Consistency, Coordinate, DEFAULT_NAMESPACE, Effect, KeyReply, PeerReply,
-    PeerRequest, Policy, Pulled, ReplicaRequest, Reply, Request, Serving, Step,
+    ConflictPolicy, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply,
+    PeerReply, PeerRequest, Policy, PullResponse, ReplicaExecution, ReplicaRequest, Reply, Request,
 };
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::quorum::Failure;
@@ -48,8 +48,8 @@ fn while_it_lets_go<T>(
     let is_first = AtomicBool::new(true);
     disk.on_delay(move |_| {
         if is_first.swap(false, Relaxed) {
-            node.set_view(Arc::clone(&view)).unwrap();
-            assert!(node.let_go(partition).unwrap());
+            node.placement().set_view(Arc::clone(&view)).unwrap();
+            assert!(node.streaming().clean_up(partition).unwrap());
         }
     });
     let delays = vec![Delay {
@@ -101,7 +101,7 @@ fn source_1_chunk_racing_with_cleanup_is_void() {
     let way = (cluster.source(partition, 0), Path::Full);
     let (_, pulled) =
         while_it_lets_go(cluster, partition, |cluster| cluster.ask(1, partition, way));
-    assert_eq!(pulled, Pulled::Not(streaming::Failure::Void));
+    assert_eq!(pulled, PullResponse::Failed(streaming::Failure::Void));
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn partition_with_a_corrupt_first_block_is_cleaned_up() {
     }
     let data = node.engine().keyspace("data").unwrap();
     assert!(data.get(&key).is_err());
-    assert!(node.let_go(partition).unwrap());
+    assert!(node.streaming().clean_up(partition).unwrap());
     assert!(data.get(&key).unwrap().is_none());
 }
 
@@ -129,7 +129,13 @@ fn cleanup_survives_a_power_cut() {
     let (mut cluster, partition) = with_a_key();
     move_away(&mut cluster, partition);
     cluster.tell_all();
-    assert!(cluster.nodes[0].node().let_go(partition).unwrap());
+    assert!(
+        cluster.nodes[0]
+            .node()
+            .streaming()
+            .clean_up(partition)
+            .unwrap()
+    );
     cluster.nodes[0].crash(CrashMode::LoseAll);
     assert_eq!(cluster.content(0), []);
 }
@@ -186,14 +192,16 @@ fn purge_does_not_remove_a_pending_write() {
             put: put("key", "value"),
             durability: None,
         };
-        let Step::Replicated(write) = node.step(node.now(), Consistency::default(), request) else {
+        let Execution::ReplicatedKey(write) =
+            node.execute(node.now(), Consistency::default(), request)
+        else {
             panic!("it has replicas")
         };
         let mut write = write.begin(Time::ZERO, Time::ZERO.after(Duration::from_secs(9)));
-        let Some(Effect::Ask { request, .. }) = write.poll_effect() else {
+        let Some(Effect::Send { request, .. }) = write.poll_effect() else {
             panic!("it has to be minted")
         };
-        let Serving::Persisting(ticket, _) = node.serve(node.now(), request) else {
+        let ReplicaExecution::Pending(ticket, _) = node.replica().serve(node.now(), request) else {
             panic!("nothing is in the way")
         };
         cluster.purge_by(0, partition, &stable);
@@ -205,7 +213,7 @@ fn purge_does_not_remove_a_pending_write() {
 /// Increments by one, always with the same id. Returns the new value of the counter.
 #[track_caller]
 fn count(cluster: &Cluster) -> Option<String> {
-    let request = Request::Count {
+    let request = Request::Increment {
         namespace: cluster.nodes[0].namespace("counts"),
         key: "key".into(),
         by: 1,

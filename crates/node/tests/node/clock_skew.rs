@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ringwood_env::faulty::FaultyDisk;
 use ringwood_node::{
-    ClusterInput, Consistency, Coordinate, DEFAULT_NAMESPACE, Effect, KeyReply, Node, Payload,
-    PeerRequest, Put, Reply, Request, Step, Ttl,
+    ClusterInput, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply, Node,
+    Payload, PeerRequest, Put, Reply, Request, Ttl,
 };
 use ringwood_types::Routing;
 
@@ -22,19 +22,21 @@ impl World {
     /// Returns the reply that a client gets from the node at `at`.
     fn request(&self, at: usize, request: Request) -> KeyReply {
         let node = self.node(at);
-        let Step::Replicated(step) = node.step(node.now(), Consistency::default(), request) else {
+        let Execution::ReplicatedKey(step) =
+            node.execute(node.now(), Consistency::default(), request)
+        else {
             panic!("it has replicas")
         };
         let mut coordinator = step.begin(self.now, self.now.after(Duration::from_secs(9)));
         loop {
             match coordinator.poll_effect().unwrap() {
-                Effect::Ask {
+                Effect::Send {
                     to,
                     tag,
                     request: PeerRequest::Key(asked),
                 } => {
                     let reply = self.asked_by(at, self.machine(to), "key", asked.request);
-                    coordinator.told(self.now, tag, reply);
+                    coordinator.on_reply(self.now, tag, reply);
                 }
                 Effect::Reply(Ok(Reply::Key(reply))) => return reply,
                 other => panic!("{other:?}"),
@@ -124,7 +126,7 @@ fn continuing_hints_do_not_delay_the_repair_of_a_gap() {
         .route(b"key", Routing::WholeKey);
     for step in 0..200 {
         let is_gap = step % 2 == 1;
-        world.handle(1, ClusterInput::TakenOver { partition, is_gap });
+        world.handle(1, ClusterInput::HintsReceived { partition, is_gap });
         world.step();
     }
     assert!(world.found(1, "key").is_some());

@@ -7,9 +7,10 @@ use ringwood_env::faulty::FaultyDisk;
 use ringwood_env::{ManualClock, Random, SeededRandom};
 use ringwood_lsm::Ticket;
 use ringwood_node::{
-    Cluster, ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, Fixed, Found, Join,
-    Joined, KeyRequest, Node, NodeConfig, Payload, PeerReply, PeerRequest, Propose, Proposed,
-    ReplicaRequest, Serving, Site, Stable, Stopped, Word,
+    Cluster, ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, ClusterParams,
+    JoinRequest, JoinResponse, KeyRequest, Node, NodeConfig, NodeInfo, Payload, PeerReply,
+    PeerRequest, ProposeRequest, ProposeResponse, ReplicaExecution, ReplicaRecord, ReplicaRequest,
+    ReplicaStatus, StableClocks, StopReason,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
@@ -28,17 +29,17 @@ pub(crate) struct Machine {
     pub(crate) clock: Arc<ManualClock>,
     pub(crate) up: Option<(Node, Cluster)>,
     writing: Vec<(u64, Ticket)>,
-    pub(crate) stopped: Option<Stopped>,
+    pub(crate) stopped: Option<StopReason>,
 }
 
 pub(crate) enum Packet {
     /// Results of local work, which are delivered one step later.
     Came(Input),
     Tell(NodeId, ClusterMessage),
-    Propose(NodeId, u64, Propose),
-    Join(u64, Join),
-    Proposed(u64, Proposed),
-    Joined(u64, Joined),
+    Propose(NodeId, u64, ProposeRequest),
+    Join(u64, JoinRequest),
+    Proposed(u64, ProposeResponse),
+    Joined(u64, JoinResponse),
     Failed(u64, bool),
 }
 
@@ -55,22 +56,22 @@ pub(crate) struct World {
     last_ask: u64,
     decided: BTreeMap<u64, Option<Outcome>>,
     /// The join responses, by the machine of the joining node.
-    pub(crate) joined: BTreeMap<usize, Joined>,
+    pub(crate) joined: BTreeMap<usize, JoinResponse>,
     /// The number of upcoming status responses to drop.
     pub(crate) words_lost: u32,
     /// Modifies replica statuses in flight.
-    pub(crate) on_word: Box<dyn Fn(&mut Word)>,
+    pub(crate) on_word: Box<dyn Fn(&mut ReplicaStatus)>,
     pub(crate) on_page: Box<Instead>,
     /// The purges that the machines have started, in order.
-    pub(crate) purges: Vec<(usize, PartitionId, Stable)>,
+    pub(crate) purges: Vec<(usize, PartitionId, StableClocks)>,
     /// The number of chunks that were requested.
     pub(crate) pages: u32,
     /// Applies to nodes that start from here on.
     pub(crate) partitions: u32,
 }
 
-pub(crate) fn site(at: usize) -> Site {
-    Site {
+pub(crate) fn site(at: usize) -> NodeInfo {
+    NodeInfo {
         name: format!("n{at}"),
         peer_address: format!("m{at}"),
         client_address: format!("c{at}"),
@@ -131,7 +132,7 @@ impl World {
         config
     }
 
-    pub(crate) fn start(&mut self, at: usize, joins: Option<Fixed>) {
+    pub(crate) fn start(&mut self, at: usize, joins: Option<ClusterParams>) {
         let config = NodeConfig {
             joins,
             ..self.config(at)
@@ -150,26 +151,26 @@ impl World {
     }
 
     /// Sends join requests from a node with an empty disk until it is accepted or refused.
-    pub(crate) fn join(&mut self, at: usize, through: usize) -> Result<(), Joined> {
+    pub(crate) fn join(&mut self, at: usize, through: usize) -> Result<(), JoinResponse> {
         self.join_as(at, site(at), through)
     }
 
     pub(crate) fn join_as(
         &mut self,
         at: usize,
-        site: Site,
+        site: NodeInfo,
         mut through: usize,
-    ) -> Result<(), Joined> {
+    ) -> Result<(), JoinResponse> {
         let (id, start) = (NodeId::new(self.random.next_u64()), self.random.next_u64());
         for _ in 0..100 {
-            let join = Join(site.as_new(id, start));
+            let join = JoinRequest(site.to_new_node(id, start));
             self.packets.push((at, through, Packet::Join(0, join)));
             self.steps(2000, |world| world.joined.contains_key(&at));
             match self.joined.remove(&at).unwrap() {
-                Joined::NotNow => (0..50).for_each(|_| self.step()),
-                Joined::Ask(_, address) => through = machine_at(&address),
-                Joined::Welcome(welcome) => {
-                    self.start(at, Some(Fixed::of(*welcome, start)));
+                JoinResponse::RetryLater => (0..50).for_each(|_| self.step()),
+                JoinResponse::Redirect(_, address) => through = machine_at(&address),
+                JoinResponse::Accepted(welcome) => {
+                    self.start(at, Some(ClusterParams::of(*welcome, start)));
                     return Ok(());
                 }
                 refused => return Err(refused),
@@ -196,7 +197,7 @@ impl World {
                 found.map(|(_, address)| machine_at(address))
             };
             match effect {
-                Effect::Tell { to, message } => {
+                Effect::Send { to, message } => {
                     if let Some(to) = address(to) {
                         let packet = Packet::Tell(cluster.id(), message);
                         self.packets.push((at, to, packet));
@@ -217,7 +218,7 @@ impl World {
                     let to = address(to).unwrap();
                     self.packets.push((at, to, Packet::Join(number, join)));
                 }
-                Effect::Page {
+                Effect::PullChunk {
                     partition,
                     number,
                     source,
@@ -227,36 +228,47 @@ impl World {
                     self.pages += 1;
                     let result = (self.on_page)(at, source, path)
                         .unwrap_or_else(|| self.page(&node, partition, source, path));
-                    let paged = Input::Paged {
+                    let paged = Input::ChunkPulled {
                         partition,
                         number,
                         result,
                     };
                     self.packets.push((at, at, Packet::Came(paged)));
                 }
-                Effect::AskWords { to, number, ask } => {
-                    let mut told = self.node_of(to).and_then(|node| node.words(&ask).ok());
-                    let said = told.iter_mut().flat_map(|told| &mut told.words);
+                Effect::RequestStatus {
+                    to,
+                    number,
+                    request: ask,
+                } => {
+                    let mut told = self
+                        .node_of(to)
+                        .and_then(|node| node.streaming().status(&ask).ok());
+                    let said = told.iter_mut().flat_map(|told| &mut told.statuses);
                     said.for_each(&self.on_word);
                     let comes = self.words_lost == 0;
                     self.words_lost = self.words_lost.saturating_sub(1);
-                    let words = Input::Words {
+                    let response = Input::StatusReplied {
                         number,
-                        words: told.filter(|_| comes),
+                        response: told.filter(|_| comes),
                     };
-                    self.packets.push((at, at, Packet::Came(words)));
+                    self.packets.push((at, at, Packet::Came(response)));
                 }
-                Effect::HandOver { number, pile } => {
+                Effect::DeliverHints { number, queue } => {
                     let node = node.clone();
-                    let handed = match node.hand_over(node.now(), pile) {
+                    let handed = match node.hints().next_page(node.now(), queue) {
                         Ok(handing) => {
-                            let to = self.node_of(handing.to());
-                            let answer = to.map(|to| to.take_over(to.now(), &handing.question()));
-                            node.handed_over(&handing, answer.unwrap_or_default())
+                            let to = self.node_of(handing.target());
+                            let answer =
+                                to.map(|to| to.hints().receive(to.now(), &handing.request()));
+                            node.hints()
+                                .acknowledge(&handing, answer.unwrap_or_default())
                         }
                         Err(handed) => handed,
                     };
-                    let handed = Input::Handed { number, handed };
+                    let handed = Input::HintsDelivered {
+                        number,
+                        result: handed,
+                    };
                     self.packets.push((at, at, Packet::Came(handed)));
                 }
                 Effect::Purge {
@@ -264,24 +276,26 @@ impl World {
                     stable,
                     after,
                 } => {
-                    let purged = node.purge(node.now(), partition, &stable, after.as_ref());
+                    let purged =
+                        node.streaming()
+                            .purge(node.now(), partition, &stable, after.as_ref());
                     let purged = Input::Purged(purged.unwrap());
                     self.packets.push((at, at, Packet::Came(purged)));
                     self.purges.push((at, partition, stable));
                 }
-                Effect::LetGo { partition } => {
+                Effect::CleanUp { partition } => {
                     let epoch = node.view().map(|view| view.epoch());
-                    let gone = node.let_go(partition).unwrap();
+                    let gone = node.streaming().clean_up(partition).unwrap();
                     let applied = epoch.filter(|_| gone);
-                    let gone = Input::LetGone { partition, applied };
+                    let gone = Input::CleanedUp { partition, applied };
                     self.packets.push((at, at, Packet::Came(gone)));
                 }
-                Effect::AnswerProposed { ask, answer } => {
+                Effect::ReplyToPropose { ask, answer } => {
                     let (to, number) = self.asks.remove(&ask).unwrap();
                     let packet = Packet::Proposed(number, answer);
                     self.packets.push((at, to, packet));
                 }
-                Effect::AnswerJoined { ask, answer } => {
+                Effect::ReplyToJoin { ask, answer } => {
                     let (to, number) = self.asks.remove(&ask).unwrap();
                     self.packets.push((at, to, Packet::Joined(number, answer)));
                 }
@@ -289,13 +303,13 @@ impl World {
                     self.machines[at].writing.push((number, ticket));
                 }
                 Effect::View { view, namespaces } => {
-                    node.set_view(view).unwrap();
+                    node.placement().set_view(view).unwrap();
                     if let Some(namespaces) = namespaces {
-                        node.set_namespaces(&namespaces).unwrap();
+                        node.namespace_admin().adopt(&namespaces).unwrap();
                     }
                 }
-                Effect::Unwell(_) | Effect::Addresses | Effect::Audit { .. } => {}
-                Effect::Decided { tag, outcome } => {
+                Effect::Unhealthy(_) | Effect::Addresses | Effect::Scrub { .. } => {}
+                Effect::ProposalEnded { tag, outcome } => {
                     self.decided.insert(tag, outcome);
                 }
                 Effect::Stopped(why) => self.machines[at].stopped = Some(why),
@@ -319,9 +333,12 @@ impl World {
         source: Source,
         path: Path,
     ) -> Result<Page, Failure> {
-        let pull = node.next_page(partition, source.incarnation, path, 4096)?;
+        let pull = node
+            .streaming()
+            .next_pull(partition, source.incarnation, path, 4096)?;
         let from = self.node_of(source.node).ok_or(Failure::Unreachable)?;
-        node.take(node.now(), &pull, &from.pull(&pull))
+        node.streaming()
+            .apply(node.now(), &pull, &from.streaming().pull(&pull))
     }
 
     pub(crate) fn step(&mut self) {
@@ -357,7 +374,7 @@ impl World {
         };
         match packet {
             Packet::Came(input) => self.handle(to, input),
-            Packet::Tell(from, message) => self.handle(to, Input::Told { from, message }),
+            Packet::Tell(from, message) => self.handle(to, Input::Received { from, message }),
             Packet::Propose(_, number, _) if !is_up => {
                 self.packets.push((to, from, Packet::Failed(number, false)));
             }
@@ -366,15 +383,15 @@ impl World {
             }
             Packet::Propose(node, number, propose) => {
                 let (ask, from) = (ask(self, number), node);
-                self.handle(to, Input::AskedToPropose { ask, from, propose });
+                self.handle(to, Input::ProposeRequested { ask, from, propose });
             }
             Packet::Join(number, join) => {
                 let ask = ask(self, number);
-                self.handle(to, Input::AskedToJoin { ask, join });
+                self.handle(to, Input::JoinRequested { ask, join });
             }
             Packet::Proposed(number, answer) => {
                 let answer = Some(answer);
-                self.handle(to, Input::Proposed { number, answer });
+                self.handle(to, Input::ProposeReplied { number, answer });
             }
             // Request number 0 belongs to a joining node.
             Packet::Joined(0, answer) => {
@@ -382,15 +399,15 @@ impl World {
             }
             Packet::Joined(number, answer) => {
                 let answer = Some(answer);
-                self.handle(to, Input::Joined { number, answer });
+                self.handle(to, Input::JoinReplied { number, answer });
             }
             Packet::Failed(number, true) => {
                 let answer = None;
-                self.handle(to, Input::Joined { number, answer });
+                self.handle(to, Input::JoinReplied { number, answer });
             }
             Packet::Failed(number, false) => {
                 let answer = None;
-                self.handle(to, Input::Proposed { number, answer });
+                self.handle(to, Input::ProposeReplied { number, answer });
             }
         }
     }
@@ -481,24 +498,26 @@ impl World {
             key: key.into(),
             request,
         });
-        let serving = match node.serve(node.now(), request) {
-            Serving::Blocking(deferred) => deferred.run(node.now()),
+        let serving = match node.replica().serve(node.now(), request) {
+            ReplicaExecution::Blocking(deferred) => deferred.run(node.now()),
             other => other,
         };
         let reply = match serving {
-            Serving::Reply(reply) => reply,
-            Serving::Persisting(ticket, reply) => {
+            ReplicaExecution::Reply(reply) => reply,
+            ReplicaExecution::Pending(ticket, reply) => {
                 while let Some(job) = node.engine().next_job() {
                     node.engine().run(job).unwrap();
                 }
-                reply.once(ticket.wait().map(drop))
+                reply.after_write(ticket.wait().map(drop))
             }
             // The harness does not wait for the node to receive a later topology.
-            Serving::Early(_) => PeerReply::Failed(quorum::Failure::Refused),
+            ReplicaExecution::Early(_) => PeerReply::Failed(quorum::Failure::Refused),
             other => panic!("{other:?}"),
         };
         let (asker, _) = self.machines[by].up.as_ref().unwrap();
-        asker.unmark(node.mark(reply))
+        asker
+            .replica()
+            .unwrap_reply(node.replica().wrap_reply(reply))
     }
 
     pub(crate) fn write(&self, at: usize, key: &'static str, payload: Payload) {
@@ -511,7 +530,7 @@ impl World {
         assert!(matches!(minted, PeerReply::Minted(_)), "{minted:?}");
     }
 
-    pub(crate) fn found(&self, at: usize, key: &'static str) -> Option<Found> {
+    pub(crate) fn found(&self, at: usize, key: &'static str) -> Option<ReplicaRecord> {
         match self.serve(at, key, ReplicaRequest::Read) {
             PeerReply::Found(found) => found,
             other => panic!("{other:?}"),

@@ -8,10 +8,11 @@ use ringwood_env::Random;
 use ringwood_env::faulty::FaultyDisk;
 use ringwood_lsm::ReadOptions;
 use ringwood_node::{
-    Found, Join, Joined, NodeError, Payload, PeerReply, ReplicaRequest, Stopped, Survivor,
+    JoinRequest, JoinResponse, NodeError, OfflineMember, Payload, PeerReply, ReplicaRecord,
+    ReplicaRequest, StopReason,
 };
 use ringwood_protocol::quorum;
-use ringwood_protocol::topology::{Command, NodeState, Refused, Wanted};
+use ringwood_protocol::topology::{Command, NodeState, Refused, TargetPlacement};
 use ringwood_types::{Hlc, NodeId, RecordHead, Routing};
 
 use crate::cluster_world::{Packet, World, site};
@@ -177,7 +178,7 @@ fn stale_disk_that_only_replicated_writes_is_detected() {
 }
 
 /// Writes a key on one machine and replicates it to another.
-fn write_at_both(world: &World, minter: usize, other: usize) -> Found {
+fn write_at_both(world: &World, minter: usize, other: usize) -> ReplicaRecord {
     world.write(minter, "key", put());
     let written = world.found(minter, "key").unwrap();
     let store = ReplicaRequest::Store {
@@ -197,7 +198,7 @@ fn put_back(world: &mut World, at: usize, disk: FaultyDisk) {
 
 /// Waits until the third machine returns the written value. Until then it may refuse, but must not
 /// return anything else.
-fn until_it_tells(world: &mut World, written: &Found) {
+fn until_it_tells(world: &mut World, written: &ReplicaRecord) {
     world.steps(8000, |world| {
         if !world.serves(0) {
             return false;
@@ -263,7 +264,7 @@ fn copy_disks(world: &mut World, in_order: bool, vouched: bool) -> usize {
         let seed = world.random.next_u64();
         world.machines[at].disk = world.machines[at].disk.copied(seed);
         if vouched {
-            let member = Survivor::open(&world.config(at).engine).unwrap();
+            let member = OfflineMember::open(&world.config(at).engine).unwrap();
             assert!(member.is_copied());
             member.vouch().unwrap();
         }
@@ -296,7 +297,10 @@ fn node_without_a_topology_does_not_report_a_namespace_as_missing() {
     let (node, _) = world.machines[2].up.as_ref().unwrap();
     let found = node.namespace("made meanwhile").map(drop);
     assert!(matches!(found, Err(NodeError::NoView)), "{found:?}");
-    assert!(matches!(node.namespaces(10, None), Err(NodeError::NoView)));
+    assert!(matches!(
+        node.namespace_admin().list(10, None),
+        Err(NodeError::NoView)
+    ));
     world.steps(4000, |world| world.serves(2));
     let (node, _) = world.machines[2].up.as_ref().unwrap();
     let found = node.namespace("made meanwhile").map(drop);
@@ -316,7 +320,7 @@ fn sole_voter_stops_on_a_stale_disk() {
     put_back(&mut world, 0, image);
     world.start(0, None);
     world.steps(8000, |world| world.machines[0].stopped.is_some());
-    assert_eq!(world.machines[0].stopped, Some(Stopped::DecidedAlone));
+    assert_eq!(world.machines[0].stopped, Some(StopReason::StaleSoleVoter));
 }
 
 /// The Raft configuration on the disk is as stale as the rest of it.
@@ -380,7 +384,7 @@ fn cluster_3_lost_disk_is_replaced_but_a_running_node_is_not() {
     // Start a second node as n1 while n1 is running.
     let stranger = world.add_machine();
     let refused = world.join_as(stranger, site(1), 0);
-    assert_eq!(refused, Err(Joined::Lives(lives)));
+    assert_eq!(refused, Err(JoinResponse::MemberRunning(lives)));
     // n2 has lost its disk.
     world.machines[2].up = None;
     world.machines[2].disk = FaultyDisk::new(99);
@@ -395,7 +399,7 @@ fn cluster_3_lost_disk_is_replaced_but_a_running_node_is_not() {
 #[test]
 fn cluster_3_delayed_join_request_stops_no_node() {
     let mut world = World::of(7, 3);
-    let join = Join(site(2).as_new(world.id(2), 99));
+    let join = JoinRequest(site(2).to_new_node(world.id(2), 99));
     world.packets.push((2, 0, Packet::Join(0, join)));
     (0..3000).for_each(|_| world.step());
     assert!((0..3).all(|at| world.serves(at)));
@@ -403,7 +407,7 @@ fn cluster_3_delayed_join_request_stops_no_node() {
         world
             .joined
             .values()
-            .all(|one| !matches!(one, Joined::Welcome(_)))
+            .all(|one| !matches!(one, JoinResponse::Accepted(_)))
     );
 }
 
@@ -430,7 +434,7 @@ fn removed_node_learns_of_its_removal() {
     world.start(3, None);
     // Even without contact from its peers, the node finds out when its registration is refused.
     world.steps(4000, |world| world.machines[3].stopped.is_some());
-    assert_eq!(world.machines[3].stopped, Some(Stopped::Removed));
+    assert_eq!(world.machines[3].stopped, Some(StopReason::Removed));
 }
 
 #[test]
@@ -441,7 +445,7 @@ fn node_that_has_left_learns_of_it_while_running() {
     let leave = Command::Leave { node, fewer: false };
     world.propose(0, leave).unwrap().unwrap();
     world.steps(20_000, |world| world.machines[3].stopped.is_some());
-    assert_eq!(world.machines[3].stopped, Some(Stopped::Removed));
+    assert_eq!(world.machines[3].stopped, Some(StopReason::Removed));
 }
 
 #[test]
@@ -541,10 +545,14 @@ fn leaving_node_stays_while_its_vote_is_needed() {
     let leaves = world.machine(node);
     let others: Vec<usize> = (0..4).filter(|&at| at != leaves).collect();
     let topology = world.topology(0).unwrap();
-    let wanted = topology.ring().partitions().iter().map(|partition| Wanted {
-        partition,
-        nodes: others.iter().map(|&at| world.id(at)).collect(),
-    });
+    let wanted = topology
+        .ring()
+        .partitions()
+        .iter()
+        .map(|partition| TargetPlacement {
+            partition,
+            nodes: others.iter().map(|&at| world.id(at)).collect(),
+        });
     let (based_on, wanted) = (topology.layout(), wanted.collect());
     let plan = Command::ApplyPlan { based_on, wanted };
     world.propose(0, plan).unwrap().unwrap();
@@ -620,7 +628,7 @@ fn moves_without_faults_lose_no_data() {
         assert!(matches!(stored, PeerReply::Stored(_)), "{stored:?}");
     }
     let plan = |world: &mut World, nodes: [NodeId; 3]| {
-        let wanted = vec![ringwood_protocol::topology::Wanted {
+        let wanted = vec![ringwood_protocol::topology::TargetPlacement {
             partition,
             nodes: nodes.to_vec(),
         }];
@@ -636,10 +644,10 @@ fn moves_without_faults_lose_no_data() {
     };
     plan(&mut world, [b, c, d]);
     world.steps(8000, |world| {
-        let settled = |one: &ringwood_protocol::topology::Gone| {
+        let settled = |one: &ringwood_protocol::topology::RetiredIncarnation| {
             matches!(
                 one.stage,
-                ringwood_protocol::topology::GoneStage::Settled { .. }
+                ringwood_protocol::topology::RetirementStage::Settled { .. }
             )
         };
         at(world).gone.iter().any(settled)
@@ -687,7 +695,7 @@ fn data_of_a_cancelled_move_is_cleaned_up_across_a_restart() {
         world.write(from, "key", put());
         // This keeps the move from passing its fence.
         world.words_lost = u32::MAX;
-        let wanted = vec![Wanted { partition, nodes }];
+        let wanted = vec![TargetPlacement { partition, nodes }];
         world
             .propose(from, Command::ApplyPlan { based_on, wanted })
             .unwrap()
@@ -790,7 +798,7 @@ fn node_with_a_clock_ahead_assigns_no_versions() {
         limit: Hlc::from_bits(u64::MAX),
     };
     let minted = |world: &World, at| matches!(world.serve(at, "key", mint()), PeerReply::Minted(_));
-    let lead = |world: &World| world.machines[1].up.as_ref().unwrap().0.lead();
+    let lead = |world: &World| world.machines[1].up.as_ref().unwrap().0.clock_lead();
     assert!(minted(&world, 1) && lead(&world) == Duration::ZERO);
     world.machines[1].clock.set_wall(START + 3_000_000);
     // This is long before the node samples its peers again.

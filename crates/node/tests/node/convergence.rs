@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use bytes::Bytes;
 use ringwood_env::faulty::CrashMode;
 use ringwood_env::{Random, SeededRandom};
-use ringwood_node::{Payload, PeerReply, Pull, Pulled, ReplicaRequest};
+use ringwood_node::{Payload, PeerReply, PullRequest, PullResponse, ReplicaRequest};
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::streaming::{Failure, Task};
 use ringwood_types::{PartitionId, RecordHead, Routing, Version};
@@ -31,7 +31,7 @@ struct Trial {
     random: SeededRandom,
     writes: RefCell<Vec<Written>>,
     /// The responses in flight, with their recipients.
-    answers: Vec<(usize, (Pull, Pulled))>,
+    answers: Vec<(usize, (PullRequest, PullResponse))>,
 }
 
 impl Trial {

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use ringwood_env::faulty::{self as disk, Class, Fault, FaultPlan};
 use ringwood_node::{
-    AskWords, BatchItem, Consistency, Coordinate, DEFAULT_NAMESPACE, Effect, HandedOver, Keep,
-    KeyReply, NodeError, PeerReply, PeerRequest, Reply, Request, Step,
+    BatchItem, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution,
+    HintDeliveryResponse, KeyReply, NodeError, PeerReply, PeerRequest, Reply, Request,
+    StatusRequest, StoreHint,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::handoff::{Handed, Pile};
+use ringwood_protocol::handoff::{HandoffResult, HintQueue};
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::Command;
 use ringwood_types::{Incarnation, PartitionId};
@@ -31,19 +32,19 @@ fn run_as(
 ) -> Result<Reply, NodeError> {
     let node = cluster.nodes[0].node();
     let (now, deadline) = (Time::ZERO, Time::ZERO.after(Duration::from_secs(9)));
-    match node.step(node.now(), consistency, request) {
-        Step::Replicated(one) => carry_out(cluster, down, one.begin(now, deadline)),
-        Step::ReplicatedBatch(batch) => carry_out(cluster, down, batch.begin(now, deadline)),
+    match node.execute(node.now(), consistency, request) {
+        Execution::ReplicatedKey(one) => carry_out(cluster, down, one.begin(now, deadline)),
+        Execution::ReplicatedBatch(batch) => carry_out(cluster, down, batch.begin(now, deadline)),
         other => panic!("{other:?}"),
     }
 }
 
-fn carry_out<C: Coordinate>(cluster: &Cluster, down: &[usize], mut coordinator: C) -> C::Outcome {
+fn carry_out<C: Coordinator>(cluster: &Cluster, down: &[usize], mut coordinator: C) -> C::Outcome {
     let (mut questions, mut outcome) = (VecDeque::new(), None);
     loop {
         while let Some(effect) = coordinator.poll_effect() {
             match effect {
-                Effect::Ask { to, tag, request } => questions.push_back((to, tag, request)),
+                Effect::Send { to, tag, request } => questions.push_back((to, tag, request)),
                 Effect::Reply(reply) => outcome = Some(reply),
                 Effect::Renew { .. } => panic!("nothing moves"),
             }
@@ -55,7 +56,7 @@ fn carry_out<C: Coordinate>(cluster: &Cluster, down: &[usize], mut coordinator: 
             true => PeerReply::Failed(Failure::Unreachable),
             false => cluster.answer(cluster.at(to), request),
         };
-        coordinator.told(Time::ZERO, tag, reply);
+        coordinator.on_reply(Time::ZERO, tag, reply);
     }
 }
 
@@ -80,8 +81,8 @@ pub(crate) fn delete(cluster: &Cluster, down: &[usize], key: &str) {
     run(cluster, down, request).unwrap();
 }
 
-fn pile(cluster: &Cluster, to: usize, partition: PartitionId) -> Pile {
-    Pile {
+fn pile(cluster: &Cluster, to: usize, partition: PartitionId) -> HintQueue {
+    HintQueue {
         target: cluster.id(to),
         partition,
     }
@@ -93,15 +94,21 @@ fn hand_over(cluster: &Cluster, from: usize, to: usize) -> usize {
     let mut pages = 0;
     for partition in cluster.partitions() {
         loop {
-            let handing = match node.hand_over(node.now(), pile(cluster, to, partition)) {
+            let handing = match node
+                .hints()
+                .next_page(node.now(), pile(cluster, to, partition))
+            {
                 Ok(handing) => handing,
-                Err(Handed::All) => break,
-                Err(Handed::Some(_)) => continue,
-                Err(Handed::NotNow) => panic!("nothing is in the way"),
+                Err(HandoffResult::All) => break,
+                Err(HandoffResult::Some(_)) => continue,
+                Err(HandoffResult::NotNow) => panic!("nothing is in the way"),
             };
-            let target = cluster.nodes[cluster.at(handing.to())].node();
-            let answer = target.take_over(target.now(), &handing.question());
-            assert_ne!(node.handed_over(&handing, answer), Handed::NotNow);
+            let target = cluster.nodes[cluster.at(handing.target())].node();
+            let answer = target.hints().receive(target.now(), &handing.request());
+            assert_ne!(
+                node.hints().acknowledge(&handing, answer),
+                HandoffResult::NotNow
+            );
             pages += 1;
         }
     }
@@ -109,7 +116,7 @@ fn hand_over(cluster: &Cluster, from: usize, to: usize) -> usize {
 }
 
 fn waiting(cluster: &Cluster, at: usize) -> u64 {
-    cluster.nodes[at].node().hints_waiting().count
+    cluster.nodes[at].node().hints().backlog().count
 }
 
 #[test]
@@ -160,27 +167,30 @@ fn hint_is_deleted_only_after_the_replica_stores_it() {
     set(&cluster, &[2], "key", "value");
     let node = cluster.nodes[0].node();
     let piles = cluster.partitions().into_iter();
-    let next = |pile| node.hand_over(node.now(), pile).ok();
+    let next = |pile| node.hints().next_page(node.now(), pile).ok();
     let handing = piles.map(|partition| next(pile(&cluster, 2, partition)));
     let handing = handing.flatten().next().unwrap();
     assert_eq!(waiting(&cluster, 0), 1);
     // The replica has not applied the holder's epoch yet.
-    let mut question = handing.question();
+    let mut question = handing.request();
     question.epoch = question.epoch.next();
     let target = cluster.nodes[2].node();
-    let answer = target.take_over(target.now(), &question);
-    assert_eq!(answer, HandedOver::default());
-    assert_eq!(node.handed_over(&handing, answer), Handed::NotNow);
+    let answer = target.hints().receive(target.now(), &question);
+    assert_eq!(answer, HintDeliveryResponse::default());
+    assert_eq!(
+        node.hints().acknowledge(&handing, answer),
+        HandoffResult::NotNow
+    );
     assert_eq!(waiting(&cluster, 0), 1);
     // An acknowledged hint is durable, and delivering it again has the same result.
-    let answer = target.take_over(target.now(), &handing.question());
+    let answer = target.hints().receive(target.now(), &handing.request());
     let after = cluster.nodes[2].after_power_cut(1);
     assert_eq!(crate::replicated::content(&after), cluster.content(0));
-    let again = target.take_over(target.now(), &handing.question());
+    let again = target.hints().receive(target.now(), &handing.request());
     assert_eq!(again, answer);
     assert!(matches!(
-        node.handed_over(&handing, answer),
-        Handed::Some(1..)
+        node.hints().acknowledge(&handing, answer),
+        HandoffResult::Some(1..)
     ));
     assert_eq!(waiting(&cluster, 0), 0);
 }
@@ -228,20 +238,20 @@ fn hints_3_hint_of_a_retired_incarnation_is_rejected() {
     let cluster = Cluster::replicas(3, 0);
     let partition = cluster.partitions()[0];
     let keep = |minter| {
-        let request = PeerRequest::Keep(Keep {
+        let request = PeerRequest::StoreHint(StoreHint {
             target: cluster.id(2),
             partition,
             minter,
             request: "anything".into(),
         });
         let reply = cluster.answer(0, request);
-        let waiting = cluster.nodes[0].node().hints_waiting();
+        let waiting = cluster.nodes[0].node().hints().backlog();
         (reply, waiting.count, waiting.dropped)
     };
     let refused = PeerReply::Failed(Failure::Refused);
     assert_eq!(keep(Incarnation::new(99)), (refused, 0, 1));
     let present = cluster.source(partition, 1).incarnation;
-    assert_eq!(keep(present), (PeerReply::Kept, 1, 1));
+    assert_eq!(keep(present), (PeerReply::HintStored, 1, 1));
 }
 
 /// Invariant 10.
@@ -281,13 +291,19 @@ fn handoff_node_2_failed_store_rejects_no_hint_permanently() {
     let target = cluster.nodes[2].node();
     for _ in 0..2 {
         for partition in cluster.partitions() {
-            if let Ok(handing) = node.hand_over(node.now(), pile(&cluster, 2, partition)) {
-                let answer = target.take_over(target.now(), &handing.question());
-                assert_eq!(node.handed_over(&handing, answer), Handed::NotNow);
+            if let Ok(handing) = node
+                .hints()
+                .next_page(node.now(), pile(&cluster, 2, partition))
+            {
+                let answer = target.hints().receive(target.now(), &handing.request());
+                assert_eq!(
+                    node.hints().acknowledge(&handing, answer),
+                    HandoffResult::NotNow
+                );
             }
         }
     }
-    let waiting = node.hints_waiting();
+    let waiting = node.hints().backlog();
     assert_eq!((waiting.count, waiting.dropped), (1, 0));
 }
 
@@ -319,10 +335,11 @@ fn unprocessed_hints_of_a_page_are_delivered_again() {
     set(&cluster, &[2], "key", "second");
     let (node, target) = (cluster.nodes[0].node(), cluster.nodes[2].node());
     let pile = pile(&cluster, 2, cluster.partition_of(b"key"));
-    let handing = node.hand_over(node.now(), pile).unwrap();
-    let mut question = handing.question();
+    let handing = node.hints().next_page(node.now(), pile).unwrap();
+    let mut question = handing.request();
     question.hints.truncate(1);
-    node.handed_over(&handing, target.take_over(target.now(), &question));
+    node.hints()
+        .acknowledge(&handing, target.hints().receive(target.now(), &question));
     hand_over(&cluster, 0, 2);
     assert_eq!(cluster.content(2), cluster.content(0));
 }
@@ -331,11 +348,18 @@ fn unprocessed_hints_of_a_page_are_delivered_again() {
 #[test]
 fn hint_holder_does_not_report_itself_free_of_hints() {
     let cluster = Cluster::replicas(3, 0);
-    let asked = AskWords {
+    let asked = StatusRequest {
         partitions: Vec::new(),
         disk: 0,
     };
-    let clear = || cluster.nodes[0].node().words(&asked).unwrap().clear;
+    let clear = || {
+        cluster.nodes[0]
+            .node()
+            .streaming()
+            .status(&asked)
+            .unwrap()
+            .hint_free_epoch
+    };
     set(&cluster, &[2], "key", "value");
     assert_eq!(clear().get(), 0);
     hand_over(&cluster, 0, 2);
@@ -344,13 +368,13 @@ fn hint_holder_does_not_report_itself_free_of_hints() {
 
 /// Asks a node to store a hint for the third node.
 fn keep_at(cluster: &Cluster, at: usize, partition: PartitionId, minter: Incarnation) -> PeerReply {
-    let keep = Keep {
+    let keep = StoreHint {
         target: cluster.id(2),
         partition,
         minter,
         request: "anything".into(),
     };
-    cluster.answer(at, PeerRequest::Keep(keep))
+    cluster.answer(at, PeerRequest::StoreHint(keep))
 }
 
 /// A leaving node may already have reported that it has no hints, and a new hint would be lost with
@@ -360,7 +384,10 @@ fn hints_3_leaving_node_rejects_new_hints() {
     let mut cluster = Cluster::replicas(3, 1);
     let partition = cluster.partitions()[0];
     let minter = cluster.source(partition, 0).incarnation;
-    assert_eq!(keep_at(&cluster, 3, partition, minter), PeerReply::Kept);
+    assert_eq!(
+        keep_at(&cluster, 3, partition, minter),
+        PeerReply::HintStored
+    );
     let node = cluster.id(3);
     cluster.must(Command::Leave { node, fewer: false });
     cluster.tell_all();
@@ -377,8 +404,10 @@ fn hints_1_replacement_replica_learns_of_dropped_hints() {
     cluster.end_join(partition, cluster.word(partition));
     hand_over(&cluster, 0, 2);
     let (node, target) = (cluster.nodes[0].node(), cluster.nodes[3].node());
-    let handing = node.hand_over(node.now(), pile(&cluster, 3, partition));
-    let question = handing.unwrap().question();
-    let answer = target.take_over(target.now(), &question);
-    assert_eq!(answer.is_gap(&question), Some(true));
+    let handing = node
+        .hints()
+        .next_page(node.now(), pile(&cluster, 3, partition));
+    let question = handing.unwrap().request();
+    let answer = target.hints().receive(target.now(), &question);
+    assert_eq!(answer.needs_repair(&question), Some(true));
 }

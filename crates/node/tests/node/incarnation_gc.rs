@@ -4,13 +4,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use ringwood_node::{
-    AskWords, ConflictPolicy, Consistency, Coordinate, Effect, Found, KeyReply, KeyRequest,
-    Payload, PeerReply, PeerRequest, Policy, ReplicaRequest, Reply, Request, Step, Word,
+    ConflictPolicy, Consistency, Coordinator, Effect, Execution, KeyReply, KeyRequest, Payload,
+    PeerReply, PeerRequest, Policy, ReplicaRecord, ReplicaRequest, ReplicaStatus, Reply, Request,
+    StatusRequest,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
-use ringwood_protocol::topology::{Command, Witness};
-use ringwood_protocol::transfer::Task;
+use ringwood_protocol::streaming::Task;
+use ringwood_protocol::topology::{Attestation, Command};
 use ringwood_types::{Incarnation, PartitionId, Routing};
 
 use crate::cleanup::with_namespace;
@@ -18,15 +19,15 @@ use crate::hints::run;
 use crate::replicated::Cluster;
 use crate::world::put;
 
-fn words(cluster: &Cluster, partition: PartitionId) -> Vec<Word> {
+fn words(cluster: &Cluster, partition: PartitionId) -> Vec<ReplicaStatus> {
     let members = cluster.topology.partition(partition).unwrap().members();
     let word = |node| {
-        let asked = AskWords {
+        let asked = StatusRequest {
             partitions: vec![partition],
             disk: 0,
         };
         let node = cluster.nodes[cluster.at(node)].node();
-        node.words(&asked).unwrap().words.remove(0)
+        node.streaming().status(&asked).unwrap().statuses.remove(0)
     };
     members.map(|one| word(one.node)).collect()
 }
@@ -37,7 +38,7 @@ fn close(cluster: &mut Cluster, partition: PartitionId) -> Incarnation {
     assert_eq!(gone.len(), 1);
     let incarnation = gone[0].incarnation;
     let epoch = cluster.topology.epoch();
-    let living = cluster.topology.nodes().filter(|one| one.state.lives());
+    let living = cluster.topology.nodes().filter(|one| one.state.is_active());
     let clear = living.map(|one| (one.id, epoch)).collect();
     let closing = vec![(partition, incarnation)];
     cluster.must(Command::Close { closing, clear });
@@ -58,7 +59,7 @@ fn settle(cluster: &mut Cluster, partition: PartitionId) -> Incarnation {
     cluster.must(Command::Settle {
         partition,
         incarnation,
-        agreed: words.iter().map(|word| word.witness).collect(),
+        agreed: words.iter().map(|word| word.attestation).collect(),
     });
     cluster.tell_all();
     incarnation
@@ -93,21 +94,22 @@ fn write_of_a_settled_incarnation_is_not_acknowledged() {
         durability: None,
     };
     let node = world.node().clone();
-    let Step::Replicated(step) = node.step(node.now(), Consistency::default(), request) else {
+    let Execution::ReplicatedKey(step) = node.execute(node.now(), Consistency::default(), request)
+    else {
         panic!("it has replicas");
     };
     let until = Time::ZERO.after(Duration::from_secs(10));
     let mut coordinator = step.begin(Time::ZERO, until);
     let mut late: Vec<(ringwood_node::Tag, usize, PeerRequest)> = Vec::new();
     while let Some(effect) = coordinator.poll_effect() {
-        let Effect::Ask { to, tag, request } = effect else {
+        let Effect::Send { to, tag, request } = effect else {
             panic!("too early");
         };
         let to = cluster.at(to);
         if request.is_mint() {
             assert_eq!(to, 0);
             let reply = cluster.answer(to, request);
-            coordinator.told(Time::ZERO, tag, reply);
+            coordinator.on_reply(Time::ZERO, tag, reply);
         } else {
             late.push((tag, to, request));
         }
@@ -123,19 +125,19 @@ fn write_of_a_settled_incarnation_is_not_acknowledged() {
     let now = Time::ZERO.after(Duration::from_secs(6));
     for (tag, to, request) in late {
         let reply = cluster.answer(to, request);
-        coordinator.told(now, tag, reply);
+        coordinator.on_reply(now, tag, reply);
     }
     let answer = loop {
         match coordinator.poll_effect().expect("it goes on") {
             Effect::Reply(answer) => break answer,
             Effect::Renew { partition, .. } => {
-                let standing = node.standing(partition).unwrap();
-                coordinator.renewed(now, partition, standing);
+                let standing = node.placement().targets(partition).unwrap();
+                coordinator.on_renewed(now, partition, standing);
             }
-            Effect::Ask { to, tag, request } => {
+            Effect::Send { to, tag, request } => {
                 let to = cluster.at(to);
                 let reply = cluster.answer(to, request);
-                coordinator.told(now, tag, reply);
+                coordinator.on_reply(now, tag, reply);
             }
         }
     };
@@ -196,7 +198,8 @@ fn overwritten_tombstone_of_a_settled_incarnation_is_not_refused() {
         };
         cluster.answer(1, PeerRequest::Key(request))
     };
-    let PeerReply::Found(Some(Found { record, deadline })) = ask(ReplicaRequest::Read) else {
+    let PeerReply::Found(Some(ReplicaRecord { record, deadline })) = ask(ReplicaRequest::Read)
+    else {
         panic!("nothing was purged");
     };
     let mut put = put("key", "value");
@@ -267,10 +270,10 @@ fn rebuild(cluster: &mut Cluster, partition: PartitionId, at: usize) {
     cluster.tell_all();
 }
 
-fn words_of(cluster: &Cluster, partition: PartitionId) -> Vec<Witness> {
+fn words_of(cluster: &Cluster, partition: PartitionId) -> Vec<Attestation> {
     words(cluster, partition)
         .iter()
-        .map(|word| word.witness)
+        .map(|word| word.attestation)
         .collect()
 }
 
@@ -368,18 +371,19 @@ fn two_large_siblings_do_not_block_repairs() {
         let Err(ringwood_node::NodeError::ValueTooLarge { limit, .. }) = refused else {
             panic!("no replica is asked for what none takes: {refused:?}");
         };
-        let Step::Replicated(step) = node.step(node.now(), Consistency::default(), request(limit))
+        let Execution::ReplicatedKey(step) =
+            node.execute(node.now(), Consistency::default(), request(limit))
         else {
             panic!("it has replicas");
         };
         let mut coordinator = step.begin(Time::ZERO, until);
         let mut stores = Vec::new();
         while let Some(effect) = coordinator.poll_effect() {
-            if let Effect::Ask { to, tag, request } = effect {
+            if let Effect::Send { to, tag, request } = effect {
                 let to = cluster.at(to);
                 if request.is_mint() {
                     let reply = cluster.answer(to, request);
-                    coordinator.told(Time::ZERO, tag, reply);
+                    coordinator.on_reply(Time::ZERO, tag, reply);
                 } else {
                     stores.push((to, request));
                 }
@@ -459,7 +463,7 @@ fn incarnation_can_be_settled_under_continuous_writes() {
             std::hint::spin_loop();
         }
         let words = words(&cluster, partition);
-        let is_clear = |word: &Word| word.taken.of(incarnation).is_empty();
+        let is_clear = |word: &ReplicaStatus| word.taken.of(incarnation).is_empty();
         let is_clear = words.iter().all(is_clear);
         is_over.store(true, Relaxed);
         is_clear

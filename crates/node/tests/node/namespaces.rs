@@ -14,7 +14,7 @@ use ringwood_node::{
 use crate::world::{World, bytes, put};
 
 fn names(world: &World) -> Vec<String> {
-    let all = world.node().namespaces(1000, None).unwrap();
+    let all = world.node().namespace_admin().list(1000, None).unwrap();
     all.namespaces
         .iter()
         .map(|namespace| namespace.name().into())
@@ -49,11 +49,11 @@ fn default_namespace_exists_and_cannot_be_dropped() {
     assert_eq!(names(&world), [NS]);
     assert_eq!(*world.namespace(NS).policy(), Policy::default());
     assert!(matches!(
-        world.node().drop_namespace(NS),
+        world.node().namespace_admin().remove(NS),
         Err(NodeError::DefaultNamespace)
     ));
     assert!(matches!(
-        world.node().create_namespace(NS, Policy::default()),
+        world.node().namespace_admin().create(NS, Policy::default()),
         Err(NodeError::NamespaceExists { .. })
     ));
 }
@@ -72,7 +72,7 @@ fn namespaces_and_their_policies_survive_a_restart() {
         value_len_max: Some(Some(5)),
         ..PolicyChange::default()
     };
-    world.node().update_namespace("b", &change).unwrap();
+    world.node().namespace_admin().update("b", &change).unwrap();
     world.restart();
     assert_eq!(names(&world), ["a", "b", NS]);
     let b = world.namespace("b");
@@ -99,12 +99,12 @@ fn invalid_namespace_operations_are_rejected_without_effect() {
     };
     for policy in [strong, fading_counters] {
         assert!(matches!(
-            node.create_namespace("new", policy),
+            node.namespace_admin().create("new", policy),
             Err(NodeError::UnsupportedPolicy { .. })
         ));
     }
     assert!(matches!(
-        node.create_namespace("No", Policy::default()),
+        node.namespace_admin().create("No", Policy::default()),
         Err(NodeError::InvalidNamespaceName { .. })
     ));
     let change = PolicyChange {
@@ -112,16 +112,17 @@ fn invalid_namespace_operations_are_rejected_without_effect() {
         ..PolicyChange::default()
     };
     assert!(matches!(
-        node.update_namespace(NS, &change),
+        node.namespace_admin().update(NS, &change),
         Err(NodeError::UnsupportedPolicy {
             field: "default_ttl",
             ..
         })
     ));
     for result in [
-        node.update_namespace("none", &PolicyChange::default())
+        node.namespace_admin()
+            .update("none", &PolicyChange::default())
             .err(),
-        node.drop_namespace("none").err(),
+        node.namespace_admin().remove("none").err(),
         node.namespace("none").err(),
     ] {
         assert!(matches!(result, Some(NodeError::NoSuchNamespace { name }) if name == "none"));
@@ -139,7 +140,7 @@ fn namespaces_are_isolated() {
             world.set(name, format!("{n}"), name);
         }
     }
-    world.node().drop_namespace("b").unwrap();
+    world.node().namespace_admin().remove("b").unwrap();
     for name in ["a", "c"] {
         assert_eq!(world.get(name, "7"), Some(name.into()));
         assert_eq!(world.keys(name, all(7)).len(), 50);
@@ -157,7 +158,7 @@ fn drop_removes_the_keys_and_retires_the_namespace_id() {
         world.set("n", format!("{n}"), "value");
     }
     assert_eq!(stored_keys(world.node()), 200);
-    world.node().drop_namespace("n").unwrap();
+    world.node().namespace_admin().remove("n").unwrap();
     assert_eq!(stored_keys(world.node()), 0);
     let key = || bytes("1");
     for request in [
@@ -228,7 +229,7 @@ fn no_write_is_applied_after_a_namespace_drop() {
             while stored_keys(world.node()) < 20 {
                 thread::yield_now();
             }
-            world.node().drop_namespace(&name).unwrap();
+            world.node().namespace_admin().remove(&name).unwrap();
             dropped.store(true, Ordering::SeqCst);
         });
         assert_eq!(stored_keys(world.node()), 0, "round {round}");
@@ -242,14 +243,14 @@ fn drop_on_a_full_disk_leaves_the_namespace_unchanged() {
     world.create("n", Policy::default());
     world.set("n", "key", "value");
     world.fill_log_to_the_brim();
-    let refused = world.node().drop_namespace("n").unwrap_err();
+    let refused = world.node().namespace_admin().remove("n").unwrap_err();
     assert_eq!(refused.outcome(), Outcome::NotApplied, "{refused}");
     assert_eq!(world.get("n", "key"), Some(b"value".into()));
 
     world.disk.set_plan(FaultPlan::default());
     world.set("n", "key", "newer");
     assert_eq!(world.get("n", "key"), Some(b"newer".into()));
-    world.node().drop_namespace("n").unwrap();
+    world.node().namespace_admin().remove("n").unwrap();
     world.restart();
     assert_eq!(names(&world), [NS]);
 }
@@ -262,13 +263,13 @@ fn drop_with_unknown_outcome_blocks_the_namespace_until_restart() {
     world.set("n", "key", "value");
     let broken = Failure::for_good(Class::Writes, 1, Fault::Io);
     world.disk.set_plan(FaultPlan::fail(broken));
-    let failed = world.node().drop_namespace("n").unwrap_err();
+    let failed = world.node().namespace_admin().remove("n").unwrap_err();
     assert_eq!(failed.outcome(), Outcome::Unknown, "{failed}");
 
     let key = bytes("key");
     let read = world.ask(Request::Get { namespace, key });
     let write = world.put("n", put("key", "other")).map(drop);
-    let again = world.node().drop_namespace("n");
+    let again = world.node().namespace_admin().remove("n");
     for refused in [read.map(drop), write, again] {
         assert!(matches!(refused, Err(NodeError::NamespaceInDoubt { name }) if name == "n"));
     }
@@ -287,7 +288,12 @@ fn namespace_count_is_limited_and_the_list_is_paged() {
     for n in 1..20 {
         world.create(&format!("n{n:02}"), Policy::default());
     }
-    let one_more = |world: &World| world.node().create_namespace("more", Policy::default());
+    let one_more = |world: &World| {
+        world
+            .node()
+            .namespace_admin()
+            .create("more", Policy::default())
+    };
     let refused = one_more(&world).unwrap_err();
     assert!(
         matches!(
@@ -307,7 +313,11 @@ fn namespace_count_is_limited_and_the_list_is_paged() {
         let mut listed = Vec::new();
         let mut cursor = None;
         loop {
-            let page = world.node().namespaces(limit, cursor.as_deref()).unwrap();
+            let page = world
+                .node()
+                .namespace_admin()
+                .list(limit, cursor.as_deref())
+                .unwrap();
             assert!(page.namespaces.len() <= limit);
             listed.extend(page.namespaces.iter().map(|one| one.name().to_owned()));
             cursor = page.cursor;
@@ -317,10 +327,20 @@ fn namespace_count_is_limited_and_the_list_is_paged() {
         }
         assert_eq!(listed, names(&world), "pages of {limit}");
     }
-    let first = world.node().namespaces(5, None).unwrap().cursor.unwrap();
-    world.node().drop_namespace("n04").unwrap();
-    world.node().drop_namespace("n05").unwrap();
-    let next = world.node().namespaces(1, Some(&first)).unwrap();
+    let first = world
+        .node()
+        .namespace_admin()
+        .list(5, None)
+        .unwrap()
+        .cursor
+        .unwrap();
+    world.node().namespace_admin().remove("n04").unwrap();
+    world.node().namespace_admin().remove("n05").unwrap();
+    let next = world
+        .node()
+        .namespace_admin()
+        .list(1, Some(&first))
+        .unwrap();
     assert_eq!(
         next.namespaces[0].name(),
         "n06",
@@ -337,11 +357,15 @@ fn namespace_count_is_limited_and_the_list_is_paged() {
     }
     let of_keys = world.page(NS, page).unwrap().cursor.unwrap();
     for wrong in [&of_keys[..], "forged", ""] {
-        let refused = world.node().namespaces(1, Some(wrong)).unwrap_err();
+        let refused = world
+            .node()
+            .namespace_admin()
+            .list(1, Some(wrong))
+            .unwrap_err();
         assert!(matches!(refused, NodeError::InvalidCursor(_)), "{refused}");
     }
     assert!(matches!(
-        world.node().namespaces(0, None),
+        world.node().namespace_admin().list(0, None),
         Err(NodeError::InvalidLimit { .. })
     ));
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ringwood_env::{Random, SeededRandom};
 use ringwood_node::{
-    BatchItem, DEFAULT_NAMESPACE as NS, NodeError, Payload, Policy, PolicyChange, Put, Request,
-    Step,
+    BatchItem, DEFAULT_NAMESPACE as NS, Execution, NodeError, Payload, Policy, PolicyChange, Put,
+    Request,
 };
 
 use crate::replicated::{Cluster, store};
@@ -92,13 +92,21 @@ fn rate_limiter_survives_policy_changes_and_resets_for_a_new_rate() {
         default_ttl: Some(Some(60)),
         ..PolicyChange::default()
     };
-    world.node().update_namespace("limited", &ttl).unwrap();
+    world
+        .node()
+        .namespace_admin()
+        .update("limited", &ttl)
+        .unwrap();
     assert_eq!(burst(&world, "limited").0, 0);
     let faster = PolicyChange {
         requests_per_second: Some(Some(7)),
         ..PolicyChange::default()
     };
-    world.node().update_namespace("limited", &faster).unwrap();
+    world
+        .node()
+        .namespace_admin()
+        .update("limited", &faster)
+        .unwrap();
     world.restart();
     assert_eq!(
         world.namespace("limited").policy().requests_per_second,
@@ -109,7 +117,11 @@ fn rate_limiter_survives_policy_changes_and_resets_for_a_new_rate() {
         requests_per_second: Some(None),
         ..PolicyChange::default()
     };
-    world.node().update_namespace("limited", &free).unwrap();
+    world
+        .node()
+        .namespace_admin()
+        .update("limited", &free)
+        .unwrap();
     for _ in 0..100 {
         world.set("limited", "k", "v");
     }
@@ -166,10 +178,10 @@ fn full_namespace_rejects_puts_until_space_is_freed() {
     assert_eq!(world.get("full", "5").unwrap().len(), 998);
 
     world.node().engine().flush().unwrap();
-    world.node().sweep(world.node().now());
+    world.node().maintenance().sweep(world.node().now());
     assert!(is_full(put_one(&world, 1000)), "it lies in tables now");
     world.restart();
-    world.node().sweep(world.node().now());
+    world.node().maintenance().sweep(world.node().now());
     assert!(is_full(put_one(&world, 1000)), "also after a restart");
     let request = |len| Request::Put {
         namespace: world.namespace("full"),
@@ -178,7 +190,7 @@ fn full_namespace_rejects_puts_until_space_is_freed() {
     };
     let step = world.step(request(10));
     assert!(
-        matches!(step, Step::Blocking(_)),
+        matches!(step, Execution::Blocking(_)),
         "its length is on the disk: {step:?}"
     );
     step.wait().unwrap();
@@ -189,7 +201,7 @@ fn full_namespace_rejects_puts_until_space_is_freed() {
     }
     let data = world.node().engine().keyspace("data").unwrap();
     data.compact().unwrap();
-    world.node().sweep(world.node().now());
+    world.node().maintenance().sweep(world.node().now());
     let again = (0..1000)
         .take_while(|n| put_one(&world, *n).is_ok())
         .count();
@@ -217,8 +229,8 @@ fn fill(world: &World, random: &SeededRandom) -> usize {
 fn rest(world: &World, seconds: u64) {
     for _ in 0..seconds {
         world.clock.advance(Duration::from_secs(1));
-        world.node().sweep(world.node().now());
-        world.node().make_room();
+        world.node().maintenance().sweep(world.node().now());
+        world.node().maintenance().reclaim_space();
         world.work();
     }
 }
@@ -283,7 +295,7 @@ fn dropped_namespace_frees_its_space_on_an_idle_node() {
     rest(&world, 100);
     world.config.engine.threads = 1;
     world.restart();
-    world.node().drop_namespace("full").unwrap();
+    world.node().namespace_admin().remove("full").unwrap();
     world.config.engine.threads = 0;
     world.restart();
     rest(&world, 75);
@@ -311,7 +323,7 @@ impl Cluster {
     fn limit(&self, change: &str) {
         let change: PolicyChange = serde_json::from_str(change).unwrap();
         for world in &self.nodes {
-            world.node().update_namespace(NS, &change).unwrap();
+            world.node().namespace_admin().update(NS, &change).unwrap();
         }
     }
 
@@ -319,12 +331,17 @@ impl Cluster {
     fn share_quotas(&self) {
         for world in &self.nodes {
             world.pass(1);
-            world.node().sweep(world.node().now());
+            world.node().maintenance().sweep(world.node().now());
         }
         for (at, world) in self.nodes.iter().enumerate() {
             let others = (0..self.nodes.len()).filter(|&other| other != at);
-            let usage = others.map(|other| (self.id(other), self.nodes[other].node().usage()));
-            world.node().share_quotas(&usage.collect());
+            let usage = others.map(|other| {
+                (
+                    self.id(other),
+                    self.nodes[other].node().cluster_quotas().usage(),
+                )
+            });
+            world.node().cluster_quotas().share(&usage.collect());
         }
     }
 
@@ -396,8 +413,8 @@ fn failed_quota_compaction_backs_off() {
     world.disk.set_capacity(Some(used as u64 + 10_000));
     for _ in 0..100 {
         world.pass(1);
-        world.node().sweep(world.node().now());
-        world.node().make_room();
+        world.node().maintenance().sweep(world.node().now());
+        world.node().maintenance().reclaim_space();
     }
     assert_eq!(world.node().engine().statistics().job_failures, 1);
 }
@@ -418,7 +435,7 @@ fn node_compacts_its_small_share_of_a_full_namespace() {
         cluster.mint(at, b"key", payload);
         cluster.nodes[at].node().engine().flush().unwrap();
         (0..30).for_each(|_| cluster.share_quotas());
-        cluster.nodes[at].node().make_room();
+        cluster.nodes[at].node().maintenance().reclaim_space();
     }
     let data = cluster.nodes[1].node().engine().keyspace("data").unwrap();
     let len = data.approximate_len(&[0], &[1]).unwrap();

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use ringwood_node::{Found, Payload, PeerReply, PeerRequest, RangePart, RangeRequest, Serving};
+use ringwood_node::{
+    Payload, PeerReply, PeerRequest, RangePart, RangeRequest, ReplicaExecution, ReplicaRecord,
+};
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::{Epoch, PartitionId, RecordHead, Routing};
 
@@ -31,9 +33,12 @@ pub(crate) fn everything(world: &World) -> RangeRequest {
 
 fn ask(world: &World, asked: &RangeRequest) -> PeerReply {
     let node = world.node();
-    match node.serve(node.now(), PeerRequest::Range(asked.clone())) {
-        Serving::Blocking(deferred) => match deferred.run(node.now()) {
-            Serving::Reply(reply) => reply,
+    match node
+        .replica()
+        .serve(node.now(), PeerRequest::Range(asked.clone()))
+    {
+        ReplicaExecution::Blocking(deferred) => match deferred.run(node.now()) {
+            ReplicaExecution::Reply(reply) => reply,
             other => panic!("{other:?}"),
         },
         other => panic!("it waits for the disk: {other:?}"),
@@ -48,7 +53,7 @@ fn part(world: &World, asked: &RangeRequest) -> RangePart {
 }
 
 /// Reads all keys of a range, with as many requests as necessary.
-fn parts(world: &World, mut asked: RangeRequest) -> Vec<(Bytes, Found)> {
+fn parts(world: &World, mut asked: RangeRequest) -> Vec<(Bytes, ReplicaRecord)> {
     let mut keys = Vec::new();
     loop {
         let part = part(world, &asked);

@@ -1,8 +1,8 @@
 //! Readmission: stale disks that are hard to detect, and members that must not be readmitted.
 
 use ringwood_env::faulty::FaultyDisk;
-use ringwood_node::{Found, Join, Payload, PeerReply, ReplicaRequest};
-use ringwood_protocol::topology::{Command, Wanted};
+use ringwood_node::{JoinRequest, Payload, PeerReply, ReplicaRecord, ReplicaRequest};
+use ringwood_protocol::topology::{Command, TargetPlacement};
 use ringwood_types::Routing;
 
 use crate::cluster_world::{Packet, World, site};
@@ -16,7 +16,7 @@ fn put_back(world: &mut World, at: usize, copy: FaultyDisk) {
     world.start(at, None);
 }
 
-fn store_at(world: &World, key: &'static str, written: &Found, others: &[usize]) {
+fn store_at(world: &World, key: &'static str, written: &ReplicaRecord, others: &[usize]) {
     for &at in others {
         let store = ReplicaRequest::Store {
             record: written.record.clone(),
@@ -42,7 +42,7 @@ fn cluster_2_disk_that_lacks_entire_partitions_is_stale() {
     let (before, _) = replicas(&world);
     let new = (0..4).find(|at| !before.contains(at)).unwrap();
     let copy = world.machines[new].disk.image(5);
-    let wanted = vec![Wanted {
+    let wanted = vec![TargetPlacement {
         partition,
         nodes: [before[1], before[2], new].map(|at| world.id(at)).to_vec(),
     }];
@@ -106,7 +106,7 @@ fn cluster_3_delayed_join_request_does_not_readmit_a_node_that_is_down() {
         let before = known(&world);
         let start = if is_of_last_start { before.0 } else { 99 };
         world.machines[2].up = None;
-        let join = Join(site(2).as_new(me, start));
+        let join = JoinRequest(site(2).to_new_node(me, start));
         world.packets.push((2, 0, Packet::Join(0, join)));
         (0..1000).for_each(|_| world.step());
         assert_eq!(known(&world), before);

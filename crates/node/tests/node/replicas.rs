@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_node::{
-    Cluster, DEFAULT_NAMESPACE, Durability, Found, KeyRequest, NodeError, Payload, PeerReply,
-    PeerRequest, PolicyChange, Put, ReplicaRequest, Request, Scan, Serving, Site,
+    Cluster, DEFAULT_NAMESPACE, Durability, KeyRequest, NodeError, NodeInfo, Payload, PeerReply,
+    PeerRequest, PolicyChange, Put, ReplicaExecution, ReplicaRecord, ReplicaRequest, Request, Scan,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
@@ -51,11 +51,15 @@ pub(crate) fn topology(world: &World) -> Topology {
 pub(crate) fn replica() -> World {
     let world = World::with(|config| config.engine.threads = 0);
     let view = View::new(&topology(&world));
-    world.node().set_view(Arc::new(view)).unwrap();
+    world.node().placement().set_view(Arc::new(view)).unwrap();
     world
 }
 
-pub(crate) fn serve(world: &World, key: impl Into<Bytes>, request: ReplicaRequest) -> Serving {
+pub(crate) fn serve(
+    world: &World,
+    key: impl Into<Bytes>,
+    request: ReplicaRequest,
+) -> ReplicaExecution {
     let node = world.node();
     let key = key.into();
     let view = node.view().unwrap();
@@ -66,19 +70,19 @@ pub(crate) fn serve(world: &World, key: impl Into<Bytes>, request: ReplicaReques
         key,
         request,
     });
-    match node.serve(node.now(), request) {
-        Serving::Blocking(deferred) => deferred.run(node.now()),
+    match node.replica().serve(node.now(), request) {
+        ReplicaExecution::Blocking(deferred) => deferred.run(node.now()),
         other => other,
     }
 }
 
 /// Runs a request to completion and returns its response.
-pub(crate) fn settle(world: &World, serving: Serving) -> PeerReply {
+pub(crate) fn settle(world: &World, serving: ReplicaExecution) -> PeerReply {
     match serving {
-        Serving::Reply(reply) => reply,
-        Serving::Persisting(ticket, reply) => {
+        ReplicaExecution::Reply(reply) => reply,
+        ReplicaExecution::Pending(ticket, reply) => {
             world.work();
-            reply.once(ticket.wait().map(drop))
+            reply.after_write(ticket.wait().map(drop))
         }
         other => panic!("{other:?}"),
     }
@@ -133,7 +137,7 @@ pub(crate) fn stored(version: Version, value: &str) -> ReplicaRequest {
 fn found(world: &World, key: &'static str) -> Option<Version> {
     match settle(world, serve(world, key, ReplicaRequest::Read)) {
         PeerReply::Found(found) => {
-            found.map(|Found { record, .. }| RecordHead::decode(&record).unwrap().version)
+            found.map(|ReplicaRecord { record, .. }| RecordHead::decode(&record).unwrap().version)
         }
         other => panic!("{other:?}"),
     }
@@ -149,7 +153,9 @@ pub(crate) fn buffered_replica() -> World {
     std::thread::scope(|scope| {
         let change = scope.spawn(|| {
             let node = world.node();
-            node.update_namespace(DEFAULT_NAMESPACE, &change).map(drop)
+            node.namespace_admin()
+                .update(DEFAULT_NAMESPACE, &change)
+                .map(drop)
         });
         while !change.is_finished() {
             world.work();
@@ -168,7 +174,7 @@ fn read_repair_restores_a_version_after_a_power_cut() {
         let version = minted(&settle(&world, serve(&world, "a", mint(put("left")))));
         let after = world.after_power_cut(seed);
         let view = View::new(&topology(&after));
-        after.node().set_view(Arc::new(view)).unwrap();
+        after.node().placement().set_view(Arc::new(view)).unwrap();
         // Another replica holds the version, and read repair restores it.
         let answer = settle(&after, serve(&after, "a", stored(version, "left")));
         assert_eq!(answer, PeerReply::Stored(Answer::Held), "seed {seed}");
@@ -192,7 +198,7 @@ fn serve_2_replica_syncs_writes_regardless_of_the_policy() {
     for seed in 0..8 {
         let after = world.after_power_cut(seed);
         let view = View::new(&topology(&after));
-        after.node().set_view(Arc::new(view)).unwrap();
+        after.node().placement().set_view(Arc::new(view)).unwrap();
         assert_eq!(found(&after, "a"), Some(version), "seed {seed}");
     }
 }
@@ -201,7 +207,7 @@ fn serve_2_replica_syncs_writes_regardless_of_the_policy() {
 fn member_without_a_view_serves_nothing() {
     let mut world = World::new();
     world.set(DEFAULT_NAMESPACE, "key", "value");
-    let site = Site {
+    let site = NodeInfo {
         name: "n0".into(),
         peer_address: "n0:7410".into(),
         client_address: "n0:7400".into(),
@@ -230,7 +236,7 @@ fn member_without_a_view_serves_nothing() {
     });
     assert!(matches!(refused, Err(NodeError::NoView)), "{refused:?}");
     let view = View::new(&topology(&world));
-    world.node().set_view(Arc::new(view)).unwrap();
+    world.node().placement().set_view(Arc::new(view)).unwrap();
     world.put(DEFAULT_NAMESPACE, put).unwrap();
 }
 
@@ -241,11 +247,11 @@ fn replicated_write_is_not_starved_on_a_hot_key() {
     let mut arrival = serve(&world, "hot", arrives(1, START - 1000, "theirs"));
     let mut under_way = minting;
     for _ in 0..5 {
-        let Serving::Behind(ticket, deferred) = arrival else {
+        let ReplicaExecution::Behind(ticket, deferred) = arrival else {
             return;
         };
         // Keep a write of the key pending: submit the next before the previous one completes.
-        let Serving::Persisting(..) = &under_way else {
+        let ReplicaExecution::Pending(..) = &under_way else {
             panic!("{under_way:?}")
         };
         while !ticket.is_done() {
@@ -342,13 +348,13 @@ fn a_read_of_a_later_epoch_waits_until_that_is_known() {
         request: ReplicaRequest::Read,
     });
     let early = |serving| match serving {
-        Serving::Early(deferred) => deferred,
+        ReplicaExecution::Early(deferred) => deferred,
         other => panic!("{other:?}"),
     };
-    let deferred = early(node.serve(node.now(), request));
+    let deferred = early(node.replica().serve(node.now(), request));
     let deferred = early(deferred.run(node.now()));
-    node.set_view(later).unwrap();
-    let Serving::Reply(PeerReply::Found(found)) = deferred.run(node.now()) else {
+    node.placement().set_view(later).unwrap();
+    let ReplicaExecution::Reply(PeerReply::Found(found)) = deferred.run(node.now()) else {
         panic!("it is known now");
     };
     assert!(found.is_some());
@@ -373,8 +379,12 @@ fn older_view_is_ignored() {
     };
     later.apply(&topology::Request { id, command }).unwrap();
     let later = Arc::new(View::new(&later));
-    world.node().set_view(Arc::clone(&later)).unwrap();
-    world.node().set_view(first).unwrap();
+    world
+        .node()
+        .placement()
+        .set_view(Arc::clone(&later))
+        .unwrap();
+    world.node().placement().set_view(first).unwrap();
     assert_eq!(world.node().view().unwrap().epoch(), later.epoch());
 }
 
@@ -398,7 +408,7 @@ fn ceiling_1_write_reads_its_key_only_if_a_newer_version_may_exist() {
     assert!(overtaken.count() < 10);
     let view = world.node().view().unwrap();
     world.crash(ringwood_env::CrashMode::LoseAll);
-    world.node().set_view(view).unwrap();
+    world.node().placement().set_view(view).unwrap();
     assert!(looks(&world, "key", 3, 100), "after a crash");
     assert_eq!(found(&world, "key").unwrap().dot.counter, 9);
 

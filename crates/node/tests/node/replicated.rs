@@ -7,14 +7,14 @@ use ringwood_env::SeededRandom;
 use ringwood_env::faulty::FaultyDisk;
 use ringwood_lsm::{ReadOptions, Ticket};
 use ringwood_node::{
-    AskWords, Fixed, KeyRequest, Payload, PeerReply, PeerRequest, Pull, Pulled, ReplicaRequest,
-    Serving, Stable,
+    ClusterParams, KeyRequest, Payload, PeerReply, PeerRequest, PullRequest, PullResponse,
+    ReplicaExecution, ReplicaRequest, StableClocks, StatusRequest,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::causality::{Path, Views};
+use ringwood_protocol::causality::{Path, PeerClocks};
 use ringwood_protocol::streaming::{Effect, Failure, Input, Page, Source, Task, Transfer};
 use ringwood_protocol::topology::{
-    Command, CommandId, NewNode, Origin, Request, Topology, View, Wanted, Witness,
+    Attestation, Command, CommandId, NewNode, Origin, Request, TargetPlacement, Topology, View,
 };
 use ringwood_types::{
     ClusterId, Epoch, Hlc, NamespaceId, NodeId, PartitionCount, PartitionId, Record, Routing,
@@ -50,7 +50,7 @@ impl Cluster {
         };
         let first = world(1, None);
         let identity = *first.node().identity();
-        let fixed = Fixed::new(identity.ring, *identity.cursor_secret());
+        let fixed = ClusterParams::new(identity.ring, *identity.cursor_secret());
         let topology = Topology::bootstrap(Origin {
             cluster: ClusterId::new(1),
             node: member(&first, 0),
@@ -109,7 +109,11 @@ impl Cluster {
     pub(crate) fn tell_all(&self) {
         let view = Arc::new(View::new(&self.topology));
         for world in &self.nodes {
-            world.node().set_view(Arc::clone(&view)).unwrap();
+            world
+                .node()
+                .placement()
+                .set_view(Arc::clone(&view))
+                .unwrap();
         }
     }
 
@@ -119,13 +123,13 @@ impl Cluster {
         let nodes = wanted.iter().map(node).collect();
         self.must(Command::ApplyPlan {
             based_on: self.topology.layout(),
-            wanted: vec![Wanted { partition, nodes }],
+            wanted: vec![TargetPlacement { partition, nodes }],
         });
         self.must(Command::Begin { partition });
     }
 
     /// Completes a join that streamed from `sources`, and installs the topology on every node.
-    pub(crate) fn end_join(&mut self, partition: PartitionId, sources: Vec<Witness>) {
+    pub(crate) fn end_join(&mut self, partition: PartitionId, sources: Vec<Attestation>) {
         let began = self.use_new(partition, sources);
         self.tell_all();
         let moves = self
@@ -136,8 +140,8 @@ impl Cluster {
             .as_ref();
         if let Some(left) = moves.and_then(|moves| moves.left) {
             let node = self.nodes[self.at(left.node)].node();
-            assert!(node.let_go(partition).unwrap());
-            let leaver = Witness {
+            assert!(node.streaming().clean_up(partition).unwrap());
+            let leaver = Attestation {
                 incarnation: left.incarnation,
                 applied: self.topology.epoch(),
             };
@@ -151,7 +155,7 @@ impl Cluster {
 
     /// Switches to the new replica without installing the topology, so the old replica keeps its
     /// data. Returns the epoch in which the move began.
-    pub(crate) fn use_new(&mut self, partition: PartitionId, sources: Vec<Witness>) -> Epoch {
+    pub(crate) fn use_new(&mut self, partition: PartitionId, sources: Vec<Attestation>) -> Epoch {
         let moves = self
             .topology
             .partition(partition)
@@ -179,11 +183,11 @@ impl Cluster {
         began
     }
 
-    pub(crate) fn word(&self, partition: PartitionId) -> Vec<Witness> {
+    pub(crate) fn word(&self, partition: PartitionId) -> Vec<Attestation> {
         let members = self.topology.partition(partition).unwrap().members();
         let applied = self.topology.epoch();
         members
-            .map(|replica| Witness {
+            .map(|replica| Attestation {
                 incarnation: replica.incarnation,
                 applied,
             })
@@ -218,9 +222,10 @@ impl Cluster {
     }
 
     /// Starts a request at a replica without running the log writer.
-    pub(crate) fn begin(&self, at: usize, key: &[u8], request: ReplicaRequest) -> Serving {
+    pub(crate) fn begin(&self, at: usize, key: &[u8], request: ReplicaRequest) -> ReplicaExecution {
         let node = self.nodes[at].node();
-        node.serve(node.now(), self.about(at, key, request))
+        node.replica()
+            .serve(node.now(), self.about(at, key, request))
     }
 
     /// Like [`Cluster::begin`], but runs the request to completion.
@@ -242,17 +247,21 @@ impl Cluster {
     /// Runs any coordinator request to completion.
     pub(crate) fn answer(&self, at: usize, request: PeerRequest) -> PeerReply {
         let node = self.nodes[at].node();
-        let mut serving = node.serve(node.now(), request);
-        let finish = |ticket: Ticket| node.engine().finish(ticket).map(drop);
+        let mut serving = node.replica().serve(node.now(), request);
+        let finish = |ticket: Ticket| node.engine().wait_for(ticket).map(drop);
         loop {
             serving = match serving {
-                Serving::Reply(reply) => return reply,
-                Serving::Persisting(ticket, reply) => return reply.once(finish(ticket)),
-                Serving::Behind(ticket, deferred) => {
+                ReplicaExecution::Reply(reply) => return reply,
+                ReplicaExecution::Pending(ticket, reply) => {
+                    return reply.after_write(finish(ticket));
+                }
+                ReplicaExecution::Behind(ticket, deferred) => {
                     finish(ticket).unwrap();
                     deferred.run(node.now())
                 }
-                Serving::Blocking(deferred) | Serving::Early(deferred) => deferred.run(node.now()),
+                ReplicaExecution::Blocking(deferred) | ReplicaExecution::Early(deferred) => {
+                    deferred.run(node.now())
+                }
             };
         }
     }
@@ -271,12 +280,17 @@ impl Cluster {
         to: usize,
         partition: PartitionId,
         (source, path): (Source, Path),
-    ) -> (Pull, Pulled) {
+    ) -> (PullRequest, PullResponse) {
         let node = self.nodes[to].node();
         let incarnation = source.incarnation;
-        let pull = node.next_page(partition, incarnation, path, PAGE_LEN);
+        let pull = node
+            .streaming()
+            .next_pull(partition, incarnation, path, PAGE_LEN);
         let pull = pull.unwrap();
-        let pulled = self.nodes[self.at(source.node)].node().pull(&pull);
+        let pulled = self.nodes[self.at(source.node)]
+            .node()
+            .streaming()
+            .pull(&pull);
         (pull, pulled)
     }
 
@@ -287,9 +301,13 @@ impl Cluster {
             .unwrap()
     }
 
-    pub(crate) fn take(&self, to: usize, answer: &(Pull, Pulled)) -> Result<Page, Failure> {
+    pub(crate) fn take(
+        &self,
+        to: usize,
+        answer: &(PullRequest, PullResponse),
+    ) -> Result<Page, Failure> {
         let node = self.nodes[to].node();
-        node.take(node.now(), &answer.0, &answer.1)
+        node.streaming().apply(node.now(), &answer.0, &answer.1)
     }
 
     /// Runs a streaming task to completion and calls `meanwhile` while each chunk is in flight.
@@ -299,8 +317,8 @@ impl Cluster {
         to: usize,
         partition: PartitionId,
         task: Task,
-        mut meanwhile: impl FnMut(&Self, &Pulled),
-    ) -> (Vec<Witness>, u64) {
+        mut meanwhile: impl FnMut(&Self, &PullResponse),
+    ) -> (Vec<Attestation>, u64) {
         let mut now = Time::ZERO;
         let mut transfer = Transfer::new(now, task, 0);
         loop {
@@ -341,19 +359,22 @@ impl Cluster {
     }
 
     /// Returns the versions that every replica has seen.
-    pub(crate) fn stable(&self, partition: PartitionId) -> Stable {
+    pub(crate) fn stable(&self, partition: PartitionId) -> StableClocks {
         let members = self.topology.partition(partition).unwrap().members();
-        let mut views = Views::default();
+        let mut views = PeerClocks::default();
         let (mut present, mut epoch) = (Vec::new(), Epoch::default());
         for member in members {
-            let asked = AskWords {
+            let asked = StatusRequest {
                 partitions: vec![partition],
                 disk: 0,
             };
-            let words = self.nodes[self.at(member.node)].node().words(&asked);
-            let word = words.unwrap().words.remove(0);
-            let incarnation = word.witness.incarnation;
-            views.heard(
+            let words = self.nodes[self.at(member.node)]
+                .node()
+                .streaming()
+                .status(&asked);
+            let word = words.unwrap().statuses.remove(0);
+            let incarnation = word.attestation.incarnation;
+            views.record(
                 incarnation,
                 &word.seen,
                 word.seen.last(incarnation),
@@ -367,7 +388,7 @@ impl Cluster {
         // Settling needs two rounds. Nothing is minted between them here.
         let _ = views.settled(&seen, &present);
         let settled = views.settled(&seen, &present);
-        Stable {
+        StableClocks {
             epoch,
             seen,
             horizon,
@@ -376,9 +397,13 @@ impl Cluster {
     }
 
     /// Purges the tombstones covered by `stable` and returns the number of keys removed.
-    pub(crate) fn purge_by(&self, at: usize, partition: PartitionId, stable: &Stable) -> u64 {
+    pub(crate) fn purge_by(&self, at: usize, partition: PartitionId, stable: &StableClocks) -> u64 {
         let node = self.nodes[at].node();
-        let span = |after: Option<&_>| node.purge(node.now(), partition, stable, after).unwrap();
+        let span = |after: Option<&_>| {
+            node.streaming()
+                .purge(node.now(), partition, stable, after)
+                .unwrap()
+        };
         let spans = std::iter::successors(Some(span(None)), |last| {
             Some(span(Some(last.up_to.as_ref()?)))
         });

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use proptest::prelude::*;
 use ringwood_node::{
-    BatchItem, Consistency, Coordinate, DEFAULT_NAMESPACE, Effect, KeyReply, NodeError, PeerReply,
-    Put, Reply, Request, Step,
+    BatchItem, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply, NodeError,
+    PeerReply, Put, Reply, Request,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
@@ -31,7 +31,8 @@ pub(crate) fn run(
         items,
         durability: None,
     };
-    let Step::ReplicatedBatch(batch) = node.step(node.now(), Consistency::default(), request)
+    let Execution::ReplicatedBatch(batch) =
+        node.execute(node.now(), Consistency::default(), request)
     else {
         panic!("it has replicas")
     };
@@ -40,7 +41,7 @@ pub(crate) fn run(
     loop {
         while let Some(effect) = batch.poll_effect() {
             match effect {
-                Effect::Ask { to, tag, request } => questions.push((to, tag, request)),
+                Effect::Send { to, tag, request } => questions.push((to, tag, request)),
                 Effect::Reply(Ok(Reply::Batch(results))) => return results,
                 other => panic!("{other:?}"),
             }
@@ -52,7 +53,7 @@ pub(crate) fn run(
             true => PeerReply::Failed(Failure::Unreachable),
             false => cluster.answer(to, request),
         };
-        batch.told(Time::ZERO, tag, reply);
+        batch.on_reply(Time::ZERO, tag, reply);
     }
 }
 

@@ -7,8 +7,8 @@ use std::thread::{self, Thread};
 
 use ringwood_lsm::{Error, MAX_VALUE_LEN};
 use ringwood_node::{
-    DEFAULT_NAMESPACE as NS, Durability, KEY_LEN_MAX, KeyReply, NodeError, OpenError, Outcome,
-    Policy, Put, Reply, Request, Step, Ttl, reset_clock,
+    DEFAULT_NAMESPACE as NS, Durability, Execution, KEY_LEN_MAX, KeyReply, NodeError, OpenError,
+    Outcome, Policy, Put, Reply, Request, Ttl, reset_clock,
 };
 
 use crate::world::{START, World, bytes, put};
@@ -341,10 +341,10 @@ fn cached_read_replies_immediately_and_disk_read_blocks() {
         namespace: world.namespace(NS),
         key: bytes("key"),
     };
-    assert!(matches!(world.step(get(&world)), Step::Reply(Ok(_))));
+    assert!(matches!(world.step(get(&world)), Execution::Reply(Ok(_))));
     world.node().engine().flush().unwrap();
     world.restart();
-    let Step::Blocking(blocking) = world.step(get(&world)) else {
+    let Execution::Blocking(blocking) = world.step(get(&world)) else {
         panic!("nothing of the table is in memory yet")
     };
     let Ok(Reply::Key(KeyReply::Entry(entry))) = blocking.run().wait() else {
@@ -352,7 +352,7 @@ fn cached_read_replies_immediately_and_disk_read_blocks() {
     };
     assert_eq!(entry.value(), [5; 5000]);
     assert!(
-        matches!(world.step(get(&world)), Step::Reply(Ok(_))),
+        matches!(world.step(get(&world)), Execution::Reply(Ok(_))),
         "it is cached now"
     );
     assert_eq!(world.node().statistics().requests_blocked, 1);
@@ -373,7 +373,7 @@ fn a_write_can_be_awaited() {
             put: put("key", "value"),
             durability: Some(durability),
         };
-        let Step::Persisting(persisting) = world.step(request) else {
+        let Execution::Pending(persisting) = world.step(request) else {
             panic!("a write persists")
         };
         let waker = Waker::from(Arc::new(Unpark(thread::current())));

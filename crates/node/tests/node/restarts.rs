@@ -214,7 +214,7 @@ fn idle_node_flushes_its_memtables() {
     let sweep_for = |world: &World, seconds: u64| {
         for _ in 0..seconds {
             world.pass(1);
-            world.node().sweep(world.node().now());
+            world.node().maintenance().sweep(world.node().now());
         }
     };
     for n in 0..6000 {

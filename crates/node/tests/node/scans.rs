@@ -162,7 +162,7 @@ fn cursors_survive_a_restart_and_cold_pages_equal_warm_ones() {
             0 => world.restart(),
             1 => {
                 world.pass(11);
-                world.node().sweep(world.node().now());
+                world.node().maintenance().sweep(world.node().now());
                 assert_eq!(world.node().statistics().parked_scans, 0);
             }
             _ => {}
@@ -204,7 +204,7 @@ fn scan_2_warm_and_cold_pages_are_current_snapshots() {
     let again = world.page(NS, next.clone()).unwrap();
     assert_eq!(keys(again), expected, "asked twice");
     world.pass(60);
-    world.node().sweep(world.node().now());
+    world.node().maintenance().sweep(world.node().now());
     assert_eq!(keys(world.page(NS, next).unwrap()), expected, "long after");
     assert_eq!(pages(&world), (5, 1));
 }
@@ -265,7 +265,7 @@ fn warm_scans_are_bounded_in_memory_and_time() {
     for _ in 0..20 {
         next.cursor = world.page(NS, next.clone()).unwrap().cursor;
         world.pass(9);
-        world.node().sweep(world.node().now());
+        world.node().maintenance().sweep(world.node().now());
     }
     let renewed = world.node().statistics().pages_cold - before;
     assert_eq!(renewed, 3, "180 s in lives of a minute");

@@ -1,7 +1,7 @@
 //! Scrub: finding and restoring versions that a replica has seen but does not store.
 
 use ringwood_lsm::{Batch, Durability};
-use ringwood_node::{AuditStep, Inquiry, Payload, Testimony};
+use ringwood_node::{Payload, ScrubRequest, ScrubResponse, ScrubStep};
 use ringwood_protocol::causality::Path;
 use ringwood_wire::Encoded;
 
@@ -42,9 +42,14 @@ impl Cluster {
             for node in [1, 2].map(|at| cluster.nodes[at].node()) {
                 let page = || {
                     let pull = node
-                        .next_page(partition, source, Path::Fast, 1 << 20)
+                        .streaming()
+                        .next_pull(partition, source, Path::Fast, 1 << 20)
                         .unwrap();
-                    node.take(node.now(), &pull, &cluster.nodes[0].node().pull(&pull))
+                    node.streaming().apply(
+                        node.now(),
+                        &pull,
+                        &cluster.nodes[0].node().streaming().pull(&pull),
+                    )
                 };
                 while page().unwrap().ended.is_none() {}
             }
@@ -72,28 +77,35 @@ impl Cluster {
 
     /// Scrubs all data on every node. `meanwhile` is called for each request while its response is
     /// in flight.
-    fn scrub_all(&self, mut meanwhile: impl FnMut(&Inquiry)) -> Found {
+    fn scrub_all(&self, mut meanwhile: impl FnMut(&ScrubRequest)) -> Found {
         let mut found = Found::default();
         for node in self.nodes.iter().map(|world| world.node()) {
             for partition in self.partitions() {
-                let mut step = node.audit(node.now(), partition, None);
+                let mut step = node.scrub().begin(node.now(), partition, None);
                 loop {
                     step = match step.unwrap() {
-                        AuditStep::Ask(to, inquiry, auditor) => {
+                        ScrubStep::Request(to, inquiry, auditor) => {
                             let (witness, asked) =
                                 (self.nodes[self.at(to)].node(), inquiry.to_vec());
-                            let said = witness.testify(&Inquiry::decode(&asked).unwrap()).to_vec();
+                            let said = witness
+                                .scrub()
+                                .respond(&ScrubRequest::decode(&asked).unwrap())
+                                .to_vec();
                             found.moved += asked.len() + said.len();
                             meanwhile(&inquiry);
-                            auditor.hear(node, node.now(), Testimony::decode(&said).unwrap())
+                            auditor.on_response(
+                                node,
+                                node.now(),
+                                ScrubResponse::decode(&said).unwrap(),
+                            )
                         }
-                        AuditStep::Done(span) => {
-                            found.mended += span.mended;
+                        ScrubStep::Done(span) => {
+                            found.mended += span.restored;
                             found.disputed += span.disputed;
                             if span.up_to.is_none() {
                                 break;
                             }
-                            node.audit(node.now(), partition, span.up_to)
+                            node.scrub().begin(node.now(), partition, span.up_to)
                         }
                     };
                 }
@@ -221,8 +233,8 @@ fn corrupted_scrub_request_is_refused_or_answered() {
         let bytes = inquiry.to_vec();
         for (at, byte) in (0..bytes.len()).flat_map(|at| [0, 1, 255].map(|byte| (at, byte))) {
             let changed = [&bytes[..at], &[byte], &bytes[at + 1..]].concat();
-            let _ =
-                Inquiry::decode(&changed).map(|changed| cluster.nodes[1].node().testify(&changed));
+            let _ = ScrubRequest::decode(&changed)
+                .map(|changed| cluster.nodes[1].node().scrub().respond(&changed));
         }
     });
     assert_eq!(found.mended, 1);

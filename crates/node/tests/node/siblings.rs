@@ -10,8 +10,8 @@ use bytes::Bytes;
 use ringwood_env::faulty::CrashMode;
 use ringwood_env::{Random, SeededRandom};
 use ringwood_node::{
-    ConflictPolicy, Consistency, Coordinate, Effect, KeyReply, NodeError, PeerReply, PeerRequest,
-    Policy, Put, Reply, Request, Scan, Step, reset_clock,
+    ConflictPolicy, Consistency, Coordinator, Effect, Execution, KeyReply, NodeError, PeerReply,
+    PeerRequest, Policy, Put, Reply, Request, Scan, reset_clock,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Failure, Level};
@@ -60,26 +60,26 @@ impl Trial {
         let deaf = self.replicas[self.below(3)];
         let world = &self.cluster.nodes[at];
         let node = world.node();
-        let step = node.step(node.now(), Consistency::default(), request(world));
+        let step = node.execute(node.now(), Consistency::default(), request(world));
         let until = Time::ZERO.after(Duration::from_secs(9));
         match step {
-            Step::Replicated(one) => self.drive(one.begin(Time::ZERO, until), deaf),
-            Step::ReplicatedPage(page) => self.drive(page.begin(Time::ZERO, until), deaf),
-            Step::ReplicatedBatch(batch) => self.drive(batch.begin(Time::ZERO, until), deaf),
-            Step::Reply(reply) => reply,
+            Execution::ReplicatedKey(one) => self.drive(one.begin(Time::ZERO, until), deaf),
+            Execution::ReplicatedScan(page) => self.drive(page.begin(Time::ZERO, until), deaf),
+            Execution::ReplicatedBatch(batch) => self.drive(batch.begin(Time::ZERO, until), deaf),
+            Execution::Reply(reply) => reply,
             other => panic!("{other:?}"),
         }
     }
 
     fn drive<C>(&mut self, mut coordinator: C, deaf: usize) -> Result<Reply, NodeError>
     where
-        C: Coordinate<Outcome = Result<Reply, NodeError>>,
+        C: Coordinator<Outcome = Result<Reply, NodeError>>,
     {
         let mut answer = None;
         loop {
             match coordinator.poll_effect() {
                 Some(Effect::Reply(outcome)) => answer = Some(outcome),
-                Some(Effect::Ask { to, tag, request }) => {
+                Some(Effect::Send { to, tag, request }) => {
                     let nodes = 0..self.cluster.nodes.len();
                     let to = nodes.into_iter().find(|&at| self.cluster.id(at) == to);
                     let to = to.unwrap();
@@ -92,7 +92,7 @@ impl Trial {
                         }
                         false => self.cluster.answer(to, request),
                     };
-                    coordinator.told(Time::ZERO, tag, reply);
+                    coordinator.on_reply(Time::ZERO, tag, reply);
                 }
                 Some(Effect::Renew { .. }) => panic!("everybody knows the same"),
                 None => match answer {
@@ -316,7 +316,7 @@ fn counters(seed: u64) {
         let by = i64::try_from(trial.below(9)).unwrap() - 3;
         match trial.below(10) {
             0..=4 => {
-                let reply = trial.key_reply(|world| Request::Count {
+                let reply = trial.key_reply(|world| Request::Increment {
                     namespace: world.namespace("all"),
                     key: key(at),
                     by,
@@ -472,7 +472,7 @@ fn standalone_node_handles_multi_value_keys_like_a_cluster() {
     let partition = PartitionId::new(0);
     assert!(values(&world).0.is_empty() && partition.index() == 0);
     for by in [5, -2] {
-        let counted = world.ask(Request::Count {
+        let counted = world.ask(Request::Increment {
             namespace: world.namespace("counters"),
             key: key(0),
             by,
@@ -542,19 +542,19 @@ fn writes_on_partitioned_nodes_all_survive() {
             put: put(key(0), at.to_string()),
             durability: None,
         };
-        let Step::Replicated(write) = node.step(node.now(), one, request) else {
+        let Execution::ReplicatedKey(write) = node.execute(node.now(), one, request) else {
             panic!("it has replicas")
         };
         let mut write = write.begin(Time::ZERO, Time::ZERO.after(Duration::from_secs(9)));
         loop {
             match write.poll_effect() {
                 Some(Effect::Reply(outcome)) => break drop(outcome.unwrap()),
-                Some(Effect::Ask { to, tag, request }) => {
+                Some(Effect::Send { to, tag, request }) => {
                     let reply = match to == trial.cluster.id(at) {
                         true => trial.cluster.answer(at, request),
                         false => PeerReply::Failed(Failure::Unreachable),
                     };
-                    write.told(Time::ZERO, tag, reply);
+                    write.on_reply(Time::ZERO, tag, reply);
                 }
                 other => panic!("{other:?}"),
             }

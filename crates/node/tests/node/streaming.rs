@@ -2,7 +2,8 @@
 
 use ringwood_env::faulty::{self as disk, Class, CrashMode, Fault, FaultPlan};
 use ringwood_node::{
-    DEFAULT_NAMESPACE, NodeError, Payload, PeerReply, Policy, Pulled, ReplicaRequest, Serving,
+    DEFAULT_NAMESPACE, NodeError, Payload, PeerReply, Policy, PullResponse, ReplicaExecution,
+    ReplicaRequest,
 };
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::quorum::{self, write::Answer};
@@ -111,7 +112,13 @@ fn write_for_a_later_epoch_is_not_cleaned_up() {
     else {
         panic!("it was written")
     };
-    assert!(cluster.nodes[1].node().let_go(partition).unwrap());
+    assert!(
+        cluster.nodes[1]
+            .node()
+            .streaming()
+            .clean_up(partition)
+            .unwrap()
+    );
     cluster.begin_join(partition, &[0, 1]);
     let store = ReplicaRequest::Store {
         record: found.record,
@@ -119,7 +126,13 @@ fn write_for_a_later_epoch_is_not_cleaned_up() {
     };
     let answer = cluster.serve_in(cluster.topology.epoch(), 1, key.as_bytes(), store);
     assert_eq!(answer, PeerReply::Stored(Answer::Held));
-    assert!(!cluster.nodes[1].node().let_go(partition).unwrap());
+    assert!(
+        !cluster.nodes[1]
+            .node()
+            .streaming()
+            .clean_up(partition)
+            .unwrap()
+    );
     assert_eq!(cluster.content(1), cluster.content(0));
 }
 
@@ -167,7 +180,10 @@ fn chunk_contains_the_pending_writes_that_its_clock_covers() {
     let cluster = Cluster::replicas(2, 0);
     for (n, key) in ["a", "b", "c", "d"].into_iter().enumerate() {
         let minting = cluster.begin(0, key.as_bytes(), mint(value("v")));
-        assert!(matches!(minting, Serving::Persisting(..)), "{minting:?}");
+        assert!(
+            matches!(minting, ReplicaExecution::Pending(..)),
+            "{minting:?}"
+        );
         for partition in cluster.partitions() {
             cluster.repair(1, partition);
         }
@@ -264,12 +280,15 @@ fn chunk_does_not_overtake_pending_writes() {
     for partition in cluster.partitions() {
         let task = Task::repair(&cluster.topology, partition, cluster.id(1), &[]).unwrap();
         cluster.transfer(1, partition, task, |cluster, pulled| {
-            let Pulled::Page(page) = pulled else {
+            let PullResponse::Chunk(page) = pulled else {
                 panic!("{pulled:?}")
             };
             for item in &page.items {
                 let minting = cluster.begin(1, &item.place.key, mint(value("newer")));
-                assert!(matches!(minting, Serving::Persisting(..)), "{minting:?}");
+                assert!(
+                    matches!(minting, ReplicaExecution::Pending(..)),
+                    "{minting:?}"
+                );
             }
         });
     }
@@ -347,8 +366,13 @@ fn chunk_estimates_the_remaining_bytes() {
     let partition = cluster.partitions()[0];
     let source = cluster.source(partition, 0).incarnation;
     let [first, rest] = [300_000, u32::MAX].map(|len| {
-        let pull = to.next_page(partition, source, Path::Full, len).unwrap();
-        to.take(to.now(), &pull, &from.pull(&pull)).unwrap()
+        let pull = to
+            .streaming()
+            .next_pull(partition, source, Path::Full, len)
+            .unwrap();
+        to.streaming()
+            .apply(to.now(), &pull, &from.streaming().pull(&pull))
+            .unwrap()
     });
     assert!(
         first.left.unwrap().abs_diff(rest.len) < rest.len / 4,

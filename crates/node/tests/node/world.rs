@@ -7,8 +7,8 @@ use bytes::Bytes;
 use ringwood_env::faulty::{Class, CrashMode, Failure, Fault, FaultPlan, FaultyDisk, Operation};
 use ringwood_env::{ManualClock, SeededRandom};
 use ringwood_node::{
-    BatchItem, Consistency, DEFAULT_NAMESPACE, Entry, KeyReply, Namespace, Node, NodeConfig,
-    NodeError, OpenError, Page, Policy, Put, Reply, Request, Scan, Step, Ttl,
+    BatchItem, Consistency, DEFAULT_NAMESPACE, Entry, Execution, KeyReply, Namespace, Node,
+    NodeConfig, NodeError, OpenError, Page, Policy, Put, Reply, Request, Scan, Ttl,
 };
 use ringwood_types::{PartitionCount, Routing, Version};
 
@@ -110,18 +110,18 @@ impl World {
     }
 
     pub(crate) fn create(&self, name: &str, policy: Policy) -> Arc<Namespace> {
-        self.node().create_namespace(name, policy).unwrap()
+        self.node().namespace_admin().create(name, policy).unwrap()
     }
 
-    pub(crate) fn step(&self, request: Request) -> Step {
+    pub(crate) fn step(&self, request: Request) -> Execution {
         let node = self.node();
-        node.step(node.now(), Consistency::default(), request)
+        node.execute(node.now(), Consistency::default(), request)
     }
 
     pub(crate) fn ask(&self, request: Request) -> Result<Reply, NodeError> {
         let mut step = self.step(request);
         if self.config.engine.threads == 0 {
-            if let Step::Blocking(blocking) = step {
+            if let Execution::Blocking(blocking) = step {
                 step = blocking.run();
             }
             self.work();

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_node::{
-    GroupRequest, Payload, PeerReply, PeerRequest, ReplicaRequest, Serving, WriteGroup,
+    GroupRequest, Payload, PeerReply, PeerRequest, ReplicaExecution, ReplicaRequest, WriteGroup,
 };
-use ringwood_protocol::coordinator::Failure;
-use ringwood_protocol::coordinator::write::Answer;
+use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::quorum::write::Answer;
 use ringwood_protocol::topology::View;
 use ringwood_types::{Dot, Hlc, Incarnation, PartitionId, RecordHead, Routing, Version};
 
@@ -30,7 +30,7 @@ fn ask(
     partition: PartitionId,
     writes: &[(Bytes, Payload)],
     request: WriteGroup,
-) -> Serving {
+) -> ReplicaExecution {
     let node = world.node();
     let asked = GroupRequest {
         epoch: node.view().unwrap().replicas(PartitionId::new(0)).epoch(),
@@ -39,8 +39,8 @@ fn ask(
         writes: writes.into(),
         request,
     };
-    match node.serve(node.now(), PeerRequest::Group(asked)) {
-        Serving::Blocking(deferred) => deferred.run(node.now()),
+    match node.replica().serve(node.now(), PeerRequest::Group(asked)) {
+        ReplicaExecution::Blocking(deferred) => deferred.run(node.now()),
         other => other,
     }
 }
@@ -150,7 +150,7 @@ fn group_is_atomic_across_a_power_cut() {
     let left = |seed| {
         let after = world.after_power_cut(seed);
         let view = View::new(&topology(&after));
-        after.node().set_view(Arc::new(view)).unwrap();
+        after.node().placement().set_view(Arc::new(view)).unwrap();
         let left = keys.iter().filter(|key| found(&after, key).is_some());
         left.count()
     };

@@ -8,12 +8,12 @@
 //! seen-clock of the first page ([`CausalState::finish_run`]). That is safe because all later pages
 //! were read from states that also covered this clock.
 
-use ringwood_types::{Clock, Epoch, Hlc, Incarnation, Object, Version};
+use ringwood_types::{DotSet, Epoch, Hlc, Incarnation, Object, Version};
 use ringwood_wire::{encoded_fields, encoded_variants};
 
 use super::injected_bugs::Plant;
-use super::store::{Stored, Way, dots};
-use super::{Clocks, Conflict};
+use super::store::{Delivery, Stored, dots};
+use super::{CausalState, Conflict};
 
 /// Selects the versions that a source sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,9 +32,9 @@ pub struct Session {
     /// The incarnation that made the request. Any other incarnation ignores the session.
     pub destination: Incarnation,
     /// The source's seen-clock.
-    pub seen: Clock,
+    pub seen: DotSet,
     /// The source's purged clock.
-    pub purged: Clock,
+    pub purged: DotSet,
     /// The source's hybrid time. The destination must merge it together with the seen-clock, or a
     /// later version could get an earlier timestamp.
     pub hybrid: Hlc,
@@ -67,7 +67,7 @@ pub enum Received {
 /// Returns the versions of `object` to send to a replica whose seen-clock is `seen`, or `None` if
 /// there are none.
 #[must_use]
-pub fn sent(object: &Object, path: Path, seen: &Clock) -> Option<Object> {
+pub fn sent(object: &Object, path: Path, seen: &DotSet) -> Option<Object> {
     let mut sent = object.clone();
     if path == Path::Fast {
         sent.retain(|sibling| !seen.covers(sibling.dot()));
@@ -82,20 +82,20 @@ pub fn sent(object: &Object, path: Path, seen: &Clock) -> Option<Object> {
 /// purged clock of each.
 #[must_use]
 pub fn may_serve<'a>(
-    newcomer: &Clocks,
+    newcomer: &CausalState,
     since: Epoch,
-    others: impl IntoIterator<Item = (Epoch, &'a Clock)>,
+    others: impl IntoIterator<Item = (Epoch, &'a DotSet)>,
 ) -> bool {
     let mut others = others.into_iter();
     others.all(|(applied, purged)| applied >= since && newcomer.seen.contains(purged))
 }
 
-impl Clocks {
+impl CausalState {
     /// Checks the purge fence: chooses how to pull from a source whose purged clock is `purged`.
     ///
     /// Both replicas must have applied the higher of their two epochs.
     #[must_use]
-    pub fn path(&self, purged: &Clock) -> Path {
+    pub fn path(&self, purged: &DotSet) -> Path {
         if self.seen.contains(purged) || self.planted.has(Plant::NoFence) {
             Path::Fast
         } else {
@@ -148,7 +148,7 @@ impl Clocks {
         let removes = session.path == Path::Full && !self.planted.has(Plant::AbsenceIgnored);
         let gone = removes
             && left.retain(|one| !session.seen.covers(one.dot()) || there.covers(one.dot()));
-        let mut stored = self.store(&left, received, conflict, Way::Exchange);
+        let mut stored = self.store(&left, received, conflict, Delivery::Exchange);
         if gone && stored.object.is_none() {
             stored.object = Some(left);
         }
@@ -170,7 +170,8 @@ impl Clocks {
         let is_gone = |held: &Version| removes && session.seen.covers(held.dot);
         let gone = held.filter(is_gone).is_some() && held != received;
         let left = held.filter(|_| !gone);
-        let stored = received.map(|one| self.store_lww(left, one, session.hybrid, Way::Exchange));
+        let stored =
+            received.map(|one| self.store_lww(left, one, session.hybrid, Delivery::Exchange));
         match stored {
             Some(stored) if stored.is_written => Received::Written,
             _ if gone => Received::Removed,
@@ -193,7 +194,7 @@ impl Clocks {
 
     /// Like [`CausalState::finish`], for a sequence of pages. `first` is the source's seen-clock
     /// before the first page, and `last` is the session of the last page.
-    pub fn finish_run(&mut self, first: &Clock, last: &Session) -> bool {
+    pub fn finish_run(&mut self, first: &DotSet, last: &Session) -> bool {
         let mut session = last.clone();
         if !self.planted.has(Plant::LastClockMerged) {
             session.seen.clone_from(first);

@@ -5,10 +5,10 @@
 
 use alloc::vec::Vec;
 
-use ringwood_types::{Dot, Hlc, Object, Past, Sibling};
+use ringwood_types::{CausalHistory, Dot, Hlc, Object, Sibling};
 
 use super::injected_bugs::Plant;
-use super::{Clocks, Conflict};
+use super::{CausalState, Conflict};
 
 /// Maximum number of siblings that concurrent writes may create for one key.
 pub const SIBLINGS_MAX: usize = 256;
@@ -17,8 +17,7 @@ pub const SIBLINGS_MAX: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// An owner that stores every write it has acknowledged.
-    // rename: InSync
-    Whole,
+    InSync,
     /// An owner whose data is not complete yet.
     Rebuilding,
     /// A joining replica, which becomes an owner when the move completes.
@@ -52,7 +51,7 @@ impl Role {
     /// [`NotMinted::Role`] if it may not.
     pub const fn may_mint(self, conflict: Conflict) -> Result<(), NotMinted> {
         match (self, conflict) {
-            (Self::Whole, _) | (Self::Rebuilding | Self::Guest, Conflict::Siblings) => Ok(()),
+            (Self::InSync, _) | (Self::Rebuilding | Self::Guest, Conflict::Siblings) => Ok(()),
             _ => Err(NotMinted::Role(self)),
         }
     }
@@ -74,7 +73,7 @@ pub fn time(wall: Hlc, hybrid: Hlc, above: Hlc, limit: Hlc) -> Result<Hlc, NotMi
     Ok(time)
 }
 
-impl Clocks {
+impl CausalState {
     /// Returns the causal history of a new multi-value version: exactly the versions that its
     /// client has read.
     ///
@@ -85,11 +84,11 @@ impl Clocks {
     /// [`NotMinted`].
     pub fn past(
         &self,
-        context: Option<Past>,
+        context: Option<CausalHistory>,
         held: &Object,
         supersedes_held: bool,
         last: u64,
-    ) -> Result<Past, NotMinted> {
+    ) -> Result<CausalHistory, NotMinted> {
         let mut past = match context {
             None if supersedes_held => held.context(),
             given => given.unwrap_or_default(),
@@ -107,12 +106,12 @@ impl Clocks {
         let stay: Vec<Dot> = stay.filter(|&dot| !past.covers(dot)).collect();
         self.compact_history(&mut past, &stay);
         if self.planted.has(Plant::PastNotTransitive) {
-            past = Past::new();
+            past = CausalHistory::new();
             let here = held.siblings().iter().map(Sibling::dot);
             here.filter(|dot| !stay.contains(dot))
                 .for_each(|dot| past.add_single(dot));
         }
-        if past.len() > Past::DOTS_MAX {
+        if past.len() > CausalHistory::DOTS_MAX {
             return Err(NotMinted::ContextTooLong);
         }
         if stay.len() >= SIBLINGS_MAX {
@@ -126,7 +125,7 @@ impl Clocks {
     /// A client that keeps writing with the context of its last response adds one dot per write.
     /// Every version of the key that this replica minted before its first surviving sibling is
     /// obsolete, whether the context lists it or not. One entry can therefore cover them all.
-    fn compact_history(&self, past: &mut Past, stay: &[Dot]) {
+    fn compact_history(&self, past: &mut CausalHistory, stay: &[Dot]) {
         let is_mine = |dot: &&Dot| dot.incarnation == self.incarnation;
         let first = stay.iter().filter(is_mine).min();
         let mine = past.singles().iter().filter(is_mine);
@@ -159,7 +158,7 @@ impl Clocks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringwood_types::{Clock, Incarnation, Version};
+    use ringwood_types::{DotSet, Incarnation, Version};
 
     #[test]
     fn timestamps_stay_within_their_bounds() {
@@ -180,15 +179,15 @@ mod tests {
             assert!(may(role, Conflict::Siblings) && !may(role, Conflict::LastWriteWins));
         }
         assert!(!may(Role::Pending, Conflict::Siblings));
-        assert!(may(Role::Whole, Conflict::LastWriteWins));
+        assert!(may(Role::InSync, Conflict::LastWriteWins));
     }
 
     #[test]
     fn forged_contexts_are_rejected() {
         let me = Incarnation::new(1);
-        let clocks = Clocks::new(me, Clock::new(), Clock::new());
+        let clocks = CausalState::new(me, DotSet::new(), DotSet::new());
         let of = |incarnation, counter| {
-            let mut past = Past::new();
+            let mut past = CausalHistory::new();
             past.add_all_to(Dot {
                 incarnation,
                 counter,
@@ -198,7 +197,7 @@ mod tests {
         let past = |context| clocks.past(Some(context), &Object::new(), false, 4);
         assert_eq!(past(of(me, 4)), Ok(of(me, 4)));
         assert_eq!(past(of(me, 5)), Err(NotMinted::ForgedContext));
-        let mut long = Past::new();
+        let mut long = CausalHistory::new();
         for other in 2..1027 {
             long.merge(&of(Incarnation::new(other), 1));
         }
@@ -210,8 +209,8 @@ mod tests {
     #[test]
     fn contexts_are_compacted_below_surviving_siblings() {
         let me = Incarnation::new(1);
-        let clocks = Clocks::new(me, Clock::new(), Clock::new());
-        let put = |held: &Object, context: Past, counter| {
+        let clocks = CausalState::new(me, DotSet::new(), DotSet::new());
+        let put = |held: &Object, context: CausalHistory, counter| {
             let past = clocks.past(Some(context), held, false, counter - 1);
             let dot = Dot {
                 incarnation: me,
@@ -223,12 +222,12 @@ mod tests {
             let context = object.context_of(dot).unwrap();
             (object, context)
         };
-        let (mut object, mut context) = put(&Object::new(), Past::new(), 1);
+        let (mut object, mut context) = put(&Object::new(), CausalHistory::new(), 1);
         for counter in 2..2000 {
             (object, context) = put(&object, context, counter);
         }
         assert_eq!((object.siblings().len(), context.len()), (1, 1));
-        let (with_sibling, of_sibling) = put(&object, Past::new(), 2000);
+        let (with_sibling, of_sibling) = put(&object, CausalHistory::new(), 2000);
         assert_eq!(with_sibling.siblings().len(), 2);
         assert!(!of_sibling.covers(object.siblings()[0].dot()));
         let (object, _) = put(&with_sibling, of_sibling, 2001);

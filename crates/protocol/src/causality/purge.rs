@@ -9,9 +9,9 @@
 
 use alloc::vec::Vec;
 
-use ringwood_types::{Clock, Dot, Hlc, Incarnation, Object, Sibling, Version, counter};
+use ringwood_types::{Dot, DotSet, Hlc, Incarnation, Object, Sibling, Version, counter};
 
-use super::Clocks;
+use super::CausalState;
 use super::injected_bugs::Plant;
 
 /// Number of (counter, time) pairs kept per origin. One is not enough, because the newest pair of a
@@ -20,27 +20,25 @@ const PAIRS_MAX: usize = 8;
 
 /// The seen-clocks that the replicas of a partition have gossiped.
 #[derive(Clone, Debug, Default)]
-// rename: PeerClocks
-pub struct Views {
+pub struct PeerClocks {
     views: Vec<(Incarnation, View)>,
     /// An earlier stable clock, with the last dot that each origin had minted at that time.
-    settling: Option<(Clock, Vec<Dot>)>,
+    settling: Option<(DotSet, Vec<Dot>)>,
     /// An earlier stable clock whose recorded last dots have all become stable.
-    settled: Clock,
+    settled: DotSet,
 }
 
 #[derive(Clone, Debug, Default)]
 struct View {
-    seen: Clock,
+    seen: DotSet,
     /// Sorted (counter, time) pairs. Every version minted after the counter is later than the time.
     pairs: Vec<(u64, Hlc)>,
 }
 
-impl Views {
+impl PeerClocks {
     /// Records the gossip of `replica`: its seen-clock, its last counter and its hybrid time at
     /// that point. Outdated gossip is harmless.
-    // rename: record
-    pub fn heard(&mut self, replica: Incarnation, seen: &Clock, last: u64, hybrid: Hlc) {
+    pub fn record(&mut self, replica: Incarnation, seen: &DotSet, last: u64, hybrid: Hlc) {
         let at = match self.views.binary_search_by_key(&replica, |view| view.0) {
             Ok(at) => at,
             Err(at) => {
@@ -71,20 +69,20 @@ impl Views {
     /// Returns the stable clock: the dots seen by all of `present`, which lists the current,
     /// rebuilding and pending replicas.
     #[must_use]
-    pub fn stable(&self, present: &[Incarnation]) -> Clock {
+    pub fn stable(&self, present: &[Incarnation]) -> DotSet {
         let mut clocks = present.iter().map(|&replica| self.view(replica));
         let Some(Some(first)) = clocks.next() else {
-            return Clock::new();
+            return DotSet::new();
         };
         clocks.fold(first.seen.clone(), |stable, view| {
-            view.map_or_else(Clock::new, |view| stable.intersection(&view.seen))
+            view.map_or_else(DotSet::new, |view| stable.intersection(&view.seen))
         })
     }
 
     /// Returns the time up to which, inclusive, every last-write-wins version is stable. `minters`
     /// lists the incarnations that are not settled.
     #[must_use]
-    pub fn horizon(&mut self, stable: &Clock, minters: &[Incarnation]) -> Hlc {
+    pub fn horizon(&mut self, stable: &DotSet, minters: &[Incarnation]) -> Hlc {
         let reached = |views: &mut Self, minter: Incarnation| {
             let at = views.views.binary_search_by_key(&minter, |view| view.0);
             let pairs = &mut views.views[at.ok()?].1.pairs;
@@ -105,8 +103,8 @@ impl Views {
     /// Every version that an origin minted before it had seen these dots is stable. `minters` lists
     /// the incarnations that are not settled.
     #[must_use]
-    pub fn settled(&mut self, stable: &Clock, minters: &[Incarnation]) -> Clock {
-        let is_over = |(_, last): &mut (Clock, Vec<Dot>)| {
+    pub fn settled(&mut self, stable: &DotSet, minters: &[Incarnation]) -> DotSet {
+        let is_over = |(_, last): &mut (DotSet, Vec<Dot>)| {
             let mut last = last.iter();
             last.all(|dot| stable.base(dot.incarnation) >= dot.counter)
         };
@@ -138,10 +136,10 @@ impl Views {
     }
 }
 
-impl Clocks {
+impl CausalState {
     /// Returns whether a multi-value version may be purged.
     #[must_use]
-    pub fn may_purge(&self, sibling: &Sibling, now_ms: u64, stable: &Clock) -> bool {
+    pub fn may_purge(&self, sibling: &Sibling, now_ms: u64, stable: &DotSet) -> bool {
         let is_known = stable.covers(sibling.dot())
             && (stable.covers_past(&sibling.past) || self.planted.has(Plant::PurgedByDotAlone));
         sibling.is_dead(now_ms) && (is_known || self.planted.has(Plant::PurgedAtOnce))
@@ -149,7 +147,7 @@ impl Clocks {
 
     /// Returns whether a last-write-wins tombstone or expired version may be purged.
     #[must_use]
-    pub fn may_purge_lww(&self, version: Version, stable: &Clock, horizon: Hlc) -> bool {
+    pub fn may_purge_lww(&self, version: Version, stable: &DotSet, horizon: Hlc) -> bool {
         let is_latest = version.time <= horizon || self.planted.has(Plant::NoHorizon);
         stable.covers(version.dot) && is_latest || self.planted.has(Plant::PurgedAtOnce)
     }
@@ -159,7 +157,7 @@ impl Clocks {
     /// The caller must persist [`note_purged`](Self::note_purged) before it removes them. For a
     /// counter, `stable` must be the result of [`PeerClocks::settled`].
     #[must_use]
-    pub fn purge(&self, object: &Object, now_ms: u64, stable: &Clock) -> (Object, Vec<Dot>) {
+    pub fn purge(&self, object: &Object, now_ms: u64, stable: &DotSet) -> (Object, Vec<Dot>) {
         let (mut rest, mut purged) = (object.clone(), Vec::new());
         rest.retain(|sibling| {
             let is_needed = counter::is_needed(object, sibling);
@@ -177,7 +175,7 @@ impl Clocks {
     /// All of `stable` is added to the purged clock. This keeps the clock compact. It also covers
     /// the superseded versions, which must not return on a replica that learns of the delete only
     /// from the key's absence.
-    pub fn note_purged(&mut self, stable: &Clock) {
+    pub fn note_purged(&mut self, stable: &DotSet) {
         self.purged.merge(stable);
     }
 }

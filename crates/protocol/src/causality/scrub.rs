@@ -8,7 +8,7 @@
 
 use alloc::vec::Vec;
 
-use ringwood_types::{Clock, Object, Sibling, counter};
+use ringwood_types::{DotSet, Object, Sibling, counter};
 
 use super::Conflict;
 use super::store::replaces;
@@ -25,8 +25,7 @@ pub struct Verdict {
 /// Returns whether a scrub compares `sibling`. This is the case if no replica may have purged it,
 /// so that every replica that has seen it must store it or a successor.
 #[must_use]
-// rename: is_scrubbed
-pub fn is_audited(object: &Object, sibling: &Sibling, now_ms: u64) -> bool {
+pub fn is_scrubbed(object: &Object, sibling: &Sibling, now_ms: u64) -> bool {
     !sibling.is_dead(now_ms) || counter::is_needed(object, sibling)
 }
 
@@ -36,7 +35,7 @@ pub fn is_audited(object: &Object, sibling: &Sibling, now_ms: u64) -> bool {
 /// All replicas must be in sync and in the same epoch.
 #[must_use]
 pub fn judge(
-    (held, seen): (&Object, &Clock),
+    (held, seen): (&Object, &DotSet),
     others: &[Object],
     conflict: Conflict,
     now_ms: u64,
@@ -63,7 +62,7 @@ pub fn judge(
         }
         let replaces_held = (held.siblings().iter())
             .any(|old| old.dot() == one.dot() || replaces(one, old, conflict));
-        let is_missed = is_audited(&restored, one, now_ms);
+        let is_missed = is_scrubbed(&restored, one, now_ms);
         // A minority version may belong to another key whose bytes were corrupted.
         let is_outvoted = !most_hold(one)
             && (held.siblings().iter()).any(|old| replaces(one, old, conflict) && most_hold(old));
@@ -89,14 +88,14 @@ pub fn restore(held: &mut Object, lost: Sibling, conflict: Conflict) {
 
 #[cfg(test)]
 mod tests {
-    use ringwood_types::{Dot, Hlc, Incarnation, Kind, Past, Version};
+    use ringwood_types::{CausalHistory, Dot, Hlc, Incarnation, Kind, Version};
 
     use super::*;
 
     const CONFLICTS: [Conflict; 2] = [Conflict::LastWriteWins, Conflict::Siblings];
 
     /// The successive objects and seen-clocks of a key: absent, put, put, deleted, purged, put.
-    fn life() -> [(Object, Clock); 6] {
+    fn life() -> [(Object, DotSet); 6] {
         let dot = |counter| Dot {
             incarnation: Incarnation::new(1),
             counter,
@@ -111,7 +110,7 @@ mod tests {
             (4, put),
         ]
         .map(|(last, kind)| {
-            let mut past = Past::new();
+            let mut past = CausalHistory::new();
             (1..last).for_each(|counter| past.add_all_to(dot(counter)));
             let (time, dot_of_last) = (Hlc::at(last), dot(last));
             let bare = Sibling::tombstone(

@@ -7,9 +7,9 @@
 
 use alloc::vec::Vec;
 
-use ringwood_types::{Clock, Dot, Incarnation};
+use ringwood_types::{Dot, DotSet, Incarnation};
 
-use super::Clocks;
+use super::CausalState;
 use super::injected_bugs::Plant;
 
 /// The incarnations closed by incarnation GC (rule 14) or by an unclean start (rule 22). Their dots
@@ -46,11 +46,11 @@ impl Closed {
     }
 }
 
-impl Clocks {
+impl CausalState {
     /// Returns the seen dots of a closed incarnation. Before reporting them, the caller must sync
     /// and ensure that the seen-clock covers all stored versions.
     #[must_use]
-    pub fn seen_of(&self, incarnation: Incarnation) -> Clock {
+    pub fn seen_of(&self, incarnation: Incarnation) -> DotSet {
         self.seen.of(incarnation)
     }
 

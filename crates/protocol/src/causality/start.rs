@@ -12,18 +12,17 @@ use alloc::vec::Vec;
 use ringwood_types::{Dot, Incarnation};
 
 use super::injected_bugs::Plant;
-use super::{Clocks, Way};
+use super::{CausalState, Delivery};
 
 /// The progress of recovery after an unclean start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: UncleanStart
-pub struct Start {
+pub struct UncleanStart {
     old: Incarnation,
     /// The other replicas that are still to be pulled from.
     pending: Vec<Incarnation>,
 }
 
-impl Start {
+impl UncleanStart {
     /// Begins recovery for the closed incarnation `old`. `others` lists the other current and
     /// pending replicas.
     #[must_use]
@@ -39,19 +38,18 @@ impl Start {
     /// While any remain, a buffered namespace serves no strict reads and does not count as a
     /// source.
     #[must_use]
-    // rename: pending_sources
-    pub fn owes(&self) -> &[Incarnation] {
+    pub fn pending_sources(&self) -> &[Incarnation] {
         &self.pending
     }
 
     /// Returns how a hint with `dot` is stored. The origin accepts hints of its old incarnation
     /// while the gap is open.
     #[must_use]
-    pub fn way_of_hint(&self, dot: Dot) -> Way {
+    pub fn way_of_hint(&self, dot: Dot) -> Delivery {
         if dot.incarnation == self.old {
-            Way::Exchange
+            Delivery::Exchange
         } else {
-            Way::Message
+            Delivery::Message
         }
     }
 
@@ -70,8 +68,7 @@ impl Start {
     ///
     /// This requires that all pulls are complete and that no active node stores a hint of the old
     /// incarnation. The caller must sync the result before it becomes visible.
-    // rename: close_gap
-    pub fn give_word(&self, clocks: &mut Clocks, is_hinted: bool) -> bool {
+    pub fn close_gap(&self, clocks: &mut CausalState, is_hinted: bool) -> bool {
         let may = self.pending.is_empty() && !is_hinted;
         if may {
             clocks.seen.add_up_to(self.old, u64::MAX);
@@ -80,7 +77,7 @@ impl Start {
     }
 }
 
-impl Clocks {
+impl CausalState {
     /// Marks this incarnation's counters up to `last` as seen. Each is stored, obsolete or unused.
     ///
     /// At start-up `last` is the durable counter mark. That is safe because no version leaves the
@@ -95,26 +92,26 @@ impl Clocks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringwood_types::Clock;
+    use ringwood_types::DotSet;
 
     #[test]
     fn gap_closes_after_pulling_from_all_replicas_of_one_epoch() {
         let [old, new, a, b] = [1, 2, 3, 4].map(Incarnation::new);
-        let mut clocks = Clocks::new(new, Clock::new(), Clock::new());
-        let mut start = Start::new(old, &[a, b]);
+        let mut clocks = CausalState::new(new, DotSet::new(), DotSet::new());
+        let mut start = UncleanStart::new(old, &[a, b]);
         let hint = Dot {
             incarnation: old,
             counter: 9,
         };
-        assert_eq!(start.way_of_hint(hint), Way::Exchange);
+        assert_eq!(start.way_of_hint(hint), Delivery::Exchange);
         start.pulled(a);
-        assert!(!start.give_word(&mut clocks, false));
+        assert!(!start.close_gap(&mut clocks, false));
         start.changed(&[a, b]);
         start.pulled(b);
-        assert_eq!(start.owes(), &[a]);
+        assert_eq!(start.pending_sources(), &[a]);
         start.pulled(a);
-        assert!(!start.give_word(&mut clocks, true), "a hint may bring more");
-        assert!(start.give_word(&mut clocks, false));
+        assert!(!start.close_gap(&mut clocks, true), "a hint may bring more");
+        assert!(start.close_gap(&mut clocks, false));
         assert!(clocks.seen().covers(hint));
         clocks.minted_up_to(5);
         assert_eq!(clocks.seen().base(new), 5);

@@ -6,15 +6,14 @@
 
 use alloc::vec::Vec;
 
-use ringwood_types::{Clock, Dot, Hlc, Object, Sibling, Version};
+use ringwood_types::{Dot, DotSet, Hlc, Object, Sibling, Version};
 
 use super::injected_bugs::Plant;
-use super::{Answer, Clocks, Conflict};
+use super::{Answer, CausalState, Conflict};
 
 /// How a version reaches a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: Delivery
-pub enum Way {
+pub enum Delivery {
     /// From a coordinator, as a hint or through read repair. Unseen dots are rejected if their
     /// incarnation is closed, or if the source of an unfinished full comparison has purged them.
     Message,
@@ -65,7 +64,7 @@ impl Stored {
     }
 }
 
-impl Clocks {
+impl CausalState {
     /// Decides whether the last-write-wins version `incoming` replaces the local version `held`.
     ///
     /// `hybrid` is this replica's hybrid time, which is never below the timestamp of a seen
@@ -76,10 +75,10 @@ impl Clocks {
         held: Option<Version>,
         incoming: Version,
         hybrid: Hlc,
-        way: Way,
+        way: Delivery,
     ) -> Lww {
         let is_seen = self.seen.covers(incoming.dot) && !self.planted.has(Plant::SeenStoredAgain);
-        let is_refused = !is_seen && way == Way::Message && self.refuses(incoming.dot);
+        let is_refused = !is_seen && way == Delivery::Message && self.refuses(incoming.dot);
         let is_later = held.is_none_or(|held| incoming > held);
         let later = held.filter(|held| *held > incoming);
         let is_written = is_later && !is_seen && !is_refused;
@@ -106,7 +105,13 @@ impl Clocks {
     /// Merges `incoming` into `held`. `incoming` must contain all versions that its sender stored
     /// for the key (rule 2).
     #[must_use]
-    pub fn store(&self, held: &Object, incoming: &Object, conflict: Conflict, way: Way) -> Stored {
+    pub fn store(
+        &self,
+        held: &Object,
+        incoming: &Object,
+        conflict: Conflict,
+        way: Delivery,
+    ) -> Stored {
         let mut stored = Stored::default();
         for arrived in incoming.siblings() {
             let dot = arrived.dot();
@@ -114,7 +119,7 @@ impl Clocks {
             if self.seen.covers(dot) && !again {
                 continue; // already stored, or obsolete
             }
-            if way == Way::Message && self.refuses(dot) {
+            if way == Delivery::Message && self.refuses(dot) {
                 stored.refused.push(dot);
                 continue;
             }
@@ -148,6 +153,6 @@ fn range(sibling: &Sibling) -> Vec<Dot> {
 }
 
 /// Returns the dots of all versions of `object`.
-pub(super) fn dots(object: &Object) -> Clock {
+pub(super) fn dots(object: &Object) -> DotSet {
     object.siblings().iter().map(Sibling::dot).collect()
 }

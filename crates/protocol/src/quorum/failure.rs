@@ -11,8 +11,7 @@ pub enum Failure {
     /// The request could not be sent, or the replica is known to be down.
     Unreachable,
     /// The request was sent, but no response arrived. It may have taken effect, or may still do so.
-    // rename: NoResponse
-    Silent,
+    NoResponse,
     /// The replica has applied this later epoch.
     Fenced(Epoch),
     /// The replica's disk is full.
@@ -38,7 +37,7 @@ impl Failure {
     /// Returns whether the request is certain never to take effect.
     #[must_use]
     pub const fn did_nothing(self) -> bool {
-        !matches!(self, Self::Silent | Self::DiskFailed)
+        !matches!(self, Self::NoResponse | Self::DiskFailed)
     }
 }
 
@@ -46,7 +45,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unreachable => f.write_str("unreachable"),
-            Self::Silent => f.write_str("did not answer"),
+            Self::NoResponse => f.write_str("did not answer"),
             Self::Fenced(epoch) => write!(f, "is already at epoch {}", epoch.get()),
             Self::DiskFull => f.write_str("disk is full"),
             Self::Overloaded => f.write_str("overloaded"),

@@ -42,9 +42,9 @@ use super::failure::Failure;
 use super::injected_bugs::{Plant, Planted};
 use super::replicas::{Members, REPLICAS_MAX, ReplicaSet};
 use super::tally::{Impossible, ReadQuorum, WriteQuorum};
-use super::targets::{Attempt, Standing};
+use super::targets::{Attempt, ReplicaTargets};
 use crate::time::Time;
-pub use interface::{Ask, Effect, Input, Joinable, Outcome, Request, Tuning, Why};
+pub use interface::{Ask, Effect, Input, Joinable, Outcome, ReadFailure, Request, Tuning};
 
 /// The coordinator of one read.
 #[derive(Clone)]
@@ -138,7 +138,7 @@ impl<S: Joinable> Read<S> {
     pub fn handle(&mut self, now: Time, input: Input<S>) {
         match input {
             _ if self.phase == Phase::Over => {}
-            _ if now >= self.request.deadline => self.fail(Why::Deadline),
+            _ if now >= self.request.deadline => self.fail(ReadFailure::Deadline),
             Input::Wake => self.wake(now),
             Input::Answered {
                 from,
@@ -203,17 +203,17 @@ impl<S: Joinable> Read<S> {
     }
 
     fn replicas(&self) -> &ReplicaSet {
-        &self.request.standing.replicas
+        &self.request.targets.replicas
     }
 
     fn begin(&mut self, now: Time) {
         match self.quorums() {
-            Err(impossible) => self.fail(Why::Impossible(impossible)),
+            Err(impossible) => self.fail(ReadFailure::Impossible(impossible)),
             Ok((needs, repair)) => {
                 (self.needs, self.repair) = (needs, repair);
                 let up = self.candidates();
                 if !self.has_quorum(up) {
-                    return self.fail(Why::TooFewUp(up.len()));
+                    return self.fail(ReadFailure::TooFewUp(up.len()));
                 }
                 self.attempt.0 += 1;
                 let hedge = now.after(self.tuning.hedge);
@@ -238,7 +238,7 @@ impl<S: Joinable> Read<S> {
 
     /// Returns the readable, reachable replicas that have not been queried and have not failed.
     fn candidates(&self) -> Members {
-        let standing = &self.request.standing;
+        let standing = &self.request.targets;
         let readable = match self.planted.has(Plant::RebuildingRead) {
             true => standing.replicas.read_set(),
             false => standing.replicas.readable(),
@@ -319,14 +319,14 @@ impl<S: Joinable> Read<S> {
         }
         while !self.has_quorum(self.answered.union(self.asked())) {
             if !self.query_next_replica() {
-                return self.renew_or_fail(Why::TooFewAnswered);
+                return self.renew_or_fail(ReadFailure::TooFewAnswered);
             }
         }
     }
 
     /// Handles a quorum that cannot be reached in this epoch: retries if a replica reported a later
     /// epoch, and fails otherwise.
-    fn renew_or_fail(&mut self, why: Why) {
+    fn renew_or_fail(&mut self, why: ReadFailure) {
         match self.fenced.take() {
             Some(epoch) => {
                 self.phase = Phase::Renewing;
@@ -339,7 +339,7 @@ impl<S: Joinable> Read<S> {
     /// Queries the most preferred remaining replica. Returns `false` if none remains.
     fn query_next_replica(&mut self) -> bool {
         let candidates = self.candidates();
-        let healthy = candidates.and(self.request.standing.healthy);
+        let healthy = candidates.and(self.request.targets.healthy);
         let best = self.request.best.as_slice().iter();
         let best = best.filter_map(|&node| self.replicas().index(node));
         let best = best
@@ -465,11 +465,11 @@ impl<S: Joinable> Read<S> {
         }
     }
 
-    fn renewed(&mut self, now: Time, standing: Standing) {
+    fn renewed(&mut self, now: Time, standing: ReplicaTargets) {
         if self.phase != Phase::Renewing || standing.replicas.epoch() <= self.replicas().epoch() {
             return;
         }
-        self.request.standing = standing;
+        self.request.targets = standing;
         self.digests_seen = [const { None }; REPLICAS_MAX];
         self.answered = Members::default();
         self.joined = Members::default();
@@ -484,7 +484,7 @@ impl<S: Joinable> Read<S> {
     }
 
     /// Fails the read, unless the client already has its reply.
-    fn fail(&mut self, why: Why) {
+    fn fail(&mut self, why: ReadFailure) {
         if matches!(self.phase, Phase::Background { .. }) {
             return self.repair_stale();
         }

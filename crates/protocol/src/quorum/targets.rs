@@ -17,14 +17,13 @@ pub enum Health {
 
 /// A replica set together with the health of its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-// rename: ReplicaTargets
-pub struct Standing {
+pub struct ReplicaTargets {
     pub(super) replicas: ReplicaSet,
     pub(super) healthy: Members,
     pub(super) reachable: Members,
 }
 
-impl Standing {
+impl ReplicaTargets {
     /// Records the current `health` of each replica.
     #[must_use]
     pub fn new(replicas: ReplicaSet, health: impl Fn(NodeId) -> Health) -> Self {
@@ -43,8 +42,7 @@ impl Standing {
 
     /// Treats slow replicas as suspicious, so that they are contacted last.
     #[must_use]
-    // rename: deprioritize_slow
-    pub fn but_slow(mut self, is_slow: impl Fn(NodeId) -> bool) -> Self {
+    pub fn deprioritize_slow(mut self, is_slow: impl Fn(NodeId) -> bool) -> Self {
         let nodes = self.replicas.nodes();
         let slow = self.healthy.iter().filter(|&index| is_slow(nodes[index]));
         self.healthy = self.healthy.without(slow.collect());

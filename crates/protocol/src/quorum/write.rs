@@ -43,10 +43,12 @@ use super::failure::Failure;
 use super::injected_bugs::{Plant, Planted};
 use super::replicas::{Members, REPLICAS_MAX, ReplicaSet};
 use super::tally::{Impossible, WriteQuorum};
-use super::targets::{Attempt, Standing};
+use super::targets::{Attempt, ReplicaTargets};
 use crate::random::Random;
 use crate::time::Time;
-pub use interface::{Answer, Conflict, Copies, Effect, Input, Outcome, Request, Tuning, Why};
+pub use interface::{
+    Answer, Conflict, Copies, Effect, Input, Outcome, Request, Tuning, WriteFailure,
+};
 
 use versioning::MintRequest;
 
@@ -245,12 +247,12 @@ impl Write {
     }
 
     fn replicas(&self) -> &ReplicaSet {
-        &self.request.standing.replicas
+        &self.request.targets.replicas
     }
 
     fn begin(&mut self, now: Time) {
         match self.quorum() {
-            Err(impossible) => self.end(now, Why::Impossible(impossible)),
+            Err(impossible) => self.end(now, WriteFailure::Impossible(impossible)),
             Ok(needs) => {
                 self.needs = needs;
                 match self.too_few_up() {
@@ -274,11 +276,11 @@ impl Write {
 
     /// Detects a strict write that cannot reach its quorum. Rejecting it before minting gives the
     /// client a definite "not applied".
-    fn too_few_up(&self) -> Option<Why> {
-        let up = self.request.standing.reachable;
+    fn too_few_up(&self) -> Option<WriteFailure> {
+        let up = self.request.targets.reachable;
         let replicas = self.replicas();
         let enough = self.needs.is_durable(replicas, up) && self.needs.is_ordered(replicas, up);
-        (!enough && !self.hints_count()).then(|| Why::TooFewUp {
+        (!enough && !self.hints_count()).then(|| WriteFailure::TooFewUp {
             needed: self.needs.copies(),
             up: up.len(),
         })
@@ -312,7 +314,7 @@ impl Write {
         {
             self.copies.durable.insert(index);
         }
-        self.end(now, Why::Deadline);
+        self.end(now, WriteFailure::Deadline);
     }
 
     fn failed(&mut self, now: Time, from: NodeId, attempt: Attempt, failure: Failure) {
@@ -336,13 +338,13 @@ impl Write {
         self.effects.push_back(Effect::Renew { epoch });
     }
 
-    fn renewed(&mut self, now: Time, standing: Standing) {
+    fn renewed(&mut self, now: Time, standing: ReplicaTargets) {
         if !matches!(self.phase, Phase::Renewing)
             || standing.replicas.epoch() <= self.replicas().epoch()
         {
             return;
         }
-        self.request.standing = standing;
+        self.request.targets = standing;
         self.tried = Members::default();
         self.raised = Members::default();
         self.failures = [None; REPLICAS_MAX];
@@ -357,7 +359,7 @@ impl Write {
                     self.copies = Progress::default();
                     self.store_all(now, version);
                 }
-                Err(impossible) => self.end(now, Why::Impossible(impossible)),
+                Err(impossible) => self.end(now, WriteFailure::Impossible(impossible)),
             },
             _ => {
                 self.copies = Progress::default();
@@ -389,7 +391,7 @@ impl Write {
 
     /// Reports the failure to the client, unless it has a reply. Outstanding store requests
     /// continue.
-    fn end(&mut self, now: Time, why: Why) {
+    fn end(&mut self, now: Time, why: WriteFailure) {
         self.reply(match self.may_exist() {
             true => Outcome::Unknown {
                 why,

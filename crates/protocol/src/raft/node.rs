@@ -35,8 +35,7 @@ use replication::Progress;
 ///
 /// `Clone` and `Hash` exist for exhaustive tests. Two clones must never act for the same node.
 #[derive(Clone, Hash)]
-// rename: RaftNode
-pub struct Group {
+pub struct RaftNode {
     id: NodeId,
     tuning: Tuning,
     random: Random,
@@ -101,7 +100,7 @@ struct Batch {
     term: Term,
 }
 
-impl Group {
+impl RaftNode {
     /// Restores a node from its persistent state.
     ///
     /// `seed` is the only source of randomness. It should differ between nodes and between
@@ -501,7 +500,7 @@ fn refusal(prev: Index) -> Body {
     }
 }
 
-impl fmt::Debug for Group {
+impl fmt::Debug for RaftNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RaftNode")
             .field("id", &self.id)

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId};
 
 use crate::causality::Path;
-use crate::topology::{Partition, Replica, Stage, Topology, Witness};
+use crate::topology::{Attestation, Partition, Replica, Stage, Topology};
 
 /// A replica that data is streamed from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -32,7 +32,7 @@ pub struct Task {
     /// Whether this is an anti-entropy repair, which eventually skips failing sources.
     pub(super) is_repair: bool,
     /// Sources that already count as complete.
-    pub(super) spared: Vec<Witness>,
+    pub(super) spared: Vec<Attestation>,
 }
 
 impl Task {
@@ -111,7 +111,7 @@ impl Task {
         topology: &Topology,
         partition: PartitionId,
         node: NodeId,
-        spared: &[Witness],
+        spared: &[Attestation],
     ) -> Option<Self> {
         let at = topology.partition(partition)?;
         let members: Vec<_> = at.members().collect();

@@ -21,11 +21,11 @@ use super::health::Health;
 #[cfg(feature = "plant")]
 use super::injected_bugs;
 use super::injected_bugs::{Plant, Planted};
-use super::interface::{Brake, Effect, Input, MemberView, Standing};
-use super::liveness::Life;
+use super::interface::{CommittedMember, Effect, FailureGuard, Input, MemberView};
+use super::liveness::Liveness;
 use super::members::Member;
-use super::message::{Body, Claim, Message, Rumor};
-use super::states::{State, Why};
+use super::message::{Body, Claim, GossipUpdate, Message};
+use super::states::{State, StateReason};
 use super::tuning::Tuning;
 use crate::random::Random;
 use crate::time::Time;
@@ -65,7 +65,7 @@ const COMPARE_INTERVALS: u32 = 30;
 #[derive(Debug)]
 pub struct Detector {
     me: NodeId,
-    life: Life,
+    liveness: Liveness,
     /// Whether this node is a member that is not marked as permanently failed.
     is_member: bool,
     /// The generation of a later process with this node's id, if one is known.
@@ -86,7 +86,7 @@ pub struct Detector {
     relays: BTreeMap<u64, Relay>,
     next_number: u64,
     queue: GossipQueue,
-    brake: Option<Brake>,
+    brake: Option<FailureGuard>,
     /// The last time at which the failure guard was active.
     guard_active_at: Time,
     tick_at: Time,
@@ -127,7 +127,7 @@ impl Detector {
         let first = running.after(random.shorter_than(tuning.gossip_interval));
         Self {
             me,
-            life: Life::of_start(generation),
+            liveness: Liveness::of_start(generation),
             is_member: false,
             successor: None,
             tuning,
@@ -208,29 +208,26 @@ impl Detector {
             state: member.state,
             since: member.since,
             why: member.why,
-            generation: member.life.generation,
+            generation: member.liveness.generation,
             silent_for: member.silent_for(running),
         })
     }
 
     /// Returns this node's own liveness.
     #[must_use]
-    // rename: liveness
-    pub const fn life(&self) -> Life {
-        self.life
+    pub const fn liveness(&self) -> Liveness {
+        self.liveness
     }
 
     /// Returns the local health score, from 0 (healthy) to 8.
     #[must_use]
-    // rename: local_health_score
-    pub const fn unwell(&self) -> u32 {
+    pub const fn local_health_score(&self) -> u32 {
         self.health.score()
     }
 
     /// Returns the reason why proposals of permanent failure are suspended, if they are.
     #[must_use]
-    // rename: failure_guard
-    pub const fn brake(&self) -> Option<Brake> {
+    pub const fn failure_guard(&self) -> Option<FailureGuard> {
         self.brake
     }
 
@@ -248,13 +245,13 @@ impl Detector {
         }
     }
 
-    fn set_members(&mut self, standings: &[Standing]) {
+    fn set_members(&mut self, standings: &[CommittedMember]) {
         let known: BTreeSet<_> = standings.iter().map(|standing| standing.node).collect();
         let here = standings.iter().find(|standing| standing.node == self.me);
         self.is_member = here.is_some_and(|standing| !standing.has_failed);
         let gone = self.members.keys().filter(|node| !known.contains(node));
         for node in gone.copied().collect::<Vec<_>>() {
-            self.change(node, State::Removed, Why::Committed);
+            self.change(node, State::Removed, StateReason::Committed);
             self.forget(node);
         }
         let (running, now, me) = (self.clock.running(), self.clock.now, self.me);
@@ -267,11 +264,11 @@ impl Detector {
             }
             let has_failed = self.state(node) == Some(State::PermanentlyFailed);
             if standing.has_failed && !has_failed {
-                self.change(node, State::PermanentlyFailed, Why::Committed);
+                self.change(node, State::PermanentlyFailed, StateReason::Committed);
             } else if !standing.has_failed && has_failed {
-                self.change(node, State::Down, Why::TakenBack);
+                self.change(node, State::Down, StateReason::TakenBack);
                 self.clear_suspicion(node);
-                self.update_state(node, Why::TakenBack);
+                self.update_state(node, StateReason::TakenBack);
             }
         }
     }
@@ -318,7 +315,7 @@ impl Detector {
         if !self.queue.is_empty() {
             for node in self.random_members(GOSSIP_FANOUT, |member| member.state == State::Healthy)
             {
-                self.send(node, Body::News);
+                self.send(node, Body::Gossip);
             }
         }
         if running >= self.compare_at {
@@ -348,9 +345,9 @@ impl Detector {
 
     fn send(&mut self, to: NodeId, body: Body) {
         let mut message = Message {
-            life: self.life,
+            liveness: self.liveness,
             body,
-            rumors: Vec::new(),
+            updates: Vec::new(),
         };
         let mut room = MESSAGE_LEN_MAX - message.to_vec().len();
         // Always tell a suspected receiver about the suspicion, so that it can refute it
@@ -360,7 +357,7 @@ impl Detector {
             .get(&to)
             .and_then(|member| self.update(to, member));
         let first = first.filter(|update| update.claim != Claim::Alive);
-        message.rumors.extend(first);
+        message.updates.extend(first);
         room -= first.map_or(0, |update| update.to_vec().len());
         let (limit, is_bound) = (self.retransmit_limit(), !self.planted.has(Plant::NoBound));
         let mut queue = core::mem::take(&mut self.queue);
@@ -373,7 +370,7 @@ impl Detector {
                 return false;
             }
             room = room.saturating_sub(len);
-            message.rumors.push(update);
+            message.updates.push(update);
             true
         });
         self.queue = queue;
@@ -389,11 +386,15 @@ impl Detector {
         2 * (self.members.len() + 2).ilog2() + 2
     }
 
-    fn update_for_topic(&self, topic: Topic) -> Option<Rumor> {
+    fn update_for_topic(&self, topic: Topic) -> Option<GossipUpdate> {
         let Topic { node, reporter } = topic;
         if node == self.me {
-            let (life, claim) = (self.life, Claim::Alive);
-            return Some(Rumor { node, life, claim });
+            let (liveness, claim) = (self.liveness, Claim::Alive);
+            return Some(GossipUpdate {
+                node,
+                liveness,
+                claim,
+            });
         }
         let member = self.members.get(&node)?;
         let update = self.update(node, member)?;
@@ -404,7 +405,7 @@ impl Detector {
                     silent_for,
                     reporter,
                 };
-                Some(Rumor { claim, ..update })
+                Some(GossipUpdate { claim, ..update })
             }
             _ => None,
         }
@@ -412,7 +413,7 @@ impl Detector {
 
     /// Summarises a member's state as one gossip update. Returns `None` if nothing is known about
     /// it.
-    fn update(&self, node: NodeId, member: &Member) -> Option<Rumor> {
+    fn update(&self, node: NodeId, member: &Member) -> Option<GossipUpdate> {
         let claim = match &member.silence {
             None => Claim::Alive,
             Some(silence) => Claim::Silent {
@@ -420,7 +421,11 @@ impl Detector {
                 reporter: silence.reporters[0],
             },
         };
-        let life = member.life;
-        (life != Life::UNKNOWN || claim != Claim::Alive).then_some(Rumor { node, life, claim })
+        let liveness = member.liveness;
+        (liveness != Liveness::UNKNOWN || claim != Claim::Alive).then_some(GossipUpdate {
+            node,
+            liveness,
+            claim,
+        })
     }
 }

@@ -18,8 +18,8 @@ use core::time::Duration;
 use ringwood_types::NodeId;
 use ringwood_wire::{Encoded, Reader, Writer};
 
-use super::liveness::Life;
-use super::message::{Body, Claim, Message, Rumor};
+use super::liveness::Liveness;
+use super::message::{Body, Claim, GossipUpdate, Message};
 
 /// Maximum encoded size of a message, in bytes. With its frame it fits in one packet.
 pub const MESSAGE_LEN_MAX: usize = 1300;
@@ -27,7 +27,7 @@ pub const MESSAGE_LEN_MAX: usize = 1300;
 /// Exclusive upper bound of a reported silence (about 34 years), so that sums cannot overflow.
 const SILENCE_MS_END: u64 = 1 << 40;
 
-impl Encoded for Life {
+impl Encoded for Liveness {
     fn write(&self, to: &mut Writer) {
         to.varint(self.generation);
         to.varint(self.refutation);
@@ -41,10 +41,10 @@ impl Encoded for Life {
     }
 }
 
-impl Encoded for Rumor {
+impl Encoded for GossipUpdate {
     fn write(&self, to: &mut Writer) {
         self.node.write(to);
-        self.life.write(to);
+        self.liveness.write(to);
         match self.claim {
             Claim::Alive => to.u8(0),
             Claim::Silent {
@@ -62,7 +62,7 @@ impl Encoded for Rumor {
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         Some(Self {
             node: NodeId::read(from)?,
-            life: Life::read(from)?,
+            liveness: Liveness::read(from)?,
             claim: match from.u8()? {
                 0 => Claim::Alive,
                 1 => Claim::Silent {
@@ -80,7 +80,7 @@ impl Encoded for Rumor {
 
 impl Encoded for Message {
     fn write(&self, to: &mut Writer) {
-        self.life.write(to);
+        self.liveness.write(to);
         match self.body {
             Body::Ping { number } => {
                 to.u8(1);
@@ -99,21 +99,21 @@ impl Encoded for Message {
                 to.u8(4);
                 to.varint(number);
             }
-            Body::News => to.u8(5),
+            Body::Gossip => to.u8(5),
             Body::Compare { digest, is_answer } => {
                 to.u8(6);
                 to.u64(digest);
                 to.bool(is_answer);
             }
         }
-        self.rumors.iter().for_each(|update| update.write(to));
+        self.updates.iter().for_each(|update| update.write(to));
     }
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         if from.0.len() > MESSAGE_LEN_MAX {
             return None;
         }
-        let life = Life::read(from)?;
+        let liveness = Liveness::read(from)?;
         let body = match from.u8()? {
             1 => Body::Ping {
                 number: from.varint()?,
@@ -128,7 +128,7 @@ impl Encoded for Message {
             4 => Body::Nack {
                 number: from.varint()?,
             },
-            5 => Body::News,
+            5 => Body::Gossip,
             6 => Body::Compare {
                 digest: from.u64()?,
                 is_answer: from.bool()?,
@@ -137,9 +137,13 @@ impl Encoded for Message {
         };
         let mut rumors = Vec::new();
         while !from.is_empty() {
-            rumors.push(Rumor::read(from)?);
+            rumors.push(GossipUpdate::read(from)?);
         }
-        Some(Self { life, body, rumors })
+        Some(Self {
+            liveness,
+            body,
+            updates: rumors,
+        })
     }
 }
 
@@ -148,14 +152,14 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn lives() -> impl Strategy<Value = Life> {
-        any::<(u64, u64)>().prop_map(|(generation, refutation)| Life {
+    fn lives() -> impl Strategy<Value = Liveness> {
+        any::<(u64, u64)>().prop_map(|(generation, refutation)| Liveness {
             generation,
             refutation,
         })
     }
 
-    fn rumors() -> impl Strategy<Value = Rumor> {
+    fn rumors() -> impl Strategy<Value = GossipUpdate> {
         let claim = prop_oneof![
             Just(Claim::Alive),
             (0..SILENCE_MS_END, any::<u64>()).prop_map(|(millis, reporter)| Claim::Silent {
@@ -163,9 +167,9 @@ mod tests {
                 reporter: NodeId::new(reporter),
             }),
         ];
-        (any::<u64>(), lives(), claim).prop_map(|(node, life, claim)| Rumor {
+        (any::<u64>(), lives(), claim).prop_map(|(node, liveness, claim)| GossipUpdate {
             node: NodeId::new(node),
-            life,
+            liveness,
             claim,
         })
     }
@@ -180,14 +184,19 @@ mod tests {
                 target: NodeId::new(other),
             },
             4 => Body::Nack { number },
-            5 => Body::News,
+            5 => Body::Gossip,
             _ => Body::Compare {
                 digest: number,
                 is_answer,
             },
         });
-        (lives(), body, prop::collection::vec(rumors(), 0..10))
-            .prop_map(|(life, body, rumors)| Message { life, body, rumors })
+        (lives(), body, prop::collection::vec(rumors(), 0..10)).prop_map(
+            |(liveness, body, rumors)| Message {
+                liveness,
+                body,
+                updates: rumors,
+            },
+        )
     }
 
     proptest! {
@@ -200,10 +209,10 @@ mod tests {
                 // A message truncated between two updates is valid and has fewer updates.
                 if let Ok(shorter) = Message::decode(&bytes[..cut]) {
                     len += 1;
-                    prop_assert_eq!(&shorter.rumors, &message.rumors[..shorter.rumors.len()]);
+                    prop_assert_eq!(&shorter.updates, &message.updates[..shorter.updates.len()]);
                 }
             }
-            prop_assert_eq!(len, message.rumors.len());
+            prop_assert_eq!(len, message.updates.len());
         }
 
         #[test]
@@ -217,16 +226,16 @@ mod tests {
 
     #[test]
     fn a_longer_message_is_refused() {
-        let life = Life::of_start(1);
-        let update = Rumor {
+        let liveness = Liveness::of_start(1);
+        let update = GossipUpdate {
             node: NodeId::new(1),
-            life,
+            liveness,
             claim: Claim::Alive,
         };
         let with = |count| Message {
-            life,
-            body: Body::News,
-            rumors: Vec::from_iter([update].repeat(count)),
+            liveness,
+            body: Body::Gossip,
+            updates: Vec::from_iter([update].repeat(count)),
         };
         let (one, none) = (with(1).to_vec().len(), with(0).to_vec().len());
         let most = (MESSAGE_LEN_MAX - none) / (one - none);
@@ -237,7 +246,7 @@ mod tests {
     #[test]
     fn encoding_matches_the_golden_bytes() {
         let node = NodeId::new;
-        let life = |generation, refutation| Life {
+        let liveness = |generation, refutation| Liveness {
             generation,
             refutation,
         };
@@ -246,20 +255,20 @@ mod tests {
             reporter: node(4),
         };
         let message = Message {
-            life: life(300, 1),
+            liveness: liveness(300, 1),
             body: Body::PingFor {
                 number: 7,
                 target: node(2),
             },
-            rumors: Vec::from([
-                Rumor {
+            updates: Vec::from([
+                GossipUpdate {
                     node: node(3),
-                    life: life(1, 0),
+                    liveness: liveness(1, 0),
                     claim: Claim::Alive,
                 },
-                Rumor {
+                GossipUpdate {
                     node: node(2),
-                    life: life(2, 1),
+                    liveness: liveness(2, 1),
                     claim: silent,
                 },
             ]),

@@ -7,14 +7,13 @@ use core::time::Duration;
 use ringwood_types::NodeId;
 
 use super::message::Message;
-use super::states::{State, Why};
+use super::states::{State, StateReason};
 use super::tuning::Tuning;
 use crate::time::Time;
 
 /// A member as recorded in the committed topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-// rename: CommittedMember
-pub struct Standing {
+pub struct CommittedMember {
     /// The node.
     pub node: NodeId,
     /// Whether the node is marked as permanently failed.
@@ -35,7 +34,7 @@ pub enum Input {
     },
     /// Replaces the complete list of committed members, which may or may not include this node.
     /// Members that are missing from it are treated as removed.
-    Members(Vec<Standing>),
+    Members(Vec<CommittedMember>),
     /// Changes the timing options. Invalid options are ignored.
     Tune(Tuning),
 }
@@ -59,7 +58,7 @@ pub enum Effect {
         /// The new state.
         to: State,
         /// The reason for the change.
-        why: Why,
+        why: StateReason,
         /// The time of the change, on this node's clock.
         at: Time,
     },
@@ -84,8 +83,7 @@ pub enum Effect {
 /// The reason why proposals of permanent failure are suspended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-// rename: FailureGuard
-pub enum Brake {
+pub enum FailureGuard {
     /// This node is not a member or is marked as permanently failed, so it receives little gossip.
     NoMember,
     /// At most half of the members are reachable, so this node is probably partitioned.
@@ -103,14 +101,13 @@ pub enum Brake {
         allowed: usize,
     },
     /// This node's local health is poor.
-    // rename: Unhealthy
-    Unwell {
+    Unhealthy {
         /// The local health score, at most 8.
         score: u32,
     },
 }
 
-impl fmt::Display for Brake {
+impl fmt::Display for FailureGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoMember => {
@@ -128,7 +125,7 @@ impl fmt::Display for Brake {
                 "{down} members are down at once (limit: {allowed}), which suggests a common cause; \
                  if they do not come back, remove them manually"
             ),
-            Self::Unwell { score } => {
+            Self::Unhealthy { score } => {
                 write!(
                     f,
                     "this node is slow or was paused (local health score {score} of 8); waiting for it to recover"
@@ -148,7 +145,7 @@ pub struct MemberView {
     /// The time of the last state change, on this node's clock.
     pub since: Time,
     /// The reason for the state.
-    pub why: Why,
+    pub why: StateReason,
     /// The start count of the member's process, or 0 if it is not known yet.
     pub generation: u64,
     /// How long it has been silent, if it is.

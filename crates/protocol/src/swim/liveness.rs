@@ -5,15 +5,14 @@
 
 /// A counter that only the node itself increases. Gossip with a lower value is obsolete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-// rename: Liveness
-pub struct Life {
+pub struct Liveness {
     /// The start count of the node's process, from 1.
     pub generation: u64,
     /// The number of refutations since that start.
     pub refutation: u64,
 }
 
-impl Life {
+impl Liveness {
     /// The liveness of a node about which nothing is known.
     pub(super) const UNKNOWN: Self = Self {
         generation: 0,

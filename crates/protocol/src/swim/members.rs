@@ -5,8 +5,8 @@ use core::time::Duration;
 
 use ringwood_types::NodeId;
 
-use super::liveness::Life;
-use super::states::{State, Why};
+use super::liveness::Liveness;
+use super::states::{State, StateReason};
 use super::tuning::Tuning;
 use crate::time::Time;
 
@@ -17,7 +17,7 @@ pub(super) const REPORTERS_MAX: usize = 3;
 #[derive(Debug)]
 pub(super) struct Member {
     /// The latest known liveness.
-    pub(super) life: Life,
+    pub(super) liveness: Liveness,
     /// The last time at which this node knew first-hand that the member was alive.
     pub(super) heard: Time,
     /// The reports against the current liveness, if any.
@@ -28,7 +28,7 @@ pub(super) struct Member {
     pub(super) proposed: Option<Time>,
     pub(super) state: State,
     pub(super) since: Time,
-    pub(super) why: Why,
+    pub(super) why: StateReason,
 }
 
 /// The reports that a member is unresponsive.
@@ -42,14 +42,14 @@ pub(super) struct Silence {
 impl Member {
     pub(super) fn new(running: Time, now: Time) -> Self {
         Self {
-            life: Life::UNKNOWN,
+            liveness: Liveness::UNKNOWN,
             heard: running,
             silence: None,
             missed_since: None,
             proposed: None,
             state: State::Healthy,
             since: now,
-            why: Why::Member,
+            why: StateReason::Member,
         }
     }
 

@@ -5,19 +5,17 @@ use core::time::Duration;
 
 use ringwood_types::NodeId;
 
-use super::liveness::Life;
+use super::liveness::Liveness;
 
 /// One SWIM message. The transport authenticates its sender.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Message {
     /// The sender's liveness.
-    // rename: liveness
-    pub life: Life,
+    pub liveness: Liveness,
     /// The kind of message.
     pub body: Body,
     /// Piggybacked gossip.
-    // rename: updates
-    pub rumors: Vec<Rumor>,
+    pub updates: Vec<GossipUpdate>,
 }
 
 /// The kind and content of a SWIM message.
@@ -47,8 +45,7 @@ pub enum Body {
         number: u64,
     },
     /// Carries only gossip.
-    // rename: Gossip
-    News,
+    Gossip,
     /// Compares two views. If the digests differ, the receiver sends its full view as gossip.
     Compare {
         /// A hash of the sender's view.
@@ -60,13 +57,11 @@ pub enum Body {
 
 /// A gossip update about one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-// rename: GossipUpdate
-pub struct Rumor {
+pub struct GossipUpdate {
     /// The subject of the update.
     pub node: NodeId,
     /// The liveness to which the update applies.
-    // rename: liveness
-    pub life: Life,
+    pub liveness: Liveness,
     /// The reported condition.
     pub claim: Claim,
 }

@@ -84,8 +84,7 @@ impl fmt::Display for State {
 /// The reason why a member is in its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-// rename: StateReason
-pub enum Why {
+pub enum StateReason {
     /// The initial state: no failure has been reported.
     Member,
     /// The member does not respond to probes.
@@ -112,7 +111,7 @@ pub enum Why {
     TakenBack,
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for StateReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Member => f.write_str("no failure reported"),
@@ -180,7 +179,7 @@ mod tests {
 
     #[test]
     fn silence_is_displayed_with_its_reporters() {
-        let why = |reporters| Why::Silent {
+        let why = |reporters| StateReason::Silent {
             silent_for: Duration::from_millis(5250),
             reporter: NodeId::new(2),
             reporters,

@@ -30,8 +30,7 @@ pub struct Request {
 
 /// A replica's confirmation that it applied an epoch and then did the work that a command reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: Attestation
-pub struct Witness {
+pub struct Attestation {
     /// The incarnation of the confirming replica.
     pub incarnation: Incarnation,
     /// The epoch that it had applied.
@@ -72,8 +71,7 @@ pub struct NodeChange {
 
 /// The target placement of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: TargetPlacement
-pub struct Wanted {
+pub struct TargetPlacement {
     /// The partition.
     pub partition: PartitionId,
     /// The target nodes, with the primary first.
@@ -174,9 +172,9 @@ pub enum Command {
         /// The incarnation of the rebuilt replica.
         incarnation: Incarnation,
         /// The replicas with which it completed a full comparison (rule 11a).
-        compared: Vec<Witness>,
+        compared: Vec<Attestation>,
         /// The replicas whose purged dots it has seen (rule 11b).
-        fence: Vec<Witness>,
+        fence: Vec<Attestation>,
     },
     /// Records that an operator accepts data loss in partitions that have too few replicas to
     /// rebuild from.
@@ -189,7 +187,7 @@ pub enum Command {
         /// The layout epoch on which the plan is based.
         based_on: Epoch,
         /// The new target placements.
-        wanted: Vec<Wanted>,
+        wanted: Vec<TargetPlacement>,
     },
     /// Cancels optional moves.
     ///
@@ -213,7 +211,7 @@ pub enum Command {
         began: Epoch,
         /// The sources of the full comparison or, if no replica joins, the replicas that have
         /// pulled.
-        sources: Vec<Witness>,
+        sources: Vec<Attestation>,
     },
     /// Switches reads to the new replica set (rule 13).
     ReadNew {
@@ -222,7 +220,7 @@ pub enum Command {
         /// The epoch that identifies the move.
         began: Epoch,
         /// The replicas whose purged dots the joining replica has seen (rule 11b).
-        fence: Vec<Witness>,
+        fence: Vec<Attestation>,
     },
     /// Stops writes to the old replica set (rule 13).
     UseNew {
@@ -231,7 +229,7 @@ pub enum Command {
         /// The epoch that identifies the move.
         began: Epoch,
         /// The replicas of the old set that have applied the switch of reads.
-        applied: Vec<Witness>,
+        applied: Vec<Attestation>,
     },
     /// Reports that the leaving replica has deleted its data (rule 13).
     CleanedUp {
@@ -240,7 +238,7 @@ pub enum Command {
         /// The epoch that identifies the move.
         began: Epoch,
         /// The attestation of the leaving replica.
-        leaver: Witness,
+        leaver: Attestation,
     },
     /// Aborts a move (rule 13).
     Abort {
@@ -256,7 +254,7 @@ pub enum Command {
         /// The epoch that identifies the move.
         began: Epoch,
         /// The replicas of the new set that have applied the switch of reads back to the old set.
-        applied: Vec<Witness>,
+        applied: Vec<Attestation>,
     },
     /// Starts incarnation GC for an incarnation (rule 14). Replicas that leave or are replaced are
     /// retired automatically.
@@ -282,7 +280,7 @@ pub enum Command {
         /// The incarnation.
         incarnation: Incarnation,
         /// The attestations of all replicas.
-        agreed: Vec<Witness>,
+        agreed: Vec<Attestation>,
     },
     /// Prunes an incarnation once all replicas have marked all of its dots as seen (rule 14).
     Forget {
@@ -291,7 +289,7 @@ pub enum Command {
         /// The incarnation.
         incarnation: Incarnation,
         /// The attestations of all replicas.
-        covered: Vec<Witness>,
+        covered: Vec<Attestation>,
     },
     /// Creates a namespace.
     CreateNamespace {
@@ -369,8 +367,7 @@ pub enum Refused {
     /// The name, an address, the zone or the weight is invalid.
     InvalidNode,
     /// The command requires a permanently failed node, but this node is active.
-    // rename: NodeActive
-    NodeLives {
+    NodeActive {
         /// The node.
         node: NodeId,
     },
@@ -380,8 +377,7 @@ pub enum Refused {
         node: NodeId,
     },
     /// The node is leaving or being removed.
-    // rename: NodeDeparting
-    NodeGoes {
+    NodeDeparting {
         /// The node.
         node: NodeId,
     },
@@ -533,7 +529,7 @@ impl fmt::Display for Refused {
             Self::InvalidNode => f.write_str(
                 "a node needs a name of 1 to 63 characters from a-z, 0-9, '.', '_' and '-', a peer and a client address, and a weight from 1 to 1000000",
             ),
-            Self::NodeLives { node } => write!(
+            Self::NodeActive { node } => write!(
                 f,
                 "node {node} is not permanently failed; use `leave` for a running node, or wait until a failed node is marked as down before removing it"
             ),
@@ -541,7 +537,7 @@ impl fmt::Display for Refused {
                 f,
                 "node {node} is permanently failed; use `remove` to take it out of the cluster"
             ),
-            Self::NodeGoes { node } => write!(f, "node {node} is leaving or being removed"),
+            Self::NodeDeparting { node } => write!(f, "node {node} is leaving or being removed"),
             Self::TooFewNodes { left, replicas } => write!(
                 f,
                 "{left} nodes would be left for {replicas} replicas of each partition; add a node first, use `replace`, or allow fewer replicas"

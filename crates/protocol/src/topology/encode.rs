@@ -23,12 +23,14 @@ use ringwood_types::{NodeId, PartitionCount, Ring};
 use ringwood_wire::{Encoded, encoded_fields, encoded_variants};
 
 use super::command::{
-    Applied, Command, CommandId, NewNode, NodeChange, Outcome, Refused, Request, Wanted, Witness,
+    Applied, Attestation, Command, CommandId, NewNode, NodeChange, Outcome, Refused, Request,
+    TargetPlacement,
 };
 use super::dedup::DedupTable;
 use super::injected_bugs::Planted;
 use super::model::{
-    Gone, GoneStage, Namespace, Node, NodeState, Partition, Replica, Settings, Stage, Transition,
+    Namespace, Node, NodeState, Partition, Replica, RetiredIncarnation, RetirementStage, Settings,
+    Stage, Transition,
 };
 use super::state::Topology;
 
@@ -243,9 +245,9 @@ encoded_variants!(Refused {
     4 => NameTaken { by, same_address },
     5 => AddressTaken { by },
     6 => InvalidNode {},
-    7 => NodeLives { node },
+    7 => NodeActive { node },
     8 => NodeFailed { node },
-    9 => NodeGoes { node },
+    9 => NodeDeparting { node },
     10 => TooFewNodes { left, replicas },
     11 => LastNode {},
     12 => TooManyFailures { failed },
@@ -290,7 +292,7 @@ encoded_variants!(Stage {
     5 => Back {},
 });
 
-encoded_variants!(GoneStage {
+encoded_variants!(RetirementStage {
     1 => Open { minter },
     2 => Retired {},
     3 => Closed {},
@@ -299,7 +301,7 @@ encoded_variants!(GoneStage {
 
 encoded_fields!(CommandId { proposer, number });
 
-encoded_fields!(Witness {
+encoded_fields!(Attestation {
     incarnation,
     applied
 });
@@ -321,7 +323,7 @@ encoded_fields!(NodeChange {
     weight
 });
 
-encoded_fields!(Wanted { partition, nodes });
+encoded_fields!(TargetPlacement { partition, nodes });
 
 encoded_fields!(Applied { epoch, namespace });
 
@@ -354,7 +356,7 @@ encoded_fields!(Transition {
     since
 });
 
-encoded_fields!(Gone {
+encoded_fields!(RetiredIncarnation {
     incarnation,
     up_to,
     stage,

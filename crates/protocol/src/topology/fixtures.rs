@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
-use super::{Command, CommandId, NewNode, Origin, Request, Topology, Wanted, Witness};
+use super::{Attestation, Command, CommandId, NewNode, Origin, Request, TargetPlacement, Topology};
 
 /// Builds a cluster from the node of `origin` and `others`. Each partition gets up to `replicas`
 /// replicas, assigned round-robin.
@@ -23,7 +23,7 @@ pub fn settled(origin: Origin, others: Vec<NewNode>, replicas: usize) -> Topolog
         proposer.must(Command::AddNode { node });
     }
     let partitions = proposer.topology.ring().partitions();
-    let wanted = partitions.iter().map(|partition| Wanted {
+    let wanted = partitions.iter().map(|partition| TargetPlacement {
         partition,
         nodes: (0..replicas.min(nodes.len()))
             .map(|at| nodes[(partition.index() + at) % nodes.len()])
@@ -103,20 +103,20 @@ impl Proposer {
             .began
     }
 
-    fn attestations(&self, partition: PartitionId) -> Vec<Witness> {
+    fn attestations(&self, partition: PartitionId) -> Vec<Attestation> {
         let members = self.topology.partitions()[partition.index()].members();
-        let attestations = members.map(|replica| Witness {
+        let attestations = members.map(|replica| Attestation {
             incarnation: replica.incarnation,
             applied: self.topology.epoch(),
         });
         attestations.collect()
     }
 
-    fn leaver(&self, partition: PartitionId) -> Option<Witness> {
+    fn leaver(&self, partition: PartitionId) -> Option<Attestation> {
         let partition = &self.topology.partitions()[partition.index()];
         let leaves = partition.transition.as_ref()?.leaves?;
         let incarnation = partition.replica(leaves)?.incarnation;
-        Some(Witness {
+        Some(Attestation {
             incarnation,
             applied: self.topology.epoch(),
         })

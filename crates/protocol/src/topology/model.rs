@@ -57,8 +57,7 @@ pub enum NodeState {
 impl NodeState {
     /// Returns whether the node is an active member. This does not imply that it is reachable.
     #[must_use]
-    // rename: is_active
-    pub const fn lives(self) -> bool {
+    pub const fn is_active(self) -> bool {
         matches!(self, Self::Joined | Self::Leaving)
     }
 }
@@ -113,22 +112,20 @@ pub struct Transition {
 
 /// An incarnation that has stopped minting and may have left gaps in the seen-clocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: RetiredIncarnation
-pub struct Gone {
+pub struct RetiredIncarnation {
     /// The incarnation.
     pub incarnation: Incarnation,
     /// The last retired counter, for a guest that continues to mint.
     pub up_to: Option<u64>,
     /// The progress of incarnation GC.
-    pub stage: GoneStage,
+    pub stage: RetirementStage,
     /// The epoch in which the current stage began.
     pub since: Epoch,
 }
 
 /// The stage of incarnation GC for one incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: RetirementStage
-pub enum GoneStage {
+pub enum RetirementStage {
     /// An unclean start closed the incarnation, and its successor is recovering the lost dots (rule
     /// 22).
     Open {
@@ -164,7 +161,7 @@ pub struct Partition {
     /// The move in progress, if any.
     pub transition: Option<Transition>,
     /// The incarnations undergoing incarnation GC, sorted by incarnation.
-    pub gone: Vec<Gone>,
+    pub gone: Vec<RetiredIncarnation>,
 }
 
 impl Partition {
@@ -217,8 +214,7 @@ impl Partition {
     /// Returns the GC state of a retired incarnation, or `None` if it is not undergoing incarnation
     /// GC.
     #[must_use]
-    // rename: retired
-    pub fn gone(&self, incarnation: Incarnation) -> Option<&Gone> {
+    pub fn retired(&self, incarnation: Incarnation) -> Option<&RetiredIncarnation> {
         self.gone
             .iter()
             .find(|gone| gone.incarnation == incarnation)

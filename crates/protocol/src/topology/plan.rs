@@ -10,15 +10,14 @@ use core::time::Duration;
 
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
-use super::command::{Command, Wanted};
+use super::command::{Command, TargetPlacement};
 use super::model::{NodeState, Partition, Stage};
 use super::placement::{self, Candidate, Goal, Placement, Shortage};
 use super::state::Topology;
 
 /// The reason for a replica move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: MoveReason
-pub enum Why {
+pub enum MoveReason {
     /// The partition has fewer replicas than it should.
     Missing,
     /// The replica's node is leaving.
@@ -47,7 +46,7 @@ pub struct Move {
     /// The estimated bytes to stream.
     pub bytes: u64,
     /// The reason.
-    pub why: Why,
+    pub why: MoveReason,
 }
 
 /// A node's load before and after a plan.
@@ -71,7 +70,7 @@ pub struct Plan {
     /// The layout epoch on which the plan is based.
     pub based_on: Epoch,
     /// The partitions whose nodes or node order change.
-    pub wanted: Vec<Wanted>,
+    pub wanted: Vec<TargetPlacement>,
     /// The replica moves.
     pub moves: Vec<Move>,
     /// The shortages that remain after the plan.
@@ -116,7 +115,7 @@ impl Plan {
             let bytes = sizes.get(partition.index()).copied().unwrap_or_default();
             plan.add_moves(topology, partition, old, &new, bytes);
             let nodes = new;
-            plan.wanted.push(Wanted { partition, nodes });
+            plan.wanted.push(TargetPlacement { partition, nodes });
         }
         plan.bytes = plan
             .moves
@@ -155,7 +154,11 @@ impl Plan {
         new: &[NodeId],
         bytes: u64,
     ) {
-        let lives = |node: &NodeId| topology.node(*node).is_some_and(|node| node.state.lives());
+        let lives = |node: &NodeId| {
+            topology
+                .node(*node)
+                .is_some_and(|node| node.state.is_active())
+        };
         let mut leaves: Vec<_> = old.iter().filter(|node| !new.contains(node)).collect();
         leaves.sort_by_key(|node| lives(node)); // failed nodes first, in their original order
         let mut leaves = leaves.into_iter().copied();
@@ -163,12 +166,14 @@ impl Plan {
         for &to in new.iter().filter(|node| !old.contains(node)) {
             let from = leaves.next();
             let why = match from.map(|node| (node, topology.node(node).map(|one| one.state))) {
-                None => Why::Missing,
-                Some((_, Some(NodeState::Leaving))) => Why::Leaves,
-                Some((_, Some(NodeState::Joined))) if spread => Why::Zone,
-                Some((_, Some(NodeState::Joined))) if self.loads[&to].before == 0 => Why::Joins,
-                Some((_, Some(NodeState::Joined))) => Why::Balance,
-                Some(_) => Why::Dead,
+                None => MoveReason::Missing,
+                Some((_, Some(NodeState::Leaving))) => MoveReason::Leaves,
+                Some((_, Some(NodeState::Joined))) if spread => MoveReason::Zone,
+                Some((_, Some(NodeState::Joined))) if self.loads[&to].before == 0 => {
+                    MoveReason::Joins
+                }
+                Some((_, Some(NodeState::Joined))) => MoveReason::Balance,
+                Some(_) => MoveReason::Dead,
             };
             let source = from.filter(lives);
             let source = source.or_else(|| old.iter().copied().find(lives));
@@ -188,9 +193,9 @@ impl Plan {
         }
         for from in leaves {
             let why = match topology.node(from).map(|node| node.state) {
-                Some(NodeState::Joined) => Why::Surplus,
-                Some(NodeState::Leaving) => Why::Leaves,
-                _ => Why::Dead,
+                Some(NodeState::Joined) => MoveReason::Surplus,
+                Some(NodeState::Leaving) => MoveReason::Leaves,
+                _ => MoveReason::Dead,
             };
             self.moves.push(Move {
                 partition,

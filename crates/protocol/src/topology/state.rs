@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use ringwood_types::{ClusterId, Epoch, Incarnation, NamespaceId, NodeId, PartitionId, Ring};
 
-use super::command::{Applied, Command, NewNode, Outcome, Refused, Request, Witness};
+use super::command::{Applied, Attestation, Command, NewNode, Outcome, Refused, Request};
 use super::dedup::DedupTable;
 use super::injected_bugs::{Plant, Planted};
 use super::model::{Namespace, Node, NodeState, Partition, Replica, Settings, majority};
@@ -343,7 +343,7 @@ impl Topology {
     /// Returns whether `node` is an active member.
     pub(crate) fn lives(&self, node: NodeId) -> bool {
         let node = self.nodes.get(&node);
-        node.is_some_and(|node| node.state.lives())
+        node.is_some_and(|node| node.state.is_active())
     }
 
     /// Counts the in-sync replicas on active nodes.
@@ -398,7 +398,7 @@ impl Topology {
 
 /// Counts the replicas of `among` whose current incarnation has attested to applying `since`.
 fn count<'a>(
-    witnesses: &[Witness],
+    witnesses: &[Attestation],
     among: impl Iterator<Item = &'a Replica>,
     since: Epoch,
 ) -> usize {

@@ -10,7 +10,7 @@ use core::mem::size_of;
 
 use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId, Ring, Routing};
 
-use super::model::{self, Gone, NodeState, Partition};
+use super::model::{self, NodeState, Partition, RetiredIncarnation};
 use super::state::Topology;
 use crate::replicas::{Part, REPLICAS_MAX, Replica, ReplicaSet, Stage};
 
@@ -48,7 +48,7 @@ pub struct View {
     nodes: Vec<ViewNode>,
     partitions: Vec<ViewPartition>,
     /// A sparse map, because few partitions have retired incarnations at any time.
-    gone: BTreeMap<PartitionId, Vec<Gone>>,
+    gone: BTreeMap<PartitionId, Vec<RetiredIncarnation>>,
 }
 
 impl View {
@@ -131,8 +131,7 @@ impl View {
 
     /// Returns the partition's incarnations that are undergoing incarnation GC.
     #[must_use]
-    // rename: retired
-    pub fn gone(&self, partition: PartitionId) -> &[Gone] {
+    pub fn retired(&self, partition: PartitionId) -> &[RetiredIncarnation] {
         self.gone.get(&partition).map_or(&[], Vec::as_slice)
     }
 

@@ -9,11 +9,11 @@ use ringwood_protocol::causality::Path;
 use ringwood_protocol::streaming::{
     Effect, Failure, Input, Page, Source, Task, Throttle, Transfer,
 };
-use ringwood_protocol::topology::{Command, Witness};
+use ringwood_protocol::topology::{Attestation, Command};
 use ringwood_types::Epoch;
 
 struct Run {
-    done: Vec<Witness>,
+    done: Vec<Attestation>,
     asked: Vec<(u64, Path)>,
     took: Duration,
 }
@@ -66,7 +66,7 @@ fn last_page(source: Source, applied: Epoch) -> Result<Page, Failure> {
         cost: 1000,
         left: Some(0),
         rest: Duration::ZERO,
-        ended: Some(Witness {
+        ended: Some(Attestation {
             incarnation,
             applied,
         }),
@@ -187,11 +187,11 @@ fn transfer_1_a_rebuild_continues_when_its_sources_change() {
     let result = last_page(source, cluster.epoch());
     transfer.handle(now, Input::Asked { number, result });
     assert_eq!(ask(&mut transfer).1.node, node(3));
-    assert!(!transfer.turn_to(&task(&cluster)), "nothing is new");
+    assert!(!transfer.update_task(&task(&cluster)), "nothing is new");
     cluster.want(&[1, 2, 4]);
     cluster.must(Command::Begin { partition: P0 });
     cluster.finish();
-    assert!(transfer.turn_to(&task(&cluster)));
+    assert!(transfer.update_task(&task(&cluster)));
     let (number, source) = ask(&mut transfer);
     assert_eq!(source.node, node(4));
     let result = last_page(source, cluster.epoch());

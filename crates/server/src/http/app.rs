@@ -6,7 +6,7 @@ use ringwood_api::error::Code;
 use ringwood_env::{Clock, SystemClock};
 use ringwood_node::Node;
 use ringwood_service::admission::Budget;
-use ringwood_service::telemetry::Seldom;
+use ringwood_service::telemetry::LogLimiter;
 use ringwood_service::{Service, Stage};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -27,7 +27,7 @@ pub(crate) struct App {
     pub(crate) hosts: AllowedHosts,
     pub(crate) metrics: Metrics,
     /// Limits the log lines about requests that failed with a 5xx status.
-    pub(crate) failure_log: Seldom,
+    pub(crate) failure_log: LogLimiter,
     /// The memory for request bodies.
     pub(crate) bodies: Budget,
     pub(crate) responses: Arc<ResponseBudget>,
@@ -49,7 +49,7 @@ impl App {
             bodies: Budget::new(limits.body_bytes),
             request_ids: RequestIds::new(SystemClock.wall()),
             metrics: Metrics::default(),
-            failure_log: Seldom::new(),
+            failure_log: LogLimiter::new(),
             limits,
             hosts,
             responses,

@@ -324,7 +324,7 @@ impl Exchange {
         let (code, id) = (code.map(Code::as_str), || self.id.as_str());
         if status < 500 {
             tracing::debug!(%method, path, status, code, ?took, id = id(), "request");
-        } else if let Some(more) = app.failure_log.say(self.started_at) {
+        } else if let Some(more) = app.failure_log.allow(self.started_at) {
             tracing::warn!(%method, path, status, code, ?took, id = id(), more, "request failed");
         }
         let headers = response.headers_mut();

@@ -6,7 +6,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use ringwood_service::auth::OpenPort;
+use ringwood_service::auth::ExposedPort;
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::config::ServerConfig;
@@ -23,7 +23,7 @@ const BACKLOG: u32 = 4096;
 pub enum BindError {
     /// The address is reachable from other machines, and authentication is off.
     #[error(transparent)]
-    OpenPort(#[from] OpenPort),
+    OpenPort(#[from] ExposedPort),
 
     /// An allowed host is not a plain name or address.
     #[error(
@@ -46,15 +46,14 @@ pub enum BindError {
 }
 
 /// A bound client port that is not listening yet.
-// rename: BoundListener
-pub struct Door {
+pub struct BoundListener {
     socket: TcpSocket,
     pub(super) address: SocketAddr,
     pub(super) hosts: AllowedHosts,
     pub(super) config: ServerConfig,
 }
 
-impl Door {
+impl BoundListener {
     /// Validates `config` and binds its address. Connections are refused until a server starts.
     ///
     /// # Errors
@@ -62,7 +61,7 @@ impl Door {
     pub fn open(mut config: ServerConfig) -> Result<Self, BindError> {
         let listen = config.listen;
         let mut hosts = validate(&config)?;
-        OpenPort::Clients(listen).warn(config.tokens.is_some());
+        ExposedPort::Clients(listen).warn(config.tokens.is_some());
         if listen.ip().is_unspecified() && config.allowed_hosts.is_empty() {
             tracing::warn!(
                 "requests from other machines will be refused: add this machine's names and addresses to \
@@ -115,7 +114,7 @@ pub(super) fn validate(config: &ServerConfig) -> Result<AllowedHosts, BindError>
             return Err(BindError::NothingAllowed(name));
         }
     }
-    OpenPort::Clients(config.listen).check(config.tokens.is_some(), config.insecure)?;
+    ExposedPort::Clients(config.listen).check(config.tokens.is_some(), config.insecure)?;
     AllowedHosts::new(config.listen.ip(), &config.allowed_hosts).map_err(BindError::InvalidHost)
 }
 

@@ -13,14 +13,14 @@ use std::time::Duration;
 use ringwood_api::error::Code;
 use ringwood_node::Node;
 use ringwood_service::Stage;
-use ringwood_service::admission::Counted;
-use ringwood_service::runtime::{Member, Ring};
+use ringwood_service::admission::GaugeGuard;
+use ringwood_service::runtime::{Member, ReplicationDriver};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
 use super::config::ServerConfig;
-use super::listener::{BindError, Door, validate};
+use super::listener::{BindError, BoundListener, validate};
 use crate::http::app::App;
 use crate::http::response::problem::Problem;
 use crate::http::router::Router;
@@ -41,7 +41,7 @@ pub struct Server {
     grace: Duration,
 }
 
-impl Door {
+impl BoundListener {
     /// Starts listening and returns the server for `node`.
     ///
     /// # Errors
@@ -49,8 +49,7 @@ impl Door {
     ///
     /// # Panics
     /// Panics outside a Tokio runtime.
-    // rename: into_server
-    pub fn lead_to(self, node: Node) -> Result<Server, BindError> {
+    pub fn into_server(self, node: Node) -> Result<Server, BindError> {
         let address = self.address;
         let (listener, hosts, config) = self.listen()?;
         let responses = Arc::new(ResponseBudget::new(config.limits.answer_bytes));
@@ -90,7 +89,7 @@ impl Server {
     /// # Panics
     /// Panics outside a Tokio runtime.
     pub fn bind(config: ServerConfig, node: Node) -> Result<Self, BindError> {
-        Door::open(config)?.lead_to(node)
+        BoundListener::open(config)?.into_server(node)
     }
 
     /// Returns the address on which the server listens.
@@ -101,14 +100,12 @@ impl Server {
 
     /// Returns the driver that runs quorum requests and serves this node as a replica.
     #[must_use]
-    // rename: replication
-    pub fn ring(&self) -> &Arc<Ring> {
+    pub fn replication(&self) -> &Arc<ReplicationDriver> {
         self.app.service.replication()
     }
 
     /// Attaches the node's cluster membership. Only the first call has an effect.
-    // rename: set_member
-    pub fn enter(&self, member: Member) {
+    pub fn set_member(&self, member: Member) {
         self.app.service.set_member(member);
     }
 
@@ -166,7 +163,7 @@ impl Server {
         let (app, stage) = (Arc::clone(&self.app), self.stage.subscribe());
         tokio::spawn(async move {
             let _permit = permit;
-            let _counted = Counted::below(&app.metrics.connections, usize::MAX);
+            let _counted = GaugeGuard::below(&app.metrics.connections, usize::MAX);
             let router = Router(Arc::clone(&app));
             connection::serve(stream, router, &app.limits, &app.responses, stage).await;
         });

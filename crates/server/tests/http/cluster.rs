@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use ringwood_env::{Clock, SystemClock, SystemRandom, UnixMillis};
-use ringwood_node::{Fixed, Node, PeerRequest};
+use ringwood_node::{ClusterParams, Node, PeerRequest};
 use ringwood_protocol::topology::{NewNode, Origin, View, settled};
-use ringwood_server::peers::{Owner, PeerConfig, PeerListener, Peers};
-use ringwood_server::{Ring, ServerConfig};
+use ringwood_server::peers::{PeerConfig, PeerListener, Peers, RpcHandler};
+use ringwood_server::{ReplicationDriver, ServerConfig};
 use ringwood_types::{ClusterId, NamespaceId, NodeId, PartitionCount};
 use ringwood_wire::handshake::{Identity, Local, Refusal};
 use ringwood_wire::{Encoded, Kind, Versions};
@@ -67,22 +67,22 @@ impl Member {
 /// What others ask of a node.
 struct Replica {
     node: Node,
-    ring: Arc<Ring>,
+    ring: Arc<ReplicationDriver>,
     delay_ms: Arc<AtomicU64>,
     asked: Arc<AtomicU64>,
 }
 
-impl Owner for Replica {
+impl RpcHandler for Replica {
     fn admit(&self, _: &Identity) -> Result<(), Refusal> {
         Ok(())
     }
 
-    async fn answer(&self, _: NodeId, _: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
+    async fn handle_request(&self, _: NodeId, _: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
         let request = PeerRequest::decode(&payload).ok()?;
         self.asked.fetch_add(1, Relaxed);
         sleep(Duration::from_millis(self.delay_ms.load(Relaxed))).await;
         let reply = self.ring.serve(request, Instant::now() + PATIENCE).await;
-        Some(self.node.mark(reply).to_vec())
+        Some(self.node.replica().wrap_reply(reply).to_vec())
     }
 }
 
@@ -98,7 +98,7 @@ pub(crate) async fn cluster(replicas: usize, config: ServerConfig) -> Vec<Member
         settings.engine.clock = Arc::new(Ahead(u64::from(at) * SKEW_MS));
         let node = Node::open(settings).unwrap();
         let identity = node.identity();
-        joins = Some(Fixed::new(identity.ring, *identity.cursor_secret()));
+        joins = Some(ClusterParams::new(identity.ring, *identity.cursor_secret()));
         let running = Running::over(node, directory, config.clone());
         members.push(Member::listen(at.into(), running).await);
     }
@@ -161,13 +161,13 @@ impl Member {
         let others = members.iter().enumerate().skip(1).map(node);
         let topology = settled(origin, others.collect(), replicas);
         let view = Arc::new(View::new(&topology));
-        self.running.node.set_view(view).unwrap();
+        self.running.node.placement().set_view(view).unwrap();
     }
 
     fn meet(&self, members: &[Self]) {
         let peers = Peers::new(peer_config(0, self.id));
         for other in members.iter().filter(|other| other.id != self.id) {
-            peers.set(other.id, &other.peer_address.to_string());
+            peers.set_address(other.id, &other.peer_address.to_string());
         }
         self.running.ring.connect(Arc::new(peers));
     }

@@ -182,7 +182,7 @@ async fn stopping_answers_what_was_asked_and_closes_the_rest() {
             key: n.to_string().into(),
         };
         let reply = node
-            .step(node.now(), ringwood_node::Consistency::default(), request)
+            .execute(node.now(), ringwood_node::Consistency::default(), request)
             .wait()
             .unwrap();
         let ringwood_node::Reply::Key(ringwood_node::KeyReply::Entry(entry)) = reply else {

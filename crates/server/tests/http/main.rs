@@ -24,7 +24,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ringwood_node::{Node, NodeConfig};
-use ringwood_server::{Ring, Server, ServerConfig};
+use ringwood_server::{ReplicationDriver, Server, ServerConfig};
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -41,7 +41,7 @@ pub(crate) fn settings(directory: &TempDir) -> NodeConfig {
 pub(crate) struct Running {
     pub(crate) address: SocketAddr,
     pub(crate) node: Node,
-    pub(crate) ring: Arc<Ring>,
+    pub(crate) ring: Arc<ReplicationDriver>,
     stop: oneshot::Sender<()>,
     served: JoinHandle<usize>,
     pub(crate) directory: TempDir,
@@ -64,7 +64,7 @@ impl Running {
     pub(crate) fn over(node: Node, directory: TempDir, mut config: ServerConfig) -> Self {
         config.listen.set_port(0);
         let server = Server::bind(config, node.clone()).unwrap();
-        let (address, ring) = (server.address(), Arc::clone(server.ring()));
+        let (address, ring) = (server.address(), Arc::clone(server.replication()));
         let (stop, stopped) = oneshot::channel();
         let served = tokio::spawn(server.serve(async {
             let _ = stopped.await;

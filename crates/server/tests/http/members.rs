@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_env::SystemRandom;
-use ringwood_node::{AskReport, Node, Stopped};
+use ringwood_node::{Node, ReportRequest, StopReason};
 use ringwood_protocol::topology::{Command, Settings};
 use ringwood_server::peers::{PeerConfig, Peers};
 use ringwood_server::{JoinError, Joining, Member, MemberConfig, PeerSecret, Server, ServerConfig};
@@ -73,16 +73,16 @@ impl Whole {
         let runtime = builder.worker_threads(2).enable_all().build().unwrap();
         let started = runtime.spawn(async move {
             let joining = begin(config, true).await.unwrap();
-            settings.joins = joining.fixed();
+            settings.joins = joining.cluster_params();
             let node = Node::open(settings).unwrap();
             let server = Server::bind(server, node.clone()).unwrap();
-            let member = joining.member(&node, server.ring()).await.unwrap();
-            server.enter(member.clone());
+            let member = joining.member(&node, server.replication()).await.unwrap();
+            server.set_member(member.clone());
             let address = server.address();
             tokio::spawn(server.serve(std::future::pending()));
-            timeout(PATIENCE, member.has_heard()).await.unwrap();
+            timeout(PATIENCE, member.wait_for_topology()).await.unwrap();
             let me = node.identity().node;
-            let known = member.look(move |cluster| cluster.topology()?.node(me).cloned());
+            let known = member.inspect(move |cluster| cluster.topology()?.node(me).cloned());
             let peer_address = known.await.flatten().unwrap().peer_address;
             (address, peer_address, member)
         });
@@ -126,7 +126,7 @@ impl Whole {
         }
     }
 
-    async fn stopped(&self) -> Stopped {
+    async fn stopped(&self) -> StopReason {
         let stopped = timeout(PATIENCE, self.member.stopped());
         stopped.await.expect("it stops")
     }
@@ -161,7 +161,7 @@ async fn only_who_knows_the_secret_joins() {
     let first = Whole::with(knowing(secret, "n1", None), ServerConfig::default()).await;
     for guess in [None, Some(&b"what a stranger guesses"[..])] {
         let refused = begin(knowing(guess, "n2", Some(&first)), true).await.err();
-        assert!(matches!(refused, Some(JoinError::Stranger { .. })));
+        assert!(matches!(refused, Some(JoinError::Handshake { .. })));
     }
     Whole::with(knowing(secret, "n2", Some(&first)), ServerConfig::default()).await;
 }
@@ -179,7 +179,7 @@ async fn a_store_of_its_own_joins_nobody_and_founds_nothing() {
     let (first, alone) = (Whole::start("n1", None).await, Running::start().await);
     let joining = begin(config("n2", Some(&first)), false).await.unwrap();
     let refused = joining.member(&alone.node, &alone.ring).await;
-    assert!(matches!(refused, Err(JoinError::OwnData)));
+    assert!(matches!(refused, Err(JoinError::StandaloneData)));
 }
 
 #[tokio::test]
@@ -217,7 +217,7 @@ async fn the_first_counts_of_a_cluster_may_come_together() {
 async fn peers_5_a_member_stops_once_another_has_met_a_later_start_of_it() {
     let first = Whole::start("n1", None).await;
     let second = Whole::start("n2", Some(&first)).await;
-    let identity = second.member.look(|cluster| Identity {
+    let identity = second.member.inspect(|cluster| Identity {
         cluster: cluster.cluster_id(),
         node: Some(cluster.id()),
         name: "n2".to_owned(),
@@ -233,18 +233,21 @@ async fn peers_5_a_member_stops_once_another_has_met_a_later_start_of_it() {
     };
     let random = Arc::new(SystemRandom);
     let later = Peers::new(PeerConfig { local, random });
-    let to = first.member.look(|cluster| cluster.id()).await.unwrap();
-    later.set(to, &first.peer_address);
+    let to = first.member.inspect(|cluster| cluster.id()).await.unwrap();
+    later.set_address(to, &first.peer_address);
     let until = Instant::now() + PATIENCE;
-    later.ask(to, &AskReport, until).await.unwrap();
-    assert_eq!(second.stopped().await, Stopped::Superseded { generation });
+    later.call(to, &ReportRequest, until).await.unwrap();
+    assert_eq!(
+        second.stopped().await,
+        StopReason::Superseded { generation }
+    );
 }
 
 #[tokio::test]
 async fn a_member_stops_whose_part_in_the_cluster_has_panicked() {
     let first = Whole::start("n1", None).await;
-    let looked: Option<()> = first.member.look(|_| panic!("a defect")).await;
-    assert_eq!((looked, first.stopped().await), (None, Stopped::Broken));
+    let looked: Option<()> = first.member.inspect(|_| panic!("a defect")).await;
+    assert_eq!((looked, first.stopped().await), (None, StopReason::Broken));
 }
 
 #[tokio::test]
@@ -322,7 +325,7 @@ async fn a_change_that_is_refused_halfway_is_not_denied() {
     first.must("settings", json!({"replicas": 1})).await;
     let before = first
         .member
-        .look(|cluster| *cluster.topology().unwrap().settings());
+        .inspect(|cluster| *cluster.topology().unwrap().settings());
     let before = before.await.unwrap();
     let after = Settings {
         replicas: 2,
@@ -330,7 +333,7 @@ async fn a_change_that_is_refused_halfway_is_not_denied() {
     };
     // The node is held up, so that it rehearses the removal before it hears that one node is too few.
     let (go_on, held) = std::sync::mpsc::channel::<()>();
-    let hold = first.member.look(move |_| held.recv().ok());
+    let hold = first.member.inspect(move |_| held.recv().ok());
     let remove = first.change("remove", json!({"node": "n2"}));
     let meanwhile = async {
         sleep(Duration::from_millis(200)).await;

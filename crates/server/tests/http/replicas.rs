@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ringwood_node::{Consistency, DEFAULT_NAMESPACE, Put, Request, Step};
+use ringwood_node::{Consistency, DEFAULT_NAMESPACE, Execution, Put, Request};
 use ringwood_server::{Limits, ServerConfig};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
@@ -261,7 +261,8 @@ async fn ring_3_a_write_reaches_all_replicas_without_its_client() {
             put,
             durability: None,
         };
-        let Step::Replicated(request) = node.step(node.now(), Consistency::default(), request)
+        let Execution::ReplicatedKey(request) =
+            node.execute(node.now(), Consistency::default(), request)
         else {
             panic!("it has replicas");
         };

@@ -321,7 +321,7 @@ async fn three_nodes_keep_and_count_what_each_of_them_was_told() {
                 conflicts,
                 ..ringwood_node::Policy::default()
             };
-            node.create_namespace(name, policy).unwrap();
+            node.namespace_admin().create(name, policy).unwrap();
         }
     }
     let writes = members.iter().enumerate().map(|(at, member)| async move {

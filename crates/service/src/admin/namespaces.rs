@@ -74,7 +74,7 @@ impl<'a> Namespaces<'a> {
         limit: usize,
         cursor: Option<&str>,
     ) -> Result<NamespaceList<Policy>> {
-        let page = self.backend.node.namespaces(limit, cursor)?;
+        let page = self.backend.node.namespace_admin().list(limit, cursor)?;
         let replicas = self.replication_factor().await;
         let namespaces = page
             .namespaces
@@ -120,8 +120,10 @@ impl<'a> Namespaces<'a> {
         let (node, owned_name) = (self.backend.node.clone(), name.to_owned());
         let namespace = match self.backend.member() {
             None => {
-                self.change_locally(context, move || node.update_namespace(&owned_name, &change))
-                    .await?
+                self.change_locally(context, move || {
+                    node.namespace_admin().update(&owned_name, &change)
+                })
+                .await?
             }
             Some(member) => {
                 let command =
@@ -141,7 +143,7 @@ impl<'a> Namespaces<'a> {
         let (node, name) = (self.backend.node.clone(), name.to_owned());
         match self.backend.member() {
             None => {
-                self.change_locally(context, move || node.drop_namespace(&name))
+                self.change_locally(context, move || node.namespace_admin().remove(&name))
                     .await
             }
             Some(member) => {
@@ -233,7 +235,9 @@ impl<'a> Namespaces<'a> {
         let node = self.backend.node.clone();
         let Some(member) = self.backend.member() else {
             return self
-                .change_locally(context, move || node.create_namespace(&name, policy))
+                .change_locally(context, move || {
+                    node.namespace_admin().create(&name, policy)
+                })
                 .await;
         };
         let new_name = name.clone();
@@ -261,7 +265,7 @@ impl<'a> Namespaces<'a> {
         command: impl FnOnce(&Cluster) -> Result<Command, NodeError> + Send + 'static,
     ) -> Result<()> {
         let stopping = || ServiceError::new(Code::Unavailable, "this node is stopping");
-        let command = member.look(command).await.ok_or_else(stopping)??;
+        let command = member.inspect(command).await.ok_or_else(stopping)??;
         let context = RequestContext {
             deadline: context.deadline.restarted(),
             ..*context
@@ -277,7 +281,7 @@ impl<'a> Namespaces<'a> {
             return 1;
         };
         let replicas = |cluster: &Cluster| Some(cluster.topology()?.settings().replicas);
-        member.look(replicas).await.flatten().unwrap_or(1)
+        member.inspect(replicas).await.flatten().unwrap_or(1)
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use ringwood_api::json::{LoadRow, PlanReply, PlannedMove};
 use ringwood_protocol::topology::placement::{Goal, Shortage};
-use ringwood_protocol::topology::{Plan, Why};
+use ringwood_protocol::topology::{MoveReason, Plan};
 use ringwood_types::{Epoch, NodeId};
 
 use super::snapshot::ClusterSnapshot;
@@ -83,14 +83,14 @@ pub(super) fn describe(snapshot: &ClusterSnapshot, plan: &Plan) -> PlanReply {
     }
 }
 
-const fn reason(why: Why) -> &'static str {
+const fn reason(why: MoveReason) -> &'static str {
     match why {
-        Why::Missing => "missing",
-        Why::Leaves => "leaves",
-        Why::Dead => "dead",
-        Why::Joins => "joins",
-        Why::Zone => "zone",
-        Why::Balance => "balance",
-        Why::Surplus => "surplus",
+        MoveReason::Missing => "missing",
+        MoveReason::Leaves => "leaves",
+        MoveReason::Dead => "dead",
+        MoveReason::Joins => "joins",
+        MoveReason::Zone => "zone",
+        MoveReason::Balance => "balance",
+        MoveReason::Surplus => "surplus",
     }
 }

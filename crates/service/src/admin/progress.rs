@@ -6,28 +6,31 @@
 use std::collections::BTreeMap;
 
 use ringwood_api::json::{MoveRow, MovesReply, Progress};
-use ringwood_node::{Fill, Filled, Report};
+use ringwood_node::{InboundStream, NodeReport, StreamTotals};
 use ringwood_protocol::topology::{Partition, Stage};
 use ringwood_types::{NodeId, PartitionId};
 
 use super::snapshot::ClusterSnapshot;
 
 /// Combines the topology's moves with the streams in the nodes' `reports`.
-pub(super) fn moves(snapshot: &ClusterSnapshot, reports: BTreeMap<NodeId, Report>) -> MovesReply {
-    let sum = |field: fn(Filled) -> u64| {
+pub(super) fn moves(
+    snapshot: &ClusterSnapshot,
+    reports: BTreeMap<NodeId, NodeReport>,
+) -> MovesReply {
+    let sum = |field: fn(StreamTotals) -> u64| {
         reports
             .values()
-            .map(|report| field(report.filled))
+            .map(|report| field(report.stream_totals))
             .fold(0, u64::saturating_add)
     };
-    let totals = Filled {
+    let totals = StreamTotals {
         partitions: sum(|totals| totals.partitions),
         len: sum(|totals| totals.len),
         rate: sum(|totals| totals.rate),
     };
-    let streams: Vec<Fill> = reports
+    let streams: Vec<InboundStream> = reports
         .into_values()
-        .flat_map(|report| report.fills)
+        .flat_map(|report| report.streams)
         .collect();
     let rows = snapshot
         .moving_partitions()
@@ -51,19 +54,19 @@ fn move_row(
     snapshot: &ClusterSnapshot,
     id: PartitionId,
     partition: &Partition,
-    streams: &[Fill],
+    streams: &[InboundStream],
 ) -> MoveRow {
-    let streams: Vec<Fill> = streams
+    let streams: Vec<InboundStream> = streams
         .iter()
         .filter(|stream| stream.partition == id)
         .copied()
         .collect();
-    let totals = Filled {
+    let totals = StreamTotals {
         rate: streams
             .iter()
             .map(|stream| stream.rate)
             .fold(0, u64::saturating_add),
-        ..Filled::default()
+        ..StreamTotals::default()
     };
     let transition = partition.transition.as_ref();
     let joins = transition.and_then(|transition| transition.joins);
@@ -89,8 +92,8 @@ fn move_row(
 
 /// Estimates progress from the `totals` of completed streams, the running `streams`, and the
 /// number of `queued` replicas. Returns `None` if no stream is running.
-fn estimate(totals: Filled, streams: &[Fill], queued: usize) -> Option<Progress> {
-    let sum = |field: &dyn Fn(&Fill) -> Option<u64>| {
+fn estimate(totals: StreamTotals, streams: &[InboundStream], queued: usize) -> Option<Progress> {
+    let sum = |field: &dyn Fn(&InboundStream) -> Option<u64>| {
         streams
             .iter()
             .filter_map(field)
@@ -117,14 +120,14 @@ mod tests {
 
     #[test]
     fn partitions_of_unknown_size_are_estimated_at_the_mean() {
-        let fill = |len, left| Fill {
+        let fill = |len, left| InboundStream {
             partition: PartitionId::new(0),
             len,
             rate: 10,
             left,
         };
         let fills = [fill(100, None), fill(400, Some(600))];
-        let filled = |partitions| Filled {
+        let filled = |partitions| StreamTotals {
             partitions,
             len: 1000 * partitions,
             rate: 20,

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use ringwood_api::json::RepairReply;
-use ringwood_node::HandOver;
+use ringwood_node::HintDelivery;
 use ringwood_types::{NodeId, PartitionId};
 use tokio::task::JoinSet;
 
@@ -31,12 +31,12 @@ pub(super) async fn start(backend: &Backend, context: &RequestContext<'_>) -> Re
             let member = member.clone();
             requests.spawn(async move {
                 for partition in partitions {
-                    let hints_lost = HandOver {
+                    let hints_lost = HintDelivery {
                         epoch,
                         partition,
                         hints: Vec::new(),
                     };
-                    if !member.hand_over(node, hints_lost, until).await {
+                    if !member.deliver_hints(node, hints_lost, until).await {
                         return Some(node);
                     }
                 }

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use ringwood_api::error::Code;
 use ringwood_env::UnixMillis;
-use ringwood_node::{Awaited, Backlog, Cluster, Report, Site};
+use ringwood_node::{Cluster, NodeInfo, NodeReport, RepairBacklog, StartupBlocker};
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Members;
-use ringwood_protocol::swim::{Brake, State};
+use ringwood_protocol::swim::{FailureGuard, State};
 use ringwood_protocol::topology::{self, NodeState, Partition, Refused, Topology};
 use ringwood_types::{NodeId, PartitionId};
 
@@ -27,11 +27,11 @@ pub(super) struct ClusterSnapshot {
     /// The latest known voters and learners of the metadata group.
     pub(super) raft_members: Members,
     /// The condition that keeps this node from serving data after a start.
-    pub(super) startup_blocker: Option<Awaited>,
+    pub(super) startup_blocker: Option<StartupBlocker>,
     /// The reason why this node has suspended automatic failure declaration.
-    pub(super) failure_guard: Option<Brake>,
+    pub(super) failure_guard: Option<FailureGuard>,
     /// The pending hints, repairs and scrubs of this node.
-    pub(super) backlog: Backlog,
+    pub(super) backlog: RepairBacklog,
     /// The time since the latest anti-entropy repair of each local partition.
     pub(super) repair_ages: BTreeMap<PartitionId, Duration>,
     /// The number of keys that this node received through anti-entropy repair.
@@ -65,7 +65,7 @@ impl ClusterSnapshot {
             return Ok(Self::of_standalone(backend, local));
         };
         let (now, time) = (backend.node.now(), member.time());
-        let snapshot = member.look(move |cluster| Self::of_member(cluster, now, time, local));
+        let snapshot = member.inspect(move |cluster| Self::of_member(cluster, now, time, local));
         snapshot.await.flatten().ok_or_else(|| {
             let detail = "this node has not received the cluster topology, or has left the cluster";
             ServiceError::new(Code::Unavailable, detail)
@@ -96,8 +96,8 @@ impl ClusterSnapshot {
             topology: cluster.topology()?.clone(),
             leader: status.leader,
             raft_members: status.members,
-            startup_blocker: cluster.awaits(),
-            failure_guard: cluster.brake(),
+            startup_blocker: cluster.startup_blocker(),
+            failure_guard: cluster.failure_guard(),
             backlog: cluster.backlog(time),
             repair_ages: cluster.repair_ages(time).collect(),
             keys_repaired: cluster.keys_repaired(),
@@ -108,7 +108,7 @@ impl ClusterSnapshot {
 
     fn of_standalone(backend: &Backend, local: MemberLiveness) -> Self {
         let me = backend.node.identity().node;
-        let site = Site {
+        let site = NodeInfo {
             name: format!("node-{me}"),
             peer_address: String::new(),
             client_address: String::new(),
@@ -116,12 +116,12 @@ impl ClusterSnapshot {
             weight: 100,
         };
         Self {
-            topology: Cluster::of_one(&backend.node, &site),
+            topology: Cluster::standalone_topology(&backend.node, &site),
             leader: Some(me),
             raft_members: Members::of_voters([me]),
             startup_blocker: None,
             failure_guard: None,
-            backlog: Backlog::default(),
+            backlog: RepairBacklog::default(),
             repair_ages: BTreeMap::new(),
             keys_repaired: 0,
             liveness: BTreeMap::from([(me, local)]),
@@ -130,7 +130,7 @@ impl ClusterSnapshot {
     }
 
     /// Requests a status report from each healthy node. A standalone node has no reports.
-    pub(super) async fn reports(&self, backend: &Backend) -> BTreeMap<NodeId, Report> {
+    pub(super) async fn reports(&self, backend: &Backend) -> BTreeMap<NodeId, NodeReport> {
         let Some(member) = backend.member() else {
             return BTreeMap::new();
         };

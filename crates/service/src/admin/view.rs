@@ -7,7 +7,7 @@ use ringwood_api::json::{
     ClusterReply, MovesReply, NodeRow, NodesReply, PartitionRow, PartitionsReply, SettingsReply,
     WhereReply,
 };
-use ringwood_node::{Backlog, Report};
+use ringwood_node::{NodeReport, RepairBacklog};
 use ringwood_protocol::swim::State;
 use ringwood_protocol::topology::{self, Partition};
 use ringwood_types::{NodeId, PartitionId};
@@ -41,7 +41,9 @@ impl<'a> ClusterView<'a> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
         let reports = snapshot.reports(self.backend).await;
         let backlogs = reports.values().map(|report| report.backlog);
-        let backlog = backlogs.reduce(Backlog::and).unwrap_or(snapshot.backlog);
+        let backlog = backlogs
+            .reduce(RepairBacklog::and)
+            .unwrap_or(snapshot.backlog);
         Ok(summarize(&snapshot, backlog, reports.len().max(1)))
     }
 
@@ -100,7 +102,7 @@ impl<'a> ClusterView<'a> {
 /// Builds the summary from a `backlog` that covers `nodes_reporting` nodes.
 pub(super) fn summarize(
     snapshot: &ClusterSnapshot,
-    backlog: Backlog,
+    backlog: RepairBacklog,
     nodes_reporting: usize,
 ) -> ClusterReply {
     let topology = &snapshot.topology;
@@ -129,8 +131,8 @@ pub(super) fn summarize(
         hint_age_seconds: backlog.hint_age,
         hints_dropped: backlog.hints_dropped,
         repair_age_seconds: backlog.repair_age,
-        scrub_age_seconds: backlog.audit_age,
-        audit_age_seconds: backlog.audit_age,
+        scrub_age_seconds: backlog.scrub_age,
+        audit_age_seconds: backlog.scrub_age,
         keys_disputed: backlog.keys_disputed,
         leader: snapshot.leader.map(|leader| snapshot.name(leader)),
         awaits: blocker.map(|blocker| snapshot.with_names(&blocker.to_string())),
@@ -174,9 +176,9 @@ fn node_row(
     snapshot: &ClusterSnapshot,
     node: &topology::Node,
     load: Load,
-    report: Option<&Report>,
+    report: Option<&NodeReport>,
 ) -> NodeRow {
-    let trouble = report.and_then(|report| report.trouble.as_ref());
+    let trouble = report.and_then(|report| report.problem.as_ref());
     let liveness = snapshot.liveness.get(&node.id);
     let reason = liveness.map_or("committed by the metadata group", |liveness| {
         &liveness.reason

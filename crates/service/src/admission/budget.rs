@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-use crate::admission::Counted;
+use crate::admission::GaugeGuard;
 
 /// A fixed number of bytes from which requests reserve.
 #[derive(Debug)]
@@ -22,8 +22,7 @@ pub struct Budget {
 
 /// Bytes reserved from a [`Budget`] until this value is dropped.
 #[derive(Debug)]
-// rename: Reservation
-pub struct Share(OwnedSemaphorePermit);
+pub struct Reservation(OwnedSemaphorePermit);
 
 impl Budget {
     /// Creates a budget of `capacity` bytes, capped at `u32::MAX`.
@@ -39,25 +38,25 @@ impl Budget {
 
     /// Reserves `len` bytes, or the whole budget if `len` exceeds it. Returns `None` if the bytes
     /// are not free.
-    pub fn try_take(&self, len: usize) -> Option<Share> {
+    pub fn try_take(&self, len: usize) -> Option<Reservation> {
         let taken = Arc::clone(&self.bytes).try_acquire_many_owned(self.clamp(len));
-        taken.ok().map(Share)
+        taken.ok().map(Reservation)
     }
 
     /// Like [`Budget::try_take`], but waits for the bytes. Returns `None` if `until` passes first.
-    pub async fn take(&self, len: usize, until: Instant) -> Option<Share> {
+    pub async fn take(&self, len: usize, until: Instant) -> Option<Reservation> {
         if let Some(share) = self.try_take(len) {
             return Some(share);
         }
-        let _waiting = Counted::below(&self.waiting, usize::MAX);
+        let _waiting = GaugeGuard::below(&self.waiting, usize::MAX);
         let taken = Arc::clone(&self.bytes).acquire_many_owned(self.clamp(len));
-        timeout_at(until, taken).await.ok()?.ok().map(Share)
+        timeout_at(until, taken).await.ok()?.ok().map(Reservation)
     }
 
     /// Enlarges a reservation by `by` bytes. Returns `false` if `until` passes first.
-    pub async fn grow(&self, share: &mut Option<Share>, by: usize, until: Instant) -> bool {
+    pub async fn grow(&self, share: &mut Option<Reservation>, by: usize, until: Instant) -> bool {
         // A reservation never grows beyond the whole budget.
-        let held = share.as_ref().map_or(0, Share::len);
+        let held = share.as_ref().map_or(0, Reservation::len);
         let by = by.min((self.capacity as usize).saturating_sub(held));
         match (self.take(by, until).await, share) {
             (None, _) => false,
@@ -87,7 +86,7 @@ impl Budget {
     }
 }
 
-impl Share {
+impl Reservation {
     /// Returns the number of reserved bytes.
     #[must_use]
     #[allow(clippy::len_without_is_empty, reason = "a size, not a collection")]
@@ -141,11 +140,11 @@ mod tests {
         assert!(budget.grow(&mut share, 50, soon()).await);
         assert!(budget.grow(&mut share, 20, soon()).await);
         assert!(!budget.grow(&mut share, 20, soon()).await, "others hold it");
-        assert_eq!(share.as_ref().map(Share::len), Some(70));
+        assert_eq!(share.as_ref().map(Reservation::len), Some(70));
         drop(other);
         assert!(budget.grow(&mut share, 500, soon()).await);
         assert!(budget.grow(&mut share, 500, soon()).await, "it has all");
-        assert_eq!(share.as_ref().map(Share::len), Some(100));
+        assert_eq!(share.as_ref().map(Reservation::len), Some(100));
     }
 
     #[tokio::test(start_paused = true)]

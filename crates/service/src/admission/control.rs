@@ -9,7 +9,7 @@ use ringwood_api::error::Code;
 use ringwood_node::Node;
 
 use super::deadline::Deadline;
-use super::gauge_guard::Counted;
+use super::gauge_guard::GaugeGuard;
 use super::limits::Limits;
 use crate::error::{Result, ServiceError};
 
@@ -22,7 +22,7 @@ pub(crate) struct Admission {
 /// Counts one request as in flight until it is dropped.
 #[must_use]
 pub struct RequestPermit<'a> {
-    _guard: Counted<'a>,
+    _guard: GaugeGuard<'a>,
 }
 
 impl Admission {
@@ -36,7 +36,7 @@ impl Admission {
     /// Takes a permit, or returns `OVERLOADED` if the in-flight limit is reached.
     pub(crate) fn admit(&self) -> Result<RequestPermit<'_>> {
         let limit = self.limits.requests;
-        match Counted::below(&self.in_flight, limit) {
+        match GaugeGuard::below(&self.in_flight, limit) {
             Some(guard) => Ok(RequestPermit { _guard: guard }),
             None => {
                 let detail =

@@ -3,10 +3,9 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// Adds one to a gauge for as long as it exists.
-// rename: GaugeGuard
-pub struct Counted<'a>(&'a AtomicUsize);
+pub struct GaugeGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Counted<'a> {
+impl<'a> GaugeGuard<'a> {
     /// Increments `gauge`. Returns `None`, and undoes the increment, if it had reached `limit`.
     pub fn below(gauge: &'a AtomicUsize, limit: usize) -> Option<Self> {
         let guard = Self(gauge);
@@ -14,7 +13,7 @@ impl<'a> Counted<'a> {
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for GaugeGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
     }

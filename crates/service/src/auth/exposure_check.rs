@@ -7,8 +7,7 @@ use std::net::SocketAddr;
 
 /// A port that would give other machines full access without authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-// rename: ExposedPort
-pub enum OpenPort {
+pub enum ExposedPort {
     /// The port for clients.
     #[error(
         "refusing to serve on {0} without authentication: other machines could read and write all \
@@ -25,7 +24,7 @@ pub enum OpenPort {
     Peers(SocketAddr),
 }
 
-impl OpenPort {
+impl ExposedPort {
     /// Checks that the port may be opened.
     ///
     /// # Errors

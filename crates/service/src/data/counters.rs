@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_api::error::{Code, Outcome};
-use ringwood_node::{Answered, ConflictPolicy, Consistency, Namespace, Request};
+use ringwood_node::{ConflictPolicy, Consistency, Namespace, ReplicaAcks, Request};
 use ringwood_types::Incarnation;
 
 use super::kv::{Kv, WriteOptions};
@@ -51,7 +51,7 @@ pub enum Counter {
         /// The replica that a client should name in its next increment.
         actor: Option<Incarnation>,
         /// The replicas that responded.
-        acks: Answered,
+        acks: ReplicaAcks,
     },
     /// The counter was never incremented, or was deleted.
     Missing(Missing),
@@ -79,7 +79,7 @@ impl<'a> Counters<'a> {
         };
         let node = &self.backend.node;
         let step = node.get(consistency, &namespace, key);
-        let actor = node.actor(&namespace, key);
+        let actor = node.placement().actor(&namespace, key);
         let reply = self.backend.complete(step, &context.deadline).await?;
         Counter::new(Lookup::from_reply(reply)?, actor)
     }
@@ -103,9 +103,9 @@ impl<'a> Counters<'a> {
             return Err(ServiceError::new(Code::JsonInvalid, detail));
         }
         let namespace = self.namespace_for_write(context, namespace).await?;
-        let next_actor = self.backend.node.actor(&namespace, &key);
+        let next_actor = self.backend.node.placement().actor(&namespace, &key);
         let may_be_retry = id.is_some();
-        let request = Request::Count {
+        let request = Request::Increment {
             namespace,
             key,
             by,

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_node::{
-    BatchItem, Consistency, DEFAULT_NAMESPACE, Durability, Namespace, Put, Reply, Request, Scan,
-    Step,
+    BatchItem, Consistency, DEFAULT_NAMESPACE, Durability, Execution, Namespace, Put, Reply,
+    Request, Scan,
 };
 
 use super::results::{BatchResults, ItemResult, Lookup, ScanPage, Written};
@@ -45,7 +45,7 @@ pub enum Read {
 }
 
 /// The remaining work of a read.
-pub struct PendingRead(Step);
+pub struct PendingRead(Execution);
 
 impl<'a> Kv<'a> {
     pub(crate) fn new(backend: &'a Backend) -> Self {
@@ -84,7 +84,7 @@ impl<'a> Kv<'a> {
         let node = &self.backend.node;
         let name = namespace.unwrap_or(DEFAULT_NAMESPACE);
         match node.in_namespace(name, |namespace| node.get(consistency, namespace, key))? {
-            Step::Reply(reply) => Ok(Read::Ready(Lookup::from_reply(reply?)?)),
+            Execution::Reply(reply) => Ok(Read::Ready(Lookup::from_reply(reply?)?)),
             step => Ok(Read::Pending(PendingRead(step))),
         }
     }
@@ -159,7 +159,7 @@ impl<'a> Kv<'a> {
     ) -> Result<ScanPage> {
         let node = &self.backend.node;
         let now = node.now();
-        let step = node.step(now, consistency, Request::Scan { namespace, scan });
+        let step = node.execute(now, consistency, Request::Scan { namespace, scan });
         match self.backend.complete(step, &context.deadline).await? {
             Reply::Page(page) => Ok(ScanPage { page, now }),
             _ => Err(ServiceError::unexpected_reply()),
@@ -233,7 +233,7 @@ impl<'a> Kv<'a> {
         let node = &self.backend.node;
         Admission::throttle_write(node, deadline).await;
         let now = node.now();
-        let step = node.step(now, options.consistency, request);
+        let step = node.execute(now, options.consistency, request);
         Ok((self.backend.complete(step, deadline).await?, now))
     }
 }

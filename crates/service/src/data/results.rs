@@ -5,7 +5,7 @@
 
 use ringwood_api::json::WriteStatus;
 use ringwood_env::UnixMillis;
-use ringwood_node::{Answered, Entry, KeyReply, Page, Reply};
+use ringwood_node::{Entry, KeyReply, Page, ReplicaAcks, Reply};
 use ringwood_types::{ContextToken, Version};
 
 use crate::error::{Result, ServiceError};
@@ -27,7 +27,7 @@ pub struct Missing {
     /// The causal context of a deleted key. A write with this context supersedes the delete.
     pub context: Option<ContextToken>,
     /// The replicas that responded.
-    pub acks: Answered,
+    pub acks: ReplicaAcks,
 }
 
 /// An acknowledged put or delete.
@@ -42,7 +42,7 @@ pub struct Written {
     /// The expiry time of the stored value.
     pub expires_at: Option<UnixMillis>,
     /// The replicas that acknowledged the write.
-    pub acks: Answered,
+    pub acks: ReplicaAcks,
 }
 
 /// One page of a scan.

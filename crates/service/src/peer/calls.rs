@@ -111,7 +111,7 @@ impl Calls {
 /// Returns the failure for a request that will get no response.
 fn failure(is_sent: bool) -> Failure {
     match is_sent {
-        true => Failure::Silent,
+        true => Failure::NoResponse,
         false => Failure::Unreachable,
     }
 }
@@ -149,7 +149,7 @@ mod tests {
         assert!(!answer(caller.number), "it is not sent yet");
         assert!(!answer(caller.number + 1), "nobody has asked that");
         assert!(calls.mark_sent(caller.number));
-        assert_eq!(caller.cancel(), Some(Failure::Silent));
+        assert_eq!(caller.cancel(), Some(Failure::NoResponse));
         assert!(answer(caller.number), "it breaks no connection");
     }
 }

@@ -7,7 +7,7 @@ use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::View;
 use ringwood_types::NodeId;
 use ringwood_wire::frame::Class;
-use ringwood_wire::{Encoded, Kind, Question};
+use ringwood_wire::{Encoded, Kind, RpcRequest};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -56,8 +56,7 @@ impl Peers {
     ///
     /// # Panics
     /// Outside of a tokio runtime.
-    // rename: set_address
-    pub fn set(&self, node: NodeId, address: &str) {
+    pub fn set_address(&self, node: NodeId, address: &str) {
         let mut nodes = self.nodes.write().unwrap_or_else(PoisonError::into_inner);
         if nodes
             .get(&node)
@@ -107,8 +106,7 @@ impl Peers {
     ///
     /// # Errors
     /// [`Failure`], which tells whether the node may have received the request.
-    // rename: call
-    pub async fn ask<Q: Question>(
+    pub async fn call<Q: RpcRequest>(
         &self,
         to: NodeId,
         question: &Q,
@@ -124,20 +122,19 @@ impl Peers {
         let link = node.link(Q::KIND);
         let began = Instant::now();
         let answer = link.call(Q::KIND, question.to_vec(), deadline).await;
-        if Q::KIND == Kind::Replica && matches!(answer, Ok(_) | Err(Failure::Silent)) {
+        if Q::KIND == Kind::Replica && matches!(answer, Ok(_) | Err(Failure::NoResponse)) {
             node.latency.add(began.elapsed());
         }
         Q::Answer::decode(&answer?).map_err(|cause| {
             tracing::warn!(node = %to, kind = %Q::ANSWER, %cause, "cannot decode a response from a peer");
             // The node received the request, but its outcome is unknown.
-            Failure::Silent
+            Failure::NoResponse
         })
     }
 
     /// Sends a one-way message without waiting. The message is silently dropped if there is no
     /// connection or the queue is full.
-    // rename: send
-    pub fn tell(&self, to: NodeId, kind: Kind, payload: Vec<u8>) {
+    pub fn send(&self, to: NodeId, kind: Kind, payload: Vec<u8>) {
         if let Some(node) = self.node(to) {
             node.link(kind).send_one_way(kind, payload);
         }
@@ -150,7 +147,7 @@ impl Peers {
             "histogram",
             "Latency of replica requests to other nodes, including requests that timed out.",
         );
-        for member in view.nodes().iter().filter(|one| one.state.lives()) {
+        for member in view.nodes().iter().filter(|one| one.state.is_active()) {
             if let Some(node) = self.node(member.id) {
                 Histogram::render(&[&node.latency], &format!("peer={:?}", member.name), page);
             }

@@ -227,7 +227,7 @@ async fn exchange_handshake(
 
 /// Sends the reason for a refusal, on a best-effort basis.
 async fn send_refusal(write: &mut OwnedWriteHalf, failure: Failure) -> ConnectionError {
-    if let Some(message) = failure.tell() {
+    if let Some(message) = failure.message_to_send() {
         let _ = send_message(write, &message).await;
     }
     failure.into()

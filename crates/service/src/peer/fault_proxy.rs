@@ -34,8 +34,7 @@ const CHUNK_LEN: usize = 64 << 10;
 
 /// The direction from one node to another, by node name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-// rename: Route
-pub struct Way {
+pub struct Route {
     /// The sending node.
     pub from: String,
     /// The receiving node.
@@ -44,28 +43,27 @@ pub struct Way {
 
 /// The set of blocked routes. Clones share the set.
 #[derive(Clone, Debug)]
-// rename: BlockedRoutes
-pub struct Cuts(watch::Sender<Arc<BTreeSet<Way>>>);
+pub struct BlockedRoutes(watch::Sender<Arc<BTreeSet<Route>>>);
 
-impl Default for Cuts {
+impl Default for BlockedRoutes {
     fn default() -> Self {
         Self(watch::Sender::new(Arc::default()))
     }
 }
 
-impl Cuts {
+impl BlockedRoutes {
     /// Blocks exactly these routes and unblocks all others.
-    pub fn set(&self, ways: impl IntoIterator<Item = Way>) {
+    pub fn set(&self, ways: impl IntoIterator<Item = Route>) {
         self.0.send_replace(Arc::new(ways.into_iter().collect()));
     }
 
     /// Returns the blocked routes.
     #[must_use]
-    pub fn get(&self) -> Arc<BTreeSet<Way>> {
+    pub fn get(&self) -> Arc<BTreeSet<Route>> {
         Arc::clone(&self.0.borrow())
     }
 
-    fn gate(&self, way: Way) -> Gate {
+    fn gate(&self, way: Route) -> Gate {
         let cuts = self.0.subscribe();
         Gate { cuts, way }
     }
@@ -73,8 +71,8 @@ impl Cuts {
 
 /// Holds back one direction of a connection while its route is blocked.
 struct Gate {
-    cuts: watch::Receiver<Arc<BTreeSet<Way>>>,
-    way: Way,
+    cuts: watch::Receiver<Arc<BTreeSet<Route>>>,
+    way: Route,
 }
 
 impl Gate {
@@ -94,15 +92,14 @@ impl Gate {
 
 /// The proxy in front of one node's peer port.
 #[derive(Debug)]
-// rename: FaultProxy
-pub struct Between {
+pub struct FaultProxy {
     listener: TcpListener,
     name: String,
     node: SocketAddr,
-    cuts: Cuts,
+    cuts: BlockedRoutes,
 }
 
-impl Between {
+impl FaultProxy {
     /// Binds `address` as the proxy for the node called `name`, which listens on `node`.
     ///
     /// # Errors
@@ -111,7 +108,7 @@ impl Between {
         address: SocketAddr,
         name: impl Into<String>,
         node: SocketAddr,
-        cuts: Cuts,
+        cuts: BlockedRoutes,
     ) -> io::Result<Self> {
         Ok(Self {
             listener: TcpListener::bind(address).await?,
@@ -149,17 +146,17 @@ impl Between {
 }
 
 /// Forwards one connection. When either direction ends, both are closed, as nodes do.
-async fn proxy_connection(dials: TcpStream, to: String, node: SocketAddr, cuts: Cuts) {
+async fn proxy_connection(dials: TcpStream, to: String, node: SocketAddr, cuts: BlockedRoutes) {
     let (mut from_dialler, to_dialler) = split(dials);
     let hello = timeout(handshake::TIMEOUT, read_hello(&mut from_dialler)).await;
     let Ok(Some((from, received))) = hello else {
         return;
     };
-    let mut there = cuts.gate(Way {
+    let mut there = cuts.gate(Route {
         from: from.clone(),
         to: to.clone(),
     });
-    let back = cuts.gate(Way { from: to, to: from });
+    let back = cuts.gate(Route { from: to, to: from });
     there.open().await;
     let Ok(stream) = TcpStream::connect(node).await else {
         return;

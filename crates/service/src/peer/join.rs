@@ -4,7 +4,7 @@
 use ringwood_types::NodeId;
 use ringwood_wire::frame::Frame;
 use ringwood_wire::handshake::Handshake;
-use ringwood_wire::{Encoded, Kind, Question};
+use ringwood_wire::{Encoded, Kind, RpcRequest};
 use tokio::time::{Instant, timeout_at};
 
 use super::PeerConfig;
@@ -17,7 +17,7 @@ use super::connection::{self, Connection, ConnectionError};
 /// # Errors
 /// [`ConnectionError`] if no response arrives. Unless the error occurred while connecting or during
 /// the handshake, the peer may have executed the request.
-pub async fn join_call<Q: Question>(
+pub async fn join_call<Q: RpcRequest>(
     address: &str,
     config: &PeerConfig,
     question: &Q,
@@ -36,7 +36,7 @@ pub async fn node_at(address: &str, config: &PeerConfig) -> Option<NodeId> {
     connection.peer.identity.node
 }
 
-async fn call<Q: Question>(
+async fn call<Q: RpcRequest>(
     address: &str,
     config: &PeerConfig,
     question: &Q,

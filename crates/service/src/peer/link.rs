@@ -103,11 +103,11 @@ impl Link {
             (caller, answered)
         };
         match timeout_at(deadline, &mut answered).await {
-            Ok(answer) => answer.unwrap_or(Err(Failure::Silent)),
+            Ok(answer) => answer.unwrap_or(Err(Failure::NoResponse)),
             Err(_) => match caller.cancel() {
                 Some(failure) => Err(failure),
                 // The response arrived just as the deadline passed.
-                None => answered.await.unwrap_or(Err(Failure::Silent)),
+                None => answered.await.unwrap_or(Err(Failure::NoResponse)),
             },
         }
     }
@@ -336,7 +336,7 @@ async fn receive_responses(
                 // Transport-level errors, which may answer a request of any kind.
                 Kind::NotUnderstood => calls.settle(number, None, Err(Failure::Refused)),
                 Kind::Overloaded => calls.settle(number, None, Err(Failure::Overloaded)),
-                Kind::AnswerDropped => calls.settle(number, None, Err(Failure::Silent)),
+                Kind::AnswerDropped => calls.settle(number, None, Err(Failure::NoResponse)),
                 kind => calls.settle(number, Some(kind), Ok(frame.payload)),
             };
         if !is_expected {

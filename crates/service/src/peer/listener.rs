@@ -41,8 +41,7 @@ const JOIN_REQUEST_LEN_MAX: usize = 16 << 10;
 const PENDING_RESPONSES_MAX: usize = 1024;
 
 /// Handles the messages that a [`PeerListener`] receives.
-// rename: RpcHandler
-pub trait Owner: Send + Sync + 'static {
+pub trait RpcHandler: Send + Sync + 'static {
     /// Decides whether to accept an authenticated peer. A peer without a node id or cluster id is a
     /// new node, which may only send one join request.
     ///
@@ -56,8 +55,7 @@ pub trait Owner: Send + Sync + 'static {
     ///
     /// A response larger than a few KiB is dropped if the peer reads too slowly, and the peer is
     /// notified. Only read-only requests should have responses of that size.
-    // rename: handle_request
-    fn answer(
+    fn handle_request(
         &self,
         from: NodeId,
         kind: Kind,
@@ -66,14 +64,12 @@ pub trait Owner: Send + Sync + 'static {
 
     /// Handles a one-way message, and ignores kinds that it does not use. Must not block, because
     /// the connection reads nothing else meanwhile.
-    // rename: handle_message
-    fn hear(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
+    fn handle_message(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
         let _ = (from, kind, payload);
     }
 
     /// Like [`Self::handle_request`], for the [`Kind::Join`] request of a new node.
-    // rename: handle_join
-    fn join(
+    fn handle_join(
         &self,
         newcomer: &Identity,
         payload: Vec<u8>,
@@ -118,7 +114,7 @@ impl PeerListener {
 
     /// Accepts connections and passes their messages to `handler`. Dropping the future closes all
     /// connections.
-    pub async fn serve<O: Owner>(self, config: PeerConfig, handler: Arc<O>) {
+    pub async fn serve<O: RpcHandler>(self, config: PeerConfig, handler: Arc<O>) {
         let mut connections = JoinSet::new();
         let generations = Arc::new(Generations::default());
         let mut unauthenticated = VecDeque::<oneshot::Sender<()>>::new();
@@ -160,7 +156,7 @@ impl PeerListener {
 }
 
 /// Serves one connection from the handshake to its end, and returns the reason for the end.
-async fn serve_connection<O: Owner>(
+async fn serve_connection<O: RpcHandler>(
     stream: TcpStream,
     evicted: oneshot::Receiver<()>,
     config: &PeerConfig,
@@ -214,7 +210,7 @@ fn member(peer: &Identity) -> Option<NodeId> {
 }
 
 /// Serves the single join request of a new node.
-async fn serve_join<O: Owner>(
+async fn serve_join<O: RpcHandler>(
     connection: Connection,
     handler: &O,
 ) -> Result<ConnectionError, ConnectionError> {
@@ -231,7 +227,7 @@ async fn serve_join<O: Owner>(
     if kind != Kind::Join || head.is_answer || head.request == 0 {
         return Err(ConnectionError::Unexpected(kind));
     }
-    let answer = handler.join(&peer.identity, payload).await;
+    let answer = handler.handle_join(&peer.identity, payload).await;
     let mut bytes = Vec::new();
     response(head.request, kind, answer).write(&mut bytes);
     connection::write(&mut write, &mut bytes).await?;
@@ -239,7 +235,7 @@ async fn serve_join<O: Owner>(
 }
 
 /// Reads and dispatches messages until the connection ends.
-async fn receive<O: Owner>(
+async fn receive<O: RpcHandler>(
     incoming: &mut Incoming,
     (node, peer): (NodeId, &Peer),
     (handler, generations): (&Arc<O>, &Generations),
@@ -273,7 +269,7 @@ async fn receive<O: Owner>(
                 return ConnectionError::Unexpected(kind);
             }
             Ok(kind) if number == 0 => {
-                handler.hear(node, kind, payload);
+                handler.handle_message(node, kind, payload);
                 continue;
             }
             Ok(Kind::Echo) => response(number, Kind::Echo, Some(payload)),
@@ -283,7 +279,7 @@ async fn receive<O: Owner>(
                     // The task continues if the connection breaks. The handler runs to completion,
                     // and the caller treats the outcome as unknown.
                     tokio::spawn(async move {
-                        let answer = handler.answer(node, kind, payload).await;
+                        let answer = handler.handle_request(node, kind, payload).await;
                         let _ = responses
                             .send(reserve_response(number, kind, answer, permit))
                             .await;

@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_env::SystemRandom;
-use ringwood_node::{DiskMark, Found, KeyRequest, Marked, PeerReply, PeerRequest, ReplicaRequest};
+use ringwood_node::{
+    DurableWatermark, KeyRequest, PeerReply, PeerRequest, ReplicaRecord, ReplicaRequest,
+    ReplyEnvelope,
+};
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::{ClusterId, Epoch, NamespaceId, NodeId};
 use ringwood_wire::handshake::{Identity, Local, Refusal, Secret};
@@ -17,7 +20,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Owner, PeerConfig, PeerListener, Peers};
+use super::{PeerConfig, PeerListener, Peers, RpcHandler};
 
 mod limits;
 mod messages;
@@ -56,10 +59,10 @@ fn ask(key: impl Into<Bytes>, request: ReplicaRequest) -> PeerRequest {
     })
 }
 
-fn echo(key: Bytes) -> Marked {
-    Marked {
-        mark: DiskMark::default(),
-        reply: PeerReply::Found(Some(Found {
+fn echo(key: Bytes) -> ReplyEnvelope {
+    ReplyEnvelope {
+        mark: DurableWatermark::default(),
+        reply: PeerReply::Found(Some(ReplicaRecord {
             record: key,
             deadline: None,
         })),
@@ -73,12 +76,12 @@ struct Echoing {
     asked: AtomicUsize,
 }
 
-impl Owner for Echoing {
+impl RpcHandler for Echoing {
     fn admit(&self, _: &Identity) -> Result<(), Refusal> {
         Ok(())
     }
 
-    async fn answer(&self, _: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
+    async fn handle_request(&self, _: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
         if kind != Kind::Replica {
             return None;
         }
@@ -96,7 +99,7 @@ impl Owner for Echoing {
     }
 }
 
-async fn listen(address: &str, handler: &Arc<impl Owner>) -> (SocketAddr, JoinHandle<()>) {
+async fn listen(address: &str, handler: &Arc<impl RpcHandler>) -> (SocketAddr, JoinHandle<()>) {
     let address: SocketAddr = address.parse().unwrap();
     let listener = PeerListener::bind(address).await.unwrap();
     let address = listener.address().unwrap();
@@ -106,7 +109,7 @@ async fn listen(address: &str, handler: &Arc<impl Owner>) -> (SocketAddr, JoinHa
 
 fn peers_of(config: PeerConfig, address: SocketAddr) -> Arc<Peers> {
     let peers = Peers::new(config);
-    peers.set(SERVER, &address.to_string());
+    peers.set_address(SERVER, &address.to_string());
     Arc::new(peers)
 }
 
@@ -117,7 +120,7 @@ fn within(seconds: u64) -> Instant {
 /// Retries a request until the connection is established.
 async fn until_answered(peers: &Peers) {
     let ask = async {
-        while peers.ask(SERVER, &read("k"), within(5)).await != Ok(echo("k".into())) {
+        while peers.call(SERVER, &read("k"), within(5)).await != Ok(echo("k".into())) {
             sleep(Duration::from_millis(10)).await;
         }
     };
@@ -132,7 +135,7 @@ async fn peers_1_thousands_of_calls_get_their_own_answers_once() {
     let (address, _serving) = listen("127.0.0.1:0", &handler).await;
     let peers = peers_of(config(1, 7, Some(b"0123456789abcdef")), address);
     // A node with a secret refuses a node without one.
-    let refused = peers.ask(SERVER, &read("k"), within(5)).await;
+    let refused = peers.call(SERVER, &read("k"), within(5)).await;
     assert_eq!(refused, Err(Failure::Unreachable));
 
     let peers = peers_of(config(1, 7, None), address);
@@ -141,7 +144,7 @@ async fn peers_1_thousands_of_calls_get_their_own_answers_once() {
         let peers = Arc::clone(&peers);
         calls.spawn(async move {
             let key = format!("key {number}");
-            let reply = peers.ask(SERVER, &read(key.clone()), within(60)).await;
+            let reply = peers.call(SERVER, &read(key.clone()), within(60)).await;
             assert_eq!(reply, Ok(echo(key.into())));
         });
         if calls.len() >= 2000 {
@@ -162,11 +165,11 @@ async fn dropped_response_is_not_reported_as_unexecuted() {
     // connection's budget.
     for (mib, failure) in [
         ("24", None),
-        ("26", Some(Failure::Silent)),
-        ("33", Some(Failure::Silent)),
+        ("26", Some(Failure::NoResponse)),
+        ("33", Some(Failure::NoResponse)),
     ] {
         assert_eq!(
-            peers.ask(SERVER, &read(mib), within(60)).await.err(),
+            peers.call(SERVER, &read(mib), within(60)).await.err(),
             failure
         );
     }
@@ -179,15 +182,15 @@ async fn slow_response_delays_no_other_and_times_out() {
     until_answered(&peers).await;
     let slow = tokio::spawn({
         let peers = Arc::clone(&peers);
-        async move { peers.ask(SERVER, &read("slow"), within(2)).await }
+        async move { peers.call(SERVER, &read("slow"), within(2)).await }
     });
     for _ in 0..100 {
         assert_eq!(
-            peers.ask(SERVER, &read("k"), within(5)).await,
+            peers.call(SERVER, &read("k"), within(5)).await,
             Ok(echo("k".into()))
         );
     }
-    assert_eq!(slow.await.unwrap(), Err(Failure::Silent));
+    assert_eq!(slow.await.unwrap(), Err(Failure::NoResponse));
 }
 
 #[tokio::test]
@@ -199,15 +202,15 @@ async fn peers_1_sent_request_has_unknown_outcome_and_the_link_reconnects() {
     let before = handler.asked.load(SeqCst);
     let slow = tokio::spawn({
         let peers = Arc::clone(&peers);
-        async move { peers.ask(SERVER, &read("slow"), within(30)).await }
+        async move { peers.call(SERVER, &read("slow"), within(30)).await }
     });
     while handler.asked.load(SeqCst) == before {
         sleep(Duration::from_millis(5)).await;
     }
     serving.abort();
     let _ = serving.await;
-    assert_eq!(slow.await.unwrap(), Err(Failure::Silent));
-    let reply = peers.ask(SERVER, &read("k"), within(5)).await;
+    assert_eq!(slow.await.unwrap(), Err(Failure::NoResponse));
+    let reply = peers.call(SERVER, &read("k"), within(5)).await;
     assert_eq!(reply, Err(Failure::Unreachable));
     assert_eq!(
         handler.asked.load(SeqCst),
@@ -234,14 +237,14 @@ async fn peers_2_foreign_nodes_are_refused() {
         config(1, 7, Some(b"0123456789abcdef")),
     ] {
         let peers = peers_of(stranger, address);
-        let reply = peers.ask(SERVER, &read("k"), within(5)).await;
+        let reply = peers.call(SERVER, &read("k"), within(5)).await;
         assert_eq!(reply, Err(Failure::Unreachable));
     }
     // A different node than expected listens at the address.
     let peers = Peers::new(config(1, 7, None));
     let other = NodeId::new(3);
-    peers.set(other, &address.to_string());
-    let reply = peers.ask(other, &read("k"), within(5)).await;
+    peers.set_address(other, &address.to_string());
+    let reply = peers.call(other, &read("k"), within(5)).await;
     assert_eq!(reply, Err(Failure::Unreachable));
     assert_eq!(handler.asked.load(SeqCst), 0);
 }
@@ -264,7 +267,7 @@ async fn peers_3_garbage_ends_its_own_connection_only() {
         assert!(ends.is_ok(), "it is closed");
     }
     assert_eq!(
-        peers.ask(SERVER, &read("k"), within(5)).await,
+        peers.call(SERVER, &read("k"), within(5)).await,
         Ok(echo("k".into()))
     );
 }
@@ -275,9 +278,9 @@ async fn peers_1_no_request_is_sent_without_a_handshake() {
     let address = listener.local_addr().unwrap();
     let peers = peers_of(config(1, 7, None), address);
     let soon = Instant::now() + Duration::from_millis(200);
-    let reply = peers.ask(SERVER, &read("k"), soon).await;
+    let reply = peers.call(SERVER, &read("k"), soon).await;
     assert_eq!(reply, Err(Failure::Unreachable));
-    let unknown = peers.ask(NodeId::new(9), &read("k"), within(5)).await;
+    let unknown = peers.call(NodeId::new(9), &read("k"), within(5)).await;
     assert_eq!(unknown, Err(Failure::Unreachable));
 
     // The queue is bounded, and further requests fail immediately.
@@ -290,10 +293,10 @@ async fn peers_1_no_request_is_sent_without_a_handshake() {
     let mut waits = JoinSet::new();
     for _ in 0..3 {
         let (peers, store) = (Arc::clone(&peers), store.clone());
-        waits.spawn(async move { peers.ask(SERVER, &store, within(20)).await });
+        waits.spawn(async move { peers.call(SERVER, &store, within(20)).await });
     }
     sleep(Duration::from_millis(100)).await;
-    let reply = peers.ask(SERVER, &store, within(5)).await;
+    let reply = peers.call(SERVER, &store, within(5)).await;
     assert_eq!(reply, Err(Failure::Overloaded));
 }
 
@@ -302,7 +305,7 @@ async fn peers_1_request_reported_as_unsent_is_never_sent() {
     let listener = PeerListener::bind(([127, 0, 0, 1], 0).into());
     let listener = listener.await.unwrap();
     let peers = peers_of(config(1, 7, None), listener.address().unwrap());
-    let reply = peers.ask(SERVER, &read("late"), within(0)).await;
+    let reply = peers.call(SERVER, &read("late"), within(0)).await;
     assert_eq!(reply, Err(Failure::Unreachable));
     let handler = Arc::new(Echoing::default());
     tokio::spawn(listener.serve(config(2, 7, None), Arc::clone(&handler)));
@@ -316,7 +319,7 @@ async fn requests_follow_an_address_change() {
     let peers = Peers::new(config(1, 7, None));
     for handler in &owners {
         let (address, _serving) = listen("127.0.0.1:0", handler).await;
-        peers.set(SERVER, &address.to_string());
+        peers.set_address(SERVER, &address.to_string());
         until_answered(&peers).await;
         assert_eq!(handler.asked.load(SeqCst), 1);
     }

@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
-use crate::admission::Counted;
+use crate::admission::GaugeGuard;
 
 /// Limits the number of running and waiting jobs on Tokio's blocking threads.
 pub struct DiskThreads {
@@ -19,17 +19,13 @@ pub struct DiskThreads {
 
 /// The reason why a job returned no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: DiskJobError
-pub enum Unfinished {
+pub enum DiskJobError {
     /// The job was not started because the queue is full.
-    // rename: QueueFull
-    Queue,
+    QueueFull,
     /// The job was not started before the deadline.
-    // rename: NotStarted
-    NotBegun,
+    NotStarted,
     /// The job was still running at the deadline. It continues in the background.
-    // rename: TimedOut
-    Slow,
+    TimedOut,
     /// The job panicked.
     Panicked,
 }
@@ -52,10 +48,11 @@ impl DiskThreads {
         &self,
         until: Instant,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Unfinished> {
-        let _queued = Counted::below(&self.queued, self.queue_limit).ok_or(Unfinished::Queue)?;
+    ) -> Result<T, DiskJobError> {
+        let _queued =
+            GaugeGuard::below(&self.queued, self.queue_limit).ok_or(DiskJobError::QueueFull)?;
         let permit = timeout_at(until, Arc::clone(&self.concurrency).acquire_owned()).await;
-        let permit = permit.map_err(|_| Unfinished::NotBegun)?;
+        let permit = permit.map_err(|_| DiskJobError::NotStarted)?;
         let running = spawn_blocking(move || {
             let _permit = permit;
             work()
@@ -64,9 +61,9 @@ impl DiskThreads {
             Ok(Ok(done)) => Ok(done),
             Ok(Err(panic)) => {
                 tracing::error!(%panic, "a request panicked");
-                Err(Unfinished::Panicked)
+                Err(DiskJobError::Panicked)
             }
-            Err(_) => Err(Unfinished::Slow),
+            Err(_) => Err(DiskJobError::TimedOut),
         }
     }
 

@@ -25,7 +25,7 @@ mod topology_applier;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringwood_node::{Cluster, HandOver, Node, Stopped};
+use ringwood_node::{Cluster, HintDelivery, Node, StopReason};
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Command, Outcome};
 use ringwood_types::NodeId;
@@ -47,7 +47,7 @@ pub struct Member {
     node: Node,
     commands: mpsc::UnboundedSender<ClusterCommand>,
     peers: Arc<Peers>,
-    stopped: watch::Receiver<Option<Stopped>>,
+    stopped: watch::Receiver<Option<StopReason>>,
     /// Becomes true once the node has applied a topology that includes it.
     has_topology: watch::Receiver<bool>,
     /// The origin of the [`Time`] values that the cluster state machine uses.
@@ -70,8 +70,7 @@ impl Member {
 
     /// Runs a function on the cluster task with read access to its state. Returns `None` if the
     /// task has stopped.
-    // rename: inspect
-    pub async fn look<T: Send + 'static>(
+    pub async fn inspect<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Cluster) -> T + Send + 'static,
     ) -> Option<T> {
@@ -87,11 +86,10 @@ impl Member {
     }
 
     /// Delivers hints to a node, which may be this one. Returns whether the node accepted them.
-    // rename: deliver_hints
-    pub async fn hand_over(&self, to: NodeId, hints: HandOver, until: Instant) -> bool {
+    pub async fn deliver_hints(&self, to: NodeId, hints: HintDelivery, until: Instant) -> bool {
         let taken = match to == self.node.identity().node {
             true => anti_entropy::apply_hints(&self.node, &self.commands, hints).await,
-            false => self.peers.ask(to, &hints, until).await.ok(),
+            false => self.peers.call(to, &hints, until).await.ok(),
         };
         taken.is_some_and(|taken| taken.taken.is_some())
     }
@@ -109,8 +107,7 @@ impl Member {
 
     /// Waits until this node has applied a topology that includes it. Logs a warning every 30
     /// seconds.
-    // rename: wait_for_topology
-    pub async fn has_heard(&self) {
+    pub async fn wait_for_topology(&self) {
         let mut has_topology = self.has_topology.clone();
         while timeout(
             TOPOLOGY_WARNING_INTERVAL,
@@ -128,7 +125,7 @@ impl Member {
     }
 
     /// Waits until this node must stop serving, and returns the reason.
-    pub async fn stopped(&self) -> Stopped {
+    pub async fn stopped(&self) -> StopReason {
         let mut stopped = self.stopped.clone();
         let why = stopped.wait_for(Option::is_some).await;
         match why.map(|why| *why) {

@@ -18,7 +18,7 @@ mod drive;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ringwood_node::{Deferred, Node, PeerReply, PeerRequest, Serving, Work};
+use ringwood_node::{Deferred, Node, OpClass, PeerReply, PeerRequest, ReplicaExecution};
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
@@ -27,15 +27,14 @@ use tokio::time::{Instant, sleep};
 use crate::admission::Budget;
 use crate::admission::Limits;
 use crate::peer::Peers;
-use crate::runtime::disk_threads::{DiskThreads, Unfinished};
+use crate::runtime::disk_threads::{DiskJobError, DiskThreads};
 use crate::telemetry::Page;
 
 /// How long a replica that delayed a request is tried last.
 const SLOW_FOR: Duration = Duration::from_secs(5);
 
 /// Connects the node's coordinators and replica to the network, timers and disk threads.
-// rename: ReplicationDriver
-pub struct Ring {
+pub struct ReplicationDriver {
     node: Node,
     /// Unset until the node has joined a cluster.
     peers: OnceLock<Arc<Peers>>,
@@ -47,7 +46,7 @@ pub struct Ring {
     started: Instant,
 }
 
-impl Ring {
+impl ReplicationDriver {
     /// Creates a driver that has no peers yet.
     pub fn new(node: Node, limits: &Limits) -> Self {
         Self {
@@ -68,47 +67,51 @@ impl Ring {
     /// Sends a replica request to another node and waits for the reply until `until`.
     pub async fn ask(&self, to: NodeId, request: &PeerRequest, until: Instant) -> PeerReply {
         let answer = match self.peers.get() {
-            Some(peers) => peers.ask(to, request, until).await,
+            Some(peers) => peers.call(to, request, until).await,
             None => Err(Failure::Unreachable),
         };
-        answer.map_or_else(PeerReply::Failed, |answer| self.node.unmark(answer))
+        answer.map_or_else(PeerReply::Failed, |answer| {
+            self.node.replica().unwrap_reply(answer)
+        })
     }
 
     /// Executes a replica request from a local or remote coordinator.
     pub async fn serve(&self, request: PeerRequest, until: Instant) -> PeerReply {
-        let serving = self.node.serve(self.node.now(), request);
+        let serving = self.node.replica().serve(self.node.now(), request);
         self.await_reply(serving, until).await
     }
 
     /// Marks a replica as slow, so that coordinators prefer others. The mark is removed when the
     /// replica responds promptly or after `SLOW_FOR`, by which time the failure detector suspects a
     /// dead node.
-    fn mark_slow(&self, node: NodeId, work: Work) {
-        if self.node.set_slow(node, work, true) {
+    fn mark_slow(&self, node: NodeId, work: OpClass) {
+        if self.node.placement().set_slow(node, work, true) {
             let this = self.node.clone();
             tokio::spawn(async move {
                 sleep(SLOW_FOR).await;
-                this.set_slow(node, work, false);
+                this.placement().set_slow(node, work, false);
             });
         }
     }
 
     /// Waits for the log writes and disk reads that a replica request needs, and returns its reply.
-    async fn await_reply(&self, mut serving: Serving, until: Instant) -> PeerReply {
+    async fn await_reply(&self, mut serving: ReplicaExecution, until: Instant) -> PeerReply {
         loop {
             let deferred = match serving {
-                Serving::Reply(reply) => return reply,
-                Serving::Persisting(ticket, reply) => return reply.once(ticket.await.map(drop)),
-                Serving::Behind(ticket, deferred) => {
+                ReplicaExecution::Reply(reply) => return reply,
+                ReplicaExecution::Pending(ticket, reply) => {
+                    return reply.after_write(ticket.await.map(drop));
+                }
+                ReplicaExecution::Behind(ticket, deferred) => {
                     // Retry once the blocking write has finished, whatever its outcome.
                     let _ = ticket.await;
                     deferred
                 }
-                Serving::Early(deferred) => {
-                    sleep(Serving::EARLY).await;
+                ReplicaExecution::Early(deferred) => {
+                    sleep(ReplicaExecution::EARLY).await;
                     deferred
                 }
-                Serving::Blocking(deferred) => deferred,
+                ReplicaExecution::Blocking(deferred) => deferred,
             };
             serving = match self.run_deferred(deferred, until).await {
                 Ok(serving) => serving,
@@ -117,12 +120,16 @@ impl Ring {
         }
     }
 
-    async fn run_deferred(&self, deferred: Deferred, until: Instant) -> Result<Serving, Failure> {
+    async fn run_deferred(
+        &self,
+        deferred: Deferred,
+        until: Instant,
+    ) -> Result<ReplicaExecution, Failure> {
         let node = self.node.clone();
         let result = self.disk.run(until, move || deferred.run(node.now())).await;
         result.map_err(|unfinished| match unfinished {
-            Unfinished::Queue | Unfinished::NotBegun => Failure::Overloaded,
-            Unfinished::Slow | Unfinished::Panicked => Failure::Silent,
+            DiskJobError::QueueFull | DiskJobError::NotStarted => Failure::Overloaded,
+            DiskJobError::TimedOut | DiskJobError::Panicked => Failure::NoResponse,
         })
     }
 

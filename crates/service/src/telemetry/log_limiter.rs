@@ -7,8 +7,7 @@ use tokio::time::Instant;
 
 /// The rate limiter of one log message.
 #[derive(Debug)]
-// rename: LogLimiter
-pub struct Seldom {
+pub struct LogLimiter {
     started: Instant,
     /// The second in which the message was last logged, counted from 1. Zero means never.
     logged_in: AtomicU64,
@@ -16,7 +15,7 @@ pub struct Seldom {
     suppressed: AtomicU64,
 }
 
-impl Seldom {
+impl LogLimiter {
     /// Creates a limiter that allows the first message at once.
     pub fn new() -> Self {
         Self {
@@ -28,8 +27,7 @@ impl Seldom {
 
     /// If the message may be logged at `now`, returns the number of messages suppressed since the
     /// last one.
-    // rename: allow
-    pub fn say(&self, now: Instant) -> Option<u64> {
+    pub fn allow(&self, now: Instant) -> Option<u64> {
         let second = 1 + now.saturating_duration_since(self.started).as_secs();
         // Exactly one caller per second raises the value.
         let is_new = self.logged_in.fetch_max(second, Relaxed) < second;
@@ -41,7 +39,7 @@ impl Seldom {
     }
 }
 
-impl Default for Seldom {
+impl Default for LogLimiter {
     fn default() -> Self {
         Self::new()
     }
@@ -55,8 +53,8 @@ mod tests {
 
     #[test]
     fn allows_one_message_per_second_and_counts_the_rest() {
-        let limiter = Seldom::new();
-        let at = |ms| limiter.say(limiter.started + Duration::from_millis(ms));
+        let limiter = LogLimiter::new();
+        let at = |ms| limiter.allow(limiter.started + Duration::from_millis(ms));
         let allowed = [0, 1, 999, 1000, 1001, 5000, 4999].map(at);
         assert_eq!(allowed, [Some(0), None, None, Some(2), None, Some(1), None]);
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::Unbounded;
 
 use ringwood_lsm::{Batch, Durability, ReadOptions};
-use ringwood_node::{Audited, ClusterInput as Input, Node};
+use ringwood_node::{ClusterInput as Input, Node, ScrubOutcome};
 
 use super::held::partition_of;
 use super::{World, says};
@@ -23,15 +23,15 @@ impl World {
         let view = self.members[at].serving().and_then(Node::view);
         for partition in view.iter().flat_map(|view| view.ring().partitions().iter()) {
             let is_gap = true;
-            self.tell_cluster(at, Input::TakenOver { partition, is_gap });
+            self.tell_cluster(at, Input::HintsReceived { partition, is_gap });
         }
     }
 
-    pub(super) fn check_audited(&mut self, at: usize, found: &Audited) {
+    pub(super) fn check_audited(&mut self, at: usize, found: &ScrubOutcome) {
         self.report.audited += 1;
         // What has expired by a wrong clock lives again once that is taken back, at the replicas that still have it.
         let revives = self.mix.has_ttls() && self.members.iter().any(|one| one.was_far_ahead);
-        if found.disputed > 0 || found.mended > 0 && self.report.spoiled == 0 && !revives {
+        if found.disputed > 0 || found.restored > 0 && self.report.spoiled == 0 && !revives {
             let what = format!("n{at} does not hold what it has seen: {found:?}");
             self.broken.get_or_insert((12, what));
         }

@@ -5,16 +5,17 @@ use std::time::Duration;
 use ringwood_env::Random;
 use ringwood_env::faulty::CrashMode;
 use ringwood_node::{
-    AskWords, AuditStep, Auditor, ClusterEffect as Effect, ClusterInput as Input, ClusterMessage,
-    Fixed, HandOver, HandedOver, HandingOver, Inquiry, Join, Joined, Node, Propose, Proposed, Pull,
-    Pulled, Stopped, Testimony, Words,
+    ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, ClusterParams, HintDelivery,
+    HintDeliveryResponse, HintPage, JoinRequest, JoinResponse, Node, ProposeRequest,
+    ProposeResponse, PullRequest, PullResponse, ScrubRequest, ScrubResponse, ScrubSession,
+    ScrubStep, StatusRequest, StatusResponse, StopReason,
 };
 use ringwood_protocol::causality::Path;
-use ringwood_protocol::consensus::{Role, Status};
-use ringwood_protocol::handoff::Handed;
-use ringwood_protocol::membership::State;
+use ringwood_protocol::handoff::HandoffResult;
+use ringwood_protocol::raft::{Role, Status};
+use ringwood_protocol::streaming::{Failure, Source};
+use ringwood_protocol::swim::State;
 use ringwood_protocol::topology::{Command, NodeState, Partition, Refused, Topology};
-use ringwood_protocol::transfer::{Failure, Source};
 use ringwood_types::{NodeId, PartitionId};
 
 use super::{Event, Message, World};
@@ -46,22 +47,22 @@ pub(super) enum Letter {
 
 #[derive(Clone)]
 pub(super) enum Question {
-    Propose(NodeId, Propose),
-    Join(Join),
-    Pull(Pull),
-    Words(AskWords),
-    HandOver(HandOver),
-    Inquiry(Inquiry),
+    Propose(NodeId, ProposeRequest),
+    Join(JoinRequest),
+    Pull(PullRequest),
+    Words(StatusRequest),
+    HandOver(HintDelivery),
+    Inquiry(ScrubRequest),
 }
 
 #[derive(Clone)]
 pub(super) enum Answer {
-    Proposed(Proposed),
-    Joined(Joined),
-    Pulled(Pulled),
-    Words(Words),
-    HandedOver(HandedOver),
-    Testimony(Testimony),
+    Proposed(ProposeResponse),
+    Joined(JoinResponse),
+    Pulled(PullResponse),
+    Words(StatusResponse),
+    HandedOver(HintDeliveryResponse),
+    Testimony(ScrubResponse),
 }
 
 /// A question that was not answered yet.
@@ -77,10 +78,10 @@ enum About {
     Lives(u64),
     /// To be let in.
     Welcome(Newcomer),
-    Page(PartitionId, u64, Pull),
+    Page(PartitionId, u64, PullRequest),
     Words(u64),
-    HandOver(u64, HandingOver),
-    Audit(Box<Auditor>),
+    HandOver(u64, HintPage),
+    Audit(Box<ScrubSession>),
 }
 
 impl World {
@@ -140,7 +141,7 @@ impl World {
         };
         let (node, me) = (node.clone(), cluster.id());
         match effect {
-            Effect::Tell { to, message } => {
+            Effect::Send { to, message } => {
                 if let Some(to) = self.address(at, to) {
                     let letter = Letter::Tell(me, at, message);
                     self.send(at, to, Message::Letter(letter));
@@ -158,7 +159,7 @@ impl World {
                 let question = Question::Join(join);
                 self.inquire(at, self.address(at, to), About::Lives(number), question);
             }
-            Effect::Page {
+            Effect::PullChunk {
                 partition,
                 number,
                 source,
@@ -169,7 +170,11 @@ impl World {
                 }
                 self.ask_for_page(at, &node, (partition, number), source, path);
             }
-            Effect::AskWords { to, number, ask } => {
+            Effect::RequestStatus {
+                to,
+                number,
+                request: ask,
+            } => {
                 let to = if to == me {
                     Some(at)
                 } else {
@@ -177,38 +182,49 @@ impl World {
                 };
                 self.inquire(at, to, About::Words(number), Question::Words(ask));
             }
-            Effect::HandOver { number, pile } => match node.hand_over(node.now(), pile) {
-                Ok(handing) => {
-                    let to = self.address(at, handing.to());
-                    let question = Question::HandOver(handing.question());
-                    self.inquire(at, to, About::HandOver(number, handing), question);
+            Effect::DeliverHints { number, queue } => {
+                match node.hints().next_page(node.now(), queue) {
+                    Ok(handing) => {
+                        let to = self.address(at, handing.target());
+                        let question = Question::HandOver(handing.request());
+                        self.inquire(at, to, About::HandOver(number, handing), question);
+                    }
+                    Err(handed) => self.soon(
+                        at,
+                        Input::HintsDelivered {
+                            number,
+                            result: handed,
+                        },
+                    ),
                 }
-                Err(handed) => self.soon(at, Input::Handed { number, handed }),
-            },
-            Effect::Audit { partition, after } => {
-                self.audit(at, node.audit(node.now(), partition, after));
+            }
+            Effect::Scrub { partition, after } => {
+                self.audit(at, node.scrub().begin(node.now(), partition, after));
             }
             Effect::Purge {
                 partition,
                 stable,
                 after,
             } => {
-                let purged = node.purge(node.now(), partition, &stable, after.as_ref());
+                let purged = node
+                    .streaming()
+                    .purge(node.now(), partition, &stable, after.as_ref());
                 let purged = self.members[at].unless_faulty(purged).unwrap_or_default();
                 self.report.purged += purged.keys;
                 self.soon(at, Input::Purged(purged));
             }
-            Effect::LetGo { partition } => {
+            Effect::CleanUp { partition } => {
                 self.members[at].said.remove(&partition);
                 let epoch = node.view().map(|view| view.epoch());
-                let gone = self.members[at].unless_faulty(node.let_go(partition)) == Some(true);
+                let gone = self.members[at].unless_faulty(node.streaming().clean_up(partition))
+                    == Some(true);
                 let applied = epoch.filter(|_| gone);
-                self.soon(at, Input::LetGone { partition, applied });
+                self.soon(at, Input::CleanedUp { partition, applied });
             }
-            Effect::AnswerProposed { ask, answer } => {
+            Effect::ReplyToPropose { ask, answer } => {
                 self.reply(at, ask, Answer::Proposed(answer));
             }
-            Effect::AnswerJoined { ask, answer } => self.reply(at, ask, Answer::Joined(answer)),
+            Effect::ReplyToJoin { ask, answer } => self.reply(at, ask, Answer::Joined(answer)),
             Effect::Write { number, ticket } => {
                 self.persist(at, ticket, Waiting::Cluster(number));
             }
@@ -224,12 +240,12 @@ impl World {
                 let event = Event::Learn { member: at, life };
                 self.queue.push(self.now + takes, event);
             }
-            Effect::Unwell(unwell) => {
+            Effect::Unhealthy(unwell) => {
                 #[cfg(feature = "plant")]
                 self.planted_suspicion(unwell.keys());
-                node.set_health(unwell);
+                node.placement().set_health(unwell);
             }
-            Effect::Decided { .. } | Effect::Addresses => {}
+            Effect::ProposalEnded { .. } | Effect::Addresses => {}
             Effect::Stopped(why) => self.stopped(at, why),
         }
     }
@@ -242,7 +258,10 @@ impl World {
         source: Source,
         path: Path,
     ) {
-        match node.next_page(partition, source.incarnation, path, PAGE_LEN) {
+        match node
+            .streaming()
+            .next_pull(partition, source.incarnation, path, PAGE_LEN)
+        {
             Ok(pull) => {
                 let about = About::Page(partition, number, pull.clone());
                 let to = self.address(at, source.node);
@@ -252,17 +271,17 @@ impl World {
         }
     }
 
-    fn audit(&mut self, at: usize, step: Result<AuditStep, Failure>) {
+    fn audit(&mut self, at: usize, step: Result<ScrubStep, Failure>) {
         match step {
-            Ok(AuditStep::Ask(to, inquiry, auditor)) => {
+            Ok(ScrubStep::Request(to, inquiry, auditor)) => {
                 let question = Question::Inquiry(inquiry);
                 self.inquire(at, self.address(at, to), About::Audit(auditor), question);
             }
-            Ok(AuditStep::Done(found)) => {
+            Ok(ScrubStep::Done(found)) => {
                 self.check_audited(at, &found);
-                self.soon(at, Input::Audited(Ok(found)));
+                self.soon(at, Input::Scrubbed(Ok(found)));
             }
-            Err(failure) => self.soon(at, Input::Audited(Err(failure))),
+            Err(failure) => self.soon(at, Input::Scrubbed(Err(failure))),
         }
     }
 
@@ -323,8 +342,8 @@ impl World {
             Letter::Tell(from, place, message) => {
                 let address = place.to_string();
                 let node = from;
-                self.tell_cluster(at, Input::Met { node, address });
-                self.tell_cluster(at, Input::Told { from, message });
+                self.tell_cluster(at, Input::PeerAddress { node, address });
+                self.tell_cluster(at, Input::Received { from, message });
             }
             Letter::Question(ask, question) => self.asked(at, ask, question),
             Letter::Answer(number, answer) => self.answered(number, Some(answer)),
@@ -339,20 +358,21 @@ impl World {
         };
         match question {
             Question::Propose(from, propose) => {
-                self.tell_cluster(at, Input::AskedToPropose { ask, from, propose });
+                self.tell_cluster(at, Input::ProposeRequested { ask, from, propose });
             }
-            Question::Join(join) => self.tell_cluster(at, Input::AskedToJoin { ask, join }),
+            Question::Join(join) => self.tell_cluster(at, Input::JoinRequested { ask, join }),
             Question::Pull(pull) => {
-                let pulled = node.pull(&pull);
+                let pulled = node.streaming().pull(&pull);
                 #[cfg(feature = "plant")]
                 let pulled = self.planted_page(&node, &pull, pulled);
                 self.reply(at, ask, Answer::Pulled(pulled));
             }
             Question::Inquiry(inquiry) => {
-                self.reply(at, ask, Answer::Testimony(node.testify(&inquiry)));
+                self.reply(at, ask, Answer::Testimony(node.scrub().respond(&inquiry)));
             }
             Question::Words(words) => {
-                if let Some(words) = self.members[at].unless_faulty(node.words(&words)) {
+                if let Some(words) = self.members[at].unless_faulty(node.streaming().status(&words))
+                {
                     self.note_said(at, &words);
                     self.aim_crash(Aim::CrashAfterWord, at);
                     self.reply(at, ask, Answer::Words(words));
@@ -362,11 +382,11 @@ impl World {
                 let arrived = &hints;
                 #[cfg(feature = "plant")]
                 let arrived = &self.planted_hints(arrived);
-                let taken = node.take_over(node.now(), arrived);
+                let taken = node.hints().receive(node.now(), arrived);
                 self.check_taken(at, &hints, &taken);
-                if let Some(is_gap) = taken.is_gap(&hints) {
+                if let Some(is_gap) = taken.needs_repair(&hints) {
                     let partition = hints.partition;
-                    self.tell_cluster(at, Input::TakenOver { partition, is_gap });
+                    self.tell_cluster(at, Input::HintsReceived { partition, is_gap });
                 }
                 self.reply(at, ask, Answer::HandedOver(taken));
             }
@@ -385,17 +405,17 @@ impl World {
         let input = match (about, answer) {
             (About::Propose(number), Some(Answer::Proposed(answer))) => {
                 let answer = Some(answer);
-                Input::Proposed { number, answer }
+                Input::ProposeReplied { number, answer }
             }
-            (About::Propose(number), _) => Input::Proposed {
+            (About::Propose(number), _) => Input::ProposeReplied {
                 number,
                 answer: None,
             },
             (About::Lives(number), Some(Answer::Joined(answer))) => {
                 let answer = Some(answer);
-                Input::Joined { number, answer }
+                Input::JoinReplied { number, answer }
             }
-            (About::Lives(number), _) => Input::Joined {
+            (About::Lives(number), _) => Input::JoinReplied {
                 number,
                 answer: None,
             },
@@ -405,7 +425,7 @@ impl World {
             (About::Welcome(_), _) => return self.ask_to_join(at, life, None),
             (About::Page(partition, number, pull), Some(Answer::Pulled(pulled))) => {
                 let Some(node) = self.node(at) else { return };
-                let result = node.take(node.now(), &pull, &pulled);
+                let result = node.streaming().apply(node.now(), &pull, &pulled);
                 if result.is_ok_and(|page| page.ended.is_some()) {
                     self.check_held(at);
                 }
@@ -416,25 +436,28 @@ impl World {
             }
             (About::Audit(auditor), Some(Answer::Testimony(testimony))) => {
                 let Some(node) = self.node(at) else { return };
-                return self.audit(at, auditor.hear(&node, node.now(), testimony));
+                return self.audit(at, auditor.on_response(&node, node.now(), testimony));
             }
-            (About::Audit(_), _) => Input::Audited(Err(Failure::Unreachable)),
-            (About::Words(number), Some(Answer::Words(words))) => {
-                let words = Some(words);
-                Input::Words { number, words }
+            (About::Audit(_), _) => Input::Scrubbed(Err(Failure::Unreachable)),
+            (About::Words(number), Some(Answer::Words(response))) => {
+                let response = Some(response);
+                Input::StatusReplied { number, response }
             }
-            (About::Words(number), _) => Input::Words {
+            (About::Words(number), _) => Input::StatusReplied {
                 number,
-                words: None,
+                response: None,
             },
             (About::HandOver(number, handing), Some(Answer::HandedOver(answer))) => {
                 let Some(node) = self.node(at) else { return };
-                let handed = node.handed_over(&handing, answer);
-                Input::Handed { number, handed }
+                let handed = node.hints().acknowledge(&handing, answer);
+                Input::HintsDelivered {
+                    number,
+                    result: handed,
+                }
             }
-            (About::HandOver(number, _), _) => Input::Handed {
+            (About::HandOver(number, _), _) => Input::HintsDelivered {
                 number,
-                handed: Handed::NotNow,
+                result: HandoffResult::NotNow,
             },
         };
         self.tell_cluster(at, input);
@@ -448,27 +471,29 @@ impl World {
         };
         let anywhere = || self.random.index(self.members.len());
         let to = address.unwrap_or_else(anywhere);
-        let join = Join(member.site.as_new(newcomer.id, newcomer.start));
+        let join = JoinRequest(member.site.to_new_node(newcomer.id, newcomer.start));
         self.tell(|| format!("n{at} asks n{to} to be let in"));
         self.inquire(at, Some(to), About::Welcome(newcomer), Question::Join(join));
     }
 
-    fn welcomed(&mut self, at: usize, newcomer: Newcomer, answer: Joined) {
+    fn welcomed(&mut self, at: usize, newcomer: Newcomer, answer: JoinResponse) {
         let life = self.members[at].life;
         self.tell(|| match &answer {
-            Joined::Welcome(welcome) => format!("n{at} is let in as {}", welcome.node),
+            JoinResponse::Accepted(welcome) => format!("n{at} is let in as {}", welcome.node),
             answer => format!("n{at} is told {answer:?}"),
         });
         let address = match answer {
-            Joined::Welcome(welcome) => {
-                let joins = Fixed::of(*welcome, newcomer.start);
+            JoinResponse::Accepted(welcome) => {
+                let joins = ClusterParams::of(*welcome, newcomer.start);
                 return self.come_up(at, Some(joins));
             }
-            Joined::Ask(_, address) => address.parse().ok(),
+            JoinResponse::Redirect(_, address) => address.parse().ok(),
             // It was let in, did not hear of it, and was removed: that process ends, and the next is another node.
-            Joined::Refused(Refused::NodeRemoved { .. }) => return self.begin_anew(at),
+            JoinResponse::Refused(Refused::NodeRemoved { .. }) => return self.begin_anew(at),
             // Whoever is asked may still hear from the process that was here before.
-            Joined::Refused(_) | Joined::Lives(_) | Joined::NotNow => None,
+            JoinResponse::Refused(_)
+            | JoinResponse::MemberRunning(_)
+            | JoinResponse::RetryLater => None,
         };
         let event = Event::Join {
             member: at,
@@ -478,7 +503,7 @@ impl World {
         self.queue.push(self.now + PAUSE, event);
     }
 
-    pub(super) fn come_up(&mut self, at: usize, joins: Option<Fixed>) {
+    pub(super) fn come_up(&mut self, at: usize, joins: Option<ClusterParams>) {
         self.members[at].start(self.now, joins);
         if !self.members[at].is_up() {
             return self
@@ -507,14 +532,14 @@ impl World {
     }
 
     /// A node takes no part in the cluster any more.
-    fn stopped(&mut self, at: usize, why: Stopped) {
+    fn stopped(&mut self, at: usize, why: StopReason) {
         self.running.retain(|_, running| running.at.0 != at);
         self.tell(|| format!("n{at} stops: {why}"));
         self.members[at].crash(CrashMode::LoseAll);
         match why {
-            Stopped::Removed => self.members[at].is_spare = true,
+            StopReason::Removed => self.members[at].is_spare = true,
             // A person does what the node says.
-            Stopped::Superseded { generation }
+            StopReason::Superseded { generation }
                 if self.members[at].may_be_superseded_by(generation) =>
             {
                 self.queue
@@ -578,7 +603,7 @@ impl World {
                     "n{at} knows {known:?} of {epoch:?}, and is {up:?}, led by {leader:?}"
                 ));
             }
-            let hints = member.serving().map(Node::hints_waiting);
+            let hints = member.serving().map(|node| node.hints().backlog());
             if let Some(hints) = hints.filter(|hints| hints.count + hints.dropped > 0) {
                 let up = member.up.as_ref().map(|up| &up.cluster);
                 let unwell = up.into_iter().flat_map(|cluster| cluster.members());
@@ -650,9 +675,9 @@ impl World {
 fn paged(
     partition: PartitionId,
     number: u64,
-    result: Result<ringwood_protocol::transfer::Page, Failure>,
+    result: Result<ringwood_protocol::streaming::Page, Failure>,
 ) -> Input {
-    Input::Paged {
+    Input::ChunkPulled {
         partition,
         number,
         result,

@@ -53,7 +53,7 @@ impl World {
             let is = after.node(was.id).map(|node| node.state);
             let told = |(invariant, what)| (invariant, format!("{what}: {was:?} is {is:?}"));
             layout::check_edge(was.state, is).map_err(told)?;
-            let is_given_up = was.state.lives()
+            let is_given_up = was.state.is_active()
                 && matches!(is, Some(NodeState::PermanentlyFailed | NodeState::Removing));
             if is_given_up && !self.epochs.by_operator.contains(&was.id) {
                 self.report.given_up += 1;

@@ -2,7 +2,7 @@
 
 use ringwood_env::Random;
 use ringwood_env::faulty::CrashMode;
-use ringwood_protocol::coordinator::Level;
+use ringwood_protocol::quorum::Level;
 
 use super::{Event, FaultKind, World};
 use crate::history::{FIRST_KEPT, Kept, Kind, Terms};

@@ -2,9 +2,12 @@
 
 use ringwood_env::UnixMillis;
 use ringwood_lsm::ReadOptions;
-use ringwood_node::{HandOver, HandedOver, KeyRequest, Node, PeerRequest, ReplicaRequest, Words};
+use ringwood_node::{
+    HintDelivery, HintDeliveryResponse, KeyRequest, Node, PeerRequest, ReplicaRequest,
+    StatusResponse,
+};
 use ringwood_protocol::causality::Path;
-use ringwood_types::{Clock, Incarnation, Object, PartitionId, RecordHead, Routing, Version};
+use ringwood_types::{DotSet, Incarnation, Object, PartitionId, RecordHead, Routing, Version};
 use ringwood_wire::Encoded;
 
 use super::group::stored;
@@ -65,9 +68,9 @@ impl World {
         None
     }
 
-    pub(super) fn note_said(&mut self, at: usize, words: &Words) {
+    pub(super) fn note_said(&mut self, at: usize, words: &StatusResponse) {
         let words = words
-            .words
+            .statuses
             .iter()
             .map(|word| (word.partition, word.clone()));
         self.members[at].said.extend(words);
@@ -77,8 +80,10 @@ impl World {
     pub(super) fn check_said(&mut self, at: usize) {
         let Some(node) = self.node(at) else { return };
         for (&partition, word) in &self.members[at].said {
-            if let Ok(has) = node.next_page(partition, Incarnation::new(0), Path::Fast, 0)
-                && has.destination == word.witness.incarnation
+            if let Ok(has) =
+                node.streaming()
+                    .next_pull(partition, Incarnation::new(0), Path::Fast, 0)
+                && has.destination == word.attestation.incarnation
                 && !has.seen.contains(&word.seen)
             {
                 let what = format!("n{at} has said {word:?}, and has seen {:?}", has.seen);
@@ -88,7 +93,12 @@ impl World {
     }
 
     /// Invariant 14: hints go once this is answered, so their replica has seen what they bring.
-    pub(super) fn check_taken(&mut self, at: usize, sent: &HandOver, answer: &HandedOver) {
+    pub(super) fn check_taken(
+        &mut self,
+        at: usize,
+        sent: &HintDelivery,
+        answer: &HintDeliveryResponse,
+    ) {
         let Some(seen) = self.node(at).and_then(|node| seen(&node, sent.partition)) else {
             return;
         };
@@ -133,8 +143,10 @@ pub(super) fn held(
 }
 
 /// What a replica has seen, as it would tell any source. Nothing is written for that.
-fn seen(node: &Node, partition: PartitionId) -> Option<Clock> {
-    let pull = node.next_page(partition, Incarnation::new(0), Path::Fast, 0);
+fn seen(node: &Node, partition: PartitionId) -> Option<DotSet> {
+    let pull = node
+        .streaming()
+        .next_pull(partition, Incarnation::new(0), Path::Fast, 0);
     pull.ok().map(|pull| pull.seen)
 }
 

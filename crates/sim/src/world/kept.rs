@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_node::{
-    ClusterInput, Consistency, KeyReply, Node, NodeError, Outcome, Policy, Put, ReplicasWhy, Reply,
-    Request, Step,
+    ClusterInput, Consistency, Execution, KeyReply, Node, NodeError, Outcome, Policy, Put,
+    QuorumFailure, Reply, Request,
 };
-use ringwood_protocol::coordinator::write;
+use ringwood_protocol::quorum::write;
 use ringwood_types::Incarnation;
 
 use super::{Drive, World};
@@ -88,7 +88,8 @@ impl World {
     /// Who counts for a key, as any node says.
     fn actor(&self, key: u64) -> Option<Incarnation> {
         let node = self.random.pick(&self.members).serving()?;
-        node.actor(&*node.namespace(NAMESPACE).ok()?, &name(key))
+        node.placement()
+            .actor(&*node.namespace(NAMESPACE).ok()?, &name(key))
     }
 
     pub(super) fn coordinate_kept(&self, node: &Node, id: OpId) -> Result<Drive, Told> {
@@ -112,7 +113,7 @@ impl World {
                 context,
                 durability,
             },
-            Kind::Count => Request::Count {
+            Kind::Count => Request::Increment {
                 namespace,
                 key,
                 by: kept.by,
@@ -140,10 +141,12 @@ impl World {
             sloppy: terms.sloppy.then_some(true),
         };
         let (now, deadline) = (self.time(), self.time().after(Duration::from_millis(2500)));
-        match node.step(node.now(), consistency, request) {
-            Step::Replicated(step) => Ok(Drive::Step(Box::new(step.begin(now, deadline)))),
-            Step::ReplicatedBatch(step) => Ok(Drive::Step(Box::new(step.begin(now, deadline)))),
-            Step::Reply(Err(error)) => Err(told(&error)),
+        match node.execute(node.now(), consistency, request) {
+            Execution::ReplicatedKey(step) => Ok(Drive::Step(Box::new(step.begin(now, deadline)))),
+            Execution::ReplicatedBatch(step) => {
+                Ok(Drive::Step(Box::new(step.begin(now, deadline))))
+            }
+            Execution::Reply(Err(error)) => Err(told(&error)),
             step => unreachable!("there is one way for these keys, and not {step:?}"),
         }
     }
@@ -206,7 +209,7 @@ pub(super) fn name(key: u64) -> Bytes {
 }
 
 pub(super) fn told(error: &NodeError) -> Told {
-    let contended = ReplicasWhy::Write(write::Why::Contended);
+    let contended = QuorumFailure::Write(write::WriteFailure::Contended);
     match error.outcome() {
         Outcome::NotApplied => Told::NotApplied,
         _ if matches!(error, NodeError::Replicas(error) if error.why == contended) => {

@@ -1,8 +1,10 @@
 //! Messages between nodes, and what replicas make of them.
 
 use ringwood_lsm::Ticket;
-use ringwood_node::{ClusterInput as Input, Deferred, Node, PeerReply, PeerRequest, Serving};
-use ringwood_protocol::coordinator::Failure;
+use ringwood_node::{
+    ClusterInput as Input, Deferred, Node, PeerReply, PeerRequest, ReplicaExecution,
+};
+use ringwood_protocol::quorum::Failure;
 use ringwood_types::Routing;
 
 use super::cluster::Letter;
@@ -59,8 +61,8 @@ impl World {
             } => {
                 let Some(node) = self.node(to) else { return };
                 let is_fenced = is_fenced(&node, &request);
-                let serving = node.serve(node.now(), request);
-                if is_fenced && let Serving::Persisting(_, reply) = &serving {
+                let serving = node.replica().serve(node.now(), request);
+                if is_fenced && let ReplicaExecution::Pending(_, reply) = &serving {
                     let what = format!("n{to} answers {reply:?} for an earlier epoch");
                     self.broken.get_or_insert((3, what));
                 }
@@ -68,7 +70,7 @@ impl World {
             }
             Message::Answer { call, answer } => {
                 let Some(node) = self.node(to) else { return };
-                let reply = node.unmark(answer);
+                let reply = node.replica().unwrap_reply(answer);
                 self.told(call, reply);
             }
             Message::Letter(letter) => self.read_letter(to, letter),
@@ -82,16 +84,22 @@ impl World {
         member.up.as_ref().map(|up| up.node.clone())
     }
 
-    pub(super) fn serving(&mut self, member: usize, from: usize, call: CallId, serving: Serving) {
-        if let Serving::Reply(reply) | Serving::Persisting(_, reply) = &serving
+    pub(super) fn serving(
+        &mut self,
+        member: usize,
+        from: usize,
+        call: CallId,
+        serving: ReplicaExecution,
+    ) {
+        if let ReplicaExecution::Reply(reply) | ReplicaExecution::Pending(_, reply) = &serving
             && let PeerReply::Minted(version) = reply
         {
             self.minted(member, call, *version);
         }
-        let is_early = matches!(serving, Serving::Early(_));
+        let is_early = matches!(serving, ReplicaExecution::Early(_));
         match serving {
-            Serving::Reply(reply) => self.answer(member, from, call, reply),
-            Serving::Persisting(ticket, reply) => {
+            ReplicaExecution::Reply(reply) => self.answer(member, from, call, reply),
+            ReplicaExecution::Pending(ticket, reply) => {
                 #[cfg(feature = "plant")]
                 if self.is_hasty(&reply) {
                     self.answer(member, from, call, reply.clone());
@@ -101,12 +109,12 @@ impl World {
                 }
                 self.persist(member, ticket, Waiting::Reply(call, from, reply));
             }
-            Serving::Behind(ticket, deferred) => {
+            ReplicaExecution::Behind(ticket, deferred) => {
                 self.persist(member, ticket, Waiting::Behind(call, from, deferred));
             }
-            Serving::Blocking(deferred) | Serving::Early(deferred) => {
+            ReplicaExecution::Blocking(deferred) | ReplicaExecution::Early(deferred) => {
                 let wait = match is_early {
-                    true => Moment::from(Serving::EARLY.subsec_micros()),
+                    true => Moment::from(ReplicaExecution::EARLY.subsec_micros()),
                     false => self.random.below(self.mix.disk_max),
                 };
                 let life = self.members[member].life;
@@ -179,7 +187,7 @@ impl World {
             let written = ticket.wait().map(drop);
             match waiting {
                 Waiting::Reply(call, from, reply) => {
-                    let reply = reply.once(written);
+                    let reply = reply.after_write(written);
                     self.answer(at, from, call, reply);
                 }
                 Waiting::Behind(call, from, deferred) => {
@@ -214,7 +222,7 @@ impl World {
             PeerReply::Failed(Failure::DiskFailed) => self.report.disk_failed += 1,
             _ => {}
         }
-        let answer = node.mark(reply);
+        let answer = node.replica().wrap_reply(reply);
         self.send(member, from, Message::Answer { call, answer });
     }
 }
@@ -227,6 +235,6 @@ fn is_fenced(node: &Node, request: &PeerRequest) -> bool {
             asked.namespace == NAMESPACE && asked.epoch < replicas.epoch()
         }
         PeerRequest::Group(asked) => asked.epoch < view.replicas(asked.partition).epoch(),
-        PeerRequest::Range(_) | PeerRequest::Keep(_) => false,
+        PeerRequest::Range(_) | PeerRequest::StoreHint(_) => false,
     })
 }

@@ -3,11 +3,11 @@
 use ringwood_lsm::{Batch, Durability};
 use ringwood_node::plant::plant;
 use ringwood_node::{
-    HandOver, KeyRequest, Node, Payload, PeerReply, PeerRequest, Pull, Pulled, ReplicaRequest,
-    WriteGroup,
+    HintDelivery, KeyRequest, Node, Payload, PeerReply, PeerRequest, PullRequest, PullResponse,
+    ReplicaRequest, WriteGroup,
 };
 use ringwood_protocol::causality::Path;
-use ringwood_protocol::coordinator::Level;
+use ringwood_protocol::quorum::Level;
 use ringwood_protocol::topology::Command;
 use ringwood_types::{Hlc, Incarnation, NodeId, PartitionId};
 
@@ -97,7 +97,7 @@ impl World {
         actor.filter(|_| self.mix.plant != Some(Plant::ActorIgnored))
     }
 
-    pub(super) fn planted_hints(&self, sent: &HandOver) -> HandOver {
+    pub(super) fn planted_hints(&self, sent: &HintDelivery) -> HintDelivery {
         let mut arrived = sent.clone();
         if self.mix.plant == Some(Plant::HintDropped)
             && let [first, .., last] = &mut arrived.hints[..]
@@ -107,8 +107,13 @@ impl World {
         arrived
     }
 
-    pub(super) fn planted_page(&self, source: &Node, pull: &Pull, mut pulled: Pulled) -> Pulled {
-        let Pulled::Page(page) = &mut pulled else {
+    pub(super) fn planted_page(
+        &self,
+        source: &Node,
+        pull: &PullRequest,
+        mut pulled: PullResponse,
+    ) -> PullResponse {
+        let PullResponse::Chunk(page) = &mut pulled else {
             return pulled;
         };
         match (self.mix.plant, pull.path) {

@@ -4,14 +4,14 @@ use bytes::Bytes;
 #[cfg(feature = "plant")]
 use ringwood_node::RangePart;
 use ringwood_node::{
-    Coordinate, Effect, Found, Node, NodeError, Payload, PeerReply, PeerRequest, Place,
-    RangeOutcome, RangePage, ReadOf, Reply, ScanOf, Tag, WriteOf,
+    Coordinator, Effect, KeyLocation, Node, NodeError, Payload, PeerReply, PeerRequest, QuorumRead,
+    QuorumScan, QuorumWrite, RangeOutcome, RangeQuery, ReplicaRecord, Reply, Tag,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::coordinator::write::{Conflict, Outcome as WriteOutcome};
-use ringwood_protocol::coordinator::{Failure, Level, Nodes, Standing, read, write};
+use ringwood_protocol::quorum::write::{Conflict, Outcome as WriteOutcome};
+use ringwood_protocol::quorum::{Failure, Level, Nodes, ReplicaTargets, read, write};
 #[cfg(feature = "plant")]
-use ringwood_protocol::coordinator::{Read, Write};
+use ringwood_protocol::quorum::{Read, Write};
 use ringwood_types::{Epoch, Hlc, NodeId, PartitionId, RecordHead, Routing, Version};
 
 use super::{Call, Drive, Event, Message, NAMESPACE, Running, World, group, key_name, key_of};
@@ -55,7 +55,7 @@ impl World {
 
     pub(super) fn call_over(&mut self, call: CallId) {
         if self.calls.contains_key(&call) {
-            self.told(call, PeerReply::Failed(Failure::Silent));
+            self.told(call, PeerReply::Failed(Failure::NoResponse));
         }
     }
 
@@ -117,14 +117,14 @@ impl World {
         let Some(Running { at, .. }) = self.running.get(&op) else {
             return;
         };
-        let standing = self.members[at.0]
+        let targets = self.members[at.0]
             .serving()
-            .and_then(|node| node.standing(partition));
+            .and_then(|node| node.placement().targets(partition));
         let now = self.time();
-        match standing.filter(|standing| standing.replicas().epoch() >= epoch) {
-            Some(standing) => {
+        match targets.filter(|targets| targets.replicas().epoch() >= epoch) {
+            Some(targets) => {
                 if let Some(running) = self.running.get_mut(&op) {
-                    running.drive.renewed(now, partition, standing);
+                    running.drive.renewed(now, partition, targets);
                     self.drive(op);
                 }
             }
@@ -258,9 +258,9 @@ impl World {
         let name = key_name(key);
         let view = node.view().expect("it was told");
         let (partition, replicas) = view.route(&name, Routing::WholeKey);
-        let standing = node.standing(partition).expect("it was told");
+        let targets = node.placement().targets(partition).expect("it was told");
         let deadline = self.time().after(std::time::Duration::from_millis(2500));
-        let place = Place {
+        let place = KeyLocation {
             namespace: NAMESPACE,
             partition,
             key: name,
@@ -276,7 +276,7 @@ impl World {
                     false => Nodes::default(),
                 };
                 let request = read::Request {
-                    standing,
+                    targets,
                     best,
                     level: self.history.op(op).terms.level,
                     monotonic,
@@ -287,15 +287,15 @@ impl World {
                 #[cfg(feature = "plant")]
                 if let Some(Plant::Coordinator(plant)) = self.mix.plant {
                     let machine = Read::with_plant(request, tuning, self.time(), plant);
-                    return Drive::Read(ReadOf::of(machine, place));
+                    return Drive::Read(QuorumRead::of(machine, place));
                 }
-                Drive::Read(ReadOf::new(request, tuning, self.time(), place))
+                Drive::Read(QuorumRead::new(request, tuning, self.time(), place))
             }
             Kind::Scan => Drive::Scan(Box::new(self.scan(node, op))),
             Kind::Put | Kind::Delete | Kind::Count => {
                 let request = write::Request {
                     me,
-                    standing,
+                    targets,
                     conflict: Conflict::LastWriteWins,
                     level: Level::Quorum,
                     order: Level::Quorum,
@@ -318,15 +318,15 @@ impl World {
                 #[cfg(feature = "plant")]
                 if let Some(Plant::Coordinator(plant)) = self.mix.plant {
                     let machine = Write::with_plant(request, tuning, self.time(), plant);
-                    return Drive::Write(WriteOf::of(machine, place, payload));
+                    return Drive::Write(QuorumWrite::of(machine, place, payload));
                 }
                 let time = self.time();
-                Drive::Write(WriteOf::new(request, tuning, time, place, payload))
+                Drive::Write(QuorumWrite::new(request, tuning, time, place, payload))
             }
         }
     }
 
-    fn scan(&self, node: &Node, op: OpId) -> ScanOf {
+    fn scan(&self, node: &Node, op: OpId) -> QuorumScan {
         let Page { after, reverse, .. } = self.history.pages[&op];
         let after = after.map(key_name);
         let view = node.view().expect("it was told");
@@ -335,7 +335,7 @@ impl World {
             (after, true) => (Bytes::new(), after),
             (Some(after), false) => ([&after, &b"\0"[..]].concat().into(), None),
         };
-        let page = RangePage {
+        let page = RangeQuery {
             me: node.identity().node,
             namespace: NAMESPACE,
             ring: view.ring(),
@@ -356,15 +356,16 @@ impl World {
             let left_out = usize::from(self.mix.plant == Some(Plant::PartitionLeftOut));
             partitions.skip(left_out)
         };
-        let standing = |partition| {
-            let standing = node.standing(partition).expect("it was told");
-            (partition, standing)
+        let targets = |partition| {
+            let targets = node.placement().targets(partition).expect("it was told");
+            (partition, targets)
         };
-        ScanOf::new(page, partitions.map(standing), self.time())
+        QuorumScan::new(page, partitions.map(targets), self.time())
     }
 
-    fn listed(&mut self, op: OpId, keys: &[(Bytes, Found)], up_to: Option<&[u8]>) {
-        let version = |found: &Found| RecordHead::decode(&found.record).expect("a record").version;
+    fn listed(&mut self, op: OpId, keys: &[(Bytes, ReplicaRecord)], up_to: Option<&[u8]>) {
+        let version =
+            |found: &ReplicaRecord| RecordHead::decode(&found.record).expect("a record").version;
         let page = self.history.pages.get_mut(&op).expect("it was begun");
         page.keys = keys
             .iter()
@@ -455,7 +456,7 @@ enum Wanted {
     },
     Told(Told),
     Listed {
-        keys: Vec<(Bytes, Found)>,
+        keys: Vec<(Bytes, ReplicaRecord)>,
         up_to: Option<Bytes>,
     },
     Answered(Result<Reply, NodeError>),
@@ -465,10 +466,10 @@ enum Wanted {
 impl Drive {
     fn told(&mut self, now: Time, tag: Tag, reply: PeerReply) {
         match self {
-            Self::Write(write) => write.told(now, tag, reply),
-            Self::Read(read) => read.told(now, tag, reply),
-            Self::Scan(scan) => scan.told(now, tag, reply),
-            Self::Step(step) => step.told(now, tag, reply),
+            Self::Write(write) => write.on_reply(now, tag, reply),
+            Self::Read(read) => read.on_reply(now, tag, reply),
+            Self::Scan(scan) => scan.on_reply(now, tag, reply),
+            Self::Step(step) => step.on_reply(now, tag, reply),
         }
     }
 
@@ -481,12 +482,12 @@ impl Drive {
         }
     }
 
-    fn renewed(&mut self, now: Time, partition: PartitionId, standing: Standing) {
+    fn renewed(&mut self, now: Time, partition: PartitionId, targets: ReplicaTargets) {
         match self {
-            Self::Write(write) => write.renewed(now, partition, standing),
-            Self::Read(read) => read.renewed(now, partition, standing),
-            Self::Scan(scan) => scan.renewed(now, partition, standing),
-            Self::Step(step) => step.renewed(now, partition, standing),
+            Self::Write(write) => write.on_renewed(now, partition, targets),
+            Self::Read(read) => read.on_renewed(now, partition, targets),
+            Self::Scan(scan) => scan.on_renewed(now, partition, targets),
+            Self::Step(step) => step.on_renewed(now, partition, targets),
         }
     }
 
@@ -506,7 +507,7 @@ impl Drive {
                     WriteOutcome::Applied { version, .. } => Told::Applied(version),
                     WriteOutcome::NotApplied { .. } => Told::NotApplied,
                     WriteOutcome::Unknown {
-                        why: write::Why::Contended,
+                        why: write::WriteFailure::Contended,
                         ..
                     } => Told::Contended,
                     WriteOutcome::Unknown { .. } => Told::Unknown,
@@ -531,7 +532,7 @@ impl Drive {
 
 fn wanted<O>(effect: Effect<O>, told: impl FnOnce(O) -> Wanted) -> Wanted {
     match effect {
-        Effect::Ask { to, tag, request } => Wanted::Ask { to, tag, request },
+        Effect::Send { to, tag, request } => Wanted::Ask { to, tag, request },
         Effect::Renew { partition, epoch } => Wanted::Renew(partition, epoch),
         Effect::Reply(outcome) => told(outcome),
     }

@@ -25,8 +25,7 @@ pub struct Failure {
 impl Failure {
     /// Returns the message to send before the connection is closed, if any.
     #[must_use]
-    // rename: message_to_send
-    pub const fn tell(&self) -> Option<Message> {
+    pub const fn message_to_send(&self) -> Option<Message> {
         match self.why {
             Refused::Here(reason) => Some(Message::Refused(reason)),
             Refused::ByPeer(_) => None,

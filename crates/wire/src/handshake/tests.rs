@@ -51,8 +51,8 @@ fn meet(
     let (mut one, hello) = Handshake::dial(dials, whom, challenge(1));
     let mut other = Handshake::accept(listens, challenge(2));
     let told = |failure: Failure, to: &mut Handshake| {
-        let told = say(to, &failure.tell().unwrap()).unwrap_err();
-        assert_eq!(told.tell(), None);
+        let told = say(to, &failure.message_to_send().unwrap()).unwrap_err();
+        assert_eq!(told.message_to_send(), None);
         Box::new((failure, told))
     };
     let hello = match say(&mut other, &hello) {
@@ -291,7 +291,7 @@ fn caller_can_refuse_an_authenticated_peer() {
     let reason = Refusal::Removed {
         node: NodeId::new(1),
     };
-    let tell = listens.refuse(reason).tell().unwrap();
+    let tell = listens.refuse(reason).message_to_send().unwrap();
     let told = say(&mut dials, &tell).unwrap_err();
     assert_eq!(told.why, Refused::ByPeer(reason));
     assert_eq!(

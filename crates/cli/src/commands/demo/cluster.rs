@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use ringwood_api::json::{NodeRow, NodesReply};
-use ringwood_service::peer::{Between, Cuts};
+use ringwood_service::peer::{BlockedRoutes, FaultProxy};
 
 use tokio::task::JoinHandle;
 
@@ -56,7 +56,7 @@ pub(super) struct Cluster {
     /// Whether the directory is deleted at shutdown, because `--dir` was not given.
     is_temporary: bool,
     members: BTreeMap<u16, Member>,
-    cuts: Cuts,
+    cuts: BlockedRoutes,
     /// The current network partition, as the user wrote it.
     partition: Option<String>,
 }
@@ -113,7 +113,7 @@ impl Cluster {
             dir,
             is_temporary,
             members: BTreeMap::new(),
-            cuts: Cuts::default(),
+            cuts: BlockedRoutes::default(),
             partition: None,
         })
     }
@@ -238,7 +238,7 @@ impl Cluster {
             proxy_address: at(port + PROXY_OFFSET),
             join: None,
         };
-        let bound = Between::bind(
+        let bound = FaultProxy::bind(
             node.proxy_address,
             node.name.as_str(),
             node.peer_listen,

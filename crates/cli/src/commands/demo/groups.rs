@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ringwood_service::peer::Way;
+use ringwood_service::peer::Route;
 
 use crate::outcome::UsageError;
 
@@ -13,7 +13,7 @@ const HELP: &str = "list the nodes on each side, as in \"n1,n2 | n3,n4,n5\", or 
 ///
 /// # Errors
 /// [`UsageError`] for an unknown or repeated node, or for invalid syntax.
-pub(super) fn ways(text: &str, nodes: &BTreeSet<String>) -> Result<Vec<Way>, UsageError> {
+pub(super) fn ways(text: &str, nodes: &BTreeSet<String>) -> Result<Vec<Route>, UsageError> {
     let one_way = text.contains('>');
     let groups: Vec<Vec<&str>> = text.split(['|', '>']).map(names).collect();
     let refused = |what: String| UsageError::new(what).with_help(HELP);
@@ -42,7 +42,7 @@ pub(super) fn ways(text: &str, nodes: &BTreeSet<String>) -> Result<Vec<Way>, Usa
                 continue;
             }
             for from in from {
-                ways.extend(to.iter().map(|to| Way {
+                ways.extend(to.iter().map(|to| Route {
                     from: (*from).to_owned(),
                     to: (*to).to_owned(),
                 }));

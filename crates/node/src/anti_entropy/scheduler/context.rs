@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::streaming::{self, Task, Transfer};
-use ringwood_protocol::topology::{Partition, Replica, Topology, Witness};
+use ringwood_protocol::topology::{Attestation, Partition, Replica, Topology};
 use ringwood_types::{NodeId, PartitionId};
 
 use super::interface::Effect;
@@ -56,7 +56,7 @@ impl Outbox {
         &mut self,
         partition: PartitionId,
         transfer: &mut Transfer,
-    ) -> Option<Vec<Witness>> {
+    ) -> Option<Vec<Attestation>> {
         loop {
             match transfer.poll_effect()? {
                 streaming::Effect::Ask {

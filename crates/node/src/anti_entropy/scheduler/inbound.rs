@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::streaming::{self, Task, Transfer};
-use ringwood_protocol::topology::Witness;
+use ringwood_protocol::topology::Attestation;
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::context::{Context, Outbox};
 use super::stream_progress::{self, Meter};
-use crate::anti_entropy::progress::{Fill, Filled};
+use crate::anti_entropy::progress::{InboundStream, StreamTotals};
 
 /// The inbound streams of this node, at most one per partition.
 #[derive(Debug, Default)]
@@ -28,12 +28,12 @@ struct Stream {
     since: Epoch,
     transfer: Transfer,
     /// The replicas that were copied. `None` until the transfer has finished.
-    sources: Option<Vec<Witness>>,
+    sources: Option<Vec<Attestation>>,
 }
 
 impl InboundStreams {
     /// Returns the replicas that the stream of `partition` has copied, if it has finished.
-    pub(crate) fn finished(&self, partition: PartitionId) -> Option<&[Witness]> {
+    pub(crate) fn finished(&self, partition: PartitionId) -> Option<&[Attestation]> {
         self.streams.get(&partition)?.sources.as_deref()
     }
 
@@ -48,12 +48,12 @@ impl InboundStreams {
     }
 
     /// Returns the progress of each unfinished stream.
-    pub(crate) fn progress(&self, now: Time) -> Vec<Fill> {
+    pub(crate) fn progress(&self, now: Time) -> Vec<InboundStream> {
         let running = self.streams.iter().filter(|(_, one)| one.sources.is_none());
         running
             .map(|(&partition, stream)| {
                 let progress = stream.transfer.progress();
-                Fill {
+                InboundStream {
                     partition,
                     len: progress.len,
                     rate: stream_progress::rate(progress.len, now.since(progress.since)),
@@ -64,7 +64,7 @@ impl InboundStreams {
     }
 
     /// Returns the totals of the finished streams, and the recent rate of all streams.
-    pub(crate) fn totals(&self, now: Time) -> Filled {
+    pub(crate) fn totals(&self, now: Time) -> StreamTotals {
         self.meter.read(now)
     }
 
@@ -100,7 +100,7 @@ impl InboundStreams {
         let since = task.since();
         let stream = self.streams.get_mut(&partition);
         if let Some(stream) = stream.filter(|stream| stream.since == since) {
-            if !stream.transfer.turn_to(&task) {
+            if !stream.transfer.update_task(&task) {
                 return false;
             }
             if stream.sources.take().is_some() {

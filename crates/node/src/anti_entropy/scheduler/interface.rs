@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
-use ringwood_protocol::handoff::{Handed, Pile};
+use ringwood_protocol::handoff::{HandoffResult, HintQueue};
 use ringwood_protocol::streaming::{Failure, Page, Source};
 use ringwood_types::{NodeId, PartitionId};
 
-use crate::anti_entropy::scrub::Audited;
-use crate::anti_entropy::streaming::Word;
-use crate::storage::{KeyAt, Purged, Stable};
+use crate::anti_entropy::scrub::ScrubOutcome;
+use crate::anti_entropy::streaming::ReplicaStatus;
+use crate::storage::{PartitionKey, PurgeProgress, StableClocks};
 
 /// An event for the scheduler.
 #[derive(Debug)]
@@ -38,17 +38,17 @@ pub(crate) enum Input<'a> {
         is_congested: bool,
     },
     /// The status of a replica, requested outside a precheck.
-    Status(&'a Word),
+    Status(&'a ReplicaStatus),
     /// The response to an [`Effect::RequestStatus`] of the precheck that started at `began`.
     PrecheckStatus {
         began: Time,
         from: NodeId,
-        statuses: Vec<Word>,
+        statuses: Vec<ReplicaStatus>,
     },
     /// The hint queues that can be delivered at present.
-    HintsDeliverable(BTreeSet<Pile>),
+    HintsDeliverable(BTreeSet<HintQueue>),
     /// The result of [`Effect::DeliverHints`].
-    HintsDelivered { number: u64, handed: Handed },
+    HintsDelivered { number: u64, result: HandoffResult },
     /// A peer has delivered a batch of hints to this node.
     HintsReceived {
         partition: PartitionId,
@@ -56,9 +56,9 @@ pub(crate) enum Input<'a> {
         is_gap: bool,
     },
     /// The result of [`Effect::Scrub`].
-    Scrubbed(Result<Audited, Failure>),
+    Scrubbed(Result<ScrubOutcome, Failure>),
     /// The result of [`Effect::Purge`].
-    Purged(Purged),
+    Purged(PurgeProgress),
 }
 
 /// Work that the scheduler asks its owner to do.
@@ -79,16 +79,16 @@ pub(crate) enum Effect {
         precheck: Option<Time>,
     },
     /// Deliver the next batch of a hint queue.
-    DeliverHints { number: u64, queue: Pile },
+    DeliverHints { number: u64, queue: HintQueue },
     /// Scrub the span of a partition that follows the key `after`.
     Scrub {
         partition: PartitionId,
-        after: Option<KeyAt>,
+        after: Option<PartitionKey>,
     },
     /// Purge the tombstones that `stable` covers, in the span that follows the key `after`.
     Purge {
         partition: PartitionId,
-        stable: Stable,
-        after: Option<KeyAt>,
+        stable: StableClocks,
+        after: Option<PartitionKey>,
     },
 }

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::topology::Witness;
-use ringwood_types::{Clock, PartitionId};
+use ringwood_protocol::topology::Attestation;
+use ringwood_types::{DotSet, PartitionId};
 
-use crate::anti_entropy::streaming::Word;
+use crate::anti_entropy::streaming::ReplicaStatus;
 
 /// How long writes in flight are given to arrive before the local seen-clock is read.
 const ARRIVAL_DELAY: Duration = Duration::from_millis(300);
@@ -28,7 +28,7 @@ pub(super) struct Prechecks(BTreeMap<PartitionId, Precheck>);
 #[derive(Debug)]
 struct Precheck {
     since: Time,
-    peers: Vec<Word>,
+    peers: Vec<ReplicaStatus>,
     local: Local,
 }
 
@@ -37,7 +37,7 @@ struct Precheck {
 enum Local {
     NotRequested,
     Requested,
-    Seen(Clock),
+    Seen(DotSet),
 }
 
 impl Prechecks {
@@ -76,7 +76,7 @@ impl Prechecks {
     }
 
     /// Records statuses that were requested by the prechecks that started at `since`.
-    pub(super) fn on_status(&mut self, since: Time, is_local: bool, statuses: Vec<Word>) {
+    pub(super) fn on_status(&mut self, since: Time, is_local: bool, statuses: Vec<ReplicaStatus>) {
         for status in statuses {
             match self
                 .0
@@ -91,7 +91,7 @@ impl Prechecks {
     }
 
     /// Removes the oldest finished precheck. Returns its partition and the replicas to skip.
-    pub(super) fn next_finished(&mut self, now: Time) -> Option<(PartitionId, Vec<Witness>)> {
+    pub(super) fn next_finished(&mut self, now: Time) -> Option<(PartitionId, Vec<Attestation>)> {
         let is_over =
             |one: &Precheck| matches!(one.local, Local::Seen(_)) || now.since(one.since) >= TIMEOUT;
         let over = self.0.iter().filter(|(_, one)| is_over(one));
@@ -103,6 +103,9 @@ impl Prechecks {
         let skipped = peers
             .iter()
             .filter(|status| seen.contains(&status.seen) && seen.contains(&status.taken));
-        Some((partition, skipped.map(|status| status.witness).collect()))
+        Some((
+            partition,
+            skipped.map(|status| status.attestation).collect(),
+        ))
     }
 }

@@ -15,16 +15,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::causality::Views;
+use ringwood_protocol::causality::PeerClocks;
 use ringwood_protocol::streaming::{self, Task, Transfer};
-use ringwood_protocol::topology::{GoneStage, Partition, Stage, Witness};
+use ringwood_protocol::topology::{Attestation, Partition, RetirementStage, Stage};
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 
 use super::context::{Context, Outbox, shared_partitions};
 use super::interface::Effect;
 use super::repair_precheck::Prechecks;
-use crate::anti_entropy::streaming::Word;
-use crate::storage::Stable;
+use crate::anti_entropy::streaming::ReplicaStatus;
+use crate::storage::StableClocks;
 
 /// The usual time between two repairs of a partition.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(600);
@@ -61,7 +61,7 @@ pub(super) struct Repairs {
     /// When a peer last delivered hints to this node.
     hints_received_at: Time,
     /// The seen-clocks that the replicas of each partition have reported.
-    views: BTreeMap<PartitionId, Views>,
+    views: BTreeMap<PartitionId, PeerClocks>,
     /// Since when the control plane has been waiting for the replicas of a partition to converge.
     converging: BTreeMap<PartitionId, Time>,
     ticked_at: Time,
@@ -75,7 +75,7 @@ pub(super) enum RepairEvent {
     /// The partition was repaired from all of its other replicas.
     Completed(PartitionId),
     /// All replicas of the partition have reported that they have seen this much.
-    Stable(PartitionId, Stable),
+    Stable(PartitionId, StableClocks),
 }
 
 #[derive(Debug)]
@@ -154,13 +154,18 @@ impl Repairs {
     }
 
     /// Records statuses for the prechecks that started at `began`.
-    pub(super) fn on_precheck_status(&mut self, began: Time, is_local: bool, statuses: Vec<Word>) {
+    pub(super) fn on_precheck_status(
+        &mut self,
+        began: Time,
+        is_local: bool,
+        statuses: Vec<ReplicaStatus>,
+    ) {
         self.prechecks.on_status(began, is_local, statuses);
     }
 
     /// Records the status of a replica in phase 3. The last status ends the repair.
-    pub(super) fn on_status(&mut self, cx: &Context<'_>, status: &Word) {
-        let (partition, incarnation) = (status.partition, status.witness.incarnation);
+    pub(super) fn on_status(&mut self, cx: &Context<'_>, status: &ReplicaStatus) {
+        let (partition, incarnation) = (status.partition, status.attestation.incarnation);
         let repair = self.running.get_mut(&partition);
         let Some((awaited, _)) = repair.and_then(|repair| repair.awaited.as_mut()) else {
             return;
@@ -170,7 +175,7 @@ impl Repairs {
         }
         let views = self.views.entry(partition).or_default();
         let last = status.seen.last(incarnation);
-        views.heard(incarnation, &status.seen, last, status.hybrid);
+        views.record(incarnation, &status.seen, last, status.hybrid);
         if awaited.is_empty() {
             self.running.remove(&partition);
             let stable = cx.partition(partition).map(|at| stable_state(views, at));
@@ -281,7 +286,7 @@ impl Repairs {
         cx: &Context<'_>,
         outbox: &mut Outbox,
         partition: PartitionId,
-        skipped: &[Witness],
+        skipped: &[Attestation],
     ) {
         let Some(task) = task(cx, partition, skipped) else {
             return;
@@ -298,7 +303,7 @@ impl Repairs {
     fn update_sources(&mut self, cx: &Context<'_>, outbox: &mut Outbox, partition: PartitionId) {
         if let Some(repair) = self.running.get_mut(&partition)
             && let Some(task) = task(cx, partition, &[])
-            && repair.transfer.turn_to(&task)
+            && repair.transfer.update_task(&task)
         {
             repair.awaited = None;
             self.poll(cx, outbox, partition);
@@ -332,7 +337,7 @@ impl Repairs {
     }
 }
 
-fn task(cx: &Context<'_>, partition: PartitionId, skipped: &[Witness]) -> Option<Task> {
+fn task(cx: &Context<'_>, partition: PartitionId, skipped: &[Attestation]) -> Option<Task> {
     Task::repair(cx.topology?, partition, cx.me, skipped)
 }
 
@@ -343,18 +348,20 @@ fn task(cx: &Context<'_>, partition: PartitionId, skipped: &[Witness]) -> Option
 /// lost, all of each other's.
 fn needs_convergence(at: &Partition) -> bool {
     let mut transition = at.transition.iter();
-    at.gone.iter().any(|gone| gone.stage == GoneStage::Closed)
+    at.gone
+        .iter()
+        .any(|gone| gone.stage == RetirementStage::Closed)
         || transition.any(|one| one.stage == Stage::Join && one.joins.is_none())
 }
 
 /// Computes the state that all current replicas of a partition have reached.
-fn stable_state(views: &mut Views, at: &Partition) -> Stable {
+fn stable_state(views: &mut PeerClocks, at: &Partition) -> StableClocks {
     let present: Vec<_> = at.members().map(|one| one.incarnation).collect();
     let retired = at.gone.iter().map(|one| one.incarnation);
     let origins: Vec<_> = present.iter().copied().chain(retired).collect();
     views.keep(&origins);
     let seen = views.stable(&present);
-    Stable {
+    StableClocks {
         epoch: at.epoch,
         horizon: views.horizon(&seen, &origins),
         settled: views.settled(&seen, &origins),

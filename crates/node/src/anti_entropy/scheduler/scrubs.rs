@@ -10,8 +10,8 @@ use ringwood_protocol::Time;
 use ringwood_protocol::streaming::Failure;
 use ringwood_types::PartitionId;
 
-use crate::anti_entropy::scrub::Audited;
-use crate::storage::KeyAt;
+use crate::anti_entropy::scrub::ScrubOutcome;
+use crate::storage::PartitionKey;
 
 /// The time until the next scrub of a partition in which nothing was restored.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -39,7 +39,7 @@ struct Scrub {
     /// Whether another scrub was requested after the current round began.
     is_requested: bool,
     /// The totals of the current round. An interrupted round resumes after its last span.
-    round: Audited,
+    round: ScrubOutcome,
     /// When the last round ended, and how many keys it left disputed.
     last: Option<(Time, u64)>,
 }
@@ -75,7 +75,7 @@ impl Scrubs {
     }
 
     /// Starts the next span if one is due. Returns its partition and the key that precedes it.
-    pub(super) fn next(&mut self, now: Time) -> Option<(PartitionId, Option<KeyAt>)> {
+    pub(super) fn next(&mut self, now: Time) -> Option<(PartitionId, Option<PartitionKey>)> {
         let is_free = !self.is_running && self.paused_until <= now;
         let partition = *self.queue.front().filter(|_| is_free)?;
         self.is_running = true;
@@ -85,7 +85,12 @@ impl Scrubs {
     }
 
     /// Records the result of a span.
-    pub(super) fn on_span(&mut self, now: Time, result: Result<Audited, Failure>, throughput: u64) {
+    pub(super) fn on_span(
+        &mut self,
+        now: Time,
+        result: Result<ScrubOutcome, Failure>,
+        throughput: u64,
+    ) {
         self.is_running = false;
         // A failed scrub stays due, and is queued again by the next repair.
         let (Some(partition), Ok(span)) = (self.queue.pop_front(), result) else {
@@ -93,20 +98,20 @@ impl Scrubs {
         };
         self.paused_until = now.after(pause_after(span.len, throughput));
         let scrub = self.partitions.entry(partition).or_default();
-        scrub.round.mended += span.mended;
+        scrub.round.restored += span.restored;
         scrub.round.disputed += span.disputed;
         scrub.round.up_to = span.up_to;
         if scrub.round.up_to.is_some() {
             return self.queue.push_front(partition);
         }
-        let Audited {
-            mended, disputed, ..
+        let ScrubOutcome {
+            restored, disputed, ..
         } = std::mem::take(&mut scrub.round);
         // Disputes that a second round finds again are left to the operator.
         let before = scrub.last.replace((now, disputed));
         let is_settled = disputed == 0 || before.is_some_and(|(_, before)| before == disputed);
-        if mended > 0 {
-            tracing::warn!(%partition, keys = mended, "scrub restored versions that this node had lost without an error; check its disk and memory");
+        if restored > 0 {
+            tracing::warn!(%partition, keys = restored, "scrub restored versions that this node had lost without an error; check its disk and memory");
         } else if is_settled && !scrub.is_requested {
             scrub.due = now.after(SCRUB_INTERVAL);
         }
@@ -124,9 +129,9 @@ mod tests {
         scrubs.on_repaired(Time::ZERO, PARTITION);
         let begins = scrubs.next(Time::ZERO).is_some();
         meanwhile(scrubs);
-        let found = Audited {
+        let found = ScrubOutcome {
             disputed,
-            ..Audited::default()
+            ..ScrubOutcome::default()
         };
         scrubs.on_span(Time::ZERO, Ok(found), 1);
         begins

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 
-use crate::anti_entropy::progress::Filled;
+use crate::anti_entropy::progress::StreamTotals;
 
 /// The period over which the rate is measured. After this much idle time the totals are reset.
 const WINDOW: Duration = Duration::from_secs(5);
@@ -16,7 +16,7 @@ pub(super) struct Meter {
     since: Time,
     /// The arrival time and the size in bytes of each recent chunk.
     chunks: VecDeque<(Time, u64)>,
-    totals: Filled,
+    totals: StreamTotals,
 }
 
 impl Meter {
@@ -53,7 +53,7 @@ impl Meter {
         }
     }
 
-    pub(super) fn read(&self, now: Time) -> Filled {
+    pub(super) fn read(&self, now: Time) -> StreamTotals {
         let recent = self
             .chunks
             .iter()
@@ -62,7 +62,7 @@ impl Meter {
             recent.map(|(_, len)| len).sum(),
             now.since(self.since).min(WINDOW),
         );
-        Filled {
+        StreamTotals {
             rate,
             ..self.totals
         }

@@ -12,7 +12,7 @@ use ringwood_types::PartitionId;
 
 use super::interface::Effect;
 use super::scrubs::pause_after;
-use crate::storage::{KeyAt, Purged, Stable};
+use crate::storage::{PartitionKey, PurgeProgress, StableClocks};
 
 /// How long a tombstone is kept after all replicas have seen it, so that earlier reads can finish.
 ///
@@ -24,17 +24,17 @@ const READ_GRACE: Duration = Duration::from_secs(20);
 #[derive(Debug, Default)]
 pub(super) struct TombstoneGc {
     /// Purges that wait for [`READ_GRACE`], ordered by the time at which they may start.
-    delayed: VecDeque<(Time, PartitionId, Stable)>,
+    delayed: VecDeque<(Time, PartitionId, StableClocks)>,
     /// Purges that may start, by their position in the round.
-    ready: BTreeMap<u64, (PartitionId, Stable)>,
+    ready: BTreeMap<u64, (PartitionId, StableClocks)>,
     /// Maps partitions to positions. It is random for each boot, because a round can take longer
     /// than the node runs.
     stride: u64,
     /// The position of the purge in `current`.
     position: u64,
-    current: Option<(PartitionId, Stable)>,
+    current: Option<(PartitionId, StableClocks)>,
     /// The last key that the current purge has examined.
-    after: Option<KeyAt>,
+    after: Option<PartitionKey>,
     is_running: bool,
     paused_until: Time,
 }
@@ -48,7 +48,7 @@ impl TombstoneGc {
     }
 
     /// Schedules a purge. All replicas of the partition have just reported `stable`.
-    pub(super) fn allow(&mut self, now: Time, partition: PartitionId, stable: Stable) {
+    pub(super) fn allow(&mut self, now: Time, partition: PartitionId, stable: StableClocks) {
         self.delayed
             .push_back((now.after(READ_GRACE), partition, stable));
     }
@@ -81,7 +81,7 @@ impl TombstoneGc {
     }
 
     /// Records the result of a span.
-    pub(super) fn on_span(&mut self, now: Time, span: Purged, throughput: u64) {
+    pub(super) fn on_span(&mut self, now: Time, span: PurgeProgress, throughput: u64) {
         self.is_running = false;
         self.paused_until = now.after(pause_after(span.len, throughput));
         self.after = span.up_to;
@@ -90,7 +90,7 @@ impl TombstoneGc {
 
 #[cfg(test)]
 mod tests {
-    use ringwood_types::{Clock, Epoch, Hlc, NamespaceId};
+    use ringwood_types::{DotSet, Epoch, Hlc, NamespaceId};
 
     use super::*;
 
@@ -107,24 +107,24 @@ mod tests {
         };
         let mut gc = TombstoneGc::new(1);
         for (seconds, partition) in [(0, 1), (1, 2), (2, 2), (3, 1)] {
-            let stable = Stable {
+            let stable = StableClocks {
                 epoch: Epoch::new(seconds),
-                seen: Clock::new(),
+                seen: DotSet::new(),
                 horizon: Hlc::ZERO,
-                settled: Clock::new(),
+                settled: DotSet::new(),
             };
             gc.allow(at(seconds), PartitionId::new(partition), stable);
         }
         assert_eq!(next(&mut gc, 19), None, "reads may be under way");
         assert_eq!(next(&mut gc, 20), Some((1, 0, None)));
         assert_eq!(next(&mut gc, 30), None, "one is running");
-        let up_to = Some(KeyAt {
+        let up_to = Some(PartitionKey {
             namespace: NamespaceId::new(1),
             key: "m".into(),
         });
         gc.on_span(
             at(30),
-            Purged {
+            PurgeProgress {
                 keys: 0,
                 len: 1000,
                 up_to: up_to.clone(),
@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(next(&mut gc, 37), None, "it is paused");
         for expected in [(1, 0, up_to), (2, 2, None), (1, 3, None)] {
             assert_eq!(next(&mut gc, 38), Some(expected));
-            gc.on_span(at(38), Purged::default(), 1000);
+            gc.on_span(at(38), PurgeProgress::default(), 1000);
         }
         assert_eq!(next(&mut gc, 38), None);
     }

@@ -13,48 +13,43 @@ use ringwood_types::{Epoch, NodeId, Object, PartitionId, Sibling};
 
 use super::Scrub;
 use super::merkle_tree::{MerkleTree, digest, digest_of};
-use super::message::{Inquiry, Query, Reply, Span, Testimony};
+use super::message::{Query, Reply, ScrubRequest, ScrubResponse, Span};
 use super::responder::KEYS_PER_REQUEST;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
-use crate::node::{Node, Shared};
+use crate::node::{Node, NodeInner};
 use crate::request::limits::check_key;
-use crate::storage::{KeyAt, Told};
+use crate::storage::{PartitionKey, PartitionStatus};
 
 /// The maximum number of disputed keys that are logged per span.
 const LOGGED_KEYS_MAX: u64 = 16;
 
 /// The next step of a scrub.
 #[derive(Debug)]
-// rename: ScrubStep
-pub enum AuditStep {
+pub enum ScrubStep {
     /// Send the request to this node, which answers with [`Scrub::respond`]. Pass the response to
     /// [`ScrubSession::on_response`].
-    // rename: Request
-    Ask(NodeId, Inquiry, Box<Auditor>),
+    Request(NodeId, ScrubRequest, Box<ScrubSession>),
     /// The span has been scrubbed.
-    Done(Audited),
+    Done(ScrubOutcome),
 }
 
 /// The result of scrubbing one span.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-// rename: ScrubOutcome
-pub struct Audited {
+pub struct ScrubOutcome {
     /// The last key of the span, or `None` if the span reached the end of the partition.
-    pub up_to: Option<KeyAt>,
+    pub up_to: Option<PartitionKey>,
     /// The number of bytes that were read locally or fetched.
     pub len: u64,
     /// The number of keys for which lost versions were restored.
-    // rename: restored
-    pub mended: u64,
+    pub restored: u64,
     /// The number of keys on which replicas differ in a way that the scrub cannot resolve.
     pub disputed: u64,
 }
 
 /// A scrub of one span that is waiting for a response. It is safe to drop.
 #[derive(Debug)]
-// rename: ScrubSession
-pub struct Auditor {
+pub struct ScrubSession {
     partition: PartitionId,
     epoch: Epoch,
     /// The other replicas, starting with the next one, with which the trees are compared.
@@ -62,16 +57,16 @@ pub struct Auditor {
     span: Span,
     tree: MerkleTree,
     /// Keys that differ and have not been examined yet.
-    suspects: BTreeSet<KeyAt>,
+    suspects: BTreeSet<PartitionKey>,
     /// Keys that are examined a second time, because a write or a purge came between the verdict
     /// and the restore.
-    retried: BTreeSet<KeyAt>,
+    retried: BTreeSet<PartitionKey>,
     /// The keys that are being examined.
     cases: Vec<Case>,
     /// This replica's status from before `cases` were read.
-    status: Told,
+    status: PartitionStatus,
     awaiting: Awaiting,
-    outcome: Audited,
+    outcome: ScrubOutcome,
 }
 
 /// The response that the session is waiting for.
@@ -89,7 +84,7 @@ enum Awaiting {
 #[derive(Debug)]
 struct Case {
     namespace: Arc<Namespace>,
-    place: KeyAt,
+    place: PartitionKey,
     held: Object,
     others: Vec<Object>,
     lost: Vec<Sibling>,
@@ -137,8 +132,8 @@ impl Scrub<'_> {
         &self,
         now: UnixMillis,
         partition: PartitionId,
-        after: Option<KeyAt>,
-    ) -> Result<AuditStep, Failure> {
+        after: Option<PartitionKey>,
+    ) -> Result<ScrubStep, Failure> {
         let view = self.node.view().ok_or(Failure::NoReplica)?;
         let replicas = view.replicas(partition);
         let all = replicas.nodes();
@@ -155,38 +150,37 @@ impl Scrub<'_> {
         };
         let tree = MerkleTree::read(&self.node.shared, partition, &span).map_err(local_failure)?;
         span.up_to.clone_from(&tree.cut);
-        let session = Box::new(Auditor {
+        let session = Box::new(ScrubSession {
             partition,
             epoch: replicas.epoch(),
             others: [&all[me + 1..], &all[..me]].concat(),
             span,
-            outcome: Audited {
+            outcome: ScrubOutcome {
                 len: tree.len,
-                ..Audited::default()
+                ..ScrubOutcome::default()
             },
             tree,
             suspects: BTreeSet::new(),
             retried: BTreeSet::new(),
             cases: Vec::new(),
-            status: self.node.shared.store.told(partition),
+            status: self.node.shared.store.status(partition),
             awaiting: Awaiting::Leaves,
         });
         Ok(session.ask_root())
     }
 }
 
-impl Auditor {
+impl ScrubSession {
     /// Continues the scrub with a response. `node` is the node that began it. Blocks on disk I/O.
     ///
     /// # Errors
     /// Any [`Failure`]. Restored versions stay restored; scrub the span again.
-    // rename: on_response
-    pub fn hear(
+    pub fn on_response(
         mut self: Box<Self>,
         node: &Node,
         now: UnixMillis,
-        response: Testimony,
-    ) -> Result<AuditStep, Failure> {
+        response: ScrubResponse,
+    ) -> Result<ScrubStep, Failure> {
         let node = &*node.shared;
         match (self.awaiting, response.reply) {
             (_, Reply::Failed { failure }) => return Err(failure),
@@ -227,13 +221,13 @@ impl Auditor {
         self.advance(node)
     }
 
-    fn is_inside(&self, place: &KeyAt) -> bool {
+    fn is_inside(&self, place: &PartitionKey) -> bool {
         let Span { after, up_to, .. } = &self.span;
         after.as_ref() < Some(place) && up_to.as_ref().is_none_or(|end| place < end)
     }
 
     /// Fetches lost versions, examines more keys, or finishes the span.
-    fn advance(mut self: Box<Self>, node: &Shared) -> Result<AuditStep, Failure> {
+    fn advance(mut self: Box<Self>, node: &NodeInner) -> Result<ScrubStep, Failure> {
         if let Some(source) = self.cases.first().and_then(Case::source) {
             let its = self
                 .cases
@@ -244,10 +238,10 @@ impl Auditor {
         }
         if self.suspects.is_empty() {
             self.outcome.up_to = self.span.up_to;
-            return Ok(AuditStep::Done(self.outcome));
+            return Ok(ScrubStep::Done(self.outcome));
         }
         self.open_cases(node).map_err(local_failure)?;
-        match self.status.stint.epoch == self.epoch {
+        match self.status.replica.epoch == self.epoch {
             true => Ok(self.ask_digests(0)),
             false => Err(Failure::Void),
         }
@@ -255,9 +249,9 @@ impl Auditor {
 
     /// ORDER: scrub-2. Take the seen-clock, wait until every write that it covers is visible, and
     /// then read the keys. The other replicas are asked afterwards.
-    fn open_cases(&mut self, node: &Shared) -> Result<(), NodeError> {
-        let Shared { store, catalog, .. } = node;
-        let (status, ticket) = store.say(self.partition)?;
+    fn open_cases(&mut self, node: &NodeInner) -> Result<(), NodeError> {
+        let NodeInner { store, catalog, .. } = node;
+        let (status, ticket) = store.sync_status(self.partition)?;
         store.db().wait_for(ticket)?;
         self.status = status;
         while self.cases.len() < KEYS_PER_REQUEST
@@ -270,7 +264,7 @@ impl Auditor {
             {
                 self.cases.push(Case {
                     namespace,
-                    held: digest(&store.held(self.partition, &place)?),
+                    held: digest(&store.stored_versions(self.partition, &place)?),
                     place,
                     others: Vec::new(),
                     lost: Vec::new(),
@@ -302,15 +296,21 @@ impl Auditor {
         self.cases.sort_by_key(Case::source);
     }
 
-    fn restore_versions(&mut self, node: &Shared, objects: Vec<Box<[u8]>>) -> Result<(), Failure> {
+    fn restore_versions(
+        &mut self,
+        node: &NodeInner,
+        objects: Vec<Box<[u8]>>,
+    ) -> Result<(), Failure> {
         for (case, object) in self.cases.drain(..objects.len()).zip(objects) {
             self.outcome.len += object.len() as u64;
             let source = decode(object)?;
             let at = (self.partition, &case.place);
             let change = |held| case.restored(held, &source);
-            let is_restored = node.store.mend(&case.namespace, at, &self.status, change);
+            let is_restored = node
+                .store
+                .restore(&case.namespace, at, &self.status, change);
             if is_restored.map_err(local_failure)? {
-                self.outcome.mended += 1;
+                self.outcome.restored += 1;
                 node.counters.keys_mended.add(1);
             } else if self.retried.insert(case.place.clone()) {
                 self.suspects.insert(case.place);
@@ -321,12 +321,12 @@ impl Auditor {
         Ok(())
     }
 
-    fn ask_root(self: Box<Self>) -> AuditStep {
+    fn ask_root(self: Box<Self>) -> ScrubStep {
         let (span, root, width) = (self.span.clone(), self.tree.root(), self.tree.width());
         self.ask(Awaiting::Leaves, Query::Root { span, root, width })
     }
 
-    fn ask_leaves(self: Box<Self>, theirs: &[u32]) -> AuditStep {
+    fn ask_leaves(self: Box<Self>, theirs: &[u32]) -> ScrubStep {
         let width = self.tree.width();
         let ours = self.tree.leaves(width);
         let differs = |&leaf: &u16| ours.get(usize::from(leaf)) != theirs.get(usize::from(leaf));
@@ -341,23 +341,23 @@ impl Auditor {
         self.ask(Awaiting::Differences, query)
     }
 
-    fn ask_digests(self: Box<Self>, of: usize) -> AuditStep {
+    fn ask_digests(self: Box<Self>, of: usize) -> ScrubStep {
         let keys = self.cases.iter().map(|case| case.place.clone()).collect();
         self.ask(Awaiting::Digests(of), Query::Digests { keys })
     }
 
-    fn ask(mut self: Box<Self>, awaiting: Awaiting, query: Query) -> AuditStep {
+    fn ask(mut self: Box<Self>, awaiting: Awaiting, query: Query) -> ScrubStep {
         self.awaiting = awaiting;
         let to = match awaiting {
             Awaiting::Leaves | Awaiting::Differences => self.others[0],
             Awaiting::Digests(of) | Awaiting::Objects(of) => self.others[of],
         };
-        let request = Inquiry {
+        let request = ScrubRequest {
             partition: self.partition,
             epoch: self.epoch,
             query,
         };
-        AuditStep::Ask(to, request, self)
+        ScrubStep::Request(to, request, self)
     }
 }
 

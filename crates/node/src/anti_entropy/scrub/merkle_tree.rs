@@ -10,15 +10,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_lsm::Iter;
-use ringwood_protocol::causality::scrub::is_audited;
+use ringwood_protocol::causality::scrub::is_scrubbed;
 use ringwood_types::{Kind, Object, PartitionId, Sibling};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::message::Span;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
-use crate::node::Shared;
-use crate::storage::{KeyAt, PREFIX_LEN};
+use crate::node::NodeInner;
+use crate::storage::{PREFIX_LEN, PartitionKey};
 
 /// A span ends at this many keys or at [`LEN_MAX`] bytes, so that other work gets the disk.
 const KEYS_MAX: usize = 8192;
@@ -32,14 +32,14 @@ const KEYS_PER_LEAF: usize = 32;
 pub(super) struct MerkleTree {
     keys: Vec<HashedKey>,
     /// The last key of the tree, if a size limit ended it before the end of the span.
-    pub(super) cut: Option<KeyAt>,
+    pub(super) cut: Option<PartitionKey>,
     /// The number of bytes that were read to build the tree.
     pub(super) len: u64,
 }
 
 #[derive(Debug)]
 pub(super) struct HashedKey {
-    pub(super) place: KeyAt,
+    pub(super) place: PartitionKey,
     /// The hash of the key alone, which selects the leaf.
     of_key: u32,
     /// The hash of the key and its versions.
@@ -55,13 +55,13 @@ impl HashedKey {
 impl MerkleTree {
     /// INVARIANT scrub-1: builds the tree from a snapshot of the engine. Blocks on disk I/O.
     pub(super) fn read(
-        node: &Shared,
+        node: &NodeInner,
         partition: PartitionId,
         span: &Span,
     ) -> Result<Self, NodeError> {
         let (mut tree, mut count) = (Self::default(), 0);
         let visit = |namespace: &Arc<Namespace>, iter: &Iter| -> Result<_, NodeError> {
-            let place = KeyAt {
+            let place = PartitionKey {
                 namespace: namespace.id(),
                 key: Bytes::copy_from_slice(&iter.key()[PREFIX_LEN..]),
             };
@@ -87,7 +87,7 @@ impl MerkleTree {
     }
 
     /// Removes all keys after `last`.
-    pub(super) fn end_at(&mut self, last: &KeyAt) {
+    pub(super) fn end_at(&mut self, last: &PartitionKey) {
         self.keys.retain(|key| key.place <= *last);
     }
 
@@ -124,12 +124,12 @@ impl MerkleTree {
 /// Hashes a record. Returns `None` if it has no version that every replica must hold. A record that
 /// cannot be decoded is treated as lost.
 #[allow(clippy::cast_possible_truncation)] // any bits of a hash will do
-fn hashed(place: KeyAt, iter: &Iter, span: &Span) -> Option<HashedKey> {
+fn hashed(place: PartitionKey, iter: &Iter, span: &Span) -> Option<HashedKey> {
     let object = Object::decode(&Bytes::from_owner(iter.pin_value()), iter.deadline()).ok()?;
     let compared = object
         .siblings()
         .iter()
-        .filter(|one| is_audited(&object, one, span.now));
+        .filter(|one| is_scrubbed(&object, one, span.now));
     let compared: Object = compared.map(digest_of).collect();
     let of_key = xxh3_64_with_seed(iter.key(), span.salt);
     (!compared.is_empty()).then(|| HashedKey {

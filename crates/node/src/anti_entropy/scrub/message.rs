@@ -14,14 +14,13 @@
 use ringwood_env::UnixMillis;
 use ringwood_protocol::streaming::Failure;
 use ringwood_types::{Epoch, PartitionId};
-use ringwood_wire::{Kind, Question, encoded_fields, encoded_variants};
+use ringwood_wire::{Kind, RpcRequest, encoded_fields, encoded_variants};
 
-use crate::storage::KeyAt;
+use crate::storage::PartitionKey;
 
 /// A request from the initiator of a scrub to another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: ScrubRequest
-pub struct Inquiry {
+pub struct ScrubRequest {
     pub(super) partition: PartitionId,
     /// The partition's epoch. A responder in any other epoch refuses the request.
     pub(super) epoch: Epoch,
@@ -30,17 +29,16 @@ pub struct Inquiry {
 
 /// The response to a [`ScrubRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: ScrubResponse
-pub struct Testimony {
+pub struct ScrubResponse {
     pub(super) reply: Reply,
 }
 
 /// The range of keys that one Merkle tree covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Span {
-    pub(super) after: Option<KeyAt>,
+    pub(super) after: Option<PartitionKey>,
     /// The last key, inclusive. `None` means the end of the partition.
-    pub(super) up_to: Option<KeyAt>,
+    pub(super) up_to: Option<PartitionKey>,
     pub(super) salt: u64,
     /// Versions that have expired by this time are left out.
     pub(super) now: UnixMillis,
@@ -58,9 +56,9 @@ pub(super) enum Query {
         hashes: Vec<u32>,
     },
     /// Return the digests of the versions of these keys.
-    Digests { keys: Vec<KeyAt> },
+    Digests { keys: Vec<PartitionKey> },
     /// Return the full versions of these keys, or of the first few.
-    Objects { keys: Vec<KeyAt> },
+    Objects { keys: Vec<PartitionKey> },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +66,7 @@ pub(super) enum Reply {
     Same {},
     /// The responder's span is too large for one tree, and must end at this key.
     Shorter {
-        up_to: KeyAt,
+        up_to: PartitionKey,
     },
     Leaves {
         hashes: Vec<u32>,
@@ -76,7 +74,7 @@ pub(super) enum Reply {
     /// The responder's keys whose hashes were not in the request, and the requested hashes that
     /// match none of its keys.
     Differences {
-        keys: Vec<KeyAt>,
+        keys: Vec<PartitionKey>,
         unknown: Vec<u32>,
     },
     Objects {
@@ -87,12 +85,12 @@ pub(super) enum Reply {
     },
 }
 
-encoded_fields!(Inquiry {
+encoded_fields!(ScrubRequest {
     partition,
     epoch,
     query
 });
-encoded_fields!(Testimony { reply });
+encoded_fields!(ScrubResponse { reply });
 encoded_fields!(Span {
     after,
     up_to,
@@ -114,8 +112,8 @@ encoded_variants!(Reply {
     6 => Failed { failure },
 });
 
-impl Question for Inquiry {
-    type Answer = Testimony;
+impl RpcRequest for ScrubRequest {
+    type Answer = ScrubResponse;
     const KIND: Kind = Kind::Inquiry;
     const ANSWER: Kind = Kind::Testimony;
 }

@@ -8,10 +8,10 @@ use ringwood_types::PartitionId;
 
 use super::Scrub;
 use super::merkle_tree::{HashedKey, MerkleTree, digest};
-use super::message::{Inquiry, Query, Reply, Testimony};
+use super::message::{Query, Reply, ScrubRequest, ScrubResponse};
 use crate::error::NodeError;
-use crate::node::Shared;
-use crate::storage::KeyAt;
+use crate::node::NodeInner;
+use crate::storage::PartitionKey;
 
 /// The maximum number of keys whose versions one request asks for.
 pub(super) const KEYS_PER_REQUEST: usize = 64;
@@ -21,8 +21,8 @@ const RESPONSE_LEN_MAX: usize = 1 << 20;
 impl Scrub<'_> {
     /// Answers a scrub request from another replica. Changes nothing. Blocks on disk I/O.
     #[must_use]
-    pub fn respond(&self, request: &Inquiry) -> Testimony {
-        let Inquiry {
+    pub fn respond(&self, request: &ScrubRequest) -> ScrubResponse {
+        let ScrubRequest {
             partition,
             epoch,
             ref query,
@@ -30,8 +30,9 @@ impl Scrub<'_> {
         let store = &self.node.shared.store;
         let can_respond = || {
             let is_known = partition.index() < store.ring().partitions().get() as usize;
-            let state = (is_known && self.node.view().is_some()).then(|| store.stint(partition));
-            state.is_some_and(|state| state.is_whole && state.epoch == epoch)
+            let state =
+                (is_known && self.node.view().is_some()).then(|| store.replica_state(partition));
+            state.is_some_and(|state| state.is_in_sync && state.epoch == epoch)
         };
         // Check again after the read, because the partition may have been cleaned up meanwhile.
         let reply = can_respond().then(|| look_up(&self.node.shared, partition, query));
@@ -47,11 +48,11 @@ impl Scrub<'_> {
                 failure: Failure::Behind,
             },
         };
-        Testimony { reply }
+        ScrubResponse { reply }
     }
 }
 
-fn look_up(node: &Shared, partition: PartitionId, query: &Query) -> Result<Reply, NodeError> {
+fn look_up(node: &NodeInner, partition: PartitionId, query: &Query) -> Result<Reply, NodeError> {
     Ok(match query {
         Query::Root { span, root, width } if *width > 0 => {
             let tree = MerkleTree::read(node, partition, span)?;
@@ -73,7 +74,11 @@ fn look_up(node: &Shared, partition: PartitionId, query: &Query) -> Result<Reply
             differences(&tree.keys_of(*width, leaves), hashes)
         }
         Query::Digests { keys } if keys.len() <= KEYS_PER_REQUEST => {
-            let of = |key| Ok(digest(&node.store.held(partition, key)?).to_vec().into());
+            let of = |key| {
+                Ok(digest(&node.store.stored_versions(partition, key)?)
+                    .to_vec()
+                    .into())
+            };
             let objects = keys.iter().map(of).collect::<Result<_, NodeError>>()?;
             Reply::Objects { objects }
         }
@@ -86,10 +91,14 @@ fn look_up(node: &Shared, partition: PartitionId, query: &Query) -> Result<Reply
     })
 }
 
-fn objects(node: &Shared, partition: PartitionId, keys: &[KeyAt]) -> Result<Reply, NodeError> {
+fn objects(
+    node: &NodeInner,
+    partition: PartitionId,
+    keys: &[PartitionKey],
+) -> Result<Reply, NodeError> {
     let (mut objects, mut len) = (Vec::new(), 0);
     for key in keys {
-        let object = node.store.held(partition, key)?.to_vec();
+        let object = node.store.stored_versions(partition, key)?.to_vec();
         len += object.len();
         objects.push(object.into());
         if len >= RESPONSE_LEN_MAX {

@@ -6,7 +6,7 @@ use ringwood_types::PartitionId;
 
 use super::Streaming;
 use crate::error::NodeError;
-use crate::storage::{KeyAt, Purged, Stable};
+use crate::storage::{PartitionKey, PurgeProgress, StableClocks};
 
 impl Streaming<'_> {
     /// Purges the tombstones and expired versions that `stable` covers, in the span of a partition
@@ -18,9 +18,9 @@ impl Streaming<'_> {
         &self,
         now: UnixMillis,
         partition: PartitionId,
-        stable: &Stable,
-        after: Option<&KeyAt>,
-    ) -> Result<Purged, NodeError> {
+        stable: &StableClocks,
+        after: Option<&PartitionKey>,
+    ) -> Result<PurgeProgress, NodeError> {
         self.store
             .purge(partition, &self.catalog.by_id(), stable, after, now)
     }
@@ -36,6 +36,6 @@ impl Streaming<'_> {
         if self.node.shared.check_still_held(partition).is_ok() {
             return Ok(false);
         }
-        self.store.let_go(partition, &self.catalog.by_id())
+        self.store.drop_partition(partition, &self.catalog.by_id())
     }
 }

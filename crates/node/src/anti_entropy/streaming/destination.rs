@@ -13,17 +13,20 @@ use ringwood_env::UnixMillis;
 use ringwood_lsm::Iter;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::streaming::{Failure, Page};
-use ringwood_types::{Clock, Incarnation, PartitionId};
+use ringwood_types::{DotSet, Incarnation, PartitionId};
 
 use super::Streaming;
 use super::fingerprints::{self, Fingerprints};
-use super::message::{Item, Pull, Pulled, PulledPage};
+use super::message::{PullRequest, PullResponse, PulledChunk, StreamEntry};
 use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
 use crate::request::limits::check_key;
-use crate::storage::{Arrival, Comparing, Comparison, KeyAt, NotTaken, PREFIX_LEN, Run, StoredKey};
-use crate::validate::is_stored;
+use crate::storage::{
+    ImportedKey, PREFIX_LEN, PageImporter, PartitionKey, Rejection, ReplicatedVersion, StoredKey,
+    StreamSession,
+};
+use crate::validate::is_valid_record;
 
 /// A source that scans for missing versions costs one byte of the throttle per this many bytes
 /// read.
@@ -42,28 +45,28 @@ impl Streaming<'_> {
         source: Incarnation,
         path: Path,
         len_max: u32,
-    ) -> Result<Pull, Failure> {
+    ) -> Result<PullRequest, Failure> {
         let store = self.store;
-        let status = store.told(partition);
-        let destination = status.stint.incarnation.ok_or(Failure::NoReplica)?;
+        let status = store.status(partition);
+        let destination = status.replica.incarnation.ok_or(Failure::NoReplica)?;
         let run = store
-            .run(partition)
+            .stream_session(partition)
             .map_err(|error| failure_of(&error.into()))?;
-        let run = run.filter(|run| run.is_of(source, destination, path));
+        let run = run.filter(|run| run.matches(source, destination, path));
         let after = run.and_then(|run| run.after);
         let held = match path {
             Path::Fast => Ok(Fingerprints::default()),
             Path::Full => self.fingerprints(partition, after.as_ref(), len_max),
         };
-        Ok(Pull {
+        Ok(PullRequest {
             partition,
-            epoch: status.stint.epoch,
+            epoch: status.replica.epoch,
             source,
             destination,
             path,
             seen: match path {
                 Path::Fast => status.known.clocks().seen().clone(),
-                Path::Full => Clock::new(),
+                Path::Full => DotSet::new(),
             },
             after,
             len_max,
@@ -76,13 +79,18 @@ impl Streaming<'_> {
     ///
     /// # Errors
     /// Any [`Failure`]. A partly applied chunk is harmless; request it again.
-    pub fn apply(&self, now: UnixMillis, pull: &Pull, response: &Pulled) -> Result<Page, Failure> {
+    pub fn apply(
+        &self,
+        now: UnixMillis,
+        pull: &PullRequest,
+        response: &PullResponse,
+    ) -> Result<Page, Failure> {
         match response {
-            Pulled::Page(chunk) => {
+            PullResponse::Chunk(chunk) => {
                 let applied = self.apply_chunk(now, pull, chunk);
                 applied.map_err(|rejection| failure_of(&rejection))
             }
-            Pulled::Not(failure) => Err(*failure),
+            PullResponse::Failed(failure) => Err(*failure),
         }
     }
 
@@ -90,7 +98,7 @@ impl Streaming<'_> {
     fn fingerprints(
         &self,
         partition: PartitionId,
-        after: Option<&KeyAt>,
+        after: Option<&PartitionKey>,
         len_max: u32,
     ) -> Result<Fingerprints, NodeError> {
         let (salt, mut hashes, mut len) = (self.node.shared.random.next_u64(), Vec::new(), 0);
@@ -112,17 +120,17 @@ impl Streaming<'_> {
     fn apply_chunk(
         &self,
         now: UnixMillis,
-        pull: &Pull,
-        chunk: &PulledPage,
-    ) -> Result<Page, NotTaken> {
-        let before = self.store.run(pull.partition)?;
+        pull: &PullRequest,
+        chunk: &PulledChunk,
+    ) -> Result<Page, Rejection> {
+        let before = self.store.stream_session(pull.partition)?;
         let mut run = self.session_of(pull, chunk, before.as_ref())?;
         if pull.after.is_none() {
-            self.store.begin(&run, &chunk.session)?;
+            self.store.begin_stream(&run, &chunk.session)?;
         }
         let namespaces = self.catalog.by_id();
         let arrivals = self.validate(pull, chunk, &namespaces)?;
-        let mut comparing = Comparing::new(self.store, &run, &chunk.session, pull.epoch, now);
+        let mut comparing = PageImporter::new(self.store, &run, &chunk.session, pull.epoch, now);
         for arrival in arrivals {
             comparing.add(arrival)?;
         }
@@ -132,11 +140,13 @@ impl Streaming<'_> {
         comparing.apply()?;
         run.after.clone_from(&chunk.up_to);
         match run.after {
-            Some(_) => self.store.go_on(&run, before.as_ref())?,
-            None => self.store.end(&run, before.as_ref(), &chunk.session, now)?,
+            Some(_) => self.store.advance_stream(&run, before.as_ref())?,
+            None => self
+                .store
+                .finish_stream(&run, before.as_ref(), &chunk.session, now)?,
         }
         let same = chunk.same.iter().map(|place| place.key.len() as u64);
-        let len = chunk.items.iter().map(Item::len).chain(same).sum();
+        let len = chunk.items.iter().map(StreamEntry::len).chain(same).sum();
         Ok(Page {
             keys: chunk.items.len() as u64,
             len,
@@ -153,33 +163,35 @@ impl Streaming<'_> {
     /// Returns the session to which a chunk belongs, in its state before the chunk.
     fn session_of(
         &self,
-        pull: &Pull,
-        chunk: &PulledPage,
-        before: Option<&Run>,
-    ) -> Result<Run, NotTaken> {
-        let PulledPage {
+        pull: &PullRequest,
+        chunk: &PulledChunk,
+        before: Option<&StreamSession>,
+    ) -> Result<StreamSession, Rejection> {
+        let PulledChunk {
             source, session, ..
         } = chunk;
         if (session.path, session.destination) != (pull.path, pull.destination)
             || source.incarnation != pull.source
         {
-            return Err(NotTaken::Malformed);
+            return Err(Rejection::Malformed);
         }
-        let status = self.store.told(pull.partition);
+        let status = self.store.status(pull.partition);
         // INVARIANT compare-2, which also applies to a chunk without keys.
-        if status.stint.incarnation != Some(pull.destination) || status.stint.epoch != pull.epoch {
-            return Err(NotTaken::Void);
+        if status.replica.incarnation != Some(pull.destination)
+            || status.replica.epoch != pull.epoch
+        {
+            return Err(Rejection::Stale);
         }
-        if chunk.epoch > status.stint.epoch {
-            return Err(NotTaken::Ahead);
+        if chunk.epoch > status.replica.epoch {
+            return Err(Rejection::UnknownEpoch);
         }
         let clocks = status.known.clocks();
         if pull.path == Path::Fast && clocks.path(&session.purged) == Path::Full {
             sometimes!(PurgeFence);
-            return Err(NotTaken::Purged);
+            return Err(Rejection::Purged);
         }
         if pull.after.is_none() {
-            return Ok(Run {
+            return Ok(StreamSession {
                 partition: pull.partition,
                 source: *source,
                 destination: pull.destination,
@@ -189,47 +201,47 @@ impl Streaming<'_> {
             });
         }
         // INVARIANT run-2: reject a delayed or duplicate chunk.
-        let is_next = |run: &&Run| {
-            run.is_of(pull.source, pull.destination, pull.path) && run.after == pull.after
+        let is_next = |run: &&StreamSession| {
+            run.matches(pull.source, pull.destination, pull.path) && run.after == pull.after
         };
-        before.filter(is_next).cloned().ok_or(NotTaken::Void)
+        before.filter(is_next).cloned().ok_or(Rejection::Stale)
     }
 
     /// Validates the entries of a chunk, and prepares them for comparison with the local records.
     fn validate<'a>(
         &self,
-        pull: &Pull,
-        chunk: &'a PulledPage,
+        pull: &PullRequest,
+        chunk: &'a PulledChunk,
         namespaces: &[Arc<Namespace>],
-    ) -> Result<Vec<Comparison<'a>>, NotTaken> {
+    ) -> Result<Vec<ImportedKey<'a>>, Rejection> {
         let places = chunk.items.iter().map(|item| &item.place);
         let ordered = pull.after.iter().chain(places);
         let last = chunk.items.last().map(|item| &item.place);
         let beyond = chunk.up_to.as_ref().is_some_and(|up_to| last > Some(up_to));
         if !ordered.is_sorted_by(|a, b| a < b) || beyond {
-            return Err(NotTaken::Malformed);
+            return Err(Rejection::Malformed);
         }
         let mut arrivals = Vec::with_capacity(chunk.items.len());
         for item in &chunk.items {
-            let KeyAt { namespace, key } = &item.place;
+            let PartitionKey { namespace, key } = &item.place;
             let Ok(at) = namespaces.binary_search_by_key(namespace, |one| one.id()) else {
                 // The namespace was dropped, or this node does not know it yet.
                 match self.catalog.was_issued(*namespace) {
                     true => continue,
-                    false => return Err(NotTaken::Ahead),
+                    false => return Err(Rejection::UnknownEpoch),
                 }
             };
             let namespace = &namespaces[at];
-            let arrival = Arrival::new(pull.partition, key, &item.record, item.deadline);
+            let arrival = ReplicatedVersion::new(pull.partition, key, &item.record, item.deadline);
             let arrival = arrival.ok().filter(|_| {
                 check_key(key).is_ok()
-                    && is_stored(namespace, &item.record, item.deadline)
+                    && is_valid_record(namespace, &item.record, item.deadline)
                     && self.store.partition(namespace, key) == pull.partition
             });
-            arrivals.push(Comparison {
+            arrivals.push(ImportedKey {
                 namespace: Arc::clone(namespace),
                 key: StoredKey::new(namespace.id(), pull.partition, key),
-                arrival: Some(arrival.ok_or(NotTaken::Malformed)?),
+                arrival: Some(arrival.ok_or(Rejection::Malformed)?),
             });
         }
         Ok(arrivals)
@@ -238,11 +250,11 @@ impl Streaming<'_> {
     /// INVARIANT destination-1: compares the local keys in the chunk's range that the source lacks.
     fn compare_absent<'a>(
         &self,
-        pull: &Pull,
-        chunk: &'a PulledPage,
+        pull: &PullRequest,
+        chunk: &'a PulledChunk,
         namespaces: &[Arc<Namespace>],
-        comparing: &mut Comparing<'a>,
-    ) -> Result<(), NotTaken> {
+        comparing: &mut PageImporter<'a>,
+    ) -> Result<(), Rejection> {
         // Skip the keys that matched their fingerprint, even if they have changed locally since.
         let at_source = chunk
             .items
@@ -251,14 +263,14 @@ impl Streaming<'_> {
             .chain(&chunk.same);
         let at_source: BTreeSet<_> = at_source.map(|one| (one.namespace, &one.key[..])).collect();
         let snapshot = self.store.db().snapshot();
-        let visit = |namespace: &Arc<Namespace>, iter: &Iter| -> Result<_, NotTaken> {
+        let visit = |namespace: &Arc<Namespace>, iter: &Iter| -> Result<_, Rejection> {
             let at = (namespace.id(), &iter.key()[PREFIX_LEN..]);
             let end = chunk.up_to.as_ref();
             if end.is_some_and(|end| at > (end.namespace, &end.key)) {
                 return Ok(ControlFlow::Break(()));
             }
             if !at_source.contains(&at) {
-                comparing.add(Comparison {
+                comparing.add(ImportedKey {
                     namespace: Arc::clone(namespace),
                     key: StoredKey::new(at.0, pull.partition, at.1),
                     arrival: None,
@@ -273,16 +285,16 @@ impl Streaming<'_> {
     }
 }
 
-fn failure_of(rejection: &NotTaken) -> Failure {
+fn failure_of(rejection: &Rejection) -> Failure {
     match rejection {
-        NotTaken::Ahead => Failure::Behind,
-        NotTaken::Purged => Failure::Purged,
-        NotTaken::Skew(skew) => {
+        Rejection::UnknownEpoch => Failure::Behind,
+        Rejection::Purged => Failure::Purged,
+        Rejection::Skew(skew) => {
             tracing::warn!(%skew, "rejected streamed versions because of clock skew; correct the clock of the source or of this node");
             Failure::Skew
         }
-        NotTaken::Malformed => Failure::Malformed,
-        NotTaken::Node(error) => {
+        Rejection::Malformed => Failure::Malformed,
+        Rejection::Node(error) => {
             tracing::warn!(%error, "cannot apply a streamed chunk of a partition");
             Failure::Destination
         }

@@ -16,17 +16,16 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_protocol::causality::{Path, Session};
 use ringwood_protocol::streaming::Failure;
-use ringwood_protocol::topology::Witness;
-use ringwood_types::{Clock, Epoch, Incarnation, PartitionId};
-use ringwood_wire::{Encoded, Kind, Question, Reader, Writer, encoded_fields};
+use ringwood_protocol::topology::Attestation;
+use ringwood_types::{DotSet, Epoch, Incarnation, PartitionId};
+use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer, encoded_fields};
 
 use super::fingerprints::Fingerprints;
-use crate::storage::KeyAt;
+use crate::storage::PartitionKey;
 
 /// A request for the next chunk of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: PullRequest
-pub struct Pull {
+pub struct PullRequest {
     /// The partition.
     pub partition: PartitionId,
     /// The partition's epoch, as the destination has applied it.
@@ -38,16 +37,16 @@ pub struct Pull {
     /// Whether to send only unseen versions or to compare all keys.
     pub path: Path,
     /// The destination's seen-clock. It is empty in a full comparison.
-    pub seen: Clock,
+    pub seen: DotSet,
     /// The key after which the chunk starts, or `None` for the start of the partition.
-    pub after: Option<KeyAt>,
+    pub after: Option<PartitionKey>,
     /// The size in bytes at which the chunk ends. The last value may exceed it.
     pub len_max: u32,
     /// The fingerprints of the records that the destination already stores in this range.
     pub held: Fingerprints,
 }
 
-encoded_fields!(Pull {
+encoded_fields!(PullRequest {
     partition,
     epoch,
     source,
@@ -59,8 +58,8 @@ encoded_fields!(Pull {
     held
 });
 
-impl Question for Pull {
-    type Answer = Pulled;
+impl RpcRequest for PullRequest {
+    type Answer = PullResponse;
     const KIND: Kind = Kind::Pull;
     const ANSWER: Kind = Kind::Pulled;
 }
@@ -68,39 +67,35 @@ impl Question for Pull {
 /// The response to a [`PullRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "nearly all are pages")]
-// rename: PullResponse
-pub enum Pulled {
+pub enum PullResponse {
     /// The requested chunk.
-    // rename: Chunk
-    Page(PulledPage),
+    Chunk(PulledChunk),
     /// The source cannot provide the chunk.
-    // rename: Failed
-    Not(Failure),
+    Failed(Failure),
 }
 
 /// The source's records in one range of a partition, starting after the requested key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: PulledChunk
-pub struct PulledPage {
+pub struct PulledChunk {
     /// The source's incarnation, and the topology epoch that its node has applied.
-    pub source: Witness,
+    pub source: Attestation,
     /// The partition's epoch, as the source has applied it.
     pub epoch: Epoch,
     /// The source's clocks from before it read the chunk.
     pub session: Session,
     /// The records, in key order.
-    pub items: Vec<Item>,
+    pub items: Vec<StreamEntry>,
     /// The last key that the source examined, or `None` if it reached the end of the partition.
-    pub up_to: Option<KeyAt>,
+    pub up_to: Option<PartitionKey>,
     /// An estimate of the bytes that follow this chunk, if there is one.
     pub left: Option<u64>,
     /// The keys whose records match the destination's fingerprints, in key order.
-    pub same: Vec<KeyAt>,
+    pub same: Vec<PartitionKey>,
     /// The number of bytes that the source read for this chunk.
     pub read: u64,
 }
 
-encoded_fields!(PulledPage {
+encoded_fields!(PulledChunk {
     source,
     epoch,
     session,
@@ -113,31 +108,30 @@ encoded_fields!(PulledPage {
 
 /// One stored record of the source. It may be a tombstone or have expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: StreamEntry
-pub struct Item {
+pub struct StreamEntry {
     /// The namespace and the key.
-    pub place: KeyAt,
+    pub place: PartitionKey,
     /// The expiry time, if the record has one.
     pub deadline: Option<UnixMillis>,
     /// The record in its stored encoding.
     pub record: Bytes,
 }
 
-impl Item {
+impl StreamEntry {
     /// Returns the size in bytes that counts towards progress and throttling.
     pub(super) fn len(&self) -> u64 {
         (self.place.key.len() + self.record.len()) as u64
     }
 }
 
-impl Encoded for Pulled {
+impl Encoded for PullResponse {
     fn write(&self, to: &mut Writer) {
         match self {
-            Self::Page(page) => {
+            Self::Chunk(page) => {
                 to.u8(1);
                 page.write(to);
             }
-            Self::Not(failure) => {
+            Self::Failed(failure) => {
                 to.u8(2);
                 failure.write(to);
             }
@@ -146,14 +140,14 @@ impl Encoded for Pulled {
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         Some(match from.u8()? {
-            1 => Self::Page(PulledPage::read(from)?),
-            2 => Self::Not(Failure::read(from)?),
+            1 => Self::Chunk(PulledChunk::read(from)?),
+            2 => Self::Failed(Failure::read(from)?),
             _ => return None,
         })
     }
 }
 
-impl Encoded for Item {
+impl Encoded for StreamEntry {
     fn write(&self, to: &mut Writer) {
         self.place.write(to);
         self.deadline.write(to);
@@ -162,7 +156,7 @@ impl Encoded for Item {
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         Some(Self {
-            place: KeyAt::read(from)?,
+            place: PartitionKey::read(from)?,
             deadline: Encoded::read(from)?,
             record: Bytes::copy_from_slice(from.bytes()?),
         })
@@ -179,7 +173,7 @@ mod tests {
         proptest::collection::vec(any::<u8>(), 0..20).prop_map(Bytes::from)
     }
 
-    fn clock() -> impl Strategy<Value = Clock> {
+    fn clock() -> impl Strategy<Value = DotSet> {
         let dot = (0_u64..3, 1_u64..9).prop_map(|(incarnation, counter)| Dot {
             incarnation: Incarnation::new(incarnation),
             counter,
@@ -187,8 +181,8 @@ mod tests {
         proptest::collection::vec(dot, 0..9).prop_map(|dots| dots.into_iter().collect())
     }
 
-    fn place() -> impl Strategy<Value = KeyAt> {
-        (any::<u32>(), bytes()).prop_map(|(namespace, key)| KeyAt {
+    fn place() -> impl Strategy<Value = PartitionKey> {
+        (any::<u32>(), bytes()).prop_map(|(namespace, key)| PartitionKey {
             namespace: NamespaceId::new(namespace),
             key,
         })
@@ -198,12 +192,12 @@ mod tests {
         prop_oneof![Just(Path::Fast), Just(Path::Full)]
     }
 
-    fn pull() -> impl Strategy<Value = Pull> {
+    fn pull() -> impl Strategy<Value = PullRequest> {
         let numbers = any::<(u16, u64, u64, u64, u32)>();
         let after = proptest::option::of(place());
         (numbers, path(), clock(), after).prop_map(|(numbers, path, seen, after)| {
             let (partition, epoch, source, destination, len_max) = numbers;
-            Pull {
+            PullRequest {
                 partition: PartitionId::new(partition),
                 epoch: Epoch::new(epoch),
                 source: Incarnation::new(source),
@@ -220,12 +214,14 @@ mod tests {
         })
     }
 
-    fn pulled() -> impl Strategy<Value = Pulled> {
+    fn pulled() -> impl Strategy<Value = PullResponse> {
         let item =
-            (place(), any::<Option<u64>>(), bytes()).prop_map(|(place, deadline, record)| Item {
-                place,
-                deadline,
-                record,
+            (place(), any::<Option<u64>>(), bytes()).prop_map(|(place, deadline, record)| {
+                StreamEntry {
+                    place,
+                    deadline,
+                    record,
+                }
             });
         let items = proptest::collection::vec(item, 0..4);
         let session = (path(), clock(), clock(), any::<(u64, u64)>());
@@ -237,8 +233,8 @@ mod tests {
         );
         let page = page.prop_map(|((incarnation, applied, epoch), session, items, up_to)| {
             let (path, seen, purged, (destination, hybrid)) = session;
-            Pulled::Page(PulledPage {
-                source: Witness {
+            PullResponse::Chunk(PulledChunk {
+                source: Attestation {
                     incarnation: Incarnation::new(incarnation),
                     applied: Epoch::new(applied),
                 },
@@ -257,7 +253,7 @@ mod tests {
                 up_to,
             })
         });
-        prop_oneof![9 => page, 1 => Just(Pulled::Not(Failure::Purged))]
+        prop_oneof![9 => page, 1 => Just(PullResponse::Failed(Failure::Purged))]
     }
 
     fn assert_round_trip<T: Encoded + PartialEq + std::fmt::Debug>(value: &T) {
@@ -276,10 +272,10 @@ mod tests {
 
         #[test]
         fn arbitrary_bytes_decode_canonically_or_fail(bytes: Vec<u8>) {
-            if let Ok(pull) = Pull::decode(&bytes) {
+            if let Ok(pull) = PullRequest::decode(&bytes) {
                 prop_assert_eq!(pull.to_vec(), &bytes[..]);
             }
-            if let Ok(pulled) = Pulled::decode(&bytes) {
+            if let Ok(pulled) = PullResponse::decode(&bytes) {
                 prop_assert_eq!(pulled.to_vec(), &bytes[..]);
             }
         }

@@ -12,14 +12,14 @@ use bytes::Bytes;
 use ringwood_lsm::Iter;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::streaming::Failure;
-use ringwood_protocol::topology::Witness;
-use ringwood_types::{Clock, Object, RecordHead, Sibling};
+use ringwood_protocol::topology::Attestation;
+use ringwood_types::{DotSet, Object, RecordHead, Sibling};
 
 use super::Streaming;
-use super::message::{Item, Pull, Pulled, PulledPage};
+use super::message::{PullRequest, PullResponse, PulledChunk, StreamEntry};
 use crate::error::NodeError;
 use crate::namespace::Namespace;
-use crate::storage::{KeyAt, PREFIX_LEN, Told};
+use crate::storage::{PREFIX_LEN, PartitionKey, PartitionStatus};
 
 /// A chunk ends after this many bytes were read, however few are sent, so that other work gets the
 /// disk.
@@ -28,36 +28,36 @@ const READ_LEN_MAX: usize = 16 << 20;
 impl Streaming<'_> {
     /// Reads the chunk of a partition that another replica has requested. Blocks on disk I/O.
     #[must_use]
-    pub fn pull(&self, pull: &Pull) -> Pulled {
+    pub fn pull(&self, pull: &PullRequest) -> PullResponse {
         match self.read_chunk(pull) {
-            Ok(chunk) => Pulled::Page(chunk),
-            Err(ReadError::Refused(failure)) => Pulled::Not(failure),
+            Ok(chunk) => PullResponse::Chunk(chunk),
+            Err(ReadError::Refused(failure)) => PullResponse::Failed(failure),
             Err(ReadError::Node(error)) => {
                 tracing::warn!(partition = %pull.partition, %error, "cannot read a partition for streaming to another node");
-                Pulled::Not(Failure::Disk)
+                PullResponse::Failed(Failure::Disk)
             }
         }
     }
 
-    fn read_chunk(&self, pull: &Pull) -> Result<PulledPage, ReadError> {
+    fn read_chunk(&self, pull: &PullRequest) -> Result<PulledChunk, ReadError> {
         let partition = pull.partition;
         let view = self.node.shared.view.load_full();
         let view = view.filter(|view| partition.index() < view.ring().partitions().get() as usize);
         let applied = view.ok_or(ReadError::Refused(Failure::NoReplica))?.epoch();
-        let mut status = self.store.told(partition);
+        let mut status = self.store.status(partition);
         let may_skip = pull.path == Path::Fast && pull.after.is_none();
         let has_news = !(may_skip && status.known.is_covered_by(&pull.seen));
         if has_news {
             // ORDER: source-1.
-            let (now, ticket) = self.store.say(partition)?;
+            let (now, ticket) = self.store.sync_status(partition)?;
             self.store.db().wait_for(ticket)?;
             status = now;
         }
-        let Told { stint, known, .. } = status;
-        if stint.epoch < pull.epoch {
+        let PartitionStatus { replica, known, .. } = status;
+        if replica.epoch < pull.epoch {
             return Err(ReadError::Refused(Failure::Behind));
         }
-        let incarnation = stint.incarnation;
+        let incarnation = replica.incarnation;
         let incarnation = incarnation.ok_or(ReadError::Refused(Failure::NoReplica))?;
         if incarnation != pull.source {
             return Err(ReadError::Refused(Failure::Behind));
@@ -71,19 +71,19 @@ impl Streaming<'_> {
             true => self.read_items(pull)?,
             false => Contents::default(),
         };
-        if self.store.stint(partition).incarnation != Some(incarnation) {
+        if self.store.replica_state(partition).incarnation != Some(incarnation) {
             // The partition may have been cleaned up during the read.
             return Err(ReadError::Refused(Failure::Void));
         }
         // Read the time last, so that it is not earlier than any version in the chunk.
         let hybrid = self.store.latest_time();
         let clocks = known.clocks();
-        Ok(PulledPage {
-            source: Witness {
+        Ok(PulledChunk {
+            source: Attestation {
                 incarnation,
                 applied,
             },
-            epoch: stint.epoch,
+            epoch: replica.epoch,
             session: clocks.session(pull.path, pull.destination, hybrid),
             left: self.estimate_remaining(pull, &items, up_to.as_ref()),
             items,
@@ -98,9 +98,9 @@ impl Streaming<'_> {
     /// came from memtables.
     fn estimate_remaining(
         &self,
-        pull: &Pull,
-        items: &[Item],
-        up_to: Option<&KeyAt>,
+        pull: &PullRequest,
+        items: &[StreamEntry],
+        up_to: Option<&PartitionKey>,
     ) -> Option<u64> {
         if up_to.is_none() {
             return Some(0);
@@ -108,17 +108,17 @@ impl Streaming<'_> {
         let namespaces = self.catalog.by_id();
         let len_after = |after| {
             self.store
-                .len_behind(&namespaces, pull.partition, after)
+                .size_after(&namespaces, pull.partition, after)
                 .ok()
         };
         let (before, after) = (len_after(pull.after.as_ref())?, len_after(up_to)?);
-        let sent: u64 = items.iter().map(Item::len).sum();
+        let sent: u64 = items.iter().map(StreamEntry::len).sum();
         sent.checked_mul(after)?
             .checked_div(before.checked_sub(after)?)
     }
 
     /// Reads the records after `pull.after` that the destination needs.
-    fn read_items(&self, pull: &Pull) -> Result<Contents, NodeError> {
+    fn read_items(&self, pull: &PullRequest) -> Result<Contents, NodeError> {
         // This list includes every namespace that existed when the seen-clock was taken.
         let namespaces = self.catalog.by_id();
         let snapshot = self.store.db().snapshot();
@@ -127,7 +127,7 @@ impl Streaming<'_> {
         let visit = |namespace: &Arc<Namespace>, iter: &Iter| -> Result<_, NodeError> {
             let entry_len = iter.key().len() + iter.value().len();
             chunk.read += entry_len;
-            let place = || KeyAt {
+            let place = || PartitionKey {
                 namespace: namespace.id(),
                 key: Bytes::copy_from_slice(&iter.key()[PREFIX_LEN..]),
             };
@@ -137,7 +137,7 @@ impl Streaming<'_> {
                 chunk.same.push(place());
             } else if pull.path == Path::Full || is_new(iter.value(), &pull.seen) {
                 len += entry_len;
-                chunk.items.push(Item {
+                chunk.items.push(StreamEntry {
                     place: place(),
                     deadline: iter.deadline(),
                     record: Bytes::from_owner(iter.pin_value()),
@@ -159,9 +159,9 @@ impl Streaming<'_> {
 /// The fields of a [`PulledChunk`] that come from the scan.
 #[derive(Default)]
 struct Contents {
-    items: Vec<Item>,
-    same: Vec<KeyAt>,
-    up_to: Option<KeyAt>,
+    items: Vec<StreamEntry>,
+    same: Vec<PartitionKey>,
+    up_to: Option<PartitionKey>,
     read: usize,
 }
 
@@ -178,7 +178,7 @@ impl<E: Into<NodeError>> From<E> for ReadError {
 
 /// Returns whether a record has a dot that `seen` does not cover. A record that cannot be decoded
 /// is sent, and the destination rejects it.
-fn is_new(record: &[u8], seen: &Clock) -> bool {
+fn is_new(record: &[u8], seen: &DotSet) -> bool {
     if Object::is_stored(record) {
         let object = Object::decode(&Bytes::copy_from_slice(record), None);
         let is_new = |one: &Sibling| !seen.covers(one.dot());

@@ -13,18 +13,17 @@
 //!                   | taken clock | purged clock | hybrid time u64
 //! ```
 
-use ringwood_protocol::topology::Witness;
-use ringwood_types::{Clock, Epoch, Hlc, NodeId, PartitionId};
-use ringwood_wire::{Kind, Question, encoded_fields};
+use ringwood_protocol::topology::Attestation;
+use ringwood_types::{DotSet, Epoch, Hlc, NodeId, PartitionId};
+use ringwood_wire::{Kind, RpcRequest, encoded_fields};
 
 use super::Streaming;
 use crate::error::NodeError;
-use crate::identity::watermark::DiskMark;
+use crate::identity::watermark::DurableWatermark;
 
 /// A request for the status of a node's replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: StatusRequest
-pub struct AskWords {
+pub struct StatusRequest {
     /// The partitions to report.
     pub partitions: Vec<PartitionId>,
     /// The id of a disk whose watermark the responder is to report, or 0 for none.
@@ -33,63 +32,55 @@ pub struct AskWords {
 
 /// The response to a [`StatusRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: StatusResponse
-pub struct Words {
+pub struct StatusResponse {
     /// The status of each requested partition that the responder replicates, in request order.
-    // rename: statuses
-    pub words: Vec<Word>,
+    pub statuses: Vec<ReplicaStatus>,
     /// The responder holds no hint of an incarnation that was retired by this epoch
     /// (`models/CAUSALITY.md`, rule 14).
-    // rename: hint_free_epoch
-    pub clear: Epoch,
+    pub hint_free_epoch: Epoch,
     /// The responder's own time, not adjusted to any peer.
     pub time: Hlc,
     /// The watermark of the responder's disk.
-    // rename: watermark
-    pub mark: DiskMark,
+    pub watermark: DurableWatermark,
     /// The highest watermark that the responder has received from the requested disk: 0 if it has
     /// received none, and `None` if it may have lost that knowledge.
-    // rename: peer_watermark
-    pub told: Option<u64>,
+    pub peer_watermark: Option<u64>,
     /// The epoch of the responder's topology, and the active members in it.
-    // rename: active_members
-    pub living: (Epoch, Vec<NodeId>),
+    pub active_members: (Epoch, Vec<NodeId>),
 }
 
 /// The durable state of one replica: the epoch that it has applied, and the dots that it has seen
 /// and purged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: ReplicaStatus
-pub struct Word {
+pub struct ReplicaStatus {
     /// The partition.
     pub partition: PartitionId,
     /// The replica's incarnation, and the topology epoch that its node has applied.
-    // rename: attestation
-    pub witness: Witness,
+    pub attestation: Attestation,
     /// The partition's epoch, as the replica has applied it.
     pub epoch: Epoch,
     /// The seen-clock. It includes every dot that the replica has assigned itself.
-    pub seen: Clock,
+    pub seen: DotSet,
     /// Further dots that the replica may store, from streaming sessions that it has begun.
-    pub taken: Clock,
+    pub taken: DotSet,
     /// The dots that the replica has purged.
-    pub purged: Clock,
+    pub purged: DotSet,
     /// Every version that the replica assigns in the future has a later timestamp than this.
     pub hybrid: Hlc,
 }
 
-encoded_fields!(AskWords { partitions, disk });
-encoded_fields!(Words {
-    words,
-    clear,
+encoded_fields!(StatusRequest { partitions, disk });
+encoded_fields!(StatusResponse {
+    statuses,
+    hint_free_epoch,
     time,
-    mark,
-    told,
-    living
+    watermark,
+    peer_watermark,
+    active_members
 });
-encoded_fields!(Word {
+encoded_fields!(ReplicaStatus {
     partition,
-    witness,
+    attestation,
     epoch,
     seen,
     taken,
@@ -97,8 +88,8 @@ encoded_fields!(Word {
     hybrid
 });
 
-impl Question for AskWords {
-    type Answer = Words;
+impl RpcRequest for StatusRequest {
+    type Answer = StatusResponse;
     const KIND: Kind = Kind::Word;
     const ANSWER: Kind = Kind::WordSaid;
 }
@@ -108,7 +99,7 @@ impl Streaming<'_> {
     ///
     /// # Errors
     /// Fails if the store cannot be read or synced.
-    pub fn status(&self, request: &AskWords) -> Result<Words, NodeError> {
+    pub fn status(&self, request: &StatusRequest) -> Result<StatusResponse, NodeError> {
         let (store, catalog) = (self.store, self.catalog);
         let mut statuses = Vec::new();
         let view = self.node.shared.view.load_full();
@@ -123,22 +114,22 @@ impl Streaming<'_> {
             if partition.index() >= store.ring().partitions().get() as usize {
                 continue;
             }
-            store.take_stock(partition, &namespaces)?;
-            let (local, ticket) = store.say(partition)?;
+            store.reconcile_clock(partition, &namespaces)?;
+            let (local, ticket) = store.sync_status(partition)?;
             last = Some(ticket);
-            let Some(incarnation) = local.stint.incarnation else {
+            let Some(incarnation) = local.replica.incarnation else {
                 continue;
             };
             let clocks = local.known.clocks();
-            statuses.push(Word {
+            statuses.push(ReplicaStatus {
                 partition,
-                witness: Witness {
+                attestation: Attestation {
                     incarnation,
                     applied,
                 },
-                epoch: local.stint.epoch,
+                epoch: local.replica.epoch,
                 seen: clocks.seen().clone(),
-                taken: local.known.taken().clone(),
+                taken: local.known.maybe_stored().clone(),
                 purged: clocks.purged().clone(),
                 hybrid: local.hybrid,
             });
@@ -149,25 +140,30 @@ impl Streaming<'_> {
         }
         // ORDER: the view was read before the hints are counted. No hint of an incarnation that was
         // retired in that view can arrive afterwards.
-        let clear = match self.node.shared.hints.waiting().count {
+        let hint_free_epoch = match self.node.shared.hints.backlog().count {
             0 => applied,
             _ => Epoch::default(),
         };
-        Ok(self.status_response(request, statuses, clear))
+        Ok(self.status_response(request, statuses, hint_free_epoch))
     }
 
-    fn status_response(&self, request: &AskWords, statuses: Vec<Word>, clear: Epoch) -> Words {
-        let living = self.node.view().map_or_else(Default::default, |view| {
-            let living = view.nodes().iter().filter(|node| node.state.lives());
-            (view.epoch(), living.map(|node| node.id).collect())
+    fn status_response(
+        &self,
+        request: &StatusRequest,
+        statuses: Vec<ReplicaStatus>,
+        hint_free_epoch: Epoch,
+    ) -> StatusResponse {
+        let active_members = self.node.view().map_or_else(Default::default, |view| {
+            let active_members = view.nodes().iter().filter(|node| node.state.is_active());
+            (view.epoch(), active_members.map(|node| node.id).collect())
         });
-        Words {
-            words: statuses,
-            clear,
+        StatusResponse {
+            statuses,
+            hint_free_epoch,
             time: Hlc::at(self.node.engine().now()),
-            mark: self.node.replica().watermark(),
-            told: self.node.shared.disk_marks.heard(request.disk),
-            living,
+            watermark: self.node.replica().watermark(),
+            peer_watermark: self.node.shared.disk_marks.highest(request.disk),
+            active_members,
         }
     }
 }

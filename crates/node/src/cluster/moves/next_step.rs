@@ -7,19 +7,19 @@
 use std::collections::BTreeMap;
 
 use ringwood_protocol::topology::{
-    Command, Partition, Replica, Stage, Topology, Transition, Witness,
+    Attestation, Command, Partition, Replica, Stage, Topology, Transition,
 };
-use ringwood_types::{Clock, Epoch, Incarnation, NodeId, PartitionId};
+use ringwood_types::{DotSet, Epoch, Incarnation, NodeId, PartitionId};
 
 use crate::anti_entropy::scheduler::InboundStreams;
-use crate::anti_entropy::streaming::Word;
+use crate::anti_entropy::streaming::ReplicaStatus;
 use crate::cluster::context::Context;
 
 /// The latest status of each replica that was asked.
-pub(super) type Statuses = BTreeMap<(PartitionId, Incarnation), Word>;
+pub(super) type Statuses = BTreeMap<(PartitionId, Incarnation), ReplicaStatus>;
 
 /// Enough attestations for a command, or the nodes whose status is still needed.
-type Attestations = Result<Vec<Witness>, Vec<NodeId>>;
+type Attestations = Result<Vec<Attestation>, Vec<NodeId>>;
 
 /// The action that this node takes next for a partition.
 pub(super) enum NextStep {
@@ -89,7 +89,7 @@ impl<'a> Planner<'a> {
             return has_left.then_some(NextStep::CleanUp);
         }
         let driver = self.driver(transition).filter(|one| one.node == self.me)?;
-        let has_applied = |status: &Word| status.witness.applied >= transition.since;
+        let has_applied = |status: &ReplicaStatus| status.attestation.applied >= transition.since;
         Some(match transition.stage {
             Stage::Join => {
                 let sources = match transition.joins {
@@ -151,7 +151,7 @@ impl<'a> Planner<'a> {
 
     /// Returns the sources of the finished inbound stream for the move or rebuild that began in the
     /// epoch `since`.
-    fn streamed_from(&self, since: Epoch) -> Option<Vec<Witness>> {
+    fn streamed_from(&self, since: Epoch) -> Option<Vec<Attestation>> {
         let sources = self.inbound.finished(self.id)?;
         (self.inbound.since(self.id) == Some(since)).then(|| sources.to_vec())
     }
@@ -171,7 +171,7 @@ impl<'a> Planner<'a> {
         let all = others.clone().count();
         let needed = self.topology.needed(self.partition, all, others.clone());
         let attestations = self.attest(others, needed, |status| {
-            status.witness.applied >= since && seen.contains(&status.purged)
+            status.attestation.applied >= since && seen.contains(&status.purged)
         });
         attestations.map_err(|mut nodes| {
             // Refresh the newcomer's status too, because it may have seen more by now.
@@ -191,8 +191,8 @@ impl<'a> Planner<'a> {
             true => vec![leaver],
             false => remaining.clone().collect(),
         };
-        let has_applied = |status: &Word| status.witness.applied >= transition.began;
-        let mut goal = Clock::new();
+        let has_applied = |status: &ReplicaStatus| status.attestation.applied >= transition.began;
+        let mut goal = DotSet::new();
         for source in &sources {
             match self.status(source).filter(|status| has_applied(status)) {
                 Some(status) => goal.merge(&status.seen),
@@ -211,12 +211,12 @@ impl<'a> Planner<'a> {
         &self,
         replicas: impl Iterator<Item = &'r Replica>,
         needed: usize,
-        condition: impl Fn(&Word) -> bool,
+        condition: impl Fn(&ReplicaStatus) -> bool,
     ) -> Attestations {
         let (mut attestations, mut missing) = (Vec::new(), Vec::new());
         for replica in replicas {
             match self.status(replica) {
-                Some(status) if condition(status) => attestations.push(status.witness),
+                Some(status) if condition(status) => attestations.push(status.attestation),
                 _ => missing.push(replica.node),
             }
         }
@@ -226,18 +226,18 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn status(&self, replica: &Replica) -> Option<&'a Word> {
+    fn status(&self, replica: &Replica) -> Option<&'a ReplicaStatus> {
         self.statuses.get(&(self.id, replica.incarnation))
     }
 
     fn is_active(&self, node: NodeId) -> bool {
-        (self.topology.node(node)).is_some_and(|node| node.state.lives())
+        (self.topology.node(node)).is_some_and(|node| node.state.is_active())
     }
 }
 
 fn propose_with(
     attestations: Attestations,
-    command: impl FnOnce(Vec<Witness>) -> Command,
+    command: impl FnOnce(Vec<Attestation>) -> Command,
 ) -> NextStep {
     match attestations {
         Ok(attestations) => NextStep::Propose(command(attestations)),

@@ -17,26 +17,26 @@ use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use bytes::Bytes;
 use ringwood_protocol::Time;
-use ringwood_protocol::quorum::Standing;
+use ringwood_protocol::quorum::ReplicaTargets;
 use ringwood_types::PartitionId;
 
-use super::key::OverReplicas;
-use super::{Coordinate, Effect, Tag};
+use super::key::KeyCoordinator;
+use super::{Coordinator, Effect, Tag};
 use crate::error::NodeError;
 use crate::eventual::replica::PeerReply;
 use crate::request::Reply;
 
-pub use prepared::ReplicatedBatch;
+pub use prepared::PreparedBatch;
 use prepared::{Part, PartOp};
 
 /// The maximum number of parts that run concurrently.
 const CONCURRENT_PARTS_MAX: usize = 32;
 
-impl ReplicatedBatch {
+impl PreparedBatch {
     /// Starts the coordinator, which replies by `deadline`.
     #[must_use]
-    pub fn begin(self, now: Time, deadline: Time) -> BatchOverReplicas {
-        let mut batch = BatchOverReplicas {
+    pub fn begin(self, now: Time, deadline: Time) -> BatchCoordinator {
+        let mut batch = BatchCoordinator {
             batch: self,
             deadline,
             parts: BTreeMap::new(),
@@ -52,12 +52,11 @@ impl ReplicatedBatch {
 }
 
 /// The coordinator of a client's batch.
-// rename: BatchCoordinator
-pub struct BatchOverReplicas {
-    batch: ReplicatedBatch,
+pub struct BatchCoordinator {
+    batch: PreparedBatch,
     deadline: Time,
     /// The running parts, by number. A part may keep replicating after it has replied.
-    parts: BTreeMap<usize, (Part, OverReplicas)>,
+    parts: BTreeMap<usize, (Part, KeyCoordinator)>,
     started: usize,
     /// The number of started parts that have not replied.
     in_flight: usize,
@@ -67,7 +66,7 @@ pub struct BatchOverReplicas {
     has_replied: bool,
 }
 
-impl BatchOverReplicas {
+impl BatchCoordinator {
     /// Collects the effects of the parts in `moved`, starts further parts, and replies when the
     /// batch is complete.
     fn advance(&mut self, now: Time, mut moved: Vec<usize>) {
@@ -126,12 +125,12 @@ impl BatchOverReplicas {
         let mut answer = None;
         while let Some(effect) = coordinator.poll_effect() {
             match effect {
-                Effect::Ask { to, tag, request } => {
+                Effect::Send { to, tag, request } => {
                     let tag = Tag {
                         part: number,
                         ..tag
                     };
-                    self.effects.push_back(Effect::Ask { to, tag, request });
+                    self.effects.push_back(Effect::Send { to, tag, request });
                 }
                 Effect::Renew { partition, epoch } => {
                     self.effects.push_back(Effect::Renew { partition, epoch });
@@ -160,19 +159,19 @@ impl BatchOverReplicas {
     }
 
     /// Returns the numbers of the running parts that match the predicate.
-    fn select_parts(&self, which: impl Fn(&Part, &OverReplicas) -> bool) -> Vec<usize> {
+    fn select_parts(&self, which: impl Fn(&Part, &KeyCoordinator) -> bool) -> Vec<usize> {
         let parts = self.parts.iter();
         let parts = parts.filter(|(_, (part, coordinator))| which(part, coordinator));
         parts.map(|(&number, _)| number).collect()
     }
 }
 
-impl Coordinate for BatchOverReplicas {
+impl Coordinator for BatchCoordinator {
     type Outcome = Result<Reply, NodeError>;
 
-    fn told(&mut self, now: Time, tag: Tag, reply: PeerReply) {
+    fn on_reply(&mut self, now: Time, tag: Tag, reply: PeerReply) {
         if let Some((_, coordinator)) = self.parts.get_mut(&tag.part) {
-            coordinator.told(now, tag, reply);
+            coordinator.on_reply(now, tag, reply);
             self.advance(now, vec![tag.part]);
         }
     }
@@ -191,24 +190,24 @@ impl Coordinate for BatchOverReplicas {
         self.advance(now, due);
     }
 
-    fn renewed(&mut self, now: Time, partition: PartitionId, targets: Standing) {
+    fn on_renewed(&mut self, now: Time, partition: PartitionId, targets: ReplicaTargets) {
         let affected = self.select_parts(|part, _| part.partition == partition);
         for number in &affected {
             let (_, coordinator) = self
                 .parts
                 .get_mut(number)
                 .expect("the part was just selected");
-            coordinator.renewed(now, partition, targets);
+            coordinator.on_renewed(now, partition, targets);
         }
         self.advance(now, affected);
     }
 
-    fn abandoned(&mut self, now: Time) {
+    fn on_abandoned(&mut self, now: Time) {
         self.has_replied = true;
         self.batch.waiting.clear();
         let all = self.select_parts(|_, _| true);
         for (_, coordinator) in self.parts.values_mut() {
-            coordinator.abandoned(now);
+            coordinator.on_abandoned(now);
         }
         self.advance(now, all);
     }

@@ -13,27 +13,26 @@ use bytes::Bytes;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::write::Conflict;
 use ringwood_protocol::quorum::{
-    Level, Nodes, REPLICAS_MAX, ReplicaSet, Standing, Write, read, write,
+    Level, Nodes, REPLICAS_MAX, ReplicaSet, ReplicaTargets, Write, read, write,
 };
 use ringwood_types::{Hlc, NodeId, Object, PartitionId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Coordinate, Effect, Place, ReadOf, RequestKind, Tag, WriteOf, Writes};
+use super::{Coordinator, Effect, KeyLocation, QuorumRead, QuorumWrite, RequestKind, Tag, Writes};
 use crate::error::NodeError;
 use crate::eventual::replica::PeerReply;
 use crate::namespace::Namespace;
 use crate::node::Node;
-use crate::node::slow_peers::Work;
+use crate::node::slow_peers::OpClass;
 use crate::request::siblings::MultiValueWrite;
 use crate::request::{Consistency, Reply};
 
 /// A validated operation on one partition's replicas. Nothing has been sent yet.
 #[derive(Debug)]
 #[must_use = "the request is not answered yet"]
-// rename: PreparedKeyOp
-pub struct Replicated {
+pub struct PreparedKeyOp {
     node: Node,
-    targets: Standing,
+    targets: ReplicaTargets,
     namespace: Arc<Namespace>,
     partition: PartitionId,
     consistency: Consistency,
@@ -55,10 +54,10 @@ pub(crate) enum KeyOp {
     MultiValue { key: Bytes, change: MultiValueWrite },
 }
 
-impl Replicated {
+impl PreparedKeyOp {
     pub(crate) fn new(
         node: Node,
-        targets: Standing,
+        targets: ReplicaTargets,
         (namespace, partition): (Arc<Namespace>, PartitionId),
         consistency: Consistency,
         op: KeyOp,
@@ -79,7 +78,7 @@ impl Replicated {
 
     /// Starts the coordinator, which replies by `deadline`.
     #[must_use]
-    pub fn begin(self, now: Time, deadline: Time) -> OverReplicas {
+    pub fn begin(self, now: Time, deadline: Time) -> KeyCoordinator {
         let Self {
             node,
             targets,
@@ -116,7 +115,7 @@ impl Replicated {
                 }
             }
         };
-        OverReplicas {
+        KeyCoordinator {
             cx,
             phase,
             next,
@@ -137,8 +136,7 @@ fn order_level(copies: Level, replicas: &ReplicaSet) -> Level {
 }
 
 /// The coordinator of a client's operation on one partition.
-// rename: KeyCoordinator
-pub struct OverReplicas {
+pub struct KeyCoordinator {
     cx: Context,
     phase: Phase,
     /// The write to start when the preceding read completes.
@@ -167,17 +165,18 @@ struct NextWrite {
 }
 
 enum Phase {
-    Read(ReadOf),
-    Write(WriteOf),
+    Read(QuorumRead),
+    Write(QuorumWrite),
 }
 
 impl Context {
-    fn read(&self, targets: Standing, key: Bytes, now: Time) -> ReadOf {
+    fn read(&self, targets: ReplicaTargets, key: Bytes, now: Time) -> QuorumRead {
         let me = self.node.identity().node;
         let level = self.consistency.read;
         let is_replica = targets.replicas().contains(me);
         let request = read::Request {
-            standing: targets.but_slow(|node| self.node.placement().is_slow(node, Work::Read)),
+            targets: targets
+                .deprioritize_slow(|node| self.node.placement().is_slow(node, OpClass::Read)),
             best: Nodes::of(is_replica.then_some(me).as_slice()),
             level,
             // Monotonic reads cost nothing when the replicas agree. A client that reads from one
@@ -186,15 +185,21 @@ impl Context {
             digests: false,
             deadline: self.deadline,
         };
-        let location = Place {
+        let location = KeyLocation {
             namespace: self.namespace.id(),
             partition: self.partition,
             key,
         };
-        ReadOf::new(request, read::Tuning::default(), now, location)
+        QuorumRead::new(request, read::Tuning::default(), now, location)
     }
 
-    fn write(&self, targets: Standing, writes: Writes, context: Hlc, now: Time) -> WriteOf {
+    fn write(
+        &self,
+        targets: ReplicaTargets,
+        writes: Writes,
+        context: Hlc,
+        now: Time,
+    ) -> QuorumWrite {
         let (node, level) = (&self.node, self.consistency.write);
         let me = node.identity().node;
         let hybrid = node.hybrid_time(node.now());
@@ -208,7 +213,7 @@ impl Context {
         };
         let request = write::Request {
             me,
-            standing: targets.but_slow(|one| node.placement().is_slow(one, Work::Write)),
+            targets: targets.deprioritize_slow(|one| node.placement().is_slow(one, OpClass::Write)),
             conflict: match self.namespace.policy().conflicts.keeps_siblings() {
                 true => Conflict::Siblings,
                 false => Conflict::LastWriteWins,
@@ -228,7 +233,7 @@ impl Context {
             None => Write::new(request, tuning, now),
         };
         let location = (self.namespace.id(), self.partition);
-        WriteOf::of_writes(machine, location, writes)
+        QuorumWrite::of_writes(machine, location, writes)
     }
 
     /// Chooses the origin replica for an increment with an idempotency id. This is the actor that
@@ -251,11 +256,11 @@ impl Context {
 
     fn multi_value_write(
         &self,
-        targets: Standing,
+        targets: ReplicaTargets,
         next_write: &NextWrite,
         known: Option<&Object>,
         now: Time,
-    ) -> WriteOf {
+    ) -> QuorumWrite {
         let conflicts = self.namespace.policy().conflicts;
         let writes = Writes::MultiValue {
             key: next_write.key.clone(),
@@ -266,16 +271,16 @@ impl Context {
     }
 }
 
-impl Coordinate for OverReplicas {
+impl Coordinator for KeyCoordinator {
     type Outcome = Result<Reply, NodeError>;
 
-    fn told(&mut self, now: Time, tag: Tag, reply: PeerReply) {
+    fn on_reply(&mut self, now: Time, tag: Tag, reply: PeerReply) {
         self.now = now;
         match &mut self.phase {
-            Phase::Read(read) => read.told(now, tag, reply),
+            Phase::Read(read) => read.on_reply(now, tag, reply),
             // A late response to the read that preceded this write.
             Phase::Write(_) if matches!(tag.kind, RequestKind::Read | RequestKind::Repair) => {}
-            Phase::Write(write) => write.told(now, tag, reply),
+            Phase::Write(write) => write.on_reply(now, tag, reply),
         }
     }
 
@@ -287,18 +292,18 @@ impl Coordinate for OverReplicas {
         }
     }
 
-    fn renewed(&mut self, now: Time, partition: PartitionId, targets: Standing) {
+    fn on_renewed(&mut self, now: Time, partition: PartitionId, targets: ReplicaTargets) {
         self.cx.replica_count = targets.replicas().nodes().len();
         match &mut self.phase {
-            Phase::Read(read) => read.renewed(now, partition, targets),
-            Phase::Write(write) => write.renewed(now, partition, targets),
+            Phase::Read(read) => read.on_renewed(now, partition, targets),
+            Phase::Write(write) => write.on_renewed(now, partition, targets),
         }
     }
 
-    fn abandoned(&mut self, now: Time) {
+    fn on_abandoned(&mut self, now: Time) {
         match &mut self.phase {
-            Phase::Read(read) => read.abandoned(now),
-            Phase::Write(write) => write.abandoned(now),
+            Phase::Read(read) => read.on_abandoned(now),
+            Phase::Write(write) => write.on_abandoned(now),
         }
     }
 

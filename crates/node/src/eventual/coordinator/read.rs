@@ -6,32 +6,31 @@
 use bytes::Bytes;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::read::{self, Input, Outcome, Tuning};
-use ringwood_protocol::quorum::{Failure, Read, Standing};
+use ringwood_protocol::quorum::{Failure, Read, ReplicaTargets};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::state::KeyState;
-use super::{Coordinate, Effect, Place, RequestKind, Tag};
-use crate::eventual::replica::{Found, KeyRequest, PeerReply, PeerRequest, ReplicaRequest};
+use super::{Coordinator, Effect, KeyLocation, RequestKind, Tag};
+use crate::eventual::replica::{KeyRequest, PeerReply, PeerRequest, ReplicaRecord, ReplicaRequest};
 
 /// A quorum read of one key.
-// rename: QuorumRead
-pub struct ReadOf {
+pub struct QuorumRead {
     machine: Read<KeyState>,
-    location: Place,
+    location: KeyLocation,
     /// The epoch of the latest read request. Read repairs are sent in the same epoch.
     epoch: Epoch,
 }
 
-impl ReadOf {
+impl QuorumRead {
     /// Starts a read. Its first effects can be polled immediately.
     #[must_use]
-    pub fn new(request: read::Request, tuning: Tuning, now: Time, location: Place) -> Self {
+    pub fn new(request: read::Request, tuning: Tuning, now: Time, location: KeyLocation) -> Self {
         Self::of(Read::new(request, tuning, now), location)
     }
 
     /// Wraps a quorum state machine that has just been created.
     #[must_use]
-    pub fn of(machine: Read<KeyState>, location: Place) -> Self {
+    pub fn of(machine: Read<KeyState>, location: KeyLocation) -> Self {
         Self {
             epoch: Epoch::default(),
             machine,
@@ -49,7 +48,7 @@ impl ReadOf {
     }
 
     fn send(&self, tag: Tag, request: ReplicaRequest) -> Effect<Outcome<KeyState>> {
-        Effect::Ask {
+        Effect::Send {
             to: tag.to,
             tag,
             request: PeerRequest::Key(KeyRequest {
@@ -63,7 +62,7 @@ impl ReadOf {
 }
 
 /// Converts a replica's response to a read into an input for the state machine.
-fn read_input(tag: Tag, found: Option<Found>) -> Input<KeyState> {
+fn read_input(tag: Tag, found: Option<ReplicaRecord>) -> Input<KeyState> {
     let Tag { to, attempt, .. } = tag;
     match KeyState::new(found) {
         Ok(state) => Input::Answered {
@@ -80,16 +79,16 @@ fn read_input(tag: Tag, found: Option<Found>) -> Input<KeyState> {
     }
 }
 
-impl Coordinate for ReadOf {
+impl Coordinator for QuorumRead {
     type Outcome = Outcome<KeyState>;
 
-    fn told(&mut self, now: Time, tag: Tag, reply: PeerReply) {
+    fn on_reply(&mut self, now: Time, tag: Tag, reply: PeerReply) {
         let Tag {
             to, attempt, kind, ..
         } = tag;
         let failure = match &reply {
             PeerReply::Failed(failure) => *failure,
-            _ => Failure::Silent,
+            _ => Failure::NoResponse,
         };
         self.machine.handle(
             now,
@@ -116,11 +115,11 @@ impl Coordinate for ReadOf {
         self.machine.handle(now, Input::Wake);
     }
 
-    fn renewed(&mut self, now: Time, _: PartitionId, targets: Standing) {
+    fn on_renewed(&mut self, now: Time, _: PartitionId, targets: ReplicaTargets) {
         self.machine.handle(now, Input::Renewed(targets));
     }
 
-    fn abandoned(&mut self, now: Time) {
+    fn on_abandoned(&mut self, now: Time) {
         self.machine.handle(now, Input::Abandoned);
     }
 

@@ -24,21 +24,20 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
-use ringwood_protocol::quorum::read::{Joinable, Why};
-use ringwood_protocol::quorum::{Attempt, Failure, Level, Standing};
+use ringwood_protocol::quorum::read::{Joinable, ReadFailure};
+use ringwood_protocol::quorum::{Attempt, Failure, Level, ReplicaTargets};
 use ringwood_types::{NamespaceId, NodeId, PartitionId, Ring, Routing};
 
-use super::{Coordinate, Effect, KeyState, Tag};
-use crate::eventual::replica::{Found, PeerReply};
+use super::{Coordinator, Effect, KeyState, Tag};
+use crate::eventual::replica::{PeerReply, ReplicaRecord};
 
-pub use cover::Gap;
+pub use cover::CoverageGap;
 use cover::{Cover, Shortfall};
 use source::Source;
 
 /// The parameters of one page of a quorum scan.
 #[derive(Clone, Debug)]
-// rename: RangeQuery
-pub struct RangePage {
+pub struct RangeQuery {
     /// This node, which is the preferred source for the partitions that it holds.
     pub me: NodeId,
     /// The namespace.
@@ -73,26 +72,25 @@ pub enum RangeOutcome {
     /// The keys that have a value.
     Page {
         /// The keys with their records, in scan order.
-        keys: Vec<(Bytes, Found)>,
+        keys: Vec<(Bytes, ReplicaRecord)>,
         /// The last key that was examined, or `None` if the range is exhausted.
         up_to: Option<Bytes>,
     },
     /// A partition could not be read at the requested level.
-    Refused(Gap),
+    Refused(CoverageGap),
 }
 
 /// A quorum scan of one page.
 #[derive(Debug)]
-// rename: QuorumScan
-pub struct ScanOf {
-    page: RangePage,
+pub struct QuorumScan {
+    page: RangeQuery,
     cover: Cover,
     sources: Vec<Source>,
     /// The nodes whose requests failed, with the reason.
     failures: Vec<(NodeId, Failure)>,
     /// The last key that was merged.
     last: Option<Bytes>,
-    keys: Vec<(Bytes, Found)>,
+    keys: Vec<(Bytes, ReplicaRecord)>,
     len: usize,
     attempt: Attempt,
     /// The partition whose replica set is being fetched for a later epoch.
@@ -101,19 +99,19 @@ pub struct ScanOf {
     is_finished: bool,
 }
 
-impl RangePage {
+impl RangeQuery {
     pub(super) fn partition(&self, key: &[u8]) -> PartitionId {
         self.ring.partition(key, self.routing)
     }
 }
 
-impl ScanOf {
+impl QuorumScan {
     /// Starts a scan of `partitions`, which must be in ascending order. Its first effects can be
     /// polled immediately.
     #[must_use]
     pub fn new(
-        page: RangePage,
-        partitions: impl IntoIterator<Item = (PartitionId, Standing)>,
+        page: RangeQuery,
+        partitions: impl IntoIterator<Item = (PartitionId, ReplicaTargets)>,
         now: Time,
     ) -> Self {
         let mut scan = Self {
@@ -137,7 +135,7 @@ impl ScanOf {
         scan
     }
 
-    pub(super) const fn page(&self) -> &RangePage {
+    pub(super) const fn page(&self) -> &RangeQuery {
         &self.page
     }
 
@@ -243,16 +241,16 @@ impl ScanOf {
         let late = pending.flat_map(|source| &source.partitions).next();
         let partition = late.copied().or(self.renewing);
         let partition = partition.expect("the scan waits for a response or a new epoch");
-        self.refuse(self.cover.gap(partition, Why::Deadline));
+        self.refuse(self.cover.gap(partition, ReadFailure::Deadline));
     }
 
-    fn refuse(&mut self, gap: Gap) {
+    fn refuse(&mut self, gap: CoverageGap) {
         let has_answered = |source: &&Source| source.limit > 0 && source.in_flight.is_none();
         let sources = self.sources.iter().filter(has_answered);
         let answered = sources
             .filter(|source| source.serves(gap.partition))
             .count();
-        self.end(RangeOutcome::Refused(Gap { answered, ..gap }));
+        self.end(RangeOutcome::Refused(CoverageGap { answered, ..gap }));
     }
 
     fn end(&mut self, outcome: RangeOutcome) {
@@ -266,10 +264,10 @@ impl ScanOf {
     }
 }
 
-impl Coordinate for ScanOf {
+impl Coordinator for QuorumScan {
     type Outcome = RangeOutcome;
 
-    fn told(&mut self, now: Time, tag: Tag, reply: PeerReply) {
+    fn on_reply(&mut self, now: Time, tag: Tag, reply: PeerReply) {
         let in_flight = |source: &Source| {
             let in_flight = source.in_flight.as_ref();
             in_flight.is_some_and(|in_flight| in_flight.attempt == tag.attempt)
@@ -293,7 +291,7 @@ impl Coordinate for ScanOf {
         self.advance(now);
     }
 
-    fn renewed(&mut self, now: Time, partition: PartitionId, targets: Standing) {
+    fn on_renewed(&mut self, now: Time, partition: PartitionId, targets: ReplicaTargets) {
         if self.is_finished || self.renewing != Some(partition) {
             return;
         }
@@ -307,7 +305,7 @@ impl Coordinate for ScanOf {
         }
     }
 
-    fn abandoned(&mut self, _: Time) {
+    fn on_abandoned(&mut self, _: Time) {
         self.stop();
     }
 

@@ -9,14 +9,14 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::Slice;
 use ringwood_protocol::Time;
-use ringwood_protocol::quorum::{Level, Standing};
-use ringwood_types::{ContextToken, Object, PartitionId, Past};
+use ringwood_protocol::quorum::{Level, ReplicaTargets};
+use ringwood_types::{CausalHistory, ContextToken, Object, PartitionId};
 
-use super::scan::{Gap, RangeOutcome, RangePage, ScanOf};
-use super::{Coordinate, Effect, Tag};
+use super::scan::{CoverageGap, QuorumScan, RangeOutcome, RangeQuery};
+use super::{Coordinator, Effect, Tag};
 use crate::cursor::Position;
-use crate::error::{NodeError, Outcome, ReplicasError, ReplicasWhy};
-use crate::eventual::replica::{Found, PeerReply};
+use crate::error::{NodeError, Outcome, QuorumError, QuorumFailure};
+use crate::eventual::replica::{PeerReply, ReplicaRecord};
 use crate::namespace::Namespace;
 use crate::node::Node;
 use crate::request::context_token;
@@ -28,8 +28,7 @@ use crate::validate::ValidatedScan;
 /// A validated scan for the replicas of its partitions. Nothing has been sent yet.
 #[derive(Debug)]
 #[must_use = "the request is not answered yet"]
-// rename: PreparedScan
-pub struct ReplicatedPage {
+pub struct PreparedScan {
     node: Node,
     namespace: Arc<Namespace>,
     scan: Scan,
@@ -38,7 +37,7 @@ pub struct ReplicatedPage {
     now: UnixMillis,
 }
 
-impl ReplicatedPage {
+impl PreparedScan {
     pub(crate) fn new(
         node: Node,
         namespace: Arc<Namespace>,
@@ -62,7 +61,7 @@ impl ReplicatedPage {
 
     /// Starts the coordinator, which replies by `deadline`.
     #[must_use]
-    pub fn begin(self, now: Time, deadline: Time) -> PageOverReplicas {
+    pub fn begin(self, now: Time, deadline: Time) -> ScanCoordinator {
         let Self {
             node,
             namespace,
@@ -84,8 +83,8 @@ impl ReplicatedPage {
             let targets = targets.expect("the placement was known when the scan was prepared");
             (partition, targets)
         };
-        let (lower, upper) = bounds.behind(at.as_ref().map(|at| &at.last[..]));
-        let page = RangePage {
+        let (lower, upper) = bounds.remaining_after(at.as_ref().map(|at| &at.last[..]));
+        let page = RangeQuery {
             me: node.identity().node,
             namespace: namespace.id(),
             ring: *store.ring(),
@@ -100,8 +99,8 @@ impl ReplicatedPage {
             now: self.now,
             deadline,
         };
-        let scan = ScanOf::new(page, partitions.into_iter().map(targets), now);
-        PageOverReplicas {
+        let scan = QuorumScan::new(page, partitions.into_iter().map(targets), now);
+        ScanCoordinator {
             node,
             namespace,
             range,
@@ -112,16 +111,15 @@ impl ReplicatedPage {
 
 /// The coordinator of one page of a client's scan.
 #[derive(Debug)]
-// rename: ScanCoordinator
-pub struct PageOverReplicas {
+pub struct ScanCoordinator {
     node: Node,
     namespace: Arc<Namespace>,
     /// Hash of the scan's bounds and direction.
     range: u64,
-    scan: ScanOf,
+    scan: QuorumScan,
 }
 
-impl PageOverReplicas {
+impl ScanCoordinator {
     fn reply(&self, outcome: RangeOutcome) -> Result<Reply, NodeError> {
         let (keys, up_to) = match outcome {
             RangeOutcome::Page { keys, up_to } => (keys, up_to),
@@ -145,7 +143,7 @@ impl PageOverReplicas {
     }
 
     /// Returns the causal context of the page, if the namespace stores sets.
-    fn context(&self, keys: &[(Bytes, Found)]) -> Result<Option<ContextToken>, NodeError> {
+    fn context(&self, keys: &[(Bytes, ReplicaRecord)]) -> Result<Option<ContextToken>, NodeError> {
         let Some((first, _)) = keys
             .first()
             .filter(|_| self.namespace.policy().conflicts.has_sets())
@@ -168,7 +166,7 @@ impl PageOverReplicas {
     }
 
     /// Warns about a set that is too large for a context. The warnings back off exponentially.
-    fn warn_context_withheld(&self, first: &[u8], keys: &[(Bytes, Found)]) {
+    fn warn_context_withheld(&self, first: &[u8], keys: &[(Bytes, ReplicaRecord)]) {
         let routing = self.namespace.policy().routing;
         let set = routing.group(first);
         // A page that spans several sets does not need a context.
@@ -179,13 +177,13 @@ impl PageOverReplicas {
         withheld.add(1);
         if withheld.get().is_power_of_two() {
             tracing::warn!(
-                namespace = %self.namespace.name(), set = %set.escape_ascii(), elements = keys.len(), limit = Past::DOTS_MAX,
+                namespace = %self.namespace.name(), set = %set.escape_ascii(), elements = keys.len(), limit = CausalHistory::DOTS_MAX,
                 "a set has too many versions for one causal context, so a removal can also remove concurrent additions; read it in smaller pages with `limit`"
             );
         }
     }
 
-    fn entry(&self, key: Bytes, found: &Found) -> Result<PageEntry, NodeError> {
+    fn entry(&self, key: Bytes, found: &ReplicaRecord) -> Result<PageEntry, NodeError> {
         let page = self.scan.page();
         let siblings = Vec::new();
         if page.keys_only {
@@ -220,8 +218,8 @@ impl PageOverReplicas {
         })
     }
 
-    fn error(&self, gap: Gap) -> NodeError {
-        let Gap {
+    fn error(&self, gap: CoverageGap) -> NodeError {
+        let CoverageGap {
             partition,
             why,
             answered,
@@ -229,9 +227,9 @@ impl PageOverReplicas {
         } = gap;
         let replicas = self.node.placement().targets(partition);
         let failures = self.scan.failures();
-        let why = ReplicasWhy::Read(why);
+        let why = QuorumFailure::Read(why);
         self.node.shared.counters.quorum_failures.add(why);
-        NodeError::Replicas(Box::new(ReplicasError {
+        NodeError::Replicas(Box::new(QuorumError {
             why,
             outcome: Outcome::NotApplied,
             answered,
@@ -243,23 +241,23 @@ impl PageOverReplicas {
     }
 }
 
-impl Coordinate for PageOverReplicas {
+impl Coordinator for ScanCoordinator {
     type Outcome = Result<Reply, NodeError>;
 
-    fn told(&mut self, now: Time, tag: Tag, reply: PeerReply) {
-        self.scan.told(now, tag, reply);
+    fn on_reply(&mut self, now: Time, tag: Tag, reply: PeerReply) {
+        self.scan.on_reply(now, tag, reply);
     }
 
     fn wake(&mut self, now: Time) {
         self.scan.wake(now);
     }
 
-    fn renewed(&mut self, now: Time, partition: PartitionId, targets: Standing) {
-        self.scan.renewed(now, partition, targets);
+    fn on_renewed(&mut self, now: Time, partition: PartitionId, targets: ReplicaTargets) {
+        self.scan.on_renewed(now, partition, targets);
     }
 
-    fn abandoned(&mut self, now: Time) {
-        self.scan.abandoned(now);
+    fn on_abandoned(&mut self, now: Time) {
+        self.scan.on_abandoned(now);
     }
 
     fn poll_effect(&mut self) -> Option<Effect<Self::Outcome>> {

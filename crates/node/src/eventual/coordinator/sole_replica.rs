@@ -8,9 +8,9 @@ use std::time::Duration;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
 
-use super::{Coordinate, Effect};
+use super::{Coordinator, Effect};
 use crate::error::NodeError;
-use crate::eventual::replica::{PeerReply, PeerRequest, Serving};
+use crate::eventual::replica::{PeerReply, PeerRequest, ReplicaExecution};
 use crate::node::Node;
 use crate::request::Reply;
 
@@ -21,7 +21,7 @@ const TIME_BUDGET: Duration = Duration::from_secs(60);
 /// Starts a coordinator and drives it until it replies.
 pub(crate) fn wait<C>(node: Node, begin: impl FnOnce(Time, Time) -> C) -> Result<Reply, NodeError>
 where
-    C: Coordinate<Outcome = Result<Reply, NodeError>>,
+    C: Coordinator<Outcome = Result<Reply, NodeError>>,
 {
     if !node.shared.is_standalone() {
         return Err(NodeError::HasReplicas);
@@ -31,12 +31,12 @@ where
     loop {
         match coordinator.poll_effect() {
             Some(Effect::Reply(outcome)) => return outcome,
-            Some(Effect::Ask { to, tag, request }) => {
+            Some(Effect::Send { to, tag, request }) => {
                 let reply = match to == node.identity().node {
                     true => serve(&node, request),
                     false => PeerReply::Failed(Failure::Unreachable),
                 };
-                coordinator.told(now, tag, reply);
+                coordinator.on_reply(now, tag, reply);
             }
             Some(Effect::Renew { .. }) => return Err(NodeError::HasReplicas),
             None => {
@@ -53,14 +53,18 @@ fn serve(node: &Node, request: PeerRequest) -> PeerReply {
     let mut execution = node.replica().serve(node.now(), request);
     loop {
         execution = match execution {
-            Serving::Reply(reply) => return reply,
-            Serving::Persisting(ticket, reply) => return reply.once(ticket.wait().map(drop)),
-            Serving::Behind(ticket, deferred) => {
+            ReplicaExecution::Reply(reply) => return reply,
+            ReplicaExecution::Pending(ticket, reply) => {
+                return reply.after_write(ticket.wait().map(drop));
+            }
+            ReplicaExecution::Behind(ticket, deferred) => {
                 // The request can be retried whether the pending write succeeded or failed.
                 let _ = ticket.wait();
                 deferred.run(node.now())
             }
-            Serving::Blocking(deferred) | Serving::Early(deferred) => deferred.run(node.now()),
+            ReplicaExecution::Blocking(deferred) | ReplicaExecution::Early(deferred) => {
+                deferred.run(node.now())
+            }
         };
     }
 }

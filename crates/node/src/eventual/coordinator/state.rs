@@ -5,7 +5,7 @@ use ringwood_env::UnixMillis;
 use ringwood_protocol::quorum::read::Joinable;
 use ringwood_types::{Dot, Object, RecordError, RecordHead, Sibling, Version};
 
-use crate::eventual::replica::Found;
+use crate::eventual::replica::ReplicaRecord;
 use crate::request::siblings;
 
 /// The merged versions of a key, including tombstones: the newest version under last-write-wins, or
@@ -17,7 +17,7 @@ pub struct KeyState(State);
 enum State {
     #[default]
     Nothing,
-    Latest(Version, Found),
+    Latest(Version, ReplicaRecord),
     Siblings(Object),
 }
 
@@ -37,7 +37,7 @@ impl KeyState {
     ///
     /// # Errors
     /// [`RecordError`] if the record is malformed.
-    pub fn new(found: Option<Found>) -> Result<Self, RecordError> {
+    pub fn new(found: Option<ReplicaRecord>) -> Result<Self, RecordError> {
         Ok(Self(match found {
             None => State::Nothing,
             Some(found) if Object::is_stored(&found.record) => {
@@ -50,7 +50,7 @@ impl KeyState {
     /// Returns the newest version of a last-write-wins key, even if it is a tombstone or has
     /// expired.
     #[must_use]
-    pub fn latest(&self) -> Option<(Version, &Found)> {
+    pub fn latest(&self) -> Option<(Version, &ReplicaRecord)> {
         match &self.0 {
             State::Latest(version, found) => Some((*version, found)),
             _ => None,
@@ -68,11 +68,11 @@ impl KeyState {
 
     /// Returns the state in its stored encoding, or `None` if the key has no version.
     #[must_use]
-    pub fn stored(&self) -> Option<Found> {
+    pub fn stored(&self) -> Option<ReplicaRecord> {
         match &self.0 {
             State::Nothing => None,
             State::Latest(_, found) => Some(found.clone()),
-            State::Siblings(object) => Some(Found {
+            State::Siblings(object) => Some(ReplicaRecord {
                 record: Bytes::from(object.to_vec()),
                 deadline: object.deadline(),
             }),

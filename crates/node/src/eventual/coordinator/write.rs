@@ -10,20 +10,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::write::{self, Input, Outcome, Tuning};
-use ringwood_protocol::quorum::{Failure, Standing, Write};
+use ringwood_protocol::quorum::{Failure, ReplicaTargets, Write};
 use ringwood_types::{Epoch, Hlc, NamespaceId, NodeId, Object, PartitionId, Version};
 use ringwood_wire::Encoded;
 
-use super::{Coordinate, Effect, Place, RequestKind, Tag};
+use super::{Coordinator, Effect, KeyLocation, RequestKind, Tag};
 use crate::eventual::replica::{
-    GroupRequest, Keep, KeyRequest, Payload, PeerReply, PeerRequest, ReplicaRequest, WriteGroup,
+    GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, ReplicaRequest, StoreHint,
+    WriteGroup,
 };
 use crate::storage::Draft;
 
 /// A quorum write to one partition.
 #[derive(Debug)]
-// rename: QuorumWrite
-pub struct WriteOf {
+pub struct QuorumWrite {
     machine: Write,
     namespace: NamespaceId,
     partition: PartitionId,
@@ -46,14 +46,14 @@ pub(crate) enum Writes {
     },
 }
 
-impl WriteOf {
+impl QuorumWrite {
     /// Starts a write of one key. Its first effects can be polled immediately.
     #[must_use]
     pub fn new(
         request: write::Request,
         tuning: Tuning,
         now: Time,
-        location: Place,
+        location: KeyLocation,
         payload: Payload,
     ) -> Self {
         Self::of(Write::new(request, tuning, now), location, payload)
@@ -61,7 +61,7 @@ impl WriteOf {
 
     /// Wraps a quorum state machine that has just been created, for a write of one key.
     #[must_use]
-    pub fn of(machine: Write, location: Place, payload: Payload) -> Self {
+    pub fn of(machine: Write, location: KeyLocation, payload: Payload) -> Self {
         let writes = Writes::Key(location.key, payload);
         Self::of_writes(machine, (location.namespace, location.partition), writes)
     }
@@ -163,10 +163,10 @@ impl WriteOf {
     }
 }
 
-impl Coordinate for WriteOf {
+impl Coordinator for QuorumWrite {
     type Outcome = Outcome;
 
-    fn told(&mut self, now: Time, tag: Tag, reply: PeerReply) {
+    fn on_reply(&mut self, now: Time, tag: Tag, reply: PeerReply) {
         let Tag {
             to, attempt, kind, ..
         } = tag;
@@ -187,7 +187,7 @@ impl Coordinate for WriteOf {
                 attempt,
                 answer,
             },
-            (RequestKind::Hint, PeerReply::Kept) => Input::Hinted {
+            (RequestKind::Hint, PeerReply::HintStored) => Input::Hinted {
                 holder: to,
                 attempt,
             },
@@ -200,7 +200,7 @@ impl Coordinate for WriteOf {
             _ => Input::Failed {
                 from: to,
                 attempt,
-                failure: Failure::Silent,
+                failure: Failure::NoResponse,
             },
         };
         self.machine.handle(now, input);
@@ -210,11 +210,11 @@ impl Coordinate for WriteOf {
         self.machine.handle(now, Input::Wake);
     }
 
-    fn renewed(&mut self, now: Time, _: PartitionId, targets: Standing) {
+    fn on_renewed(&mut self, now: Time, _: PartitionId, targets: ReplicaTargets) {
         self.machine.handle(now, Input::Renewed(targets));
     }
 
-    fn abandoned(&mut self, now: Time) {
+    fn on_abandoned(&mut self, now: Time) {
         self.machine.handle(now, Input::Abandoned);
     }
 
@@ -230,7 +230,7 @@ impl Coordinate for WriteOf {
             } => {
                 let request = self.mint(epoch, above, limit);
                 let tag = Tag::new(to, attempt, RequestKind::Mint);
-                Effect::Ask { to, tag, request }
+                Effect::Send { to, tag, request }
             }
             write::Effect::Store {
                 to,
@@ -240,7 +240,7 @@ impl Coordinate for WriteOf {
             } => {
                 let request = self.store(epoch, version);
                 let tag = Tag::new(to, attempt, RequestKind::Store);
-                Effect::Ask { to, tag, request }
+                Effect::Send { to, tag, request }
             }
             write::Effect::Hint {
                 target,
@@ -251,14 +251,14 @@ impl Coordinate for WriteOf {
                 // The epoch is filled in when the hint is delivered.
                 let request = self.store(Epoch::default(), version).to_vec().into();
                 let partition = self.partition;
-                let request = PeerRequest::Keep(Keep {
+                let request = PeerRequest::StoreHint(StoreHint {
                     target,
                     partition,
                     minter: version.dot.incarnation,
                     request,
                 });
                 let tag = Tag::new(holder, attempt, RequestKind::Hint);
-                Effect::Ask {
+                Effect::Send {
                     to: holder,
                     tag,
                     request,

@@ -15,8 +15,8 @@ use crate::error::{NodeError, Outcome};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
 use crate::request::limits::Limits;
-use crate::storage::{NotTaken, in_group};
-use crate::validate::{check_content_type, is_stored, is_version};
+use crate::storage::{Rejection, group_versions};
+use crate::validate::{check_content_type, is_valid_record, is_version};
 
 /// The role that a request requires this node to have in the partition.
 #[derive(Clone, Copy)]
@@ -43,7 +43,7 @@ pub(super) fn fence(
     partition: PartitionId,
     epoch: Epoch,
     role: Role,
-) -> Result<(), NotTaken> {
+) -> Result<(), Rejection> {
     // A node without a view is standalone and has every role.
     let Some(replicas) = view.map(|view| view.replicas(partition)) else {
         return Ok(());
@@ -51,13 +51,13 @@ pub(super) fn fence(
     let here = replicas.epoch();
     if epoch < here && !is_planted(Plant::FenceIgnored) {
         sometimes!(Fenced);
-        return Err(NotTaken::Fenced(here));
+        return Err(Rejection::Fenced(here));
     }
     let is_early = epoch > here;
     let has_role = match role {
         // Reject an early request without waiting: another replica can mint it.
         Role::Minter => !is_early && replicas.minters().as_slice().contains(&me),
-        Role::Owner | Role::Reader if is_early => return Err(NotTaken::Ahead),
+        Role::Owner | Role::Reader if is_early => return Err(Rejection::UnknownEpoch),
         Role::Owner => {
             let (in_sync, rebuilding) = (replicas.minters(), replicas.rebuilding());
             let mut owners = in_sync.as_slice().iter().chain(rebuilding.as_slice());
@@ -70,7 +70,7 @@ pub(super) fn fence(
     if has_role {
         Ok(())
     } else {
-        Err(NotTaken::NoPart)
+        Err(Rejection::WrongRole)
     }
 }
 
@@ -106,7 +106,7 @@ pub(super) fn is_well_formed(namespace: &Namespace, request: &ReplicaRequest) ->
     match request {
         ReplicaRequest::Store {
             record, deadline, ..
-        } => is_stored(namespace, record, *deadline),
+        } => is_valid_record(namespace, record, *deadline),
         ReplicaRequest::Mint { .. } => !keeps_siblings,
         ReplicaRequest::MintSibling(draft) => {
             let counts = namespace.policy().conflicts.counts();
@@ -125,20 +125,20 @@ pub(super) fn group_records(last: Version, writes: &[(Bytes, Payload)]) -> Optio
         let record = payload.record(version);
         is_version(&record, payload.deadline()).then_some(record)
     };
-    let versions = in_group(last, writes.len());
+    let versions = group_versions(last, writes.len());
     writes.iter().zip(versions).map(record).collect()
 }
 
 /// Converts a rejection by the store into the failure that the coordinator receives.
-pub(super) fn rejection_failure(rejection: &NotTaken) -> Failure {
+pub(super) fn rejection_failure(rejection: &Rejection) -> Failure {
     match rejection {
-        NotTaken::AboveLimit(time) => Failure::AboveLimit(*time),
-        NotTaken::KeyAhead(time) => Failure::KeyAhead(*time),
-        NotTaken::Fenced(epoch) => Failure::Fenced(*epoch),
-        NotTaken::TooManyVersions => Failure::TooManyVersions,
-        NotTaken::Overflow => Failure::Overflow,
-        NotTaken::Node(error) => error_failure(error),
-        NotTaken::Skew(skew) => {
+        Rejection::AboveLimit(time) => Failure::AboveLimit(*time),
+        Rejection::KeyAhead(time) => Failure::KeyAhead(*time),
+        Rejection::Fenced(epoch) => Failure::Fenced(*epoch),
+        Rejection::TooManyVersions => Failure::TooManyVersions,
+        Rejection::Overflow => Failure::Overflow,
+        Rejection::Node(error) => error_failure(error),
+        Rejection::Skew(skew) => {
             tracing::warn!(%skew, "rejected a write from another node because of clock skew; check the clocks of both nodes");
             Failure::Refused
         }

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Error, ReadTier, Ticket};
-use ringwood_protocol::handoff::Pile;
+use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::{NodeState, View};
 use ringwood_types::{Epoch, Hlc, PartitionId};
@@ -18,15 +18,17 @@ use super::admission::{
     Role, check_payload, check_value_len, fence, group_records, is_well_formed,
 };
 use super::message::{
-    Found, GroupRequest, Keep, KeyRequest, Payload, PeerReply, PeerRequest, ReplicaRequest,
-    WriteGroup,
+    GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, ReplicaRecord, ReplicaRequest,
+    StoreHint, WriteGroup,
 };
 use super::range;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
-use crate::node::Shared;
+use crate::node::NodeInner;
 use crate::request::limits::check_key;
-use crate::storage::{Arrival, Arrived, Change, Draft, Drafted, NotTaken, Write};
+use crate::storage::{
+    Change, Draft, DraftOutcome, Rejection, ReplicatedVersion, StoreOutcome, Write,
+};
 
 /// The result of one attempt to execute a request.
 pub(super) enum Executed {
@@ -40,11 +42,11 @@ pub(super) enum Executed {
 
 /// Executes a request. Fails with the engine's `WouldBlock` if it needs more than `tier`.
 pub(super) fn request(
-    shared: &Shared,
+    shared: &NodeInner,
     now: UnixMillis,
     request: &PeerRequest,
     tier: ReadTier,
-) -> Result<Executed, NotTaken> {
+) -> Result<Executed, Rejection> {
     let view = shared.view.load();
     let view = view.as_deref();
     if view.is_none() && !shared.is_standalone() {
@@ -66,13 +68,13 @@ pub(super) fn request(
             let part = range::read(shared, view, now, request)?;
             Ok(Executed::Reply(PeerReply::Range(part)))
         }
-        PeerRequest::Keep(request) => executor.store_hint(request),
+        PeerRequest::StoreHint(request) => executor.store_hint(request),
     }
 }
 
 /// The context of one attempt.
 struct Executor<'a> {
-    shared: &'a Shared,
+    shared: &'a NodeInner,
     /// The view at the start of the attempt.
     view: Option<&'a View>,
     now: UnixMillis,
@@ -81,8 +83,8 @@ struct Executor<'a> {
 
 impl Executor<'_> {
     /// Stores a hint for another node.
-    fn store_hint(&self, request: &Keep) -> Result<Executed, NotTaken> {
-        let Keep {
+    fn store_hint(&self, request: &StoreHint) -> Result<Executed, Rejection> {
+        let StoreHint {
             target,
             partition,
             minter,
@@ -102,19 +104,19 @@ impl Executor<'_> {
                 !stays || replicas.all(|&node| view.incarnation(partition, node) != Some(minter))
             })
         };
-        let queue = Pile { target, partition };
+        let queue = HintQueue { target, partition };
         let stored = self
             .shared
             .hints
-            .keep(queue, &request.request, self.now, must_refuse)?;
+            .append(queue, &request.request, self.now, must_refuse)?;
         Ok(match stored {
-            Some(ticket) => Executed::Pending(ticket, PeerReply::Kept),
+            Some(ticket) => Executed::Pending(ticket, PeerReply::HintStored),
             None => refused(),
         })
     }
 
     /// Executes a request for one key.
-    fn key(&self, request: &KeyRequest) -> Result<Executed, NotTaken> {
+    fn key(&self, request: &KeyRequest) -> Result<Executed, Rejection> {
         check_key(&request.key)?;
         if let ReplicaRequest::Mint { payload, .. } = &request.request {
             check_payload(&self.shared.limits, payload)?;
@@ -149,7 +151,7 @@ impl Executor<'_> {
                 self.mint_sibling(&namespace, (partition, &request.key), draft, request.epoch)
             }
             ReplicaRequest::Store { record, deadline } => {
-                let version = Arrival::new(partition, &request.key, record, *deadline)
+                let version = ReplicatedVersion::new(partition, &request.key, record, *deadline)
                     .map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
                 self.store_versions(&namespace, &[version], request.epoch)
             }
@@ -158,7 +160,7 @@ impl Executor<'_> {
     }
 
     /// Executes an atomic write of several keys.
-    fn group(&self, request: &GroupRequest) -> Result<Executed, NotTaken> {
+    fn group(&self, request: &GroupRequest) -> Result<Executed, Rejection> {
         let GroupRequest {
             epoch,
             partition,
@@ -196,7 +198,7 @@ impl Executor<'_> {
                 };
                 let versions = writes.iter().zip(&records);
                 let versions = versions.map(|((key, payload), record)| {
-                    Arrival::new(partition, key, record, payload.deadline())
+                    ReplicatedVersion::new(partition, key, record, payload.deadline())
                 });
                 let versions = versions.collect::<Result<Vec<_>, _>>();
                 let versions =
@@ -212,12 +214,12 @@ impl Executor<'_> {
         writes: &[Write<'_>],
         epoch: Epoch,
         times: (Hlc, Hlc),
-    ) -> Result<Executed, NotTaken> {
+    ) -> Result<Executed, Rejection> {
         let store = &self.shared.store;
         // INVARIANT clocks-1.
-        if store.lead().is_too_long(store.own_time()) {
+        if store.peer_time().is_too_far_ahead(store.own_time()) {
             // No coordinator can raise its limit this far, so it chooses another origin replica.
-            return Err(NotTaken::AboveLimit(Hlc::from_bits(u64::MAX)));
+            return Err(Rejection::AboveLimit(Hlc::from_bits(u64::MAX)));
         }
         let (ticket, last) = store.mint(namespace, writes, epoch, times, self.now, self.tier)?;
         Ok(Executed::Pending(ticket, PeerReply::Minted(last)))
@@ -229,16 +231,16 @@ impl Executor<'_> {
         key: (PartitionId, &[u8]),
         draft: &Draft,
         epoch: Epoch,
-    ) -> Result<Executed, NotTaken> {
+    ) -> Result<Executed, Rejection> {
         let store = &self.shared.store;
         let drafted = store.mint_sibling(namespace, key, draft, epoch, self.now, self.tier)?;
         Ok(match drafted {
-            Drafted::Behind(ticket) => Executed::Behind(ticket),
-            Drafted::Known(version, object) => {
+            DraftOutcome::RetryAfter(ticket) => Executed::Behind(ticket),
+            DraftOutcome::Duplicate(version, object) => {
                 let object = object.to_vec().into();
                 Executed::Reply(PeerReply::MintedSibling { version, object })
             }
-            Drafted::Minted(ticket, version, object) => {
+            DraftOutcome::Minted(ticket, version, object) => {
                 let object = object.to_vec().into();
                 Executed::Pending(ticket, PeerReply::MintedSibling { version, object })
             }
@@ -250,13 +252,13 @@ impl Executor<'_> {
         namespace: &Namespace,
         partition: PartitionId,
         key: &[u8],
-    ) -> Result<Executed, NotTaken> {
+    ) -> Result<Executed, Rejection> {
         let store = &self.shared.store;
         let found = store.record(namespace.id(), partition, key, self.tier)?;
         if found.is_none() {
             self.shared.check_still_held(partition)?;
         }
-        let found = found.map(|found| Found {
+        let found = found.map(|found| ReplicaRecord {
             record: Bytes::from_owner(found.value),
             deadline: found.deadline,
         });
@@ -266,9 +268,9 @@ impl Executor<'_> {
     fn store_versions(
         &self,
         namespace: &Namespace,
-        versions: &[Arrival<'_>],
+        versions: &[ReplicatedVersion<'_>],
         epoch: Epoch,
-    ) -> Result<Executed, NotTaken> {
+    ) -> Result<Executed, Rejection> {
         let store = &self.shared.store;
         let stored = match versions {
             &[one] if namespace.policy().conflicts.keeps_siblings() => {
@@ -277,12 +279,14 @@ impl Executor<'_> {
             _ => store.store(namespace, versions, epoch, self.now, self.tier)?,
         };
         Ok(match stored {
-            Arrived::Stored(ticket, answer) => Executed::Pending(ticket, PeerReply::Stored(answer)),
-            Arrived::Behind(ticket) => Executed::Behind(ticket),
+            StoreOutcome::Stored(ticket, answer) => {
+                Executed::Pending(ticket, PeerReply::Stored(answer))
+            }
+            StoreOutcome::RetryAfter(ticket) => Executed::Behind(ticket),
         })
     }
 
-    fn fence(&self, partition: PartitionId, epoch: Epoch, role: Role) -> Result<(), NotTaken> {
+    fn fence(&self, partition: PartitionId, epoch: Epoch, role: Role) -> Result<(), Rejection> {
         fence(self.shared.identity.node, self.view, partition, epoch, role)
     }
 }

@@ -11,7 +11,7 @@ use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::quorum::write::Answer;
 use ringwood_types::{Epoch, Hlc, Incarnation, NamespaceId, NodeId, PartitionId, Record, Version};
 
-use crate::identity::watermark::DiskMark;
+use crate::identity::watermark::DurableWatermark;
 use crate::storage::{Draft, Written};
 
 /// The content of a last-write-wins write.
@@ -86,8 +86,7 @@ pub enum PeerRequest {
     /// Reads part of a range. The response is [`PeerReply::Range`].
     Range(RangeRequest),
     /// Stores a hint for another node. The response is [`PeerReply::HintStored`].
-    // rename: StoreHint
-    Keep(Keep),
+    StoreHint(StoreHint),
 }
 
 impl PeerRequest {
@@ -100,7 +99,7 @@ impl PeerRequest {
                 ReplicaRequest::Mint { .. } | ReplicaRequest::MintSibling(_)
             ),
             Self::Group(inner) => matches!(inner.request, WriteGroup::Mint { .. }),
-            Self::Range(_) | Self::Keep(_) => false,
+            Self::Range(_) | Self::StoreHint(_) => false,
         }
     }
 
@@ -214,8 +213,7 @@ pub struct RangeRequest {
 
 /// A request to store a hint: a write for a replica that did not acknowledge it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: StoreHint
-pub struct Keep {
+pub struct StoreHint {
     /// The replica to deliver the write to.
     pub target: NodeId,
     /// The partition of the write.
@@ -228,8 +226,7 @@ pub struct Keep {
 
 /// A replica's stored record of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: ReplicaRecord
-pub struct Found {
+pub struct ReplicaRecord {
     /// The encoded record.
     pub record: Bytes,
     /// The expiry time.
@@ -241,7 +238,7 @@ pub struct Found {
 pub struct RangePart {
     /// Every stored key up to the last one listed, in scan order, including tombstones and expired
     /// values.
-    pub keys: Vec<(Bytes, Found)>,
+    pub keys: Vec<(Bytes, ReplicaRecord)>,
     /// Whether more keys may follow the last one.
     pub has_more: bool,
     /// The requested partitions that the replica did not read, with the reason.
@@ -250,10 +247,9 @@ pub struct RangePart {
 
 /// A replica's response as it is sent to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: ReplyEnvelope
-pub struct Marked {
+pub struct ReplyEnvelope {
     /// The replica's durability watermark at the time of the response.
-    pub mark: DiskMark,
+    pub mark: DurableWatermark,
     /// The response.
     pub reply: PeerReply,
 }
@@ -273,12 +269,11 @@ pub enum PeerReply {
     /// The version, or one that supersedes it, is durable on this replica.
     Stored(Answer),
     /// The stored record, even if it is a tombstone or has expired.
-    Found(Option<Found>),
+    Found(Option<ReplicaRecord>),
     /// The stored records of a range. Values are omitted in a keys-only request.
     Range(RangePart),
     /// The hint is durable on this node.
-    // rename: HintStored
-    Kept,
+    HintStored,
     /// The request failed. The [`Failure`] tells whether it may still have taken effect.
     Failed(Failure),
 }

@@ -12,11 +12,11 @@ use ringwood_types::{Epoch, PartitionId};
 use ringwood_wire::frame::Frame;
 
 use super::admission::{Role, fence, rejection_failure};
-use super::message::{Found, RangePart, RangeRequest};
+use super::message::{RangePart, RangeRequest, ReplicaRecord};
 use crate::error::NodeError;
-use crate::node::Shared;
-use crate::scan::{Bounds, Merge, Range, Shown};
-use crate::storage::NotTaken;
+use crate::node::NodeInner;
+use crate::scan::{Bounds, Merge, Projection, Range};
+use crate::storage::Rejection;
 
 /// The approximate encoding overhead per key in a response, in bytes.
 const KEY_OVERHEAD: usize = 16;
@@ -27,11 +27,11 @@ const LEN_MAX: usize = Frame::PAYLOAD_LEN_MAX - MAX_VALUE_LEN - (1 << 20);
 
 /// Reads the first keys of a range. Waits for the disk.
 pub(super) fn read(
-    shared: &Shared,
+    shared: &NodeInner,
     view: Option<&View>,
     now: UnixMillis,
     request: &RangeRequest,
-) -> Result<RangePart, NotTaken> {
+) -> Result<RangePart, Rejection> {
     let namespace = shared.catalog.find_id(request.namespace)?;
     namespace.check_alive()?;
     let mut part = RangePart::default();
@@ -58,8 +58,8 @@ pub(super) fn read(
         partitions: partitions.clone(),
         bounds,
         shown: match request.keys_only {
-            true => Shown::Heads,
-            false => Shown::Records,
+            true => Projection::Heads,
+            false => Projection::Records,
         },
     };
     let merge = Merge::start(&shared.store, range, None, now)?;
@@ -71,7 +71,7 @@ pub(super) fn read(
 }
 
 fn fill_part(
-    shared: &Shared,
+    shared: &NodeInner,
     part: &mut RangePart,
     mut merge: Merge,
     request: &RangeRequest,
@@ -86,7 +86,7 @@ fn fill_part(
         let Some(stored) = merge.next_stored(&shared.store, now)? else {
             return Ok(());
         };
-        let found = Found {
+        let found = ReplicaRecord {
             record: Bytes::from_owner(stored.record.expect("this merge returns records")),
             deadline: stored.deadline,
         };

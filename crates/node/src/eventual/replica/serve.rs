@@ -12,11 +12,11 @@ use ringwood_protocol::quorum::Failure;
 
 use super::admission::{error_failure, rejection_failure};
 use super::execute::{self, Executed};
-use super::message::{Marked, PeerReply, PeerRequest};
+use super::message::{PeerReply, PeerRequest, ReplyEnvelope};
 use crate::coverage::sometimes;
-use crate::identity::watermark::DiskMark;
+use crate::identity::watermark::DurableWatermark;
 use crate::node::Node;
-use crate::storage::NotTaken;
+use crate::storage::Rejection;
 
 /// Handles replica requests and their response envelopes. See [`Node::replica`].
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +34,7 @@ impl Node {
 
 impl ReplicaHandler<'_> {
     /// Starts a coordinator's request. Never waits for the disk.
-    pub fn serve(self, now: UnixMillis, request: PeerRequest) -> Serving {
+    pub fn serve(self, now: UnixMillis, request: PeerRequest) -> ReplicaExecution {
         self.serve_from(now, request, ReadTier::Memory)
     }
 
@@ -44,36 +44,40 @@ impl ReplicaHandler<'_> {
         now: UnixMillis,
         request: PeerRequest,
         tier: ReadTier,
-    ) -> Serving {
+    ) -> ReplicaExecution {
         let defer = |request| Deferred {
             node: self.node.clone(),
             request,
             retries: 0,
         };
         match execute::request(&self.node.shared, now, &request, tier) {
-            Ok(Executed::Reply(reply)) => Serving::Reply(reply),
-            Ok(Executed::Pending(ticket, reply)) => Serving::Persisting(ticket, reply),
-            Ok(Executed::Behind(ticket)) => Serving::Behind(ticket, defer(request)),
-            Err(NotTaken::Node(error)) if error.would_block() => Serving::Blocking(defer(request)),
-            Err(NotTaken::Ahead) => {
-                sometimes!(AskedEarly);
-                Serving::Early(defer(request))
+            Ok(Executed::Reply(reply)) => ReplicaExecution::Reply(reply),
+            Ok(Executed::Pending(ticket, reply)) => ReplicaExecution::Pending(ticket, reply),
+            Ok(Executed::Behind(ticket)) => ReplicaExecution::Behind(ticket, defer(request)),
+            Err(Rejection::Node(error)) if error.would_block() => {
+                ReplicaExecution::Blocking(defer(request))
             }
-            Err(rejection) => Serving::Reply(PeerReply::Failed(rejection_failure(&rejection))),
+            Err(Rejection::UnknownEpoch) => {
+                sometimes!(AskedEarly);
+                ReplicaExecution::Early(defer(request))
+            }
+            Err(rejection) => {
+                ReplicaExecution::Reply(PeerReply::Failed(rejection_failure(&rejection)))
+            }
         }
     }
 
     /// Attaches this node's durability watermark to a response for another node.
     #[must_use]
-    pub fn wrap_reply(self, reply: PeerReply) -> Marked {
+    pub fn wrap_reply(self, reply: PeerReply) -> ReplyEnvelope {
         let mark = self.watermark();
-        Marked { mark, reply }
+        ReplyEnvelope { mark, reply }
     }
 
     /// Records the durability watermark in another node's response and returns the response.
     #[must_use]
-    pub fn unwrap_reply(self, envelope: Marked) -> PeerReply {
-        self.node.shared.disk_marks.hear(envelope.mark);
+    pub fn unwrap_reply(self, envelope: ReplyEnvelope) -> PeerReply {
+        self.node.shared.disk_marks.record(envelope.mark);
         envelope.reply
     }
 
@@ -81,11 +85,11 @@ impl ReplicaHandler<'_> {
     ///
     /// The watermark is empty while the node has no view and serves no data. Several boots may
     /// write in that state before one of them is registered.
-    pub(crate) fn watermark(self) -> DiskMark {
+    pub(crate) fn watermark(self) -> DurableWatermark {
         let shared = &self.node.shared;
         match shared.view.load().is_some() {
             true => shared.disk_marks.own(shared.store.db().synced().get()),
-            false => DiskMark::default(),
+            false => DurableWatermark::default(),
         }
     }
 }
@@ -93,13 +97,11 @@ impl ReplicaHandler<'_> {
 /// The state of a replica request after [`ReplicaHandler::serve`] returns.
 #[derive(Debug)]
 #[must_use = "the coordinator is not answered yet"]
-// rename: ReplicaExecution
-pub enum Serving {
+pub enum ReplicaExecution {
     /// The response is ready.
     Reply(PeerReply),
     /// The response is valid once the ticket completes; see [`PeerReply::after_write`].
-    // rename: Pending
-    Persisting(Ticket, PeerReply),
+    Pending(Ticket, PeerReply),
     /// A pending write is in the way. Run the request again when the ticket completes, whether it
     /// succeeds or fails.
     Behind(Ticket, Deferred),
@@ -110,7 +112,7 @@ pub enum Serving {
     Early(Deferred),
 }
 
-impl Serving {
+impl ReplicaExecution {
     /// The delay before retrying a request in the state [`ReplicaExecution::Early`].
     pub const EARLY: Duration = Duration::from_millis(2);
 }
@@ -131,17 +133,17 @@ pub struct Deferred {
 impl Deferred {
     /// Runs the request again and may wait for the disk. Never returns
     /// [`ReplicaExecution::Blocking`].
-    pub fn run(self, now: UnixMillis) -> Serving {
+    pub fn run(self, now: UnixMillis) -> ReplicaExecution {
         let retries = self.retries + 1;
         match self
             .node
             .replica()
             .serve_from(now, self.request, ReadTier::Disk)
         {
-            Serving::Early(_) if retries > EARLY_RETRIES_MAX => {
-                Serving::Reply(PeerReply::Failed(Failure::Refused))
+            ReplicaExecution::Early(_) if retries > EARLY_RETRIES_MAX => {
+                ReplicaExecution::Reply(PeerReply::Failed(Failure::Refused))
             }
-            Serving::Early(again) => Serving::Early(Self { retries, ..again }),
+            ReplicaExecution::Early(again) => ReplicaExecution::Early(Self { retries, ..again }),
             serving => serving,
         }
     }
@@ -150,8 +152,7 @@ impl Deferred {
 impl PeerReply {
     /// Returns this response if the write that it depends on succeeded, and a failure otherwise.
     #[must_use]
-    // rename: after_write
-    pub fn once(self, written: Result<(), Error>) -> Self {
+    pub fn after_write(self, written: Result<(), Error>) -> Self {
         match written {
             Ok(()) => self,
             Err(error) => Self::Failed(error_failure(&error.into())),

@@ -78,7 +78,7 @@ struct World {
     now: Time,
     machines: Vec<Machine>,
     messages: Vec<(usize, usize, Message)>,
-    decided: BTreeMap<CommandId, Decided>,
+    decided: BTreeMap<CommandId, ProposalResult>,
     drop: f64,
     /// The probability that a write completes within one step.
     written: f64,
@@ -298,9 +298,11 @@ fn metadata_1_and_2_members_agree_despite_crashes() {
         for (id, node) in proposed {
             let stands = last.node(node).is_some();
             match world.decided.get(&id) {
-                Some(Decided::Outcome(outcome)) => assert!(outcome.is_ok() && stands, "{node}"),
-                Some(Decided::NotHere) => assert!(!stands, "{node}"),
-                Some(Decided::Unknown) | None => {}
+                Some(ProposalResult::Outcome(outcome)) => {
+                    assert!(outcome.is_ok() && stands, "{node}")
+                }
+                Some(ProposalResult::NotLeader) => assert!(!stands, "{node}"),
+                Some(ProposalResult::Unknown) | None => {}
             }
         }
     }
@@ -324,7 +326,7 @@ fn retried_command_is_appended_once() {
     }
     assert_eq!(last(&world), before + 1);
     world.steps_until(500, |world| world.decided.contains_key(&id));
-    assert!(matches!(world.decided[&id], Decided::Outcome(Ok(_))));
+    assert!(matches!(world.decided[&id], ProposalResult::Outcome(Ok(_))));
 }
 
 /// A write stall is temporary, so the member must not stop.
@@ -343,7 +345,7 @@ fn member_waits_out_a_write_stall() {
     }
     let id = world.propose_a_node(0);
     world.steps_until(1000, |world| world.decided.contains_key(&id));
-    assert!(matches!(world.decided[&id], Decided::Outcome(Ok(_))));
+    assert!(matches!(world.decided[&id], ProposalResult::Outcome(Ok(_))));
 }
 
 #[test]

@@ -10,13 +10,13 @@ use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Db, Durability, Ticket};
 use ringwood_types::{Dot, Epoch, Hlc, PartitionId, SkewTooLarge, Version};
 
-use super::{COUNTERS_RESERVED, Mint, PartitionState, SHARED, Stint};
+use super::{COUNTERS_RESERVED, PartitionState, ReplicaState, SHARED, VersionAllocator};
 use crate::storage::max_timestamp::Slots;
 use crate::storage::seen_clock::SeenClock;
 
 /// Holds the locks of one or more partitions while a write is versioned and queued for the log.
 pub(crate) struct PartitionGuard<'a> {
-    allocator: &'a Mint,
+    allocator: &'a VersionAllocator,
     locked: Vec<LockedPartition<'a>>,
     /// The time mark must be above this time, in milliseconds.
     time_needed: u64,
@@ -35,7 +35,7 @@ struct LockedPartition<'a> {
     moved: Option<u64>,
 }
 
-impl Mint {
+impl VersionAllocator {
     /// Locks partitions for writing. They must be sorted and distinct.
     pub(crate) fn lock(&self, partitions: &[PartitionId]) -> PartitionGuard<'_> {
         debug_assert!(partitions.is_sorted_by(|a, b| a < b), "or threads deadlock");
@@ -177,7 +177,7 @@ impl<'a> PartitionGuard<'a> {
     }
 
     /// Returns the replica state of a locked partition, which cannot change while the lock is held.
-    pub(in crate::storage) fn replica_state(&mut self, partition: PartitionId) -> Stint {
+    pub(in crate::storage) fn replica_state(&mut self, partition: PartitionId) -> ReplicaState {
         self.locked(partition).state.replica
     }
 
@@ -199,11 +199,11 @@ impl<'a> PartitionGuard<'a> {
     /// # Errors
     /// Fails if the synced write fails. The node then remains their sole replica.
     pub(in crate::storage) fn mark_shared(&mut self, db: &Db) -> ringwood_lsm::Result<()> {
-        let mut batch = Batch::new().essential();
+        let mut batch = Batch::new().allow_on_full_disk();
         batch.put(self.allocator.system.id(), SHARED, &[])?;
         db.write(&batch, Durability::Synced)?;
         for locked in &mut self.locked {
-            locked.state.replica.is_alone = false;
+            locked.state.replica.is_sole_replica = false;
             self.allocator.replicated.set(locked.partition, true);
         }
         Ok(())
@@ -212,7 +212,7 @@ impl<'a> PartitionGuard<'a> {
     /// Returns whether this node is the sole replica of all locked partitions.
     pub(in crate::storage) fn is_alone(&self) -> bool {
         let mut locked = self.locked.iter();
-        locked.all(|locked| locked.state.replica.is_alone)
+        locked.all(|locked| locked.state.replica.is_sole_replica)
     }
 
     /// Returns the up-to-date seen-clock of a locked partition, covering received and locally

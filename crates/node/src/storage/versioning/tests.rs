@@ -1,6 +1,6 @@
 //! Unit tests of version allocation and replica state.
 
-use ringwood_protocol::topology::GoneStage;
+use ringwood_protocol::topology::RetirementStage;
 
 use super::*;
 use crate::NodeConfig;
@@ -17,10 +17,10 @@ fn settled_incarnation_stays_seen_after_restart() {
     let directory = tempfile::tempdir().unwrap();
     let (node, incarnation) = (open(&directory), Incarnation::new(77));
     let with = vec![node.identity().incarnation];
-    let gone = Gone {
+    let gone = RetiredIncarnation {
         incarnation,
         up_to: Some(9),
-        stage: GoneStage::Settled { with },
+        stage: RetirementStage::Settled { with },
         since: Epoch::new(1),
     };
     node.shared.store.retire(PARTITION, &[gone]).unwrap();
@@ -48,13 +48,13 @@ fn replica_is_removed_only_after_applying_the_epoch_of_its_last_write() {
     let guard = || store.allocator.lock(&[PARTITION]);
     guard().expect_epoch(PARTITION, Epoch::new(5));
     for (epoch, is_over) in [(4, false), (5, true)] {
-        let none = Stint {
+        let none = ReplicaState {
             epoch: Epoch::new(epoch),
             incarnation: None,
-            is_whole: false,
-            is_alone: false,
+            is_in_sync: false,
+            is_sole_replica: false,
         };
-        store.enter(PARTITION, none).unwrap();
+        store.set_replica_state(PARTITION, none).unwrap();
         assert_eq!(guard().is_removed(PARTITION), is_over);
     }
 }
@@ -67,7 +67,7 @@ fn ahead_1_writes_read_the_key_until_the_future_mark_has_passed() {
     let mut guard = store.allocator.lock(&[PARTITION]);
     guard.observe_stored(Hlc::at(then), node.now());
     let ticket = guard.submit(store.db(), &mut Batch::new(), Durability::Synced);
-    store.db().finish(ticket.unwrap()).unwrap();
+    store.db().wait_for(ticket.unwrap()).unwrap();
     for (time, looks) in [(then, true), (then + 1, false)] {
         assert_eq!(guard.may_have_future_versions(time), looks);
         assert_eq!(
@@ -84,8 +84,8 @@ fn reported_time_does_not_decrease_after_restart() {
     let (store, then) = (&node.shared.store, node.now() + 30_000);
     // Advance the hybrid clock as a write does that is never submitted.
     store.allocator.lock(&[PARTITION]).version(PARTITION, then);
-    let (told, ticket) = store.say(PARTITION).unwrap();
-    store.db().finish(ticket).unwrap();
+    let (told, ticket) = store.sync_status(PARTITION).unwrap();
+    store.db().wait_for(ticket).unwrap();
     node.close().unwrap();
     assert!(open(&directory).shared.store.latest_time() >= told.hybrid);
 }

@@ -8,7 +8,7 @@ use ringwood_types::{Epoch, NodeId};
 use super::super::failure::Failure;
 use super::super::replicas::Nodes;
 use super::super::tally::{Impossible, Level};
-use super::super::targets::{Attempt, Standing};
+use super::super::targets::{Attempt, ReplicaTargets};
 use crate::time::Time;
 
 /// A replica's state for one key, which a read can merge with others. The default value is the
@@ -71,8 +71,7 @@ pub enum Ask {
 #[derive(Clone, Debug, Hash)]
 pub struct Request {
     /// The replicas and their health.
-    // rename: targets
-    pub standing: Standing,
+    pub targets: ReplicaTargets,
     /// The replicas to query first: this node if it is a replica, then the fastest. Unlisted
     /// replicas follow.
     pub best: Nodes,
@@ -154,7 +153,7 @@ pub enum Input<S: Joinable> {
         failure: Failure,
     },
     /// The replicas of a later epoch, in response to [`Effect::Renew`].
-    Renewed(Standing),
+    Renewed(ReplicaTargets),
     /// The client has disconnected.
     Abandoned,
 }
@@ -203,7 +202,7 @@ pub enum Outcome<S> {
     /// The read failed at this consistency level.
     Refused {
         /// The reason.
-        why: Why,
+        why: ReadFailure,
         /// The number of replicas that responded.
         answered: usize,
         /// The number of responses required.
@@ -213,8 +212,7 @@ pub enum Outcome<S> {
 
 /// The reason why a read failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-// rename: ReadFailure
-pub enum Why {
+pub enum ReadFailure {
     /// The partition cannot satisfy the consistency level.
     Impossible(Impossible),
     /// Only this many readable replicas are up.
@@ -227,7 +225,7 @@ pub enum Why {
     Deadline,
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for ReadFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Impossible(impossible) => impossible.fmt(f),

@@ -9,7 +9,7 @@ use super::super::failure::Failure;
 use super::super::injected_bugs::Plant;
 use super::super::replicas::Members;
 use super::super::targets::Attempt;
-use super::{Effect, Joinable, Outcome, Phase, Read, Why};
+use super::{Effect, Joinable, Outcome, Phase, Read, ReadFailure};
 use crate::time::Time;
 
 impl<S: Joinable> Read<S> {
@@ -45,7 +45,7 @@ impl<S: Joinable> Read<S> {
             .repair
             .is_durable(self.replicas(), have.union(self.repairing))
         {
-            self.renew_or_fail(Why::NotRepaired);
+            self.renew_or_fail(ReadFailure::NotRepaired);
         }
     }
 
@@ -62,7 +62,7 @@ impl<S: Joinable> Read<S> {
         let failed = failures.filter(|(_, failure)| failure.is_some());
         let failed = failed.map(|(index, _)| index).collect();
         let have = self.up_to_date().union(self.repaired);
-        let reachable = self.request.standing.reachable;
+        let reachable = self.request.targets.reachable;
         reachable.without(have).without(failed)
     }
 

@@ -8,7 +8,7 @@ use ringwood_types::{Epoch, Hlc, NodeId, Version};
 use super::super::failure::Failure;
 use super::super::replicas::Nodes;
 use super::super::tally::{Impossible, Level};
-use super::super::targets::{Attempt, Standing};
+use super::super::targets::{Attempt, ReplicaTargets};
 use crate::time::Time;
 
 /// How concurrent writes of a key are resolved.
@@ -26,8 +26,7 @@ pub struct Request {
     /// The coordinating node.
     pub me: NodeId,
     /// The replicas and their health.
-    // rename: targets
-    pub standing: Standing,
+    pub targets: ReplicaTargets,
     /// How concurrent writes are resolved.
     pub conflict: Conflict,
     /// How many copies must be durable.
@@ -146,7 +145,7 @@ pub enum Input {
         failure: Failure,
     },
     /// The replicas of a later epoch, in response to [`Effect::Renew`].
-    Renewed(Standing),
+    Renewed(ReplicaTargets),
     /// The client has disconnected.
     Abandoned,
 }
@@ -229,12 +228,12 @@ pub enum Outcome {
     /// The write was not applied and never will be.
     NotApplied {
         /// The reason.
-        why: Why,
+        why: WriteFailure,
     },
     /// The write may have been applied, and may still become visible.
     Unknown {
         /// The reason why the write was not acknowledged.
-        why: Why,
+        why: WriteFailure,
         /// The known copies of the most recent version.
         copies: Copies,
     },
@@ -242,8 +241,7 @@ pub enum Outcome {
 
 /// The reason why a write was not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-// rename: WriteFailure
-pub enum Why {
+pub enum WriteFailure {
     /// The partition cannot satisfy the consistency level.
     Impossible(Impossible),
     /// More replicas are needed than are up.
@@ -263,7 +261,7 @@ pub enum Why {
     Contended,
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for WriteFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Impossible(impossible) => impossible.fmt(f),

@@ -9,7 +9,7 @@ use super::super::failure::Failure;
 use super::super::injected_bugs::Plant;
 use super::super::replicas::Members;
 use super::super::targets::Attempt;
-use super::interface::{Answer, Conflict, Effect, Outcome, Why};
+use super::interface::{Answer, Conflict, Effect, Outcome, WriteFailure};
 use super::{Phase, Write};
 use crate::time::Time;
 
@@ -20,7 +20,7 @@ impl Write {
         let patience = self.after(now, self.tuning.patience);
         self.phase = Phase::Storing { version, patience };
         let missing = self.replicas().all().without(self.copies.durable);
-        let reachable = self.request.standing.reachable;
+        let reachable = self.request.targets.reachable;
         for index in missing.and(reachable).iter() {
             self.copies.asked.insert(index);
             self.effects.push_back(Effect::Store {
@@ -131,7 +131,7 @@ impl Write {
             *patience = None;
         }
         for index in self.copies.asked.iter() {
-            self.failures[index] = Some(Failure::Silent);
+            self.failures[index] = Some(Failure::NoResponse);
             self.hint_on_fallback(index);
         }
         self.evaluate(now);
@@ -173,7 +173,7 @@ impl Write {
         if !self.is_durable(durable.union(open)) || !older && !self.is_ordered(held.union(open)) {
             match self.fenced {
                 Some(epoch) => self.renew(epoch),
-                None => self.end(now, Why::TooFewAnswered),
+                None => self.end(now, WriteFailure::TooFewAnswered),
             }
         } else if !self.is_ordered(held.union(may_hold)) {
             self.mint_again(now);

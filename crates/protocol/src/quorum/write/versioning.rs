@@ -12,7 +12,7 @@ use super::super::failure::Failure;
 use super::super::injected_bugs::Plant;
 use super::super::replicas::Members;
 use super::super::targets::Attempt;
-use super::interface::{Conflict, Effect, Why};
+use super::interface::{Conflict, Effect, WriteFailure};
 use super::{Phase, Progress, Write};
 use crate::time::Time;
 
@@ -59,7 +59,7 @@ impl Write {
         }
         match self.next_guest() {
             Some(guest) => self.ask(now, guest, Hlc::ZERO),
-            None => self.end(now, Why::NobodyMints),
+            None => self.end(now, WriteFailure::NobodyMints),
         }
     }
 
@@ -69,7 +69,7 @@ impl Write {
     /// healthy replica in table order. All coordinators then re-version on the same replica, which
     /// guarantees that one of several competing writes finishes.
     fn next_minter(&self) -> Option<usize> {
-        let standing = &self.request.standing;
+        let standing = &self.request.targets;
         let left = |all: Members| all.and(standing.reachable).without(self.tried);
         if let Some(minter) = self.minter {
             let index = standing.replicas.index(minter);
@@ -159,7 +159,7 @@ impl Write {
             self.tried.remove(index);
             return;
         }
-        self.failures[index] = Some(Failure::Silent);
+        self.failures[index] = Some(Failure::NoResponse);
         self.unresolved.push(ask.attempt);
         self.raise_floor(ask.limit);
         self.unanswered = Some(ask);
@@ -198,7 +198,7 @@ impl Write {
             self.unanswered = None;
             self.raise_floor(ask.limit);
             if self.request.conflict == Conflict::Siblings {
-                return self.end(now, Why::NobodyMints);
+                return self.end(now, WriteFailure::NobodyMints);
             }
         }
         self.ask_next(now);
@@ -275,12 +275,12 @@ impl Write {
     pub(super) fn mint_again(&mut self, now: Time) {
         if self.planted.has(Plant::MintedAfterUnknown) {
             self.reply(super::Outcome::Unknown {
-                why: Why::Contended,
+                why: WriteFailure::Contended,
                 copies: self.copies(),
             });
         }
         match self.rounds {
-            rounds if rounds >= self.tuning.rounds_max => self.end(now, Why::Contended),
+            rounds if rounds >= self.tuning.rounds_max => self.end(now, WriteFailure::Contended),
             0 | 1 => self.ask_next(now),
             rounds => {
                 let pause = self.tuning.pause * (1 << (rounds - 2).min(8));

@@ -7,9 +7,9 @@ use super::super::entry::Payload;
 use super::super::index::Index;
 use super::super::injected_bugs::Plant;
 use super::super::message::Body;
-use super::{Group, RoleState};
+use super::{RaftNode, RoleState};
 
-impl Group {
+impl RaftNode {
     pub(super) fn accepts_proposals(&self) -> bool {
         self.role == RoleState::Leader
             && self.transfer.is_none()

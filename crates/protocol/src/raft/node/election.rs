@@ -6,9 +6,9 @@ use super::super::entry::Payload;
 use super::super::index::{Index, Term};
 use super::super::injected_bugs::Plant;
 use super::super::message::Body;
-use super::{Group, RoleState};
+use super::{RaftNode, RoleState};
 
-impl Group {
+impl RaftNode {
     pub(super) fn reset_election_timer(&mut self) {
         let timeout = self.tuning.election + self.random.shorter_than(self.tuning.election);
         self.election_at = self.now.after(timeout);

@@ -12,7 +12,7 @@ use super::super::index::Index;
 use super::super::injected_bugs::Plant;
 use super::super::interface::Effect;
 use super::super::message::{Body, ReadId, Round};
-use super::{Group, RoleState};
+use super::{RaftNode, RoleState};
 
 /// Reads that wait for the leader to be confirmed, by round.
 #[derive(Clone, Debug, Default, Hash)]
@@ -27,7 +27,7 @@ struct Waiting {
     round: Round,
 }
 
-impl Group {
+impl RaftNode {
     /// Handles a read from the local caller.
     pub(super) fn read(&mut self, id: ReadId) {
         match (self.role, self.leader) {

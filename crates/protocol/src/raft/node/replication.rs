@@ -9,7 +9,7 @@ use super::super::entry::{Entry, Payload};
 use super::super::index::{Index, Term};
 use super::super::injected_bugs::Plant;
 use super::super::message::{Body, Round};
-use super::{Group, RoleState};
+use super::{RaftNode, RoleState};
 use crate::time::Time;
 
 /// The leader's record of one follower's replication progress.
@@ -33,7 +33,7 @@ pub(super) struct Progress {
     since: Round,
 }
 
-impl Group {
+impl RaftNode {
     /// Appends an entry on the leader, replicates it and returns its index.
     pub(super) fn append(&mut self, payload: Payload) -> Index {
         let index = self.log.last().next();

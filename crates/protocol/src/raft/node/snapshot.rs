@@ -10,12 +10,12 @@ use super::super::entry::Snapshot;
 use super::super::index::Index;
 use super::super::interface::Outcome;
 use super::super::message::{Body, Round};
-use super::Group;
+use super::RaftNode;
 
 /// An unacknowledged snapshot is sent again after this many election timeouts.
 const SNAPSHOT_RETRY_TIMEOUTS: u32 = 4;
 
-impl Group {
+impl RaftNode {
     /// Replaces the log up to `index` with the caller's snapshot.
     pub(super) fn compact(&mut self, index: Index, state: Arc<[u8]>) {
         if index <= self.log.base() || index > self.applying {

@@ -14,9 +14,9 @@ use crate::swim::encode::MESSAGE_LEN_MAX;
 use crate::swim::gossip::Topic;
 use crate::swim::injected_bugs::Plant;
 use crate::swim::interface::Effect;
-use crate::swim::liveness::Life;
-use crate::swim::message::{Body, Claim, Message, Rumor};
-use crate::swim::states::Why;
+use crate::swim::liveness::Liveness;
+use crate::swim::message::{Body, Claim, GossipUpdate, Message};
+use crate::swim::states::StateReason;
 use crate::time::Time;
 
 impl Detector {
@@ -24,11 +24,11 @@ impl Detector {
         let Some(member) = self.members.get(&from) else {
             return; // the sender is not in the committed membership
         };
-        if message.life.generation < member.life.generation {
+        if message.liveness.generation < member.liveness.generation {
             return self.notify_superseded(from);
         }
-        self.record_liveness(from, message.life);
-        for update in &message.rumors {
+        self.record_liveness(from, message.liveness);
+        for update in &message.updates {
             self.apply_update(*update);
         }
         match message.body {
@@ -36,7 +36,7 @@ impl Detector {
             Body::Ack { number } => self.acked(from, number),
             Body::PingFor { number, target } => self.ping_for(from, number, target),
             Body::Nack { number } => self.nacked(from, number),
-            Body::News => {}
+            Body::Gossip => {}
             Body::Compare { digest, is_answer } => self.compared(from, digest, is_answer),
         }
     }
@@ -48,14 +48,14 @@ impl Detector {
             .get(&to)
             .and_then(|member| self.update(to, member));
         let message = Message {
-            life: self.life,
-            body: Body::News,
-            rumors: update.into_iter().collect(),
+            liveness: self.liveness,
+            body: Body::Gossip,
+            updates: update.into_iter().collect(),
         };
         self.effects.push_back(Effect::Send { to, message });
     }
 
-    fn apply_update(&mut self, update: Rumor) {
+    fn apply_update(&mut self, update: GossipUpdate) {
         if update.node == self.me {
             return self.apply_update_about_self(update);
         }
@@ -63,10 +63,10 @@ impl Detector {
             return;
         };
         // INVARIANT member-2: ignore gossip about an earlier liveness.
-        if self.is_later(member.life, update.life) {
+        if self.is_later(member.liveness, update.liveness) {
             return;
         }
-        self.record_liveness(update.node, update.life);
+        self.record_liveness(update.node, update.liveness);
         let Claim::Silent {
             silent_for,
             reporter,
@@ -85,55 +85,56 @@ impl Detector {
         node == self.me || self.members.contains_key(&node)
     }
 
-    fn apply_update_about_self(&mut self, update: Rumor) {
-        if update.life.generation > self.life.generation {
-            let generation = update.life.generation;
+    fn apply_update_about_self(&mut self, update: GossipUpdate) {
+        if update.liveness.generation > self.liveness.generation {
+            let generation = update.liveness.generation;
             if self.successor < Some(generation) {
                 self.successor = Some(generation);
                 self.effects.push_back(Effect::Superseded { generation });
             }
             return;
         }
-        let is_old = update.life < self.life;
-        let is_good = update.claim == Claim::Alive && update.life == self.life;
+        let is_old = update.liveness < self.liveness;
+        let is_good = update.claim == Claim::Alive && update.liveness == self.liveness;
         if is_old || is_good || self.planted.has(Plant::NoRefutation) {
             return;
         }
-        self.life = update.life.refuted();
+        self.liveness = update.liveness.refuted();
         self.degrade_health(1);
         self.gossip(self.me, None);
     }
 
     /// Records a later liveness of `node` and clears its suspicion. An earlier liveness is ignored.
-    fn record_liveness(&mut self, node: NodeId, life: Life) {
+    fn record_liveness(&mut self, node: NodeId, liveness: Liveness) {
         let Some(member) = self.members.get(&node) else {
             return;
         };
-        if !self.is_later(life, member.life) {
+        if !self.is_later(liveness, member.liveness) {
             return;
         }
-        let is_restart = life.generation > member.life.generation && member.life != Life::UNKNOWN;
+        let is_restart = liveness.generation > member.liveness.generation
+            && member.liveness != Liveness::UNKNOWN;
         if let Some(member) = self.members.get_mut(&node) {
-            member.life = life;
+            member.liveness = liveness;
         }
         self.clear_suspicion(node);
         self.gossip(node, None);
-        let generation = life.generation;
+        let generation = liveness.generation;
         self.update_state(
             node,
             if is_restart {
-                Why::Restarted { generation }
+                StateReason::Restarted { generation }
             } else {
-                Why::Refuted
+                StateReason::Refuted
             },
         );
     }
 
-    fn is_later(&self, life: Life, other: Life) -> bool {
-        if self.planted.has(Plant::GenerationIgnored) && other != Life::UNKNOWN {
-            return life.refutation > other.refutation;
+    fn is_later(&self, liveness: Liveness, other: Liveness) -> bool {
+        if self.planted.has(Plant::GenerationIgnored) && other != Liveness::UNKNOWN {
+            return liveness.refutation > other.refutation;
         }
-        life > other
+        liveness > other
     }
 
     pub(super) fn gossip(&mut self, node: NodeId, reporter: Option<NodeId>) {
@@ -160,13 +161,14 @@ impl Detector {
     /// unresponsive.
     fn digest(&self) -> u64 {
         let others = self.members.iter();
-        let others = others.map(|(node, member)| (*node, member.life, member.silence.is_some()));
-        let all = others.chain([(self.me, self.life, false)]);
-        all.filter(|(_, life, _)| *life != Life::UNKNOWN)
-            .map(|(node, life, is_silent)| {
+        let others =
+            others.map(|(node, member)| (*node, member.liveness, member.silence.is_some()));
+        let all = others.chain([(self.me, self.liveness, false)]);
+        all.filter(|(_, liveness, _)| *liveness != Liveness::UNKNOWN)
+            .map(|(node, liveness, is_silent)| {
                 let mut digest = Random::new(node.get());
-                let generation = Random::new(digest.next() ^ life.generation).next();
-                let refutation = Random::new(generation ^ life.refutation).next();
+                let generation = Random::new(digest.next() ^ liveness.generation).next();
+                let refutation = Random::new(generation ^ liveness.refutation).next();
                 Random::new(refutation ^ u64::from(is_silent)).next()
             })
             .fold(0, u64::wrapping_add)
@@ -175,9 +177,9 @@ impl Detector {
     /// Sends this node's full view to `to`, split into as many messages as needed.
     fn send_full_state(&mut self, to: NodeId) {
         let empty = Message {
-            life: self.life,
-            body: Body::News,
-            rumors: Vec::new(),
+            liveness: self.liveness,
+            body: Body::Gossip,
+            updates: Vec::new(),
         };
         let room_at_first = MESSAGE_LEN_MAX - empty.to_vec().len();
         let (mut message, mut room) = (empty.clone(), room_at_first);
@@ -194,7 +196,7 @@ impl Detector {
                 room = room_at_first;
             }
             room -= len;
-            message.rumors.push(update);
+            message.updates.push(update);
         }
         self.effects.push_back(Effect::Send { to, message });
     }

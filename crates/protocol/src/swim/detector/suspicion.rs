@@ -11,9 +11,9 @@ use ringwood_types::NodeId;
 use super::Detector;
 use crate::swim::health::Health;
 use crate::swim::injected_bugs::Plant;
-use crate::swim::interface::{Brake, Effect};
+use crate::swim::interface::{Effect, FailureGuard};
 use crate::swim::members::{REPORTERS_MAX, Silence};
-use crate::swim::states::{State, Why};
+use crate::swim::states::{State, StateReason};
 use crate::time::Time;
 
 impl Detector {
@@ -39,7 +39,7 @@ impl Detector {
         silence.reporters.push(reporter);
         self.silent.insert(node);
         self.gossip(node, Some(reporter));
-        self.update_state(node, Why::Answered);
+        self.update_state(node, StateReason::Answered);
     }
 
     /// Records that `node` responded to this node and was alive at `lived`.
@@ -57,25 +57,25 @@ impl Detector {
                 self.silent.remove(&node);
             }
         }
-        self.update_state(node, Why::Answered);
+        self.update_state(node, StateReason::Answered);
     }
 
     pub(super) fn update_all_states(&mut self) {
         for node in self.silent.iter().copied().collect::<Vec<_>>() {
-            self.update_state(node, Why::Answered);
+            self.update_state(node, StateReason::Answered);
         }
     }
 
     /// Moves a member to its current state, one transition at a time. `why` is the reason to record
     /// if it becomes healthy.
-    pub(super) fn update_state(&mut self, node: NodeId, why: Why) {
+    pub(super) fn update_state(&mut self, node: NodeId, why: StateReason) {
         let (running, confirmable) = (self.clock.running(), self.confirmable());
         while let Some(member) = self.members.get(&node) {
             let Some(next) = member.next_state(running, &self.tuning, confirmable) else {
                 return self.propose(node);
             };
             let why = match (&member.silence, next) {
-                (Some(silence), State::Suspicious | State::Down) => Why::Silent {
+                (Some(silence), State::Suspicious | State::Down) => StateReason::Silent {
                     silent_for: member.silent_for(running).unwrap_or_default(),
                     reporter: silence.reporters[0],
                     reporters: silence.reporters.len(),
@@ -86,7 +86,7 @@ impl Detector {
         }
     }
 
-    pub(super) fn change(&mut self, node: NodeId, to: State, why: Why) {
+    pub(super) fn change(&mut self, node: NodeId, to: State, why: StateReason) {
         let at = self.clock.now;
         let Some(member) = self.members.get_mut(&node) else {
             return;
@@ -161,9 +161,9 @@ impl Detector {
         }
     }
 
-    fn evaluate_guard(&self) -> Option<Brake> {
+    fn evaluate_guard(&self) -> Option<FailureGuard> {
         if !self.is_member {
-            return Some(Brake::NoMember);
+            return Some(FailureGuard::NoMember);
         }
         let local = self
             .members
@@ -178,14 +178,14 @@ impl Detector {
         let allowed = (members / 8).max(1);
         let score = self.health.score();
         if (members - unreachable) * 2 <= members {
-            return Some(Brake::MostUnreachable {
+            return Some(FailureGuard::MostUnreachable {
                 unreachable,
                 members,
             });
         }
         if down > allowed {
-            return Some(Brake::ManyDown { down, allowed });
+            return Some(FailureGuard::ManyDown { down, allowed });
         }
-        (score > Health::DOUBTFUL).then_some(Brake::Unwell { score })
+        (score > Health::DOUBTFUL).then_some(FailureGuard::Unhealthy { score })
     }
 }

@@ -5,9 +5,9 @@
 
 use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId};
 
-use super::super::command::{Refused, Witness};
+use super::super::command::{Attestation, Refused};
 use super::super::injected_bugs::Plant;
-use super::super::model::{Gone, GoneStage, Partition, Replica};
+use super::super::model::{Partition, Replica, RetiredIncarnation, RetirementStage};
 use super::{Change, Changed, Topology, count, enough};
 
 impl Topology {
@@ -18,7 +18,7 @@ impl Topology {
         up_to: Option<u64>,
     ) -> Change {
         let partition = self.find_partition(id)?;
-        if partition.gone(incarnation).is_some() {
+        if partition.retired(incarnation).is_some() {
             return Err(Refused::AnotherGoneStage { incarnation });
         }
         let left = partition.transition.as_ref().and_then(|moves| moves.left);
@@ -40,14 +40,14 @@ impl Topology {
     ) -> Change {
         let mut since = Epoch::default();
         for &(id, incarnation) in closing {
-            let gone = self.find_partition(id)?.gone(incarnation);
+            let gone = self.find_partition(id)?.retired(incarnation);
             let gone = gone.ok_or(Refused::UnknownIncarnation { incarnation })?;
-            if gone.stage != GoneStage::Retired {
+            if gone.stage != RetirementStage::Retired {
                 return Err(Refused::AnotherGoneStage { incarnation });
             }
             since = since.max(gone.since);
         }
-        let active = || self.nodes.values().filter(|node| node.state.lives());
+        let active = || self.nodes.values().filter(|node| node.state.is_active());
         let looked = |node: NodeId| clear.iter().any(|&(one, at)| one == node && at >= since);
         let counted = active().filter(|node| looked(node.id)).count();
         if !self.planted.has(Plant::ClosedWithHints) {
@@ -56,7 +56,7 @@ impl Topology {
         for &(id, incarnation) in closing {
             let since = self.next_epoch();
             self.touch(id)
-                .set_retirement_stage(incarnation, GoneStage::Closed, since);
+                .set_retirement_stage(incarnation, RetirementStage::Closed, since);
         }
         Ok(if closing.is_empty() {
             Changed::Nothing
@@ -69,14 +69,14 @@ impl Topology {
         &mut self,
         id: PartitionId,
         incarnation: Incarnation,
-        agreed: &[Witness],
+        agreed: &[Attestation],
     ) -> Change {
         let partition = self.find_partition(id)?;
-        let gone = partition.gone(incarnation);
+        let gone = partition.retired(incarnation);
         let gone = gone.ok_or(Refused::UnknownIncarnation { incarnation })?;
         let skipped =
-            self.planted.has(Plant::SettledBeforeClose) && gone.stage == GoneStage::Retired;
-        if gone.stage != GoneStage::Closed && !skipped {
+            self.planted.has(Plant::SettledBeforeClose) && gone.stage == RetirementStage::Retired;
+        if gone.stage != RetirementStage::Closed && !skipped {
             return Err(Refused::AnotherGoneStage { incarnation });
         }
         let whole_only = self.planted.has(Plant::SettledWithoutPending);
@@ -88,7 +88,7 @@ impl Topology {
         let with = all().map(|replica| replica.incarnation).collect();
         let since = self.next_epoch();
         self.touch(id)
-            .set_retirement_stage(incarnation, GoneStage::Settled { with }, since);
+            .set_retirement_stage(incarnation, RetirementStage::Settled { with }, since);
         Ok(Changed::Something)
     }
 
@@ -96,14 +96,14 @@ impl Topology {
         &mut self,
         id: PartitionId,
         incarnation: Incarnation,
-        covered: &[Witness],
+        covered: &[Attestation],
     ) -> Change {
         let partition = self.find_partition(id)?;
-        let gone = partition.gone(incarnation);
+        let gone = partition.retired(incarnation);
         let gone = gone.ok_or(Refused::UnknownIncarnation { incarnation })?;
         if !matches!(
             gone.stage,
-            GoneStage::Settled { .. } | GoneStage::Open { .. }
+            RetirementStage::Settled { .. } | RetirementStage::Open { .. }
         ) {
             return Err(Refused::AnotherGoneStage { incarnation });
         }
@@ -121,17 +121,17 @@ impl Partition {
     pub(super) fn retire(&mut self, incarnation: Incarnation, up_to: Option<u64>, since: Epoch) {
         for gone in &mut self.gone {
             if gone.stage
-                == (GoneStage::Open {
+                == (RetirementStage::Open {
                     minter: incarnation,
                 })
             {
-                (gone.stage, gone.since) = (GoneStage::Retired, since);
+                (gone.stage, gone.since) = (RetirementStage::Retired, since);
             }
         }
-        self.insert_retired(Gone {
+        self.insert_retired(RetiredIncarnation {
             incarnation,
             up_to,
-            stage: GoneStage::Retired,
+            stage: RetirementStage::Retired,
             since,
         });
     }
@@ -140,19 +140,19 @@ impl Partition {
     /// of its unrecovered predecessors.
     pub(super) fn reopen(&mut self, old: Incarnation, minter: Incarnation, since: Epoch) {
         for gone in &mut self.gone {
-            if gone.stage == (GoneStage::Open { minter: old }) {
-                gone.stage = GoneStage::Open { minter };
+            if gone.stage == (RetirementStage::Open { minter: old }) {
+                gone.stage = RetirementStage::Open { minter };
             }
         }
-        self.insert_retired(Gone {
+        self.insert_retired(RetiredIncarnation {
             incarnation: old,
             up_to: None,
-            stage: GoneStage::Open { minter },
+            stage: RetirementStage::Open { minter },
             since,
         });
     }
 
-    fn insert_retired(&mut self, gone: Gone) {
+    fn insert_retired(&mut self, gone: RetiredIncarnation) {
         let place = self
             .gone
             .binary_search_by_key(&gone.incarnation, |one| one.incarnation);
@@ -162,7 +162,12 @@ impl Partition {
         }
     }
 
-    fn set_retirement_stage(&mut self, incarnation: Incarnation, stage: GoneStage, since: Epoch) {
+    fn set_retirement_stage(
+        &mut self,
+        incarnation: Incarnation,
+        stage: RetirementStage,
+        since: Epoch,
+    ) {
         let gone = self
             .gone
             .iter_mut()

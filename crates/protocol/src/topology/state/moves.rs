@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 
 use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId};
 
-use super::super::command::{Refused, Wanted, Witness};
+use super::super::command::{Attestation, Refused, TargetPlacement};
 use super::super::injected_bugs::Plant;
 use super::super::model::{Partition, REPLICAS_MAX, Replica, Stage, Transition};
 use super::{Change, Changed, Topology, count, distinct, enough, meets_quorum, stays};
@@ -25,7 +25,7 @@ pub(crate) struct Step {
 }
 
 impl Topology {
-    pub(super) fn apply_plan(&mut self, based_on: Epoch, wanted: &[Wanted]) -> Change {
+    pub(super) fn apply_plan(&mut self, based_on: Epoch, wanted: &[TargetPlacement]) -> Change {
         if based_on != self.layout && !self.planted.has(Plant::StalePlanApplied) {
             return Err(Refused::RingChanged {
                 planned: based_on,
@@ -33,7 +33,7 @@ impl Topology {
             });
         }
         let ids: Vec<_> = wanted.iter().map(|one| one.partition).collect();
-        for Wanted { partition, nodes } in wanted {
+        for TargetPlacement { partition, nodes } in wanted {
             let at = self.find_partition(*partition)?;
             let may_hold = |node: &NodeId| {
                 let member = at.members().any(|replica| replica.node == *node);
@@ -48,7 +48,7 @@ impl Topology {
                 return Err(Refused::InvalidPlan { partition });
             }
         }
-        for Wanted { partition, nodes } in wanted {
+        for TargetPlacement { partition, nodes } in wanted {
             self.want(*partition, nodes.clone());
         }
         Ok(if wanted.is_empty() {
@@ -164,7 +164,7 @@ impl Topology {
         &mut self,
         id: PartitionId,
         began: Epoch,
-        sources: &[Witness],
+        sources: &[Attestation],
     ) -> Change {
         let (partition, moves) = self.at_stage(id, began, Stage::Join)?;
         let leaver = moves.leaves.and_then(|node| partition.replica(node));
@@ -194,7 +194,12 @@ impl Topology {
         Ok(Changed::Something)
     }
 
-    pub(super) fn read_new(&mut self, id: PartitionId, began: Epoch, fence: &[Witness]) -> Change {
+    pub(super) fn read_new(
+        &mut self,
+        id: PartitionId,
+        began: Epoch,
+        fence: &[Attestation],
+    ) -> Change {
         let (partition, moves) = self.at_stage(id, began, Stage::Streamed)?;
         if let Some(joiner) = moves.joins {
             let others = partition
@@ -210,7 +215,12 @@ impl Topology {
         Ok(Changed::Something)
     }
 
-    pub(super) fn use_new(&mut self, id: PartitionId, began: Epoch, applied: &[Witness]) -> Change {
+    pub(super) fn use_new(
+        &mut self,
+        id: PartitionId,
+        began: Epoch,
+        applied: &[Attestation],
+    ) -> Change {
         let (partition, moves) = self.at_stage(id, began, Stage::ReadNew)?;
         match &moves.joins {
             Some(joiner) => check_in_sync([joiner].into_iter())?,
@@ -241,7 +251,12 @@ impl Topology {
         Ok(Changed::Something)
     }
 
-    pub(super) fn cleaned_up(&mut self, id: PartitionId, began: Epoch, leaver: Witness) -> Change {
+    pub(super) fn cleaned_up(
+        &mut self,
+        id: PartitionId,
+        began: Epoch,
+        leaver: Attestation,
+    ) -> Change {
         let (_, moves) = self.at_stage(id, began, Stage::Cleanup)?;
         enough(count(&[leaver], moves.left.iter(), moves.since), 1)?;
         self.end_move(id, Some(leaver.incarnation));
@@ -309,7 +324,7 @@ impl Topology {
         &mut self,
         id: PartitionId,
         began: Epoch,
-        applied: &[Witness],
+        applied: &[Attestation],
     ) -> Change {
         let (partition, moves) = self.at_stage(id, began, Stage::Back)?;
         let new: Vec<_> = partition.new_set().copied().collect();

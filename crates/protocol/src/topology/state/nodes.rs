@@ -99,7 +99,7 @@ impl Topology {
         match self.member(id)?.state {
             NodeState::Leaving => return Ok(Changed::Nothing),
             NodeState::PermanentlyFailed => return Err(Refused::NodeFailed { node: id }),
-            NodeState::Removing => return Err(Refused::NodeGoes { node: id }),
+            NodeState::Removing => return Err(Refused::NodeDeparting { node: id }),
             NodeState::Joined | NodeState::Removed => {}
         }
         self.check_remaining_nodes(id, fewer)?;
@@ -125,22 +125,22 @@ impl Topology {
                 Ok(Changed::Layout)
             }
             NodeState::PermanentlyFailed => Err(Refused::NodeFailed { node: id }),
-            NodeState::Removing => Err(Refused::NodeGoes { node: id }),
+            NodeState::Removing => Err(Refused::NodeDeparting { node: id }),
             NodeState::Joined | NodeState::Removed => Ok(Changed::Nothing),
         }
     }
 
     pub(super) fn mark_failed(&mut self, id: NodeId, by_operator: bool) -> Change {
         let state = self.member(id)?.state;
-        if !state.lives() {
+        if !state.is_active() {
             return Ok(Changed::Nothing);
         }
-        if self.members().filter(|node| node.state.lives()).count() == 1 {
+        if self.members().filter(|node| node.state.is_active()).count() == 1 {
             return Err(Refused::LastNode);
         }
         let failed = self
             .members()
-            .filter(|node| !node.state.lives() && self.holds(node.id));
+            .filter(|node| !node.state.is_active() && self.holds(node.id));
         let failed = u32::try_from(failed.count()).unwrap_or(u32::MAX);
         if !by_operator && failed >= self.settings.failures_at_once_max {
             return Err(Refused::TooManyFailures { failed });
@@ -162,7 +162,7 @@ impl Topology {
                 self.set_state(id, NodeState::Joined);
                 Ok(Changed::Layout)
             }
-            NodeState::Removing => Err(Refused::NodeGoes { node: id }),
+            NodeState::Removing => Err(Refused::NodeDeparting { node: id }),
             _ => Ok(Changed::Nothing),
         }
     }
@@ -171,7 +171,7 @@ impl Topology {
         match self.member(id)?.state {
             NodeState::Removing => return Ok(Changed::Nothing),
             NodeState::PermanentlyFailed => {}
-            _ => return Err(Refused::NodeLives { node: id }),
+            _ => return Err(Refused::NodeActive { node: id }),
         }
         self.check_remaining_nodes(id, fewer)?;
         self.check_copies(id)?;
@@ -183,11 +183,11 @@ impl Topology {
     pub(super) fn replace(&mut self, old: NodeId, new: NodeId) -> Change {
         let state = self.member(old)?.state;
         let successor = self.member(new)?.state;
-        if !successor.lives() {
+        if !successor.is_active() {
             return Err(Refused::NodeFailed { node: new });
         }
         if !stays(successor) || old == new {
-            return Err(Refused::NodeGoes { node: new });
+            return Err(Refused::NodeDeparting { node: new });
         }
         // If the successor already has a replica of a partition, the old node's replica gets no
         // replacement there. Apply the same check as for `leave`.
@@ -201,7 +201,7 @@ impl Topology {
         if state == NodeState::PermanentlyFailed {
             self.check_copies(old)?;
         }
-        let next = if state.lives() {
+        let next = if state.is_active() {
             NodeState::Leaving
         } else {
             NodeState::Removing

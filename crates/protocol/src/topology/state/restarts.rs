@@ -5,7 +5,7 @@
 
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 
-use super::super::command::{Refused, Witness};
+use super::super::command::{Attestation, Refused};
 use super::super::injected_bugs::Plant;
 use super::super::model::{NodeState, Partition, Replica, Stage};
 use super::{Change, Changed, Topology, count, enough, meets_quorum};
@@ -46,7 +46,7 @@ impl Topology {
     ) -> Change {
         let node = self.member(id)?;
         if node.state == NodeState::Removing {
-            return Err(Refused::NodeGoes { node: id });
+            return Err(Refused::NodeDeparting { node: id });
         }
         if let Some(partitions) = partitions {
             if node.start != start {
@@ -76,7 +76,7 @@ impl Topology {
     fn registered(&self, id: NodeId, previous: u64, start: u64) -> Result<bool, Refused> {
         let node = self.member(id)?;
         if node.state == NodeState::Removing {
-            return Err(Refused::NodeGoes { node: id });
+            return Err(Refused::NodeDeparting { node: id });
         }
         if node.start == start {
             return Ok(true);
@@ -152,8 +152,8 @@ impl Topology {
         &mut self,
         id: PartitionId,
         incarnation: Incarnation,
-        compared: &[Witness],
-        fence: &[Witness],
+        compared: &[Attestation],
+        fence: &[Attestation],
     ) -> Change {
         let partition = self.find_partition(id)?;
         let readers = partition.read_set();
@@ -184,7 +184,7 @@ impl Topology {
     pub(super) fn check_fence<'a>(
         &self,
         partition: &Partition,
-        fence: &[Witness],
+        fence: &[Attestation],
         others: impl Iterator<Item = &'a Replica> + Clone,
         since: ringwood_types::Epoch,
     ) -> Result<(), Refused> {

@@ -3,8 +3,10 @@
 //!
 //! The tests must also detect each counter shortcut that `models/CAUSALITY.md` refutes.
 
-use ringwood_protocol::causality::{Clocks, Conflict, Views, Way, exchange};
-use ringwood_types::{Clock, Dot, Hlc, Incarnation, Kind, Object, Past, Sibling, Version, counter};
+use ringwood_protocol::causality::{CausalState, Conflict, Delivery, PeerClocks, exchange};
+use ringwood_types::{
+    CausalHistory, Dot, DotSet, Hlc, Incarnation, Kind, Object, Sibling, Version, counter,
+};
 
 const NODES: usize = 3;
 
@@ -30,10 +32,10 @@ enum Shortcut {
 }
 
 struct Node {
-    clocks: Clocks,
+    clocks: CausalState,
     last: u64,
     held: Object,
-    views: Views,
+    views: PeerClocks,
 }
 
 struct World {
@@ -60,10 +62,10 @@ impl Chance {
 impl World {
     fn new(shortcut: Shortcut) -> Self {
         let node = |n| Node {
-            clocks: Clocks::new(Incarnation::new(n), Clock::new(), Clock::new()),
+            clocks: CausalState::new(Incarnation::new(n), DotSet::new(), DotSet::new()),
             last: 0,
             held: Object::new(),
-            views: Views::default(),
+            views: PeerClocks::default(),
         };
         Self {
             shortcut,
@@ -95,7 +97,7 @@ impl World {
                 time: Hlc::ZERO,
                 dot,
             },
-            Past::new(),
+            CausalHistory::new(),
         )
     }
 
@@ -113,7 +115,7 @@ impl World {
                 .cloned()
                 .map_or(object, Object::from);
         }
-        let value = counter::count(&object, me, next, by).unwrap();
+        let value = counter::increment(&object, me, next, by).unwrap();
         let mut sum = Self::blank();
         (sum.kind, sum.value) = (Kind::Counted, value.into());
         self.mint(at, sum);
@@ -139,7 +141,7 @@ impl World {
             delete.past = read.context();
         }
         if self.shortcut != Shortcut::DeletesTakeVersions {
-            delete.value = counter::take(&read).into();
+            delete.value = counter::tombstone_value(&read).into();
         }
         // An acknowledged write is on two of three replicas, so one of the two that were read has
         // it.
@@ -173,7 +175,7 @@ impl World {
         let node = &mut self.nodes[to];
         let stored = node
             .clocks
-            .store(&node.held, &message, Conflict::Siblings, Way::Message);
+            .store(&node.held, &message, Conflict::Siblings, Delivery::Message);
         node.clocks.add(&stored.dots);
         node.held = stored.object.unwrap_or_else(|| node.held.clone());
         if self.shortcut == Shortcut::BirthsKilled {
@@ -209,7 +211,7 @@ impl World {
         for from in 0..NODES {
             let Node { clocks, last, .. } = &self.nodes[from];
             let (who, seen, last) = (clocks.incarnation(), clocks.seen().clone(), *last);
-            self.nodes[at].views.heard(who, &seen, last, Hlc::at(1));
+            self.nodes[at].views.record(who, &seen, last, Hlc::at(1));
         }
         let node = &mut self.nodes[at];
         let stable = node.views.stable(&present);

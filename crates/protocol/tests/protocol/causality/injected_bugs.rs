@@ -46,7 +46,7 @@ fn every_shortcut_is_found() {
 #[test]
 fn a_late_message_that_is_taken_between_two_pages_is_found() {
     for conflict in [Siblings, LastWriteWins] {
-        let dress = |clocks: ringwood_protocol::causality::Clocks| {
+        let dress = |clocks: ringwood_protocol::causality::CausalState| {
             clocks.with_plant(Plant::LateMessageTaken)
         };
         let found = replicas::late_between_pages(conflict, dress);
@@ -90,7 +90,7 @@ fn row_10_gossip_goes_with_its_incarnation() {
 #[test]
 fn row_19_a_rebuilding_replica_does_not_mint() {
     assert_eq!(scripts::mint_after_a_wipe(Role::Rebuilding), Ok(()));
-    let planted = scripts::mint_after_a_wipe(Role::Whole);
+    let planted = scripts::mint_after_a_wipe(Role::InSync);
     assert_eq!(planted, found("write 2 is back at 0"));
 }
 

@@ -8,14 +8,14 @@ pub mod scripts;
 use std::collections::BTreeMap;
 
 use ringwood_protocol::causality::{
-    Answer, Clocks, Conflict, Path, Received, Session, Views, Way, exchange, mint,
+    Answer, CausalState, Conflict, Delivery, Path, PeerClocks, Received, Session, exchange, mint,
 };
-use ringwood_types::{Clock, Dot, Hlc, Incarnation, Object, Past, Sibling, Version};
+use ringwood_types::{CausalHistory, Dot, DotSet, Hlc, Incarnation, Object, Sibling, Version};
 
 pub const NODES: usize = 3;
 const W: u32 = 2;
 
-pub type Dress = fn(Clocks) -> Clocks;
+pub type Dress = fn(CausalState) -> CausalState;
 
 /// A write in the reference history.
 #[derive(Clone)]
@@ -32,13 +32,13 @@ struct Op {
 
 #[derive(Clone)]
 struct Node {
-    clocks: Clocks,
+    clocks: CausalState,
     counter: u64,
     hybrid: Hlc,
     data: BTreeMap<u8, Object>,
     /// The clocks of the streaming sessions that began on this replica.
-    coming: Clock,
-    views: Views,
+    coming: DotSet,
+    views: PeerClocks,
 }
 
 /// A streaming session that copies a partition one key at a time.
@@ -48,7 +48,7 @@ struct Run {
     from: usize,
     stints: (Incarnation, Incarnation),
     path: Path,
-    first: Option<Clock>,
+    first: Option<DotSet>,
     key: u8,
 }
 
@@ -69,16 +69,16 @@ type Check = Result<(), String>;
 impl World {
     pub fn new(conflict: Conflict, dress: Dress) -> Self {
         let node = |incarnation| Node {
-            clocks: dress(Clocks::new(
+            clocks: dress(CausalState::new(
                 Incarnation::new(incarnation),
-                Clock::new(),
-                Clock::new(),
+                DotSet::new(),
+                DotSet::new(),
             )),
             counter: 0,
             hybrid: Hlc::ZERO,
             data: BTreeMap::new(),
-            coming: Clock::new(),
-            views: Views::default(),
+            coming: DotSet::new(),
+            views: PeerClocks::default(),
         };
         Self {
             conflict,
@@ -130,7 +130,7 @@ impl World {
         }
         let context = from.filter(|_| !lww).map(|_| read_object.context());
         let past = match lww {
-            true => Past::new(),
+            true => CausalHistory::new(),
             false => node
                 .clocks
                 .past(context, &held, is_dead, node.counter)
@@ -181,12 +181,14 @@ impl World {
         let node = &mut self.nodes[to];
         let time = sent.latest().unwrap().version.time;
         node.hybrid = node.hybrid.max(time);
-        let stored = node.clocks.store(&held, &sent, self.conflict, Way::Message);
+        let stored = node
+            .clocks
+            .store(&held, &sent, self.conflict, Delivery::Message);
         let answer = if self.conflict == Conflict::LastWriteWins {
             let held = held.latest().map(|sibling| sibling.version);
             let lww = node
                 .clocks
-                .store_lww(held, version, node.hybrid, Way::Message);
+                .store_lww(held, version, node.hybrid, Delivery::Message);
             if lww.is_written != stored.object.is_some() {
                 return Err("the two forms of store differ".to_owned());
             }
@@ -317,7 +319,7 @@ impl World {
             ..
         } = self.nodes[from].clone();
         let views = &mut self.nodes[to].views;
-        views.heard(clocks.incarnation(), clocks.seen(), counter, hybrid);
+        views.record(clocks.incarnation(), clocks.seen(), counter, hybrid);
     }
 
     fn present(&self) -> Vec<Incarnation> {
@@ -404,14 +406,14 @@ impl World {
                 node.hybrid,
             )
         });
-        let clocks = (self.dress)(Clocks::new(incarnation, seen, purged));
+        let clocks = (self.dress)(CausalState::new(incarnation, seen, purged));
         self.nodes[at] = Node {
             clocks,
             counter: 0,
             hybrid,
             data,
-            coming: Clock::new(),
-            views: Views::default(),
+            coming: DotSet::new(),
+            views: PeerClocks::default(),
         };
         let keep: Vec<_> = self
             .present()

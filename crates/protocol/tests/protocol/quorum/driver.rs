@@ -9,7 +9,7 @@ use ringwood_protocol::quorum::write::{
     Answer, Conflict, Copies, Effect, Input, Outcome, Request, Tuning,
 };
 use ringwood_protocol::quorum::{
-    Attempt, Failure, Health, Level, Nodes, Part, Replica, ReplicaSet, Stage, Standing, Write,
+    Attempt, Failure, Health, Level, Nodes, Part, Replica, ReplicaSet, ReplicaTargets, Stage, Write,
 };
 use ringwood_types::{Dot, Epoch, Hlc, Incarnation, NodeId, Version};
 
@@ -25,7 +25,7 @@ impl Table {
     pub fn and_rebuilding(mut self, node: u64) -> Self {
         self.replicas.push(Replica {
             rebuilding: true,
-            ..Replica::whole(NodeId::new(node))
+            ..Replica::in_sync(NodeId::new(node))
         });
         self
     }
@@ -36,7 +36,9 @@ impl Table {
 }
 
 pub fn settled(epoch: u64, nodes: &[u64]) -> Table {
-    let whole = nodes.iter().map(|&node| Replica::whole(NodeId::new(node)));
+    let whole = nodes
+        .iter()
+        .map(|&node| Replica::in_sync(NodeId::new(node)));
     Table {
         epoch,
         stage: Stage::Settled,
@@ -88,8 +90,8 @@ impl Plan {
         self
     }
 
-    pub fn standing(&self) -> Standing {
-        Standing::new(self.table.set(), |node| {
+    pub fn standing(&self) -> ReplicaTargets {
+        ReplicaTargets::new(self.table.set(), |node| {
             let known = self.health.iter().find(|(one, _)| *one == node.get());
             known.map_or(Health::Healthy, |&(_, health)| health)
         })
@@ -99,7 +101,7 @@ impl Plan {
         let fallbacks: Vec<_> = self.fallbacks.iter().map(|&n| NodeId::new(n)).collect();
         Request {
             me: NodeId::new(self.me),
-            standing: self.standing(),
+            targets: self.standing(),
             conflict: self.conflict,
             level: self.level,
             order: self.order,
@@ -183,7 +185,7 @@ impl Script {
     }
 
     pub fn renewed(&mut self, table: Table) {
-        let standing = Standing::new(table.set(), |_| Health::Healthy);
+        let standing = ReplicaTargets::new(table.set(), |_| Health::Healthy);
         self.handle(Input::Renewed(standing));
     }
 

@@ -2,7 +2,7 @@
 
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::injected_bugs::Plant;
-use ringwood_protocol::quorum::write::{Effect, Input, Outcome, Why};
+use ringwood_protocol::quorum::write::{Effect, Input, Outcome, WriteFailure};
 use ringwood_protocol::quorum::{Attempt, Health, Write};
 
 use super::driver;
@@ -200,7 +200,7 @@ fn competing_writes_finish_when_re_versioned_on_one_replica() {
     assert!(right.into_iter().all(stands), "{right:?}");
     let wrong = duel(Some(Plant::SecondMintingAnywhere));
     let contended = |outcome| {
-        let why = Why::Contended;
+        let why = WriteFailure::Contended;
         matches!(outcome, Some(Outcome::Unknown { why: is, .. }) if is == why)
     };
     assert!(wrong.into_iter().any(contended), "{wrong:?}");

@@ -68,7 +68,7 @@ fn read_2_a_stale_replica_does_not_resurrect_a_purged_key() {
     read.state(1, &[5]);
     read.digest(2, &[]);
     read.skip_effects();
-    read.failed(2, Failure::Silent);
+    read.failed(2, Failure::NoResponse);
     read.expect("digest n3");
     read.digest(3, &[5]);
     read.expect("found 5 [1, 3]; over");
@@ -137,7 +137,7 @@ fn a_replica_whose_state_will_not_come_has_not_answered() {
     read.state(1, &[5]);
     read.digest(2, &[6]);
     read.expect("read n1; digest n2; read n2");
-    read.failed(2, Failure::Silent);
+    read.failed(2, Failure::NoResponse);
     read.expect("digest n3");
     read.digest(3, &[5]);
     read.expect("found 5 [1, 3]; over");
@@ -150,7 +150,7 @@ fn another_replica_is_queried_after_a_failure_or_the_hedge_delay() {
     read.failed(1, Failure::Overloaded);
     read.expect("read n3");
     read.state(2, &[5]);
-    read.failed(3, Failure::Silent);
+    read.failed(3, Failure::NoResponse);
     read.expect("refused 1/2: TooFewAnswered; over");
 
     let mut read: ReadScript<Latest> = three().read();

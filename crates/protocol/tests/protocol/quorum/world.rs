@@ -17,7 +17,7 @@ use ringwood_protocol::Time;
 #[cfg(feature = "plant")]
 use ringwood_protocol::quorum::injected_bugs::Plant;
 use ringwood_protocol::quorum::write::{Conflict, Copies, Effect, Input, Outcome, Request, Tuning};
-use ringwood_protocol::quorum::{Attempt, Failure, Health, Level, Nodes, Standing, Write};
+use ringwood_protocol::quorum::{Attempt, Failure, Health, Level, Nodes, ReplicaTargets, Write};
 use ringwood_types::{Epoch, Hlc, NodeId, Version};
 
 use crate::chance::Chance;
@@ -340,7 +340,7 @@ impl World {
         };
         let request = Request {
             me: NodeId::new(me),
-            standing,
+            targets: standing,
             conflict: Conflict::LastWriteWins,
             level,
             order,
@@ -376,7 +376,7 @@ impl World {
         Write::new(request, tuning, self.time())
     }
 
-    fn standing(&mut self, epoch: u64) -> Standing {
+    fn standing(&mut self, epoch: u64) -> ReplicaTargets {
         let set = *self.ring.at(epoch);
         let mut health = BTreeMap::new();
         for node in set.nodes() {
@@ -388,7 +388,7 @@ impl World {
             };
             health.insert(*node, believed);
         }
-        Standing::new(set, |node| health[&node])
+        ReplicaTargets::new(set, |node| health[&node])
     }
 
     fn time(&self) -> Time {
@@ -489,7 +489,7 @@ impl World {
             // The message is lost, and the sender may be notified.
             if self.chance.permille(500) {
                 let wait = self.latency();
-                self.schedule(wait, fail(Failure::Silent));
+                self.schedule(wait, fail(Failure::NoResponse));
             }
             return;
         }

@@ -131,7 +131,7 @@ fn write_2_the_next_origin_mints_above_an_unanswered_limit() {
 fn a_lost_request_to_mint_leaves_the_outcome_unknown() {
     let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
     write.expect("mint n1 #1 e1 (0, 1250]");
-    write.failed(1, 1, Failure::Silent);
+    write.failed(1, 1, Failure::NoResponse);
     write.expect("mint n2 #2 e1 (1250, 1500]");
     write.failed(2, 2, Failure::Overloaded);
     write.expect("mint n3 #3 e1 (1250, 1500]");
@@ -217,7 +217,7 @@ fn too_few_acks_give_an_unknown_outcome_with_the_known_copies() {
     write.skip_effects();
     write.failed(2, 1, Failure::DiskFull);
     write.expect("");
-    write.failed(3, 1, Failure::Silent);
+    write.failed(3, 1, Failure::NoResponse);
     write.expect("unknown [1]/3: TooFewAnswered; hint n2 at n1 #1; hint n3 at n1 #1; over");
 }
 
@@ -359,7 +359,7 @@ fn siblings_are_counted_without_an_order_and_never_minted_twice() {
     write.skip_effects();
     write.at(250);
     write.expect("");
-    write.failed(1, 1, Failure::Silent);
+    write.failed(1, 1, Failure::NoResponse);
     write.expect("unknown []/3: NobodyMints; over");
 }
 

@@ -2,7 +2,7 @@
 
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::{
-    Body, Change, Group, Index, Message, Outcome, Role, Round, Stored, Term, Tuning,
+    Body, Change, Index, Message, Outcome, RaftNode, Role, Round, Stored, Term, Tuning,
 };
 use ringwood_types::NodeId;
 
@@ -340,7 +340,7 @@ fn raft_4_a_founder_that_lost_its_disk_does_not_lead_alone() {
     let stands = |stands_from| {
         let mut stored = Stored::bootstrapped(node(1), [1].into());
         stored.hard.stands_from = Index::new(stands_from);
-        let group = Group::restore(node(1), 1, Time::ZERO, stored, Tuning::default());
+        let group = RaftNode::restore(node(1), 1, Time::ZERO, stored, Tuning::default());
         group.unwrap().next_deadline().is_some()
     };
     assert!(stands(0) && stands(1));

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::{
-    Body, Change, Effect, Entry, Group, HardState, Index, Input, Members, Message, Outcome,
-    Persist, ProposalId, ReadId, Role, Snapshot, Stored, Term, Tuning,
+    Body, Change, Effect, Entry, HardState, Index, Input, Members, Message, Outcome, Persist,
+    ProposalId, RaftNode, ReadId, Role, Snapshot, Stored, Term, Tuning,
 };
 use ringwood_types::NodeId;
 
@@ -45,7 +45,7 @@ pub struct Small {
 
 #[derive(Clone, Hash)]
 struct Node {
-    group: Group,
+    group: RaftNode,
     durable: Stored,
     queue: VecDeque<Persist>,
     applied: Index,
@@ -300,7 +300,7 @@ impl Small {
     fn restart(&mut self, id: u64, durable: Stored) {
         let stored = durable.clone();
         #[allow(unused_mut)] // not without the feature
-        let mut group = Group::restore(NodeId::new(id), 0, self.now, stored, tuning()).unwrap();
+        let mut group = RaftNode::restore(NodeId::new(id), 0, self.now, stored, tuning()).unwrap();
         #[cfg(feature = "plant")]
         if let Some(defect) = self.planted {
             group.plant(defect);

@@ -7,8 +7,8 @@ use super::world::{Plan, World, seconds};
 use proptest::prelude::*;
 use ringwood_protocol::Time;
 use ringwood_protocol::swim::{
-    Body, Brake, Claim, Detector, Effect, Input, Life, MESSAGE_LEN_MAX, Message, Rumor, Standing,
-    State, Tuning,
+    Body, Claim, CommittedMember, Detector, Effect, FailureGuard, GossipUpdate, Input, Liveness,
+    MESSAGE_LEN_MAX, Message, State, Tuning,
 };
 use ringwood_types::NodeId;
 use ringwood_wire::Encoded;
@@ -155,10 +155,14 @@ fn no_failure_is_proposed_while_many_nodes_are_down() {
         assert_eq!(world.state(node(nodes), node(1)), Some(State::Down));
         assert_eq!(world.proposals, []);
         for observer in world.alive() {
-            let brake = world.nodes[&observer].detector.as_ref().unwrap().brake();
+            let brake = world.nodes[&observer]
+                .detector
+                .as_ref()
+                .unwrap()
+                .failure_guard();
             assert!(matches!(
                 brake,
-                Some(Brake::MostUnreachable { .. } | Brake::ManyDown { .. })
+                Some(FailureGuard::MostUnreachable { .. } | FailureGuard::ManyDown { .. })
             ));
         }
         // After healing, the time under the failure guard does not count towards a proposal.
@@ -251,7 +255,7 @@ impl Alone {
     }
 
     fn members(&mut self, count: u64, failed: Option<u64>) {
-        let standing = |number| Standing {
+        let standing = |number| CommittedMember {
             node: node(number),
             has_failed: failed == Some(number),
         };
@@ -265,12 +269,12 @@ impl Alone {
             .extend(std::iter::from_fn(|| self.detector.poll_effect()));
     }
 
-    fn hears(&mut self, from: u64, life: Life, rumors: &[Rumor]) {
-        let (from, rumors) = (node(from), rumors.to_vec());
+    fn hears(&mut self, from: u64, liveness: Liveness, updates: &[GossipUpdate]) {
+        let (from, updates) = (node(from), updates.to_vec());
         let message = Message {
-            life,
+            liveness,
             body: Body::Ping { number: 5 },
-            rumors,
+            updates,
         };
         self.input(Input::Received { from, message });
     }
@@ -289,11 +293,11 @@ impl Alone {
     }
 }
 
-fn silent(of: u64, life: Life, for_: u64, reporter: u64) -> Rumor {
+fn silent(of: u64, liveness: Liveness, for_: u64, reporter: u64) -> GossipUpdate {
     let (silent_for, reporter) = (Duration::from_secs(for_), node(reporter));
-    Rumor {
+    GossipUpdate {
         node: node(of),
-        life,
+        liveness,
         claim: Claim::Silent {
             silent_for,
             reporter,
@@ -304,45 +308,53 @@ fn silent(of: u64, life: Life, for_: u64, reporter: u64) -> Rumor {
 #[test]
 fn only_reports_about_the_current_liveness_are_refuted() {
     let mut alone = Alone::new();
-    alone.hears(2, Life::of_start(1), &[silent(1, Life::of_start(1), 9, 2)]);
-    assert_eq!(alone.detector.life(), Life::of_start(2));
-    alone.hears(2, Life::of_start(1), &[silent(1, Life::of_start(2), 9, 2)]);
-    let refuted = Life {
+    alone.hears(
+        2,
+        Liveness::of_start(1),
+        &[silent(1, Liveness::of_start(1), 9, 2)],
+    );
+    assert_eq!(alone.detector.liveness(), Liveness::of_start(2));
+    alone.hears(
+        2,
+        Liveness::of_start(1),
+        &[silent(1, Liveness::of_start(2), 9, 2)],
+    );
+    let refuted = Liveness {
         generation: 2,
         refutation: 1,
     };
-    assert_eq!(alone.detector.life(), refuted);
+    assert_eq!(alone.detector.liveness(), refuted);
     let says_so = |effect: &Effect| {
-        matches!(effect, Effect::Send { message, .. } if message.rumors.contains(&Rumor {
-            node: node(1), life: refuted, claim: Claim::Alive,
+        matches!(effect, Effect::Send { message, .. } if message.updates.contains(&GossipUpdate {
+            node: node(1), liveness: refuted, claim: Claim::Alive,
         }))
     };
     assert!(alone.effects.iter().any(says_so));
     // No gossip can make its liveness overflow.
-    let last = Life {
+    let last = Liveness {
         generation: 2,
         refutation: u64::MAX,
     };
-    alone.hears(2, Life::of_start(1), &[silent(1, last, 9, 2)]);
-    alone.hears(2, Life::of_start(1), &[silent(1, last, 9, 2)]);
-    assert_eq!(alone.detector.life(), last);
+    alone.hears(2, Liveness::of_start(1), &[silent(1, last, 9, 2)]);
+    alone.hears(2, Liveness::of_start(1), &[silent(1, last, 9, 2)]);
+    assert_eq!(alone.detector.liveness(), last);
 }
 
 #[test]
 fn a_later_generation_is_reported_once_and_an_earlier_one_is_notified() {
     let mut alone = Alone::new();
-    let later = Rumor {
+    let later = GossipUpdate {
         node: node(1),
-        life: Life::of_start(3),
+        liveness: Liveness::of_start(3),
         claim: Claim::Alive,
     };
-    alone.hears(2, Life::of_start(5), &[later]);
+    alone.hears(2, Liveness::of_start(5), &[later]);
     assert!(
         alone
             .effects
             .contains(&Effect::Superseded { generation: 3 })
     );
-    alone.hears(2, Life::of_start(5), &[later]);
+    alone.hears(2, Liveness::of_start(5), &[later]);
     assert!(
         !alone
             .effects
@@ -351,17 +363,17 @@ fn a_later_generation_is_reported_once_and_an_earlier_one_is_notified() {
     // An earlier process of node 2 gets no ack, only the later generation.
     alone.hears(
         2,
-        Life::of_start(4),
-        &[silent(3, Life::of_start(1), 100, 2)],
+        Liveness::of_start(4),
+        &[silent(3, Liveness::of_start(1), 100, 2)],
     );
     assert!(!alone.answers());
-    let told = Rumor {
+    let told = GossipUpdate {
         node: node(2),
-        life: Life::of_start(5),
+        liveness: Liveness::of_start(5),
         claim: Claim::Alive,
     };
     assert!(
-        matches!(&alone.effects[..], [Effect::Send { message, .. }] if message.rumors == [told])
+        matches!(&alone.effects[..], [Effect::Send { message, .. }] if message.updates == [told])
     );
     assert_eq!(
         alone
@@ -377,12 +389,16 @@ fn a_later_generation_is_reported_once_and_an_earlier_one_is_notified() {
 #[test]
 fn remote_reports_leave_time_for_a_refutation() {
     let mut alone = Alone::new();
-    let life = Life::of_start(1);
-    alone.hears(2, life, &[silent(3, life, 1_000_000, 2)]);
+    let liveness = Liveness::of_start(1);
+    alone.hears(2, liveness, &[silent(3, liveness, 1_000_000, 2)]);
     assert_eq!(alone.detector.state(node(3)), Some(State::Healthy));
     // Neither a non-member nor the node itself counts as a reporter.
     let mut other = Alone::new();
-    other.hears(2, life, &[silent(3, life, 4, 77), silent(3, life, 4, 3)]);
+    other.hears(
+        2,
+        liveness,
+        &[silent(3, liveness, 4, 77), silent(3, liveness, 4, 3)],
+    );
     assert!(
         other
             .detector
@@ -394,24 +410,24 @@ fn remote_reports_leave_time_for_a_refutation() {
 #[test]
 fn non_members_are_ignored_and_removed_members_are_dropped() {
     let mut alone = Alone::new();
-    alone.hears(77, Life::of_start(1), &[]);
+    alone.hears(77, Liveness::of_start(1), &[]);
     assert!(alone.effects.is_empty());
-    alone.hears(3, Life::of_start(1), &[]);
+    alone.hears(3, Liveness::of_start(1), &[]);
     assert!(alone.answers());
     alone.members(2, None);
     let removed = |effect: &Effect| matches!(effect, Effect::Changed { to: State::Removed, node: gone, .. } if *gone == node(3));
     assert!(alone.effects.iter().any(removed));
-    let life = Life::of_start(9);
+    let liveness = Liveness::of_start(9);
     alone.hears(
         2,
-        Life::of_start(1),
-        &[Rumor {
+        Liveness::of_start(1),
+        &[GossipUpdate {
             node: node(3),
-            life,
+            liveness,
             claim: Claim::Alive,
         }],
     );
-    alone.hears(3, life, &[]);
+    alone.hears(3, liveness, &[]);
     assert!(alone.effects.is_empty());
     assert_eq!(alone.detector.state(node(3)), None);
     alone.run_until(seconds(60));
@@ -450,8 +466,8 @@ fn a_committed_failure_overrides_any_state_and_can_be_revoked() {
 }
 
 fn forged() -> impl Strategy<Value = Message> {
-    let life = || {
-        (0..4u64, 0..4u64).prop_map(|(generation, refutation)| Life {
+    let liveness = || {
+        (0..4u64, 0..4u64).prop_map(|(generation, refutation)| Liveness {
             generation,
             refutation,
         })
@@ -463,9 +479,9 @@ fn forged() -> impl Strategy<Value = Message> {
             reporter: node(reporter),
         }),
     ];
-    let rumor = (0..6u64, life(), claim).prop_map(|(of, life, claim)| Rumor {
+    let rumor = (0..6u64, liveness(), claim).prop_map(|(of, liveness, claim)| GossipUpdate {
         node: node(of),
-        life,
+        liveness,
         claim,
     });
     let body = (0..6u8, 0..6u64, any::<u64>()).prop_map(|(tag, target, number)| match tag {
@@ -476,16 +492,18 @@ fn forged() -> impl Strategy<Value = Message> {
             target: node(target),
         },
         3 => Body::Nack { number },
-        4 => Body::News,
+        4 => Body::Gossip,
         _ => Body::Compare {
             digest: number,
             is_answer: target > 2,
         },
     });
-    (life(), body, prop::collection::vec(rumor, 0..6)).prop_map(|(life, body, rumors)| Message {
-        life,
-        body,
-        rumors,
+    (liveness(), body, prop::collection::vec(rumor, 0..6)).prop_map(|(liveness, body, updates)| {
+        Message {
+            liveness,
+            body,
+            updates,
+        }
     })
 }
 
@@ -497,18 +515,18 @@ proptest! {
         said in prop::collection::vec((0..6u64, 0..20_000u64, forged()), 1..60),
     ) {
         let mut alone = Alone::new();
-        let mut life = alone.detector.life();
+        let mut liveness = alone.detector.liveness();
         for (from, wait, message) in said {
             alone.run_until(alone.now.after(Duration::from_millis(wait)));
             alone.input(Input::Received { from: node(from), message });
-            prop_assert!(alone.detector.life() >= life);
-            life = alone.detector.life();
+            prop_assert!(alone.detector.liveness() >= liveness);
+            liveness = alone.detector.liveness();
             for effect in &alone.effects {
                 match effect {
                     Effect::Changed { from, to, .. } => prop_assert!(from.may_become(*to) && to.is_local()),
                     Effect::Send { message, .. } => prop_assert!(message.to_vec().len() <= MESSAGE_LEN_MAX),
-                    Effect::Propose { .. } => prop_assert!(alone.detector.brake().is_none()),
-                    Effect::Superseded { generation } => prop_assert!(*generation > life.generation),
+                    Effect::Propose { .. } => prop_assert!(alone.detector.failure_guard().is_none()),
+                    Effect::Superseded { generation } => prop_assert!(*generation > liveness.generation),
                 }
             }
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::swim::{
-    Brake, Detector, Effect, Input, MESSAGE_LEN_MAX, Message, Standing, State, Tuning,
+    CommittedMember, Detector, Effect, FailureGuard, Input, MESSAGE_LEN_MAX, Message, State, Tuning,
 };
 use ringwood_types::NodeId;
 use ringwood_wire::Encoded;
@@ -143,7 +143,7 @@ pub struct World {
     pub chance: Chance,
     pub nodes: BTreeMap<NodeId, Node>,
     /// The committed members.
-    standings: Vec<Standing>,
+    standings: Vec<CommittedMember>,
     /// The directed links that drop all messages.
     pub cut: BTreeSet<(NodeId, NodeId)>,
     events: BTreeMap<(Time, u64), Event>,
@@ -164,7 +164,7 @@ pub struct World {
 impl World {
     pub fn new(plan: Plan) -> Self {
         let ids = (1..=plan.nodes).map(NodeId::new);
-        let standings = ids.map(|node| Standing {
+        let standings = ids.map(|node| CommittedMember {
             node,
             has_failed: false,
         });
@@ -607,10 +607,10 @@ impl World {
             match self.nodes[&observer]
                 .detector
                 .as_ref()
-                .and_then(Detector::brake)
+                .and_then(Detector::failure_guard)
             {
                 // With heavy message loss, a poor local health score is legitimate.
-                Some(Brake::Unwell { .. }) if self.plan.loss >= 100 => {}
+                Some(FailureGuard::Unhealthy { .. }) if self.plan.loss >= 100 => {}
                 Some(brake) => self.fail(format!("when all is well, {observer} brakes: {brake}")),
                 None => {}
             }

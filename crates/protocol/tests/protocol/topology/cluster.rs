@@ -3,8 +3,8 @@
 pub mod history;
 
 use ringwood_protocol::topology::{
-    Applied, Command, CommandId, NewNode, Origin, Outcome, Partition, Refused, Replica, Request,
-    Topology, Wanted, Witness,
+    Applied, Attestation, Command, CommandId, NewNode, Origin, Outcome, Partition, Refused,
+    Replica, Request, TargetPlacement, Topology,
 };
 use ringwood_protocol::topology::{DEFAULT_NAMESPACE, Namespace};
 use ringwood_types::{
@@ -112,7 +112,7 @@ impl Cluster {
 
     pub fn want(&mut self, nodes: &[u64]) {
         let nodes = nodes.iter().copied().map(node).collect();
-        let wanted = vec![Wanted {
+        let wanted = vec![TargetPlacement {
             partition: P0,
             nodes,
         }];
@@ -139,29 +139,29 @@ impl Cluster {
     }
 
     /// Returns current attestations of the replicas on these nodes.
-    pub fn word(&self, nodes: &[u64]) -> Vec<Witness> {
+    pub fn word(&self, nodes: &[u64]) -> Vec<Attestation> {
         let word = |n: &u64| self.word_at(*n, self.epoch());
         nodes.iter().map(word).collect()
     }
 
-    pub fn word_at(&self, n: u64, applied: Epoch) -> Witness {
-        Witness {
+    pub fn word_at(&self, n: u64, applied: Epoch) -> Attestation {
+        Attestation {
             incarnation: self.on(n).incarnation,
             applied,
         }
     }
 
-    pub fn everybody(&self) -> Vec<Witness> {
+    pub fn everybody(&self) -> Vec<Attestation> {
         let left = self.p0().transition.as_ref().and_then(|moves| moves.left);
         let all = self.p0().members().chain(&left);
-        all.map(|one| Witness {
+        all.map(|one| Attestation {
             incarnation: one.incarnation,
             applied: self.epoch(),
         })
         .collect()
     }
 
-    pub fn streamed(&self, sources: Vec<Witness>) -> Command {
+    pub fn streamed(&self, sources: Vec<Attestation>) -> Command {
         Command::Streamed {
             partition: P0,
             began: self.began(),
@@ -169,7 +169,7 @@ impl Cluster {
         }
     }
 
-    pub fn read_new(&self, fence: Vec<Witness>) -> Command {
+    pub fn read_new(&self, fence: Vec<Attestation>) -> Command {
         Command::ReadNew {
             partition: P0,
             began: self.began(),
@@ -177,7 +177,7 @@ impl Cluster {
         }
     }
 
-    pub fn use_new(&self, applied: Vec<Witness>) -> Command {
+    pub fn use_new(&self, applied: Vec<Attestation>) -> Command {
         Command::UseNew {
             partition: P0,
             began: self.began(),
@@ -192,7 +192,7 @@ impl Cluster {
         }
     }
 
-    pub fn abort_done(&self, applied: Vec<Witness>) -> Command {
+    pub fn abort_done(&self, applied: Vec<Attestation>) -> Command {
         Command::AbortDone {
             partition: P0,
             began: self.began(),
@@ -206,7 +206,7 @@ impl Cluster {
         self.must(self.read_new(self.everybody()));
         self.must(self.use_new(self.everybody()));
         if let Some(moves) = self.p0().transition.clone() {
-            let leaver = Witness {
+            let leaver = Attestation {
                 incarnation: moves.left.unwrap().incarnation,
                 applied: self.epoch(),
             };
@@ -240,7 +240,7 @@ impl Cluster {
         let at = |cluster: &Self| cluster.topology.partition(partition).unwrap().clone();
         let moves = at(self).transition.unwrap();
         let began = moves.began;
-        let word = |one: &Replica| Witness {
+        let word = |one: &Replica| Attestation {
             incarnation: one.incarnation,
             applied: Epoch::new(u64::MAX),
         };

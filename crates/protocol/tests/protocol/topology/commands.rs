@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, DRAWN, P0, new_node, node, origin, start_of};
 use ringwood_protocol::topology::{
     Command, CommandId, DEFAULT_NAMESPACE, NodeChange, NodeState, Partition, Refused, Request,
-    Settings, Topology, Wanted,
+    Settings, TargetPlacement, Topology,
 };
 use ringwood_types::{ClusterId, Epoch, NamespaceId, PartitionId};
 
@@ -100,7 +100,7 @@ fn topology_20_nodes_come_and_go_along_legal_edges() {
     );
     assert_eq!(
         cluster.refuses(remove(2, true)),
-        Refused::NodeLives { node: node(2) }
+        Refused::NodeActive { node: node(2) }
     );
     cluster.must(failed(2, false));
     assert_eq!(
@@ -119,7 +119,7 @@ fn topology_20_nodes_come_and_go_along_legal_edges() {
     cluster.must(remove(2, false));
     assert_eq!(state(&cluster, 2), NodeState::Removing);
     let back = cluster.refuses(Command::Returned { node: node(2) });
-    assert_eq!(back, Refused::NodeGoes { node: node(2) });
+    assert_eq!(back, Refused::NodeDeparting { node: node(2) });
     cluster.want(&[1, 3, 4]);
     cluster.must(Command::Begin { partition: P0 });
     cluster.must(cluster.streamed(cluster.word(&[1, 3])));
@@ -242,7 +242,7 @@ fn one_node_takes_the_place_of_another() {
     );
     assert_eq!(
         cluster.refuses(replace(2, 2)),
-        Refused::NodeGoes { node: node(2) }
+        Refused::NodeDeparting { node: node(2) }
     );
     cluster.must(replace(2, 4));
     assert_eq!(cluster.p0().wanted, [node(1), node(4), node(3)]);
@@ -305,7 +305,7 @@ fn a_forced_new_cluster_keeps_its_data_and_admits_nodes() {
         };
         assert_eq!(stint(after.p0()), stint(cluster.p0()));
         assert_eq!(after.p0().gone.len(), 3, "all others mint no more");
-        let living = after.topology.nodes().filter(|one| one.state.lives());
+        let living = after.topology.nodes().filter(|one| one.state.is_active());
         assert_eq!(living.count(), 1);
         after.must(Command::Start {
             node: node(survivor),
@@ -336,7 +336,7 @@ fn a_plan_is_refused_when_the_ring_has_changed_and_not_when_moves_go_on() {
     let planned = cluster.topology.layout();
     let plan = |nodes: &[u64]| Command::ApplyPlan {
         based_on: planned,
-        wanted: vec![Wanted {
+        wanted: vec![TargetPlacement {
             partition: P0,
             nodes: nodes.iter().copied().map(node).collect(),
         }],
@@ -356,7 +356,7 @@ fn a_plan_is_refused_when_the_ring_has_changed_and_not_when_moves_go_on() {
     let twice = Command::ApplyPlan {
         based_on: now,
         wanted: vec![
-            Wanted {
+            TargetPlacement {
                 partition: P0,
                 nodes: vec![node(1)],
             };
@@ -494,7 +494,7 @@ fn a_duplicate_command_returns_its_outcome_without_effect() {
 #[test]
 fn rejections_name_the_next_action() {
     let text = |refused: Refused| refused.to_string();
-    assert!(text(Refused::NodeLives { node: node(1) }).contains("`leave`"));
+    assert!(text(Refused::NodeActive { node: node(1) }).contains("`leave`"));
     assert!(text(Refused::NodeFailed { node: node(1) }).contains("`remove`"));
     let removed = text(Refused::NodeRemoved { node: node(1) });
     assert!(removed.contains("empty data directory"));

@@ -2,7 +2,7 @@
 //! and 22).
 
 use super::cluster::{Cluster, P0, new_node, node, start_of};
-use ringwood_protocol::topology::{Command, GoneStage, NodeState, Refused, Stage};
+use ringwood_protocol::topology::{Command, NodeState, Refused, RetirementStage, Stage};
 use ringwood_types::Incarnation;
 
 fn few(refused: Refused) -> (u32, u32) {
@@ -94,7 +94,7 @@ fn a_move_replaces_the_leaver_and_settles_its_incarnation() {
     let clean = |cluster: &Cluster, applied| Command::CleanedUp {
         partition: P0,
         began: cluster.began(),
-        leaver: ringwood_protocol::topology::Witness {
+        leaver: ringwood_protocol::topology::Attestation {
             incarnation: leaver,
             applied,
         },
@@ -102,7 +102,10 @@ fn a_move_replaces_the_leaver_and_settles_its_incarnation() {
     assert_eq!(few(cluster.refuses(clean(&cluster, moves.began))), (0, 1));
     cluster.must(clean(&cluster, cluster.epoch()));
     assert!(cluster.p0().transition.is_none());
-    assert_eq!(cluster.p0().gone(leaver).unwrap().stage, GoneStage::Retired);
+    assert_eq!(
+        cluster.p0().retired(leaver).unwrap().stage,
+        RetirementStage::Retired
+    );
 }
 
 #[test]
@@ -294,7 +297,10 @@ fn topology_26_a_replica_serves_again_after_rebuilding_from_enough_sources() {
     });
     let replica = cluster.on(2);
     assert!(replica.rebuilding && replica.incarnation != old);
-    assert_eq!(cluster.p0().gone(old).unwrap().stage, GoneStage::Retired);
+    assert_eq!(
+        cluster.p0().retired(old).unwrap().stage,
+        RetirementStage::Retired
+    );
     let rebuilt = |compared, fence| Command::Rebuilt {
         partition: P0,
         incarnation: replica.incarnation,
@@ -468,9 +474,9 @@ fn an_unclean_start_closes_the_old_incarnation_in_one_commit() {
     cluster.must(unclean(start_of(2), 77));
     let second = cluster.on(2);
     assert!(!second.rebuilding && second.incarnation != first);
-    let open = |minter| GoneStage::Open { minter };
+    let open = |minter| RetirementStage::Open { minter };
     assert_eq!(
-        cluster.p0().gone(first).unwrap().stage,
+        cluster.p0().retired(first).unwrap().stage,
         open(second.incarnation)
     );
     assert_eq!(
@@ -484,7 +490,7 @@ fn an_unclean_start_closes_the_old_incarnation_in_one_commit() {
     cluster.must(unclean(77, 78));
     let third = cluster.on(2).incarnation;
     for gone in [first, second.incarnation] {
-        assert_eq!(cluster.p0().gone(gone).unwrap().stage, open(third));
+        assert_eq!(cluster.p0().retired(gone).unwrap().stage, open(third));
     }
     // All replicas have its dots, so the incarnation can be pruned.
     let forget = |covered| Command::Forget {
@@ -494,7 +500,7 @@ fn an_unclean_start_closes_the_old_incarnation_in_one_commit() {
     };
     assert_eq!(few(cluster.refuses(forget(cluster.word(&[1, 2])))), (2, 3));
     cluster.must(forget(cluster.word(&[1, 2, 3])));
-    assert!(cluster.p0().gone(first).is_none());
+    assert!(cluster.p0().retired(first).is_none());
     // If the minter goes before that, its dots are settled like any others.
     cluster.must(Command::NewIncarnation {
         node: node(2),
@@ -502,7 +508,10 @@ fn an_unclean_start_closes_the_old_incarnation_in_one_commit() {
         partitions: None,
     });
     for gone in [second.incarnation, third] {
-        assert_eq!(cluster.p0().gone(gone).unwrap().stage, GoneStage::Retired);
+        assert_eq!(
+            cluster.p0().retired(gone).unwrap().stage,
+            RetirementStage::Retired
+        );
     }
 }
 
@@ -550,8 +559,8 @@ fn an_incarnation_is_settled_stage_by_stage() {
     cluster.must(settle(cluster.everybody()));
     let with: Vec<_> = [1, 2, 3].map(|n| cluster.on(n).incarnation).to_vec();
     assert_eq!(
-        cluster.p0().gone(gone).unwrap().stage,
-        GoneStage::Settled { with }
+        cluster.p0().retired(gone).unwrap().stage,
+        RetirementStage::Settled { with }
     );
     cluster.must(Command::Forget {
         partition: P0,
@@ -603,8 +612,11 @@ fn a_guest_is_retired_up_to_its_last_counter() {
     let refused = Refused::UnknownIncarnation { incarnation: guest };
     assert_eq!(cluster.refuses(retire(guest, None)), refused, "it goes on");
     cluster.must(retire(guest, Some(9)));
-    let known = cluster.p0().gone(guest).unwrap();
-    assert_eq!((known.up_to, &known.stage), (Some(9), &GoneStage::Retired));
+    let known = cluster.p0().retired(guest).unwrap();
+    assert_eq!(
+        (known.up_to, &known.stage),
+        (Some(9), &RetirementStage::Retired)
+    );
     assert!(matches!(
         cluster.refuses(retire(guest, Some(12))),
         Refused::AnotherGoneStage { .. }

@@ -8,13 +8,13 @@ use super::cluster;
 use super::cluster::{Cluster, P0, new_node, node};
 use ringwood_protocol::topology::placement::{Goal, Shortage};
 use ringwood_protocol::topology::{
-    Command, Node, NodeChange, Partition, Plan, Refused, Replica, View, Why,
+    Command, MoveReason, Node, NodeChange, Partition, Plan, Refused, Replica, View,
 };
 use ringwood_types::{NodeId, PartitionId, Routing};
 
 const MIB: u64 = 1 << 20;
 
-fn whys(plan: &Plan) -> Vec<(Option<u64>, Option<u64>, Why)> {
+fn whys(plan: &Plan) -> Vec<(Option<u64>, Option<u64>, MoveReason)> {
     let number = |node: Option<NodeId>| node.map(NodeId::get);
     let moves = plan.moves.iter();
     moves
@@ -56,7 +56,7 @@ fn a_plan_lists_moves_reasons_and_duration() {
     let plan = Plan::new(&cluster.topology, Goal::Repair, &[100 * MIB]);
     let mut moves = whys(&plan);
     moves.sort_unstable_by_key(|one| one.1);
-    let missing = |to| (None, Some(to), Why::Missing);
+    let missing = |to| (None, Some(to), MoveReason::Missing);
     assert_eq!(moves, [missing(2), missing(3)]);
     assert_eq!(plan.bytes, 200 * MIB);
     // The one source sends both, at 50 MB/s.
@@ -82,7 +82,7 @@ fn a_plan_lists_moves_reasons_and_duration() {
         fewer: false,
     });
     let plan = Plan::new(&cluster.topology, Goal::Repair, &[]);
-    assert_eq!(whys(&plan), [(Some(2), Some(4), Why::Leaves)]);
+    assert_eq!(whys(&plan), [(Some(2), Some(4), MoveReason::Leaves)]);
     assert_eq!((plan.bytes, plan.time), (0, Duration::ZERO));
     cluster.must(plan.command());
     cluster.must(Command::Begin { partition: P0 });
@@ -108,7 +108,7 @@ fn a_plan_lists_moves_reasons_and_duration() {
         by_operator: false,
     });
     let plan = Plan::new(&cluster.topology, Goal::Repair, &[MIB]);
-    assert_eq!(whys(&plan), [(Some(3), Some(4), Why::Dead)]);
+    assert_eq!(whys(&plan), [(Some(3), Some(4), MoveReason::Dead)]);
     assert_eq!(plan.loads[&node(3)].bytes_out, 0, "the dead send nothing");
     cluster.must(Command::Returned { node: node(3) });
     cluster.must(Command::SetNode {
@@ -122,7 +122,7 @@ fn a_plan_lists_moves_reasons_and_duration() {
     assert_eq!(plan.moves.len(), 1);
     assert_eq!(
         (plan.moves[0].to, plan.moves[0].why),
-        (Some(node(4)), Why::Zone)
+        (Some(node(4)), MoveReason::Zone)
     );
 }
 
@@ -146,7 +146,7 @@ fn a_failed_node_keeps_replicas_that_no_node_can_take() {
         fewer: true,
     });
     let plan = Plan::new(&cluster.topology, Goal::Repair, &[]);
-    assert_eq!(whys(&plan), [(Some(3), None, Why::Dead)]);
+    assert_eq!(whys(&plan), [(Some(3), None, MoveReason::Dead)]);
     cluster.must(plan.command());
     cluster.must(Command::Begin { partition: P0 });
     cluster.finish();

@@ -11,7 +11,7 @@ use ringwood_api::json::{
 };
 use ringwood_env::UnixMillis;
 use ringwood_node::{BatchItem, Put};
-use ringwood_service::admission::Share;
+use ringwood_service::admission::Reservation;
 use ringwood_service::data::{BatchResults, ItemResult, Lookup};
 use tokio::time::Instant;
 
@@ -65,7 +65,11 @@ fn apply_encoding(body: &mut BatchBody, encoding: Encoding) {
 
 /// Reserves response memory before the batch runs, because the request cannot be rejected once its
 /// writes are applied.
-async fn reserve_response(app: &App, body: &BatchBody, body_len: usize) -> Result<Option<Share>> {
+async fn reserve_response(
+    app: &App,
+    body: &BatchBody,
+    body_len: usize,
+) -> Result<Option<Reservation>> {
     let gets = body.items.iter().filter(|item| item.op == Operation::Get);
     let values = gets.count().saturating_mul(app.limits.value_len);
     let values = values.min(app.service.kv().page_len_max() + app.limits.value_len);

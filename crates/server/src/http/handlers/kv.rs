@@ -7,7 +7,7 @@ use hyper::StatusCode;
 use ringwood_api::error::Code;
 use ringwood_api::json::{Encoding, PageReply, PutBody};
 use ringwood_node::{PageEntry, Put, Scan};
-use ringwood_service::admission::Share;
+use ringwood_service::admission::Reservation;
 use ringwood_service::data::{Lookup, ScanPage, Written};
 
 use super::call::Call;
@@ -179,7 +179,7 @@ pub(super) async fn scan(mut call: Call<'_>) -> Result<FullResponse> {
 
 /// Reserves response memory for a page before it is read. If none is free, it shrinks the page to a
 /// size that needs no reservation.
-fn reserve_page(app: &App, scan: &mut Scan) -> Option<Share> {
+fn reserve_page(app: &App, scan: &mut Scan) -> Option<Reservation> {
     let len_max = scan.limit.saturating_mul(BYTES_PER_ENTRY).max(PAGE_LEN_MIN);
     let len_max = len_max.min(app.service.kv().page_len_max());
     let memory = entries::memory_for(len_max, scan.limit.min(RESERVED_ENTRIES_MAX));

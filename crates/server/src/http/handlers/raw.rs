@@ -12,7 +12,7 @@ use hyper::{Response, StatusCode};
 use ringwood_api::error::Code;
 use ringwood_api::json::Encoding;
 use ringwood_env::UnixMillis;
-use ringwood_node::{Answered, Entry, Put};
+use ringwood_node::{Entry, Put, ReplicaAcks};
 use ringwood_service::RequestContext;
 use ringwood_service::data::{self, Lookup, PendingRead};
 use ringwood_types::{ContextToken, Version};
@@ -245,7 +245,7 @@ fn describe(
     etag: &Etag,
     context: &ContextToken,
     deadline: Option<UnixMillis>,
-    answered: &Answered,
+    answered: &ReplicaAcks,
 ) {
     // The ETag and the context share one allocation.
     let mut etag = match context.as_ref() {

@@ -18,7 +18,7 @@ use crate::http::limits::Limits;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::response::problem::{Problem, Result};
 use ringwood_api::error::Code;
-use ringwood_service::admission::{Budget, Share};
+use ringwood_service::admission::{Budget, Reservation};
 
 /// A body up to this size needs no reservation. The connection limit bounds their total.
 const SMALL: usize = 16 << 10;
@@ -51,7 +51,7 @@ pub(crate) struct Received {
     pub(crate) bytes: Bytes,
     /// Whether reading may have involved waiting.
     pub(crate) was_awaited: bool,
-    _reservation: Option<Share>,
+    _reservation: Option<Reservation>,
 }
 
 impl RequestBody {
@@ -220,13 +220,13 @@ struct TooSlow;
 
 /// Grows the reservation of a body, in steps, to cover the bytes received.
 async fn cover(
-    reservation: &mut Option<Share>,
+    reservation: &mut Option<Reservation>,
     received: usize,
     max_len: usize,
     limits: &Limits,
     budget: &Budget,
 ) -> Result<()> {
-    let held = reservation.as_ref().map_or(0, Share::len);
+    let held = reservation.as_ref().map_or(0, Reservation::len);
     if received <= SMALL.max(held) {
         return Ok(());
     }

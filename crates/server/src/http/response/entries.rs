@@ -2,7 +2,7 @@
 
 use ringwood_api::json::{Encoding, EntryReply, KeyText, WriteReply};
 use ringwood_env::UnixMillis;
-use ringwood_node::{Answered, Entry};
+use ringwood_node::{Entry, ReplicaAcks};
 use ringwood_service::data::Written;
 
 use super::headers::{hint_count, replica_count};
@@ -65,7 +65,7 @@ pub(crate) fn all(
     reply
 }
 
-fn set_replicas(reply: &mut EntryReply<LazyText>, acks: &Answered) {
+fn set_replicas(reply: &mut EntryReply<LazyText>, acks: &ReplicaAcks) {
     if let Some(names) = acks.names() {
         reply.replicas = Some(replica_count(acks).into_owned());
         reply.replica_nodes = Some(names.to_vec());

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use hyper::header::{HeaderName, HeaderValue};
-use ringwood_node::Answered;
+use ringwood_node::ReplicaAcks;
 
 /// The header that carries the causal context, in responses and in requests.
 pub(crate) const CONTEXT: HeaderName = HeaderName::from_static("ringwood-context");
@@ -13,7 +13,7 @@ const NODES: HeaderName = HeaderName::from_static("ringwood-replica-nodes");
 const ONE: &str = "1/1";
 
 /// Formats the number of replicas that responded and the total, such as `2/3`.
-pub(crate) fn replica_count(acks: &Answered) -> Cow<'static, str> {
+pub(crate) fn replica_count(acks: &ReplicaAcks) -> Cow<'static, str> {
     match acks.counts() {
         (1, 1) => ONE.into(),
         (responded, total) => format!("{responded}/{total}").into(),
@@ -21,12 +21,14 @@ pub(crate) fn replica_count(acks: &Answered) -> Cow<'static, str> {
 }
 
 /// Returns the number of hints that counted towards a sloppy quorum, if there were any.
-pub(crate) fn hint_count(acks: &Answered) -> Option<usize> {
+pub(crate) fn hint_count(acks: &ReplicaAcks) -> Option<usize> {
     Some(acks.hints()).filter(|&hints| hints > 0)
 }
 
 /// Returns the headers with the replica count, the replica names and the hint count.
-pub(crate) fn replica_headers(acks: &Answered) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+pub(crate) fn replica_headers(
+    acks: &ReplicaAcks,
+) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
     let count = match replica_count(acks) {
         Cow::Borrowed(text) => HeaderValue::from_static(text),
         Cow::Owned(text) => HeaderValue::try_from(text).expect("digits are valid in a header"),

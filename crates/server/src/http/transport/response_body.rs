@@ -16,7 +16,7 @@ use ringwood_lsm::Slice;
 
 use crate::http::transport::response_budget::SMALL_LEN_MAX;
 use crate::http::transport::timeouts::ConnectionMonitor;
-use ringwood_service::admission::Share;
+use ringwood_service::admission::Reservation;
 
 /// A response body that is complete in memory.
 #[derive(Debug, Default)]
@@ -63,7 +63,7 @@ impl Content {
 /// The accounting that is released when the response is dropped.
 #[derive(Debug, Default)]
 struct Hold {
-    reservation: Option<Share>,
+    reservation: Option<Reservation>,
     unsent: Option<Unsent>,
 }
 
@@ -115,7 +115,7 @@ impl ResponseBody {
     }
 
     /// Attaches a reservation and shrinks it to the size of the body.
-    pub(crate) fn hold(&mut self, mut reservation: Share) {
+    pub(crate) fn hold(&mut self, mut reservation: Reservation) {
         reservation.shrink_to(self.len());
         self.hold.reservation = Some(reservation);
     }

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use tokio::time::Instant;
 
-use ringwood_service::admission::{Budget, Share};
+use ringwood_service::admission::{Budget, Reservation};
 
 /// A response up to this size needs no reservation.
 pub(crate) const SMALL_LEN_MAX: usize = 16 << 10;
@@ -50,7 +50,11 @@ impl ResponseBudget {
 
     /// Reserves `len` bytes for a response that is already built. Returns `None` if `until` passes
     /// first, or if too many responses are waiting.
-    pub(crate) async fn reserve_for_built(&self, len: usize, until: Instant) -> Option<Share> {
+    pub(crate) async fn reserve_for_built(
+        &self,
+        len: usize,
+        until: Instant,
+    ) -> Option<Reservation> {
         // INVARIANT answers-1
         match self.large.waiting() < BUILT_WAITERS_MAX {
             true => self.large.take(len, until).await,

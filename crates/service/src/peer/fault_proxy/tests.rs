@@ -10,9 +10,9 @@ use super::*;
 /// Longer than any step of these tests.
 const DEADLINE: Duration = Duration::from_secs(20);
 
-fn way(from: &str, to: &str) -> Way {
+fn way(from: &str, to: &str) -> Route {
     let (from, to) = (from.to_owned(), to.to_owned());
-    Way { from, to }
+    Route { from, to }
 }
 
 fn hello(name: &str) -> Vec<u8> {
@@ -37,7 +37,7 @@ fn hello(name: &str) -> Vec<u8> {
 struct Net {
     node: TcpListener,
     way_in: SocketAddr,
-    cuts: Cuts,
+    cuts: BlockedRoutes,
     serving: JoinHandle<()>,
 }
 
@@ -45,9 +45,9 @@ impl Net {
     async fn new() -> Self {
         let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
         let node = TcpListener::bind(any).await.unwrap();
-        let cuts = Cuts::default();
+        let cuts = BlockedRoutes::default();
         let address = node.local_addr().unwrap();
-        let between = Between::bind(any, "b", address, cuts.clone()).await;
+        let between = FaultProxy::bind(any, "b", address, cuts.clone()).await;
         let between = between.unwrap();
         let way_in = between.address().unwrap();
         let serving = tokio::spawn(between.serve());

@@ -33,7 +33,7 @@ fn store(key: &'static str, mib: usize) -> PeerRequest {
 async fn dialled() -> (Arc<Peers>, Connection) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let peers = peers_of(config(1, 7, None), listener.local_addr().unwrap());
-    peers.tell(SERVER, Kind::Membership, Vec::new());
+    peers.send(SERVER, Kind::Membership, Vec::new());
     let (stream, _) = listener.accept().await.unwrap();
     let config = config(2, 7, None);
     let handshake = Handshake::accept(config.local.clone(), config.challenge());
@@ -50,16 +50,16 @@ async fn peers_3_requests_and_responses_in_progress_are_bounded() {
     let peers = peers_of(config(1, 7, None), address);
     tokio::spawn({
         let peers = Arc::clone(&peers);
-        async move { peers.ask(SERVER, &store("slow", 24), within(60)).await }
+        async move { peers.call(SERVER, &store("slow", 24), within(60)).await }
     });
     while handler.asked.load(SeqCst) == 0 {
         sleep(Duration::from_millis(5)).await;
     }
-    let reply = peers.ask(SERVER, &store("k", 8), within(20)).await;
+    let reply = peers.call(SERVER, &store("k", 8), within(20)).await;
     assert_eq!(reply.err(), Some(Failure::Overloaded));
     assert_eq!(handler.asked.load(SeqCst), 1, "nothing was done");
-    let reply = peers.ask(SERVER, &read("8"), within(20)).await;
-    assert_eq!(reply.err(), Some(Failure::Silent));
+    let reply = peers.call(SERVER, &read("8"), within(20)).await;
+    assert_eq!(reply.err(), Some(Failure::NoResponse));
     until_answered(&peers).await;
 }
 
@@ -67,7 +67,7 @@ async fn peers_3_requests_and_responses_in_progress_are_bounded() {
 async fn oversized_request_is_refused_and_others_continue() {
     let (address, _serving) = listen("127.0.0.1:0", &Arc::new(Echoing::default())).await;
     let peers = peers_of(config(1, 7, None), address);
-    let reply = peers.ask(SERVER, &store("k", 25), within(5)).await;
+    let reply = peers.call(SERVER, &store("k", 25), within(5)).await;
     assert_eq!(reply, Err(Failure::Refused));
     until_answered(&peers).await;
 }
@@ -98,9 +98,9 @@ async fn is_given_up(mib: usize) {
     hurry(STEP);
     let asked = timeout(
         6 * STALL_TIMEOUT,
-        peers.ask(SERVER, &question, within(3600)),
+        peers.call(SERVER, &question, within(3600)),
     );
-    assert_eq!(asked.await, Ok(Err(Failure::Silent)));
+    assert_eq!(asked.await, Ok(Err(Failure::NoResponse)));
 }
 
 #[tokio::test]
@@ -119,7 +119,7 @@ async fn slow_handler_does_not_trigger_the_stall_timeout() {
     let peers = peers_of(config(1, 7, None), address);
     until_answered(&peers).await;
     hurry(STEP);
-    let reply = peers.ask(SERVER, &read("slow"), within(60)).await;
+    let reply = peers.call(SERVER, &read("slow"), within(60)).await;
     assert_eq!(reply, Ok(echo("slow".into())));
 }
 
@@ -154,7 +154,7 @@ async fn deserted() -> (SocketAddr, Arc<AtomicUsize>) {
 async fn reconnection_backs_off() {
     let (address, dialled) = deserted().await;
     let peers = peers_of(config(1, 7, None), address);
-    peers.tell(SERVER, Kind::Membership, Vec::new());
+    peers.send(SERVER, Kind::Membership, Vec::new());
     hurry(STEP);
     sleep(Duration::from_secs(30)).await;
     let dialled = dialled.load(SeqCst);
@@ -168,7 +168,7 @@ async fn reconnection_stops_when_the_link_is_unused() {
     hurry(4 * STEP);
     for _ in 0..2 {
         let before = dialled.load(SeqCst);
-        peers.tell(SERVER, Kind::Membership, Vec::new());
+        peers.send(SERVER, Kind::Membership, Vec::new());
         sleep(2 * IDLE_TIMEOUT).await;
         let after = dialled.load(SeqCst);
         assert!(after > before);
@@ -183,7 +183,7 @@ async fn peers_1_request_racing_with_a_disconnect_fails_at_once() {
     for _ in 0..20 {
         let ((peers, connection), question) = (dialled().await, read("k"));
         drop(connection);
-        let asked = timeout(STALL_TIMEOUT, peers.ask(SERVER, &question, within(3600)));
+        let asked = timeout(STALL_TIMEOUT, peers.call(SERVER, &question, within(3600)));
         assert!(matches!(asked.await, Ok(Err(_))));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use ringwood_wire::frame::Frame;
 use ringwood_wire::handshake::Handshake;
-use ringwood_wire::{Question, Reader, Writer};
+use ringwood_wire::{Reader, RpcRequest, Writer};
 use tokio::sync::mpsc;
 
 use super::*;
@@ -30,12 +30,12 @@ impl Ear {
     }
 }
 
-impl Owner for Ear {
+impl RpcHandler for Ear {
     fn admit(&self, _: &Identity) -> Result<(), Refusal> {
         Ok(())
     }
 
-    async fn answer(&self, _: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
+    async fn handle_request(&self, _: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
         (kind == Kind::Replica).then_some(())?;
         let Ok(PeerRequest::Key(request)) = PeerRequest::decode(&payload) else {
             return None;
@@ -43,14 +43,14 @@ impl Owner for Ear {
         Some(echo(request.key).to_vec())
     }
 
-    fn hear(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
+    fn handle_message(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
         while kind == Kind::ConsensusSnapshot && self.is_jammed.load(SeqCst) {
             std::thread::sleep(Duration::from_millis(5));
         }
         let _ = self.told.send((from, kind, payload));
     }
 
-    async fn join(&self, newcomer: &Identity, payload: Vec<u8>) -> Option<Vec<u8>> {
+    async fn handle_join(&self, newcomer: &Identity, payload: Vec<u8>) -> Option<Vec<u8>> {
         let Wish(wish) = Wish::decode(&payload).ok()?;
         Some(Encoded::to_vec(&format!("{}: {wish}", newcomer.name)))
     }
@@ -69,7 +69,7 @@ impl Encoded for Wish {
     }
 }
 
-impl Question for Wish {
+impl RpcRequest for Wish {
     type Answer = String;
     const KIND: Kind = Kind::Join;
     const ANSWER: Kind = Kind::Joined;
@@ -102,10 +102,10 @@ async fn one_way_messages_arrive_in_order() {
     let (ear, mut heard) = Ear::new();
     let (address, _serving) = listen("127.0.0.1:0", &ear).await;
     let peers = Peers::new(config(1, 7, None));
-    peers.tell(SERVER, Kind::Membership, vec![9]);
-    peers.set(SERVER, &format!("localhost:{}", address.port()));
+    peers.send(SERVER, Kind::Membership, vec![9]);
+    peers.set_address(SERVER, &format!("localhost:{}", address.port()));
     for number in 0..100 {
-        peers.tell(SERVER, Kind::Membership, vec![number]);
+        peers.send(SERVER, Kind::Membership, vec![number]);
     }
     for number in 0..100 {
         let told = heard.recv().await.unwrap();
@@ -122,13 +122,13 @@ async fn peers_4_blocked_bulk_messages_delay_no_request() {
     until_answered(&peers).await;
     // Send more than the socket buffers and the queue can hold. The excess is dropped.
     for _ in 0..100 {
-        peers.tell(SERVER, Kind::ConsensusSnapshot, vec![0; 1 << 20]);
+        peers.send(SERVER, Kind::ConsensusSnapshot, vec![0; 1 << 20]);
     }
     let asking = async {
         for _ in 0..100 {
-            let reply = peers.ask(SERVER, &read("k"), within(5)).await;
+            let reply = peers.call(SERVER, &read("k"), within(5)).await;
             assert_eq!(reply, Ok(echo("k".into())));
-            peers.tell(SERVER, Kind::Membership, Vec::new());
+            peers.send(SERVER, Kind::Membership, Vec::new());
         }
         for _ in 0..100 {
             assert_eq!(heard.recv().await.unwrap().1, Kind::Membership);
@@ -187,7 +187,7 @@ async fn peers_5_the_older_of_two_processes_with_one_id_is_refused() {
     // The older process is refused even on a connection that it opened earlier.
     let generation = timeout(Duration::from_secs(10), async {
         loop {
-            let _ = older.ask(SERVER, &read("k"), within(1)).await;
+            let _ = older.call(SERVER, &read("k"), within(1)).await;
             if let Ok(generation) = timeout(Duration::from_millis(50), older.replaced()).await {
                 return generation;
             }
@@ -196,7 +196,7 @@ async fn peers_5_the_older_of_two_processes_with_one_id_is_refused() {
     assert_eq!(generation.await, Ok(5));
     // It is also refused on a later connection that carries no request.
     let late = peers_of(config(1, 7, None), address);
-    late.tell(SERVER, Kind::Membership, Vec::new());
+    late.send(SERVER, Kind::Membership, Vec::new());
     let generation = timeout(Duration::from_secs(10), late.replaced());
     assert_eq!(generation.await, Ok(5));
     assert!(heard.try_recv().is_err());
@@ -317,17 +317,17 @@ async fn peers_3_unsolicited_responses_are_rejected() {
     let sent = payload.clone();
     let address = liar(move |number| reply(Kind::ReplicaReply, number + 1, &sent)).await;
     let peers = peers_of(config(1, 7, None), address);
-    let told = peers.ask(SERVER, &read("k"), within(30)).await;
-    assert_eq!(told, Err(Failure::Silent), "another's number");
+    let told = peers.call(SERVER, &read("k"), within(30)).await;
+    assert_eq!(told, Err(Failure::NoResponse), "another's number");
 
     let sent = payload.clone();
     let address = liar(move |number| reply(Kind::Joined, number, &sent)).await;
     let peers = peers_of(config(1, 7, None), address);
-    let told = peers.ask(SERVER, &read("k"), within(30)).await;
-    assert_eq!(told, Err(Failure::Silent), "another kind");
+    let told = peers.call(SERVER, &read("k"), within(30)).await;
+    assert_eq!(told, Err(Failure::NoResponse), "another kind");
 
     let address = liar(move |number| reply(Kind::ReplicaReply, number, &payload[1..])).await;
     let peers = peers_of(config(1, 7, None), address);
-    let told = peers.ask(SERVER, &read("k"), within(30)).await;
-    assert_eq!(told, Err(Failure::Silent), "what cannot be read");
+    let told = peers.call(SERVER, &read("k"), within(30)).await;
+    assert_eq!(told, Err(Failure::NoResponse), "what cannot be read");
 }

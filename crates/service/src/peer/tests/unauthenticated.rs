@@ -33,12 +33,12 @@ async fn peers_2_a_hello_that_was_recorded_gets_another_challenge() {
 async fn peers_2_handler_can_refuse_a_peer() {
     struct Closed;
 
-    impl Owner for Closed {
+    impl RpcHandler for Closed {
         fn admit(&self, _: &Identity) -> Result<(), Refusal> {
             Err(Refusal::NoCluster)
         }
 
-        async fn answer(&self, _: NodeId, _: Kind, _: Vec<u8>) -> Option<Vec<u8>> {
+        async fn handle_request(&self, _: NodeId, _: Kind, _: Vec<u8>) -> Option<Vec<u8>> {
             None
         }
     }
@@ -90,7 +90,7 @@ async fn peers_5_unauthenticated_refusal_does_not_stop_the_node() {
         let _ = stream.read_to_end(&mut Vec::new()).await;
     });
     let peers = peers_of(config(1, 7, Some(b"0123456789abcdef")), address);
-    let reply = peers.ask(SERVER, &read("k"), within(20)).await;
+    let reply = peers.call(SERVER, &read("k"), within(20)).await;
     assert_eq!(reply, Err(Failure::Unreachable));
     let told = timeout(Duration::ZERO, peers.replaced()).await;
     assert_eq!(told.ok(), None);
@@ -104,7 +104,7 @@ async fn peers_5_non_member_cannot_supersede_a_member() {
     nobody.local.identity.generation = 5;
     established(&nobody, address).await.unwrap();
     let peers = peers_of(config(1, 7, None), address);
-    let reply = peers.ask(SERVER, &read("k"), within(20)).await;
+    let reply = peers.call(SERVER, &read("k"), within(20)).await;
     assert_eq!(reply, Ok(echo("k".into())));
 }
 
@@ -122,7 +122,7 @@ async fn peers_3_idle_unauthenticated_clients_do_not_lock_members_out() {
         strangers.push(TcpStream::connect(address).await.unwrap());
     }
     for peers in [before, peers_of(config(3, 7, None), address)] {
-        let reply = peers.ask(SERVER, &read("k"), within(5)).await;
+        let reply = peers.call(SERVER, &read("k"), within(5)).await;
         assert_eq!(reply, Ok(echo("k".into())));
     }
     assert!(strangers[0].read_u8().await.is_err());

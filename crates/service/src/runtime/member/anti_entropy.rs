@@ -5,9 +5,12 @@
 
 use std::time::Duration;
 
-use ringwood_node::{AuditStep, Audited, ClusterInput as Input, HandOver, HandedOver, KeyAt, Node};
+use ringwood_node::{
+    ClusterInput as Input, HintDelivery, HintDeliveryResponse, Node, PartitionKey, ScrubOutcome,
+    ScrubStep,
+};
 use ringwood_protocol::causality::Path;
-use ringwood_protocol::handoff::{Handed, Pile};
+use ringwood_protocol::handoff::{HandoffResult, HintQueue};
 use ringwood_protocol::streaming::{Failure, Page, Source};
 use ringwood_types::PartitionId;
 use tokio::sync::mpsc;
@@ -31,12 +34,16 @@ pub(super) async fn next_page(
     path: Path,
 ) -> Result<Page, Failure> {
     let asking = node.clone();
-    let next = move || asking.next_page(partition, source.incarnation, path, PAGE_LEN);
+    let next = move || {
+        asking
+            .streaming()
+            .next_pull(partition, source.incarnation, path, PAGE_LEN)
+    };
     let pull = spawn_blocking(next).await.map_err(|_| Failure::Void)??;
     let deadline = Instant::now() + TRANSFER_TIMEOUT;
-    let pulled = peers.ask(source.node, &pull, deadline).await;
+    let pulled = peers.call(source.node, &pull, deadline).await;
     let pulled = pulled.map_err(|_| Failure::Unreachable)?;
-    let take = move || node.take(node.now(), &pull, &pulled);
+    let take = move || node.streaming().apply(node.now(), &pull, &pulled);
     spawn_blocking(take).await.map_err(|_| Failure::Void)?
 }
 
@@ -46,21 +53,21 @@ pub(super) async fn scrub(
     node: Node,
     peers: &Peers,
     partition: PartitionId,
-    after: Option<KeyAt>,
-) -> Result<Audited, Failure> {
+    after: Option<PartitionKey>,
+) -> Result<ScrubOutcome, Failure> {
     let here = node.clone();
-    let mut step = spawn_blocking(move || here.audit(here.now(), partition, after));
+    let mut step = spawn_blocking(move || here.scrub().begin(here.now(), partition, after));
     loop {
         let (to, request, scrub) = match step.await.map_err(|_| Failure::Void)?? {
-            AuditStep::Ask(to, request, scrub) => (to, request, scrub),
-            AuditStep::Done(audited) => return Ok(audited),
+            ScrubStep::Request(to, request, scrub) => (to, request, scrub),
+            ScrubStep::Done(audited) => return Ok(audited),
         };
         let response = peers
-            .ask(to, &request, Instant::now() + TRANSFER_TIMEOUT)
+            .call(to, &request, Instant::now() + TRANSFER_TIMEOUT)
             .await;
         let response = response.map_err(|_| Failure::Unreachable)?;
         let here = node.clone();
-        step = spawn_blocking(move || scrub.hear(&here, here.now(), response));
+        step = spawn_blocking(move || scrub.on_response(&here, here.now(), response));
     }
 }
 
@@ -69,22 +76,22 @@ pub(super) async fn deliver_hints(
     node: Node,
     peers: &Peers,
     commands: &mpsc::UnboundedSender<ClusterCommand>,
-    pile: Pile,
-) -> Result<Handed, Handed> {
+    pile: HintQueue,
+) -> Result<HandoffResult, HandoffResult> {
     let from = node.clone();
-    let next = spawn_blocking(move || from.hand_over(from.now(), pile));
-    let handing = next.await.map_err(|_| Handed::NotNow)??;
-    let (to, question) = (handing.to(), handing.question());
+    let next = spawn_blocking(move || from.hints().next_page(from.now(), pile));
+    let handing = next.await.map_err(|_| HandoffResult::NotNow)??;
+    let (to, question) = (handing.target(), handing.request());
     let answer = match to == node.identity().node {
         true => apply_hints(&node, commands, question).await,
         false => {
             let deadline = Instant::now() + TRANSFER_TIMEOUT;
-            peers.ask(to, &question, deadline).await.ok()
+            peers.call(to, &question, deadline).await.ok()
         }
     };
-    let answer = answer.ok_or(Handed::NotNow)?;
-    let handed = spawn_blocking(move || node.handed_over(&handing, answer));
-    handed.await.map_err(|_| Handed::NotNow)
+    let answer = answer.ok_or(HandoffResult::NotNow)?;
+    let handed = spawn_blocking(move || node.hints().acknowledge(&handing, answer));
+    handed.await.map_err(|_| HandoffResult::NotNow)
 }
 
 /// Applies hints that were delivered to this node. Returns `None` after a panic, which has already
@@ -92,14 +99,14 @@ pub(super) async fn deliver_hints(
 pub(super) async fn apply_hints(
     node: &Node,
     commands: &mpsc::UnboundedSender<ClusterCommand>,
-    hints: HandOver,
-) -> Option<HandedOver> {
+    hints: HintDelivery,
+) -> Option<HintDeliveryResponse> {
     let (node, pace) = (node.clone(), node);
-    let taken = spawn_blocking(move || (node.take_over(node.now(), &hints), hints)).await;
+    let taken = spawn_blocking(move || (node.hints().receive(node.now(), &hints), hints)).await;
     let (taken, hints) = taken.ok()?;
-    if let Some(is_gap) = taken.is_gap(&hints) {
+    if let Some(is_gap) = taken.needs_repair(&hints) {
         let partition = hints.partition;
-        let input = Input::TakenOver { partition, is_gap };
+        let input = Input::HintsReceived { partition, is_gap };
         let _ = commands.send(ClusterCommand::Input(input));
     }
     // Backpressure: the sender waits for this response, so it cannot outpace the local disk.

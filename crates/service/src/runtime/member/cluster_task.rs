@@ -9,17 +9,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_node::{
-    AskWords, Cluster, ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, Joined,
-    KeyAt, Proposed, Report, Stable, Stopped,
+    Cluster, ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, JoinResponse,
+    NodeReport, PartitionKey, ProposeResponse, StableClocks, StatusRequest, StopReason,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
-use ringwood_protocol::handoff::Pile;
+use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::raft;
 use ringwood_protocol::streaming::Source;
 use ringwood_protocol::topology::{Command, Outcome};
 use ringwood_types::{NodeId, PartitionId};
-use ringwood_wire::{Encoded, Kind, Question};
+use ringwood_wire::{Encoded, Kind, RpcRequest};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
@@ -34,14 +34,18 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// A message to the cluster task.
 pub(super) enum ClusterCommand {
     Input(Input),
-    ForwardedProposal(NodeId, ringwood_node::Propose, oneshot::Sender<Proposed>),
-    JoinRequest(ringwood_node::Join, oneshot::Sender<Joined>),
+    ForwardedProposal(
+        NodeId,
+        ringwood_node::ProposeRequest,
+        oneshot::Sender<ProposeResponse>,
+    ),
+    JoinRequest(ringwood_node::JoinRequest, oneshot::Sender<JoinResponse>),
     Propose {
         command: Command,
         within: Duration,
         answer: oneshot::Sender<Option<Outcome>>,
     },
-    ReportRequest(oneshot::Sender<Report>),
+    ReportRequest(oneshot::Sender<NodeReport>),
     Inspect(Box<dyn FnOnce(&Cluster) + Send>),
 }
 
@@ -53,7 +57,7 @@ pub(super) struct ClusterTask {
     /// Cloned into spawned tasks, so that they can send their results back.
     pub(super) sender: mpsc::UnboundedSender<ClusterCommand>,
     pub(super) applier: Arc<TopologyApplier>,
-    pub(super) stopped: watch::Sender<Option<Stopped>>,
+    pub(super) stopped: watch::Sender<Option<StopReason>>,
     /// The origin of the [`Time`] values that the state machine uses.
     pub(super) started: Instant,
     pub(super) waiting: PendingReplies,
@@ -63,8 +67,8 @@ pub(super) struct ClusterTask {
 #[derive(Default)]
 pub(super) struct PendingReplies {
     last: u64,
-    proposed: HashMap<u64, oneshot::Sender<Proposed>>,
-    joined: HashMap<u64, oneshot::Sender<Joined>>,
+    proposed: HashMap<u64, oneshot::Sender<ProposeResponse>>,
+    joined: HashMap<u64, oneshot::Sender<JoinResponse>>,
     decided: HashMap<u64, oneshot::Sender<Option<Outcome>>>,
 }
 
@@ -106,14 +110,18 @@ impl ClusterTask {
         let input = match command {
             ClusterCommand::Input(input) => input,
             ClusterCommand::ForwardedProposal(from, propose, answer) => {
-                let ask = self.waiting.next();
-                self.waiting.proposed.insert(ask, answer);
-                Input::AskedToPropose { ask, from, propose }
+                let request = self.waiting.next();
+                self.waiting.proposed.insert(request, answer);
+                Input::ProposeRequested {
+                    request,
+                    from,
+                    propose,
+                }
             }
             ClusterCommand::JoinRequest(join, answer) => {
-                let ask = self.waiting.next();
-                self.waiting.joined.insert(ask, answer);
-                Input::AskedToJoin { ask, join }
+                let request = self.waiting.next();
+                self.waiting.joined.insert(request, answer);
+                Input::JoinRequested { request, join }
             }
             ClusterCommand::Propose {
                 command,
@@ -142,58 +150,65 @@ impl ClusterTask {
     fn execute_effects(&mut self) {
         while let Some(effect) = self.cluster.poll_effect() {
             match effect {
-                Effect::Tell { to, message } => {
+                Effect::Send { to, message } => {
                     let (kind, payload) = encode(&message);
-                    self.peers.tell(to, kind, payload);
+                    self.peers.send(to, kind, payload);
                 }
                 Effect::Propose {
                     to,
                     number,
                     propose,
-                } => self.spawn_call(to, propose, move |answer| Input::Proposed {
+                } => self.spawn_call(to, propose, move |answer| Input::ProposeReplied {
                     number,
                     answer,
                 }),
                 Effect::Join { to, number, join } => {
-                    self.spawn_call(to, join, move |answer| Input::Joined { number, answer });
+                    self.spawn_call(to, join, move |answer| Input::JoinReplied {
+                        number,
+                        answer,
+                    });
                 }
                 // Send errors are ignored here and below: the caller may have stopped waiting.
-                Effect::AnswerProposed { ask, answer } => {
-                    let asked = self.waiting.proposed.remove(&ask);
+                Effect::ReplyToPropose { request, answer } => {
+                    let asked = self.waiting.proposed.remove(&request);
                     let _ = asked.map(|asked| asked.send(answer));
                 }
-                Effect::AnswerJoined { ask, answer } => {
-                    let asked = self.waiting.joined.remove(&ask);
+                Effect::ReplyToJoin { request, answer } => {
+                    let asked = self.waiting.joined.remove(&request);
                     let _ = asked.map(|asked| asked.send(answer));
                 }
-                Effect::Decided { tag, outcome } => {
+                Effect::ProposalEnded { tag, outcome } => {
                     let asked = self.waiting.decided.remove(&tag);
                     let _ = asked.map(|asked| asked.send(outcome));
                 }
-                Effect::Page {
+                Effect::PullChunk {
                     partition,
                     number,
                     source,
                     path,
                 } => self.page(partition, number, source, path),
-                Effect::AskWords { to, number, ask } => self.request_status(to, number, ask),
-                Effect::HandOver { number, pile } => self.hand_over(number, pile),
-                Effect::Audit { partition, after } => self.scrub(partition, after),
+                Effect::RequestStatus {
+                    to,
+                    number,
+                    request,
+                } => self.request_status(to, number, request),
+                Effect::DeliverHints { number, queue } => self.hand_over(number, queue),
+                Effect::Scrub { partition, after } => self.scrub(partition, after),
                 Effect::Purge {
                     partition,
                     stable,
                     after,
                 } => self.purge(partition, stable, after),
-                Effect::LetGo { partition } => {
+                Effect::CleanUp { partition } => {
                     let node = self.applier.node.clone();
                     self.spawn_disk_work(move || {
                         let epoch = node.view().map(|view| view.epoch());
-                        let gone = node.let_go(partition).unwrap_or_else(|error| {
+                        let gone = node.streaming().clean_up(partition).unwrap_or_else(|error| {
                             tracing::warn!(%partition, %error, "cannot delete the local data of a partition that has moved away");
                             false
                         });
                         let applied = epoch.filter(|_| gone);
-                        Input::LetGone { partition, applied }
+                        Input::CleanedUp { partition, applied }
                     });
                 }
                 Effect::Write { number, ticket } => {
@@ -206,7 +221,7 @@ impl ClusterTask {
                 }
                 Effect::Addresses => self.update_addresses(),
                 Effect::View { view, namespaces } => self.applier.submit(view, namespaces),
-                Effect::Unwell(unwell) => self.applier.node.set_health(unwell),
+                Effect::Unhealthy(unwell) => self.applier.node.placement().set_health(unwell),
                 Effect::Stopped(why) => {
                     tracing::error!(%why, "stopping this node");
                     self.stopped.send_replace(Some(why));
@@ -215,7 +230,7 @@ impl ClusterTask {
         }
     }
 
-    fn spawn_call<Q: Question + Send + Sync + 'static>(
+    fn spawn_call<Q: RpcRequest + Send + Sync + 'static>(
         &self,
         to: NodeId,
         question: Q,
@@ -226,7 +241,7 @@ impl ClusterTask {
         let (peers, sender) = (Arc::clone(&self.peers), self.sender.clone());
         tokio::spawn(async move {
             let deadline = Instant::now() + RPC_TIMEOUT;
-            let answer = peers.ask(to, &question, deadline).await;
+            let answer = peers.call(to, &question, deadline).await;
             let _ = sender.send(ClusterCommand::Input(input(answer.ok())));
         });
     }
@@ -239,14 +254,17 @@ impl ClusterTask {
         });
     }
 
-    fn request_status(&self, to: NodeId, number: u64, ask: AskWords) {
+    fn request_status(&self, to: NodeId, number: u64, request: StatusRequest) {
         if to != self.cluster.id() {
-            return self.spawn_call(to, ask, move |words| Input::Words { number, words });
+            return self.spawn_call(to, request, move |response| Input::StatusReplied {
+                number,
+                response,
+            });
         }
         let node = self.applier.node.clone();
         self.spawn_disk_work(move || {
-            let words = node.words(&ask).ok();
-            Input::Words { number, words }
+            let response = node.streaming().status(&request).ok();
+            Input::StatusReplied { number, response }
         });
     }
 
@@ -256,7 +274,7 @@ impl ClusterTask {
         let sender = self.sender.clone();
         tokio::spawn(async move {
             let result = next_page(node, &peers, partition, source, path).await;
-            let _ = sender.send(ClusterCommand::Input(Input::Paged {
+            let _ = sender.send(ClusterCommand::Input(Input::ChunkPulled {
                 partition,
                 number,
                 result,
@@ -264,29 +282,34 @@ impl ClusterTask {
         });
     }
 
-    fn hand_over(&self, number: u64, pile: Pile) {
+    fn hand_over(&self, number: u64, queue: HintQueue) {
         let (node, peers) = (self.applier.node.clone(), Arc::clone(&self.peers));
         let sender = self.sender.clone();
         tokio::spawn(async move {
-            let handed = deliver_hints(node, &peers, &sender, pile).await;
+            let handed = deliver_hints(node, &peers, &sender, queue).await;
             let handed = handed.unwrap_or_else(|handed| handed);
-            let _ = sender.send(ClusterCommand::Input(Input::Handed { number, handed }));
+            let _ = sender.send(ClusterCommand::Input(Input::HintsDelivered {
+                number,
+                result: handed,
+            }));
         });
     }
 
-    fn scrub(&self, partition: PartitionId, after: Option<KeyAt>) {
+    fn scrub(&self, partition: PartitionId, after: Option<PartitionKey>) {
         let (node, peers) = (self.applier.node.clone(), Arc::clone(&self.peers));
         let sender = self.sender.clone();
         tokio::spawn(async move {
             let result = scrub(node, &peers, partition, after).await;
-            let _ = sender.send(ClusterCommand::Input(Input::Audited(result)));
+            let _ = sender.send(ClusterCommand::Input(Input::Scrubbed(result)));
         });
     }
 
-    fn purge(&self, partition: PartitionId, stable: Stable, after: Option<KeyAt>) {
+    fn purge(&self, partition: PartitionId, stable: StableClocks, after: Option<PartitionKey>) {
         let node = self.applier.node.clone();
         self.spawn_disk_work(move || {
-            let purged = node.purge(node.now(), partition, &stable, after.as_ref());
+            let purged = node
+                .streaming()
+                .purge(node.now(), partition, &stable, after.as_ref());
             let purged = purged.inspect_err(|error| {
                 tracing::warn!(%partition, %error, "cannot purge tombstones");
             });
@@ -297,20 +320,20 @@ impl ClusterTask {
     /// Passes the members' current addresses to the RPC client.
     fn update_addresses(&self) {
         for (node, address) in self.cluster.addresses() {
-            self.peers.set(node, &address);
+            self.peers.set_address(node, &address);
         }
     }
 }
 
 fn encode(message: &ClusterMessage) -> (Kind, Vec<u8>) {
     match message {
-        ClusterMessage::Consensus(message) => {
+        ClusterMessage::Raft(message) => {
             let kind = match message.body {
                 raft::Body::Snapshot { .. } => Kind::ConsensusSnapshot,
                 _ => Kind::Consensus,
             };
             (kind, message.to_vec())
         }
-        ClusterMessage::Membership(message) => (Kind::Membership, message.to_vec()),
+        ClusterMessage::Swim(message) => (Kind::Membership, message.to_vec()),
     }
 }

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{
-    Cluster, ClusterInput as Input, Fixed, Join, Joined, Node, OpenError, Site, Stopped, Welcome,
+    BootstrapState, Cluster, ClusterInput as Input, ClusterParams, JoinRequest, JoinResponse, Node,
+    NodeInfo, OpenError, StopReason,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::Refused;
@@ -27,9 +28,9 @@ use super::Member;
 use super::cluster_task::{ClusterCommand, ClusterTask, PendingReplies};
 use super::rpc_handler::MemberRpcHandler;
 use super::topology_applier::TopologyApplier;
-use crate::auth::OpenPort;
+use crate::auth::ExposedPort;
 use crate::peer::{ConnectionError, PeerConfig, PeerListener, Peers, join_call, node_at};
-use crate::runtime::replication::Ring;
+use crate::runtime::replication::ReplicationDriver;
 
 /// How long a new node retries its join request while no member accepts or rejects it.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -70,9 +71,9 @@ impl MemberConfig {
     /// # Errors
     /// [`JoinError::OpenPort`] or [`JoinError::UnspecifiedAddress`].
     pub fn check(&self) -> Result<(), JoinError> {
-        OpenPort::Peers(self.listen).check(self.secret.is_some(), self.insecure)?;
+        ExposedPort::Peers(self.listen).check(self.secret.is_some(), self.insecure)?;
         match self.listen.ip().is_unspecified() && self.advertise.is_none() {
-            true => Err(JoinError::Everywhere(self.listen)),
+            true => Err(JoinError::UnspecifiedAddress(self.listen)),
             false => Ok(()),
         }
     }
@@ -86,14 +87,13 @@ impl MemberConfig {
 pub enum JoinError {
     /// The peer port would be reachable from other machines without a secret.
     #[error(transparent)]
-    OpenPort(#[from] OpenPort),
+    OpenPort(#[from] ExposedPort),
     /// The listen address is a wildcard, and no address is advertised.
     #[error(
         "the peer address {0} is a wildcard that other nodes cannot connect to; set a reachable \
          address with --peer-advertise HOST:PORT"
     )]
-    // rename: UnspecifiedAddress
-    Everywhere(SocketAddr),
+    UnspecifiedAddress(SocketAddr),
     /// The peer port could not be bound.
     #[error("cannot listen for other nodes on {address}")]
     Listen {
@@ -110,8 +110,7 @@ pub enum JoinError {
         "running node {0} already has this name and peer address; choose a different name and \
          address, or stop that node"
     )]
-    // rename: AlreadyRunning
-    Lives(NodeId),
+    AlreadyRunning(NodeId),
     /// The data directory is a copy of that of a running node, whose address is given.
     #[error(
         "this data directory is a copy from the node running at {0}; to add a node, use an empty \
@@ -120,8 +119,7 @@ pub enum JoinError {
     Copied(String),
     /// The handshake with a member failed, and a retry would fail too.
     #[error("the handshake with {address} failed")]
-    // rename: Handshake
-    Stranger {
+    Handshake {
         /// The member's address.
         address: String,
         /// The handshake error.
@@ -129,8 +127,7 @@ pub enum JoinError {
     },
     /// No member accepted or rejected the request in time.
     #[error("could not join the cluster within {} s; last result: {last}", JOIN_TIMEOUT.as_secs())]
-    // rename: TimedOut
-    Nobody {
+    TimedOut {
         /// The result of the last attempt.
         last: String,
     },
@@ -142,8 +139,7 @@ pub enum JoinError {
         "this data directory holds the data of a standalone node, which cannot be merged into \
          another cluster; join with an empty directory, or omit --join to start a new cluster"
     )]
-    // rename: StandaloneData
-    OwnData,
+    StandaloneData,
 }
 
 /// Returns the client address to advertise. A wildcard address is replaced by the host of the peer
@@ -176,13 +172,13 @@ async fn announce_address(
 /// A node that has bound its peer port but has not started its cluster tasks yet.
 pub struct Joining {
     listener: PeerListener,
-    site: Site,
+    site: NodeInfo,
     secret: Option<Secret>,
     /// The seed nodes.
     members: Vec<String>,
     /// Whether the node has no store yet.
     is_new: bool,
-    fixed: Option<Fixed>,
+    fixed: Option<ClusterParams>,
 }
 
 impl Joining {
@@ -198,13 +194,13 @@ impl Joining {
     ) -> Result<Self, JoinError> {
         config.check()?;
         let address = config.listen;
-        OpenPort::Peers(address).warn(config.secret.is_some());
+        ExposedPort::Peers(address).warn(config.secret.is_some());
         let listen = |source| JoinError::Listen { address, source };
         let listener = PeerListener::bind(address).await.map_err(listen)?;
         let bound = listener.address().map_err(listen)?;
         let id = NodeId::new(SystemRandom.next_u64());
         let peer_address = config.advertise.unwrap_or_else(|| bound.to_string());
-        let site = Site {
+        let site = NodeInfo {
             name: config.name.unwrap_or_else(|| format!("node-{id}")),
             client_address: client_address(clients, &peer_address),
             peer_address,
@@ -222,7 +218,7 @@ impl Joining {
         if is_new && !config.join.is_empty() {
             let start = SystemRandom.next_u64();
             let welcome = joining.request_join(&config.join, id, start).await?;
-            joining.fixed = Some(Fixed::of(welcome, start));
+            joining.fixed = Some(ClusterParams::of(welcome, start));
         }
         Ok(joining)
     }
@@ -230,16 +226,14 @@ impl Joining {
     /// Returns the cluster parameters for a new store:
     /// [`NodeConfig::joins`](ringwood_node::NodeConfig::joins).
     #[must_use]
-    // rename: cluster_params
-    pub fn fixed(&self) -> Option<Fixed> {
+    pub fn cluster_params(&self) -> Option<ClusterParams> {
         self.fixed.clone()
     }
 
     /// Returns the peer address if this node bootstraps a new cluster, which other nodes can then
     /// join.
     #[must_use]
-    // rename: bootstrap_address
-    pub fn founds(&self) -> Option<String> {
+    pub fn bootstrap_address(&self) -> Option<String> {
         let founds = self.is_new && self.members.is_empty();
         founds.then(|| self.site.peer_address.clone())
     }
@@ -249,8 +243,8 @@ impl Joining {
         members: &[String],
         id: NodeId,
         start: u64,
-    ) -> Result<Welcome, JoinError> {
-        let join = Join(self.site.as_new(id, start));
+    ) -> Result<BootstrapState, JoinError> {
+        let join = JoinRequest(self.site.to_new_node(id, start));
         let config = self.peer_config(None, None, 1);
         let until = Instant::now() + JOIN_TIMEOUT;
         let mut last = String::from("none");
@@ -262,18 +256,20 @@ impl Joining {
         while Instant::now() < until {
             let deadline = Instant::now() + RPC_TIMEOUT;
             match join_call(&address, &config, &join, deadline).await {
-                Ok(Joined::Welcome(welcome)) => return Ok(*welcome),
-                Ok(Joined::Refused(refused)) => return Err(JoinError::Refused(refused)),
-                Ok(Joined::Lives(node)) => return Err(JoinError::Lives(node)),
-                Ok(Joined::Ask(_, leader)) if leader != address => {
+                Ok(JoinResponse::Accepted(welcome)) => return Ok(*welcome),
+                Ok(JoinResponse::Refused(refused)) => return Err(JoinError::Refused(refused)),
+                Ok(JoinResponse::MemberRunning(node)) => {
+                    return Err(JoinError::AlreadyRunning(node));
+                }
+                Ok(JoinResponse::Redirect(_, leader)) if leader != address => {
                     address = leader;
                     continue;
                 }
-                Ok(Joined::NotNow | Joined::Ask(..)) => {
+                Ok(JoinResponse::RetryLater | JoinResponse::Redirect(..)) => {
                     last = format!("{address} cannot process join requests at the moment");
                 }
                 Err(source @ ConnectionError::Handshake(_)) => {
-                    return Err(JoinError::Stranger { address, source });
+                    return Err(JoinError::Handshake { address, source });
                 }
                 Err(why) => last = format!("{address}: {why}"),
             }
@@ -281,7 +277,7 @@ impl Joining {
             tracing::info!(%last, "retrying the join request");
             sleep(JOIN_RETRY_PAUSE).await;
         }
-        Err(JoinError::Nobody { last })
+        Err(JoinError::TimedOut { last })
     }
 
     fn peer_config(
@@ -314,9 +310,13 @@ impl Joining {
     ///
     /// # Panics
     /// Outside of a tokio runtime.
-    pub async fn member(self, node: &Node, driver: &Arc<Ring>) -> Result<Member, JoinError> {
+    pub async fn member(
+        self,
+        node: &Node,
+        driver: &Arc<ReplicationDriver>,
+    ) -> Result<Member, JoinError> {
         if !self.members.is_empty() && !Cluster::is_member(node)? {
-            return Err(JoinError::OwnData);
+            return Err(JoinError::StandaloneData);
         }
         let (opened, site) = (node.clone(), self.site.clone());
         let open = move || Cluster::open(&opened, site, Time::ZERO);
@@ -325,7 +325,7 @@ impl Joining {
             .await
             .expect("opening the cluster does not panic")?;
         // INVARIANT cluster-3
-        if let Some(address) = cluster.original() {
+        if let Some(address) = cluster.original_address() {
             let config = self.peer_config(None, None, 1);
             let found = timeout(PROBE_TIMEOUT, node_at(&address, &config)).await;
             if found.ok().flatten() == Some(cluster.id()) {
@@ -339,7 +339,7 @@ impl Joining {
         );
         let peers = Arc::new(Peers::new(config.clone()));
         for (node, address) in cluster.addresses() {
-            peers.set(node, &address);
+            peers.set_address(node, &address);
         }
         driver.connect(Arc::clone(&peers));
         let (sender, commands) = mpsc::unbounded_channel();
@@ -376,7 +376,7 @@ impl Joining {
                 .await
                 .is_err_and(|ended| ended.is_panic())
             {
-                stops.send_replace(Some(Stopped::Broken));
+                stops.send_replace(Some(StopReason::Broken));
             }
         });
         let (watched_peers, replaced) = (Arc::clone(&peers), sender.clone());

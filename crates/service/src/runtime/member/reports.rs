@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringwood_node::{AskReport, Report};
+use ringwood_node::{NodeReport, ReportRequest};
 use ringwood_types::NodeId;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -19,15 +19,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 impl Member {
     /// Returns the reports of the `nodes` that respond within 500 ms. `nodes` may include this
     /// node.
-    pub async fn reports(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, Report> {
+    pub async fn reports(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, NodeReport> {
         let (until, now) = (Instant::now() + REPORT_TIMEOUT, self.time());
         let mut asking = JoinSet::new();
         for &node in nodes {
             let member = self.clone();
             asking.spawn(async move {
                 let report = match node == member.node.identity().node {
-                    true => member.look(move |cluster| cluster.report(now)).await,
-                    false => member.peers.ask(node, &AskReport, until).await.ok(),
+                    true => member.inspect(move |cluster| cluster.report(now)).await,
+                    false => member.peers.call(node, &ReportRequest, until).await.ok(),
                 };
                 Some((node, report?))
             });
@@ -41,10 +41,14 @@ impl Member {
         let (mut usage_by_node, mut turn) = (BTreeMap::new(), Vec::new());
         loop {
             sleep(POLL_INTERVAL).await;
-            let Some(view) = self.node.view().filter(|_| !self.node.usage().is_empty()) else {
+            let Some(view) = self
+                .node
+                .view()
+                .filter(|_| !self.node.cluster_quotas().usage().is_empty())
+            else {
                 continue;
             };
-            let active = view.nodes().iter().filter(|node| node.state.lives());
+            let active = view.nodes().iter().filter(|node| node.state.is_active());
             let mut others: BTreeSet<_> = active.map(|node| node.id).collect();
             others.remove(&self.node.identity().node);
             if turn.is_empty() {
@@ -54,7 +58,7 @@ impl Member {
             usage_by_node.retain(|node, _| others.contains(node) && !asked.contains(node));
             let reports = self.reports(&asked).await.into_iter();
             usage_by_node.extend(reports.map(|(node, report)| (node, report.usage)));
-            self.node.share_quotas(&usage_by_node);
+            self.node.cluster_quotas().share(&usage_by_node);
         }
     }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_node::{
-    AskReport, AskWords, ClusterInput as Input, ClusterMessage, HandOver, Inquiry, Join, Node,
-    PeerRequest, Propose, Pull,
+    ClusterInput as Input, ClusterMessage, HintDelivery, JoinRequest, Node, PeerRequest,
+    ProposeRequest, PullRequest, ReportRequest, ScrubRequest, StatusRequest,
 };
 use ringwood_types::NodeId;
 use ringwood_wire::handshake::{Identity, Refusal};
@@ -16,8 +16,8 @@ use tokio::time::Instant;
 
 use super::anti_entropy::apply_hints;
 use super::cluster_task::ClusterCommand;
-use crate::peer::Owner;
-use crate::runtime::replication::Ring;
+use crate::peer::RpcHandler;
+use crate::runtime::replication::ReplicationDriver;
 
 /// Deadline for serving a replica request. The coordinator has timed out by then.
 const REPLICA_DEADLINE: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ const REPLICA_DEADLINE: Duration = Duration::from_secs(10);
 /// The [`RpcHandler`] of a cluster member.
 pub(super) struct MemberRpcHandler {
     pub(super) node: Node,
-    pub(super) driver: Arc<Ring>,
+    pub(super) driver: Arc<ReplicationDriver>,
     pub(super) commands: mpsc::UnboundedSender<ClusterCommand>,
 }
 
@@ -40,7 +40,7 @@ impl MemberRpcHandler {
     }
 }
 
-impl Owner for MemberRpcHandler {
+impl RpcHandler for MemberRpcHandler {
     /// Admits every authenticated peer. Requests from a removed node or an earlier epoch are
     /// rejected individually, with a specific reason.
     fn admit(&self, peer: &Identity) -> Result<(), Refusal> {
@@ -49,28 +49,28 @@ impl Owner for MemberRpcHandler {
             // If the cluster task has ended, the program is shutting down.
             let _ = self
                 .commands
-                .send(ClusterCommand::Input(Input::Met { node, address }));
+                .send(ClusterCommand::Input(Input::PeerAddress { node, address }));
         }
         Ok(())
     }
 
-    async fn answer(&self, from: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
+    async fn handle_request(&self, from: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
         match kind {
             Kind::Replica => {
                 let request = PeerRequest::decode(&payload).ok()?;
                 let until = Instant::now() + REPLICA_DEADLINE;
                 let reply = self.driver.serve(request, until).await;
-                Some(self.node.mark(reply).to_vec())
+                Some(self.node.replica().wrap_reply(reply).to_vec())
             }
             Kind::Propose => {
-                let propose = Propose::decode(&payload).ok()?;
+                let propose = ProposeRequest::decode(&payload).ok()?;
                 let command = |answer| ClusterCommand::ForwardedProposal(from, propose, answer);
                 Some(self.call_cluster_task(command).await?.to_vec())
             }
             // A member forwards a join request to check whether the node being replaced is still
             // running.
             Kind::Join => {
-                let join = Join::decode(&payload).ok()?;
+                let join = JoinRequest::decode(&payload).ok()?;
                 Some(
                     self.call_cluster_task(|answer| ClusterCommand::JoinRequest(join, answer))
                         .await?
@@ -78,19 +78,19 @@ impl Owner for MemberRpcHandler {
                 )
             }
             Kind::Pull => {
-                let pull = Pull::decode(&payload).ok()?;
+                let pull = PullRequest::decode(&payload).ok()?;
                 let node = self.node.clone();
-                let pulled = spawn_blocking(move || node.pull(&pull)).await;
+                let pulled = spawn_blocking(move || node.streaming().pull(&pull)).await;
                 Some(pulled.ok()?.to_vec())
             }
             Kind::Inquiry => {
-                let inquiry = Inquiry::decode(&payload).ok()?;
+                let inquiry = ScrubRequest::decode(&payload).ok()?;
                 let node = self.node.clone();
-                let testimony = spawn_blocking(move || node.testify(&inquiry)).await;
+                let testimony = spawn_blocking(move || node.scrub().respond(&inquiry)).await;
                 Some(testimony.ok()?.to_vec())
             }
             Kind::HandOver => {
-                let hints = HandOver::decode(&payload).ok()?;
+                let hints = HintDelivery::decode(&payload).ok()?;
                 Some(
                     apply_hints(&self.node, &self.commands, hints)
                         .await?
@@ -98,7 +98,7 @@ impl Owner for MemberRpcHandler {
                 )
             }
             Kind::AskReport => {
-                AskReport::decode(&payload).ok()?;
+                ReportRequest::decode(&payload).ok()?;
                 Some(
                     self.call_cluster_task(ClusterCommand::ReportRequest)
                         .await?
@@ -106,28 +106,28 @@ impl Owner for MemberRpcHandler {
                 )
             }
             Kind::Word => {
-                let ask = AskWords::decode(&payload).ok()?;
+                let ask = StatusRequest::decode(&payload).ok()?;
                 let node = self.node.clone();
-                let words = spawn_blocking(move || node.words(&ask)).await;
+                let words = spawn_blocking(move || node.streaming().status(&ask)).await;
                 Some(words.ok()?.ok()?.to_vec())
             }
             _ => None,
         }
     }
 
-    fn hear(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
+    fn handle_message(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
         let message = match kind {
             Kind::Consensus | Kind::ConsensusSnapshot => {
-                Encoded::decode(&payload).map(ClusterMessage::Consensus)
+                Encoded::decode(&payload).map(ClusterMessage::Raft)
             }
-            Kind::Membership => Encoded::decode(&payload).map(ClusterMessage::Membership),
+            Kind::Membership => Encoded::decode(&payload).map(ClusterMessage::Swim),
             _ => return,
         };
         match message {
             // If the cluster task has ended, the program is shutting down.
             Ok(message) => drop(
                 self.commands
-                    .send(ClusterCommand::Input(Input::Told { from, message })),
+                    .send(ClusterCommand::Input(Input::Received { from, message })),
             ),
             Err(cause) => {
                 tracing::warn!(%from, %kind, %cause, "dropping a malformed peer message")
@@ -135,8 +135,8 @@ impl Owner for MemberRpcHandler {
         }
     }
 
-    async fn join(&self, _: &Identity, payload: Vec<u8>) -> Option<Vec<u8>> {
-        let join = Join::decode(&payload).ok()?;
+    async fn handle_join(&self, _: &Identity, payload: Vec<u8>) -> Option<Vec<u8>> {
+        let join = JoinRequest::decode(&payload).ok()?;
         Some(
             self.call_cluster_task(|answer| ClusterCommand::JoinRequest(join, answer))
                 .await?

@@ -71,11 +71,11 @@ impl TopologyApplier {
         let Update { view, namespaces } = pending.clone();
         drop(pending);
         let applied = match &namespaces {
-            Some(all) => self.node.set_namespaces(all),
+            Some(all) => self.node.namespace_admin().adopt(all),
             None => Ok(()),
         };
         let applied = applied.and_then(|()| match &view {
-            Some(view) => self.node.set_view(Arc::clone(view)),
+            Some(view) => self.node.placement().set_view(Arc::clone(view)),
             None => Ok(()),
         });
         if let Err(error) = applied {

@@ -10,20 +10,20 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use ringwood_node::{Coordinate, Effect, PeerReply, PeerRequest, Serving, Tag, Work};
-use ringwood_protocol::quorum::Standing;
+use ringwood_node::{Coordinator, Effect, OpClass, PeerReply, PeerRequest, ReplicaExecution, Tag};
+use ringwood_protocol::quorum::ReplicaTargets;
 use ringwood_types::{Epoch, NodeId, PartitionId};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
-use super::Ring;
+use super::ReplicationDriver;
 
 /// Estimated memory of a coordinator in bytes, excluding the values that it holds.
 const COORDINATOR_OVERHEAD: usize = 4 << 10;
 /// Interval at which a coordinator checks whether this node has applied a newer epoch.
 const EPOCH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-impl Ring {
+impl ReplicationDriver {
     /// Runs `coordinator` and returns its outcome.
     ///
     /// Writes to slow replicas and read repair continue in the background until `until` at the
@@ -33,7 +33,7 @@ impl Ring {
     /// If the coordinator finishes without an outcome, which is a bug.
     pub async fn drive<C>(self: &Arc<Self>, coordinator: C, until: Instant) -> C::Outcome
     where
-        C: Coordinate + Send + 'static,
+        C: Coordinator + Send + 'static,
     {
         let mut guard = DetachOnDrop(Some(Running {
             driver: Arc::clone(self),
@@ -50,9 +50,9 @@ impl Ring {
 }
 
 /// Moves the coordinator to the background when the request's future completes or is dropped.
-struct DetachOnDrop<C: Coordinate + Send + 'static>(Option<Running<C>>);
+struct DetachOnDrop<C: Coordinator + Send + 'static>(Option<Running<C>>);
 
-impl<C: Coordinate + Send + 'static> Drop for DetachOnDrop<C> {
+impl<C: Coordinator + Send + 'static> Drop for DetachOnDrop<C> {
     fn drop(&mut self) {
         // Do nothing while unwinding, because a second panic would abort the process.
         if let Some(running) = self.0.take().filter(|_| !std::thread::panicking()) {
@@ -63,7 +63,7 @@ impl<C: Coordinate + Send + 'static> Drop for DetachOnDrop<C> {
 
 /// A running coordinator with its outstanding requests and timer.
 struct Running<C> {
-    driver: Arc<Ring>,
+    driver: Arc<ReplicationDriver>,
     coordinator: C,
     /// The deadline of all work, including background work.
     until: Instant,
@@ -77,7 +77,7 @@ struct Running<C> {
 /// An outstanding replica request or wait for an epoch.
 struct Pending {
     /// The replica and the class of the operation. `None` for a wait for an epoch.
-    replica: Option<(NodeId, Work)>,
+    replica: Option<(NodeId, OpClass)>,
     /// Whether a deadline of the coordinator has passed without this reply.
     is_overdue: bool,
     answer: Pin<Box<dyn Future<Output = Event> + Send>>,
@@ -86,10 +86,10 @@ struct Pending {
 /// The completion of a [`Pending`] operation.
 enum Event {
     Reply(Tag, PeerReply),
-    Renewed(PartitionId, Standing),
+    Renewed(PartitionId, ReplicaTargets),
 }
 
-impl<C: Coordinate + Send + 'static> Running<C> {
+impl<C: Coordinator + Send + 'static> Running<C> {
     /// Runs until the coordinator produces an outcome. Returns `None` if it has finished or timed
     /// out.
     async fn next_outcome(&mut self) -> Option<C::Outcome> {
@@ -105,9 +105,9 @@ impl<C: Coordinate + Send + 'static> Running<C> {
             let event = poll_fn(|context| self.poll_next(context, deadline)).await;
             let now = self.driver.time(Instant::now());
             match event {
-                Some(Event::Reply(tag, reply)) => self.coordinator.told(now, tag, reply),
+                Some(Event::Reply(tag, reply)) => self.coordinator.on_reply(now, tag, reply),
                 Some(Event::Renewed(partition, standing)) => {
-                    self.coordinator.renewed(now, partition, standing);
+                    self.coordinator.on_renewed(now, partition, standing);
                 }
                 None => {
                     self.mark_overdue();
@@ -120,7 +120,7 @@ impl<C: Coordinate + Send + 'static> Running<C> {
     fn execute_effects(&mut self) -> Option<C::Outcome> {
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
-                Effect::Ask { to, tag, request } => self.ask(to, tag, request),
+                Effect::Send { to, tag, request } => self.ask(to, tag, request),
                 Effect::Renew { partition, epoch } => self.renew(partition, epoch),
                 Effect::Reply(outcome) => {
                     self.is_answered = true;
@@ -142,7 +142,7 @@ impl<C: Coordinate + Send + 'static> Running<C> {
             if let Poll::Ready(event) = self.pending[index].answer.as_mut().poll(context) {
                 let pending = self.pending.swap_remove(index);
                 if let Some((node, work)) = pending.replica.filter(|_| !pending.is_overdue) {
-                    self.driver.node.set_slow(node, work, false);
+                    self.driver.node.placement().set_slow(node, work, false);
                 }
                 return Poll::Ready(Some(event));
             }
@@ -176,17 +176,17 @@ impl<C: Coordinate + Send + 'static> Running<C> {
 
     fn ask(&mut self, to: NodeId, tag: Tag, request: PeerRequest) {
         let (driver, until) = (Arc::clone(&self.driver), self.until);
-        let replica = Some((to, tag.work()));
+        let replica = Some((to, tag.op_class()));
         if to != driver.node.identity().node {
             self.wait_for(replica, async move {
                 Event::Reply(tag, driver.ask(to, &request, until).await)
             });
             return;
         }
-        match driver.node.serve(driver.node.now(), request) {
-            Serving::Reply(reply) => {
+        match driver.node.replica().serve(driver.node.now(), request) {
+            ReplicaExecution::Reply(reply) => {
                 let now = driver.time(Instant::now());
-                self.coordinator.told(now, tag, reply);
+                self.coordinator.on_reply(now, tag, reply);
             }
             serving => self.wait_for(replica, async move {
                 Event::Reply(tag, driver.await_reply(serving, until).await)
@@ -196,7 +196,7 @@ impl<C: Coordinate + Send + 'static> Running<C> {
 
     fn wait_for(
         &mut self,
-        replica: Option<(NodeId, Work)>,
+        replica: Option<(NodeId, OpClass)>,
         answer: impl Future<Output = Event> + Send + 'static,
     ) {
         self.pending.push(Pending {
@@ -211,7 +211,7 @@ impl<C: Coordinate + Send + 'static> Running<C> {
         let node = self.driver.node.clone();
         self.wait_for(None, async move {
             loop {
-                match node.standing(partition) {
+                match node.placement().targets(partition) {
                     Some(standing) if standing.replicas().epoch() >= epoch => {
                         return Event::Renewed(partition, standing);
                     }
@@ -225,7 +225,7 @@ impl<C: Coordinate + Send + 'static> Running<C> {
     fn detach(mut self) {
         if !self.is_answered {
             let now = self.driver.time(Instant::now());
-            self.coordinator.abandoned(now);
+            self.coordinator.on_abandoned(now);
         }
         self.execute_effects();
         if self.coordinator.next_deadline().is_none() && self.is_finished() {

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::Slice;
-use ringwood_protocol::quorum::Standing;
+use ringwood_protocol::quorum::ReplicaTargets;
 use ringwood_types::{Hlc, PartitionId};
 
 use crate::error::NodeError;
-use crate::eventual::coordinator::{KeyOp, Replicated, Writes};
+use crate::eventual::coordinator::{KeyOp, PreparedKeyOp, Writes};
 use crate::eventual::replica::Payload;
 use crate::namespace::Namespace;
 use crate::node::Node;
@@ -25,8 +25,7 @@ use crate::validate::{BatchPlan, ItemResult, ResponseBudget, Validator};
 /// A validated batch for the replicas of its keys. Nothing has been sent yet.
 #[derive(Debug)]
 #[must_use = "the request is not answered yet"]
-// rename: PreparedBatch
-pub struct ReplicatedBatch {
+pub struct PreparedBatch {
     node: Node,
     namespace: Arc<Namespace>,
     consistency: Consistency,
@@ -72,7 +71,7 @@ pub(super) enum PartOp {
     },
 }
 
-impl ReplicatedBatch {
+impl PreparedBatch {
     /// Validates a batch and splits it into parts. Returns `None` if validation needs more than
     /// `tier`.
     pub(crate) fn new(
@@ -188,7 +187,7 @@ impl ReplicatedBatch {
     }
 
     /// Returns the key operation that executes a part.
-    pub(super) fn key_op(&self, part: &Part, targets: Standing) -> Replicated {
+    pub(super) fn key_op(&self, part: &Part, targets: ReplicaTargets) -> PreparedKeyOp {
         let op = match &part.op {
             PartOp::Get { key, .. } => KeyOp::Read(key.clone()),
             PartOp::MultiValue { key, change, .. } => KeyOp::MultiValue {
@@ -212,7 +211,7 @@ impl ReplicatedBatch {
             }
         };
         let location = (Arc::clone(&self.namespace), part.partition);
-        Replicated::new(self.node.clone(), targets, location, self.consistency, op)
+        PreparedKeyOp::new(self.node.clone(), targets, location, self.consistency, op)
     }
 
     pub(super) fn record_key_result(&mut self, item: usize, reply: Result<Reply, NodeError>) {

@@ -8,19 +8,19 @@ use ringwood_protocol::quorum::{Failure, Nodes, read, write};
 use ringwood_types::{ContextToken, Kind, NodeId, Object, RecordError, Version};
 
 use super::Context;
-use crate::error::{NodeError, Outcome, ReplicasError, ReplicasWhy};
-use crate::eventual::coordinator::{KeyState, ReadOf, WriteOf, Writes};
-use crate::eventual::replica::{Found, Payload};
-use crate::replica_acks::Answered;
+use crate::error::{NodeError, Outcome, QuorumError, QuorumFailure};
+use crate::eventual::coordinator::{KeyState, QuorumRead, QuorumWrite, Writes};
+use crate::eventual::replica::{Payload, ReplicaRecord};
+use crate::replica_acks::ReplicaAcks;
 use crate::request::siblings::entries;
 use crate::request::{KeyReply, Reply, context_token};
-use crate::storage::{Entry, in_group};
+use crate::storage::{Entry, group_versions};
 
 impl Context {
     /// Builds the reply to a read.
     pub(super) fn read_reply(
         &self,
-        read: &ReadOf,
+        read: &QuorumRead,
         outcome: read::Outcome<KeyState>,
     ) -> Result<Reply, NodeError> {
         match outcome {
@@ -37,7 +37,7 @@ impl Context {
                 Ok(Reply::Key(reply))
             }
             read::Outcome::Refused { why, answered, .. } => {
-                let why = ReplicasWhy::Read(why);
+                let why = QuorumFailure::Read(why);
                 Err(self.error(why, Outcome::NotApplied, answered, read.failures()))
             }
         }
@@ -48,8 +48,8 @@ impl Context {
     fn entry(
         &self,
         version: Version,
-        found: &Found,
-        answered: Answered,
+        found: &ReplicaRecord,
+        answered: ReplicaAcks,
     ) -> Result<KeyReply, NodeError> {
         let (namespace, partition) = (self.namespace.id(), self.partition);
         let is_expired = found
@@ -70,7 +70,7 @@ impl Context {
         })
     }
 
-    fn siblings(&self, key: &Bytes, object: &Object, answered: &Answered) -> KeyReply {
+    fn siblings(&self, key: &Bytes, object: &Object, answered: &ReplicaAcks) -> KeyReply {
         let (node, location) = (&self.node, (&*self.namespace, self.partition));
         let secret = &node.identity().secret;
         let (context, mut entries) = entries(secret, location, key, object, node.now());
@@ -103,7 +103,7 @@ impl Context {
         version: Version,
         object: &Bytes,
         counter_before: Option<&Object>,
-        answered: Answered,
+        answered: ReplicaAcks,
     ) -> Result<KeyReply, NodeError> {
         let partition = self.partition;
         let damaged = |cause| NodeError::DamagedRecord { partition, cause };
@@ -137,7 +137,7 @@ impl Context {
     /// Builds the reply to a write.
     pub(super) fn write_reply(
         &self,
-        write: &WriteOf,
+        write: &QuorumWrite,
         counter_before: Option<&Object>,
         outcome: write::Outcome,
     ) -> Result<Reply, NodeError> {
@@ -158,7 +158,7 @@ impl Context {
                             self.multi_value_reply(key, version, object, counter_before, answered)?,
                         ),
                         Writes::Group(writes) => {
-                            let writes = writes.iter().zip(in_group(version, writes.len()));
+                            let writes = writes.iter().zip(group_versions(version, writes.len()));
                             let replies =
                                 writes.map(|((_, payload), version)| Ok(reply(payload, version)));
                             Reply::Batch(replies.collect())
@@ -171,7 +171,7 @@ impl Context {
                 }
             };
         self.node.shared.counters.writes_failed.add(1);
-        Err(self.error(ReplicasWhy::Write(why), outcome, copies, write.failures()))
+        Err(self.error(QuorumFailure::Write(why), outcome, copies, write.failures()))
     }
 
     /// Warns about a key that approaches the sibling limit. The warnings back off exponentially.
@@ -189,17 +189,17 @@ impl Context {
         }
     }
 
-    fn acks(&self, nodes: Nodes) -> Answered {
+    fn acks(&self, nodes: Nodes) -> ReplicaAcks {
         let names = nodes
             .as_slice()
             .iter()
             .map(|&id| self.node.placement().name_of(id));
-        Answered::new(names.collect(), self.replica_count)
+        ReplicaAcks::new(names.collect(), self.replica_count)
     }
 
     fn error(
         &self,
-        why: ReplicasWhy,
+        why: QuorumFailure,
         outcome: Outcome,
         answered: usize,
         failures: impl Iterator<Item = (NodeId, Failure)>,
@@ -224,7 +224,7 @@ impl Context {
         let failures =
             failures.map(|(node, failure)| (self.node.placement().name_of(node), failure));
         self.node.shared.counters.quorum_failures.add(why);
-        NodeError::Replicas(Box::new(ReplicasError {
+        NodeError::Replicas(Box::new(QuorumError {
             why,
             outcome,
             answered,

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use ringwood_protocol::quorum::read::Why;
-use ringwood_protocol::quorum::{Failure, Level, Members, ReadQuorum, Standing};
+use ringwood_protocol::quorum::read::ReadFailure;
+use ringwood_protocol::quorum::{Failure, Level, Members, ReadQuorum, ReplicaTargets};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 /// The partitions of a range and the replicas chosen to read each one.
@@ -20,7 +20,7 @@ pub(super) struct Cover {
 #[derive(Debug)]
 struct Part {
     partition: PartitionId,
-    targets: Standing,
+    targets: ReplicaTargets,
     /// The number of replicas that must be read.
     needed: usize,
     /// The replicas that are being read.
@@ -35,12 +35,11 @@ struct Part {
 
 /// A partition that a scan cannot read at the requested consistency level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: CoverageGap
-pub struct Gap {
+pub struct CoverageGap {
     /// The partition.
     pub partition: PartitionId,
     /// The reason.
-    pub why: Why,
+    pub why: ReadFailure,
     /// The number of replicas that answered.
     pub answered: usize,
     /// The number of replicas required.
@@ -53,13 +52,17 @@ pub(super) enum Shortfall {
     /// The scan needs this partition's replica set for at least this epoch.
     Epoch(PartitionId, Epoch),
     /// Too few replicas are available.
-    Readers(Gap),
+    Readers(CoverageGap),
 }
 
 impl Part {
-    fn new(partition: PartitionId, targets: Standing, level: Level) -> Result<Self, Gap> {
+    fn new(
+        partition: PartitionId,
+        targets: ReplicaTargets,
+        level: Level,
+    ) -> Result<Self, CoverageGap> {
         let up = targets.readers().len();
-        let gap = |why, needed| Gap {
+        let gap = |why, needed| CoverageGap {
             partition,
             why,
             answered: 0,
@@ -67,10 +70,10 @@ impl Part {
         };
         let needed = match ReadQuorum::of(targets.replicas(), level) {
             Ok(quorum) => quorum.answers(),
-            Err(impossible) => return Err(gap(Why::Impossible(impossible), 0)),
+            Err(impossible) => return Err(gap(ReadFailure::Impossible(impossible), 0)),
         };
         if up < needed {
-            return Err(gap(Why::TooFewUp(up), needed));
+            return Err(gap(ReadFailure::TooFewUp(up), needed));
         }
         Ok(Self {
             partition,
@@ -120,7 +123,11 @@ impl Cover {
     ///
     /// # Errors
     /// [`CoverageGap`] if too few replicas are up to read it at the level.
-    pub(super) fn add(&mut self, partition: PartitionId, targets: Standing) -> Result<(), Gap> {
+    pub(super) fn add(
+        &mut self,
+        partition: PartitionId,
+        targets: ReplicaTargets,
+    ) -> Result<(), CoverageGap> {
         debug_assert!(
             self.parts
                 .last()
@@ -177,16 +184,16 @@ impl Cover {
         let part = self.parts.iter().find(|part| part.is_uncovered())?;
         Some(match part.fenced {
             Some(epoch) => Shortfall::Epoch(part.partition, epoch),
-            None => Shortfall::Readers(self.gap(part.partition, Why::TooFewAnswered)),
+            None => Shortfall::Readers(self.gap(part.partition, ReadFailure::TooFewAnswered)),
         })
     }
 
     /// Describes a partition that cannot be read.
-    pub(super) fn gap(&self, partition: PartitionId, why: Why) -> Gap {
+    pub(super) fn gap(&self, partition: PartitionId, why: ReadFailure) -> CoverageGap {
         let part = &self.parts[self
             .index(partition)
             .expect("the partition is in the range")];
-        Gap {
+        CoverageGap {
             partition,
             why,
             answered: part.reading.len(),
@@ -210,7 +217,7 @@ impl Cover {
         let part = &mut self.parts[at];
         if let Some(index) = part.index(node) {
             part.reading.remove(index);
-            match why == Failure::Silent && !part.timed_out.contains(index) {
+            match why == Failure::NoResponse && !part.timed_out.contains(index) {
                 true => part.timed_out.insert(index),
                 false => part.failed.insert(index),
             }
@@ -224,7 +231,11 @@ impl Cover {
     ///
     /// # Errors
     /// The same as [`add`](Self::add).
-    pub(super) fn renew(&mut self, partition: PartitionId, targets: Standing) -> Result<(), Gap> {
+    pub(super) fn renew(
+        &mut self,
+        partition: PartitionId,
+        targets: ReplicaTargets,
+    ) -> Result<(), CoverageGap> {
         if let Some(at) = self.index(partition) {
             self.parts[at] = Part::new(partition, targets, self.level)?;
         }

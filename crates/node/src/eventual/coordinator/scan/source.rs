@@ -11,7 +11,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Attempt, Failure};
 use ringwood_types::{NodeId, PartitionId};
 
-use super::{RangePage, ScanOf};
+use super::{QuorumScan, RangeQuery};
 use crate::eventual::coordinator::{Effect, KeyState, RequestKind, Tag};
 use crate::eventual::replica::{PeerRequest, RangePart, RangeRequest};
 
@@ -48,7 +48,7 @@ impl Source {
     }
 }
 
-impl ScanOf {
+impl QuorumScan {
     /// Sends a request to every source that has an empty buffer and no request in flight.
     pub(super) fn refill_sources(&mut self, now: Time) {
         for index in 0..self.sources.len() {
@@ -87,7 +87,7 @@ impl ScanOf {
             len_max: u32::try_from(len_max).unwrap_or(u32::MAX),
         });
         let tag = Tag::new(source.node, self.attempt, RequestKind::Range);
-        self.effects.push_back(Effect::Ask {
+        self.effects.push_back(Effect::Send {
             to: source.node,
             tag,
             request,
@@ -140,7 +140,7 @@ impl ScanOf {
     /// Returns whether the keys are in order, in range and past the last merged key. Responses from
     /// peers are not trusted.
     fn is_valid(&self, part: &RangePart) -> bool {
-        let RangePage {
+        let RangeQuery {
             lower,
             upper,
             reverse,
@@ -196,7 +196,7 @@ impl ScanOf {
                 continue;
             };
             match self.cover.can_replace(partitions) {
-                true => self.remove_source(index, Failure::Silent),
+                true => self.remove_source(index, Failure::NoResponse),
                 false => in_flight.timeout_at = self.page.deadline,
             }
         }

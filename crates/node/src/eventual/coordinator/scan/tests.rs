@@ -17,7 +17,7 @@ const REPLICAS: u64 = 3;
 const NOW: UnixMillis = 1000;
 
 /// The data of one node: a record and its expiry time for each key.
-type Held = BTreeMap<Bytes, Found>;
+type Held = BTreeMap<Bytes, ReplicaRecord>;
 
 /// A cluster in which every write is stored on at least two of three replicas.
 struct Cluster {
@@ -55,7 +55,7 @@ const PUT: Written = Written {
 };
 
 impl Written {
-    fn found(self) -> Found {
+    fn found(self) -> ReplicaRecord {
         let version = Version {
             time: Hlc::at(self.time),
             dot: Dot {
@@ -68,7 +68,7 @@ impl Written {
             content_type: "",
             value: &self.time.to_le_bytes(),
         };
-        Found {
+        ReplicaRecord {
             record: match self.is_delete {
                 true => Record::tombstone(version).to_vec().into(),
                 false => record.to_vec().into(),
@@ -99,11 +99,11 @@ impl Cluster {
         (first..first + REPLICAS).map(node).collect()
     }
 
-    fn standing(&self, partition: PartitionId, epoch: Epoch) -> Standing {
-        let replicas = self.replicas(partition).into_iter().map(Replica::whole);
+    fn standing(&self, partition: PartitionId, epoch: Epoch) -> ReplicaTargets {
+        let replicas = self.replicas(partition).into_iter().map(Replica::in_sync);
         let replicas: Vec<_> = replicas.collect();
         let set = ReplicaSet::new(epoch, Stage::Settled, &replicas).unwrap();
-        Standing::new(set, |_| Health::Healthy)
+        ReplicaTargets::new(set, |_| Health::Healthy)
     }
 
     fn write(&mut self, key: &Bytes, written: Written, left_out: Option<usize>) {
@@ -150,13 +150,13 @@ impl Cluster {
         PeerReply::Range(part)
     }
 
-    fn page(&self, limit: usize, reverse: bool, after: Option<Bytes>) -> RangePage {
+    fn page(&self, limit: usize, reverse: bool, after: Option<Bytes>) -> RangeQuery {
         let behind = |last: Bytes| [&last, &b"\0"[..]].concat().into();
         let (lower, upper) = match reverse {
             true => (Bytes::new(), after),
             false => (after.map(behind).unwrap_or_default(), None),
         };
-        RangePage {
+        RangeQuery {
             me: node(0),
             namespace: NamespaceId::new(1),
             ring: self.ring,
@@ -173,23 +173,31 @@ impl Cluster {
         }
     }
 
-    fn begin(&self, page: RangePage) -> ScanOf {
+    fn begin(&self, page: RangeQuery) -> QuorumScan {
         let partitions = self.ring.partitions().iter();
         let standing =
             partitions.map(|partition| (partition, self.standing(partition, self.known)));
-        ScanOf::new(page, standing, Time::ZERO)
+        QuorumScan::new(page, standing, Time::ZERO)
     }
 
     /// Answers requests, in the order given by `choices`, until the scan completes.
-    fn run(&mut self, mut scan: ScanOf, choices: &mut impl Iterator<Item = usize>) -> RangeOutcome {
+    fn run(
+        &mut self,
+        mut scan: QuorumScan,
+        choices: &mut impl Iterator<Item = usize>,
+    ) -> RangeOutcome {
         let mut questions = Vec::new();
         loop {
             while let Some(effect) = scan.poll_effect() {
                 match effect {
-                    Effect::Ask { to, tag, request } => questions.push((to, tag, request)),
+                    Effect::Send { to, tag, request } => questions.push((to, tag, request)),
                     Effect::Renew { partition, epoch } => {
                         assert!(epoch <= self.epoch);
-                        scan.renewed(Time::ZERO, partition, self.standing(partition, self.epoch));
+                        scan.on_renewed(
+                            Time::ZERO,
+                            partition,
+                            self.standing(partition, self.epoch),
+                        );
                     }
                     Effect::Reply(outcome) => return outcome,
                 }
@@ -200,7 +208,7 @@ impl Cluster {
                 panic!("{request:?}")
             };
             let reply = self.answer(to, &request, 1 + choices.next().unwrap() % 9);
-            scan.told(Time::ZERO, tag, reply);
+            scan.on_reply(Time::ZERO, tag, reply);
         }
     }
 }
@@ -264,7 +272,7 @@ fn scan_uses_few_sources_and_prefers_this_node() {
         cluster.write(&key(number), PUT, None);
     }
     let mut scan = cluster.begin(cluster.page(60, false, None));
-    let Some(Effect::Ask { to, .. }) = scan.poll_effect() else {
+    let Some(Effect::Send { to, .. }) = scan.poll_effect() else {
         panic!("it asks")
     };
     assert_eq!(to, node(0));
@@ -283,7 +291,7 @@ fn uncovered_partition_fails_the_scan() {
     };
     assert_eq!(
         (gap.why, gap.answered, gap.needed),
-        (Why::TooFewAnswered, 0, 2),
+        (ReadFailure::TooFewAnswered, 0, 2),
         "the third has not answered yet"
     );
     let of_it = cluster.replicas(gap.partition);
@@ -300,13 +308,13 @@ fn with_silence(cluster: &mut Cluster, silent: NodeId) -> Option<Duration> {
         let mut told = false;
         while let Some(effect) = scan.poll_effect() {
             match effect {
-                Effect::Ask { to, .. } if to == silent && !was_silent => was_silent = true,
-                Effect::Ask { to, tag, request } => {
+                Effect::Send { to, .. } if to == silent && !was_silent => was_silent = true,
+                Effect::Send { to, tag, request } => {
                     let PeerRequest::Range(request) = request else {
                         panic!("{request:?}")
                     };
                     let reply = cluster.answer(to, &request, 99);
-                    scan.told(now, tag, reply);
+                    scan.on_reply(now, tag, reply);
                     told = true;
                 }
                 Effect::Reply(RangeOutcome::Page { keys, up_to }) => {
@@ -352,7 +360,7 @@ fn invalid_responses_are_not_merged() {
     let mut cluster = Cluster::new();
     (0..60).for_each(|number| cluster.write(&key(number), PUT, None));
     let mut scan = cluster.begin(cluster.page(60, false, None));
-    let Some(Effect::Ask { tag, .. }) = scan.poll_effect() else {
+    let Some(Effect::Send { tag, .. }) = scan.poll_effect() else {
         panic!("it asks")
     };
     let keys = |numbers: &[u8]| {
@@ -363,7 +371,7 @@ fn invalid_responses_are_not_merged() {
         keys: keys(&[2, 1]),
         ..RangePart::default()
     };
-    scan.told(Time::ZERO, tag, PeerReply::Range(unsorted));
+    scan.on_reply(Time::ZERO, tag, PeerReply::Range(unsorted));
     assert_eq!(
         scan.failures().collect::<Vec<_>>(),
         [(node(0), Failure::Refused)]
@@ -387,7 +395,7 @@ fn keys_missing_at_the_deadline_appear_on_the_next_page() {
         let mut replies = Vec::new();
         while let Some(effect) = scan.poll_effect() {
             match effect {
-                Effect::Ask { to, tag, request } => {
+                Effect::Send { to, tag, request } => {
                     let PeerRequest::Range(request) = request else {
                         panic!("{request:?}")
                     };
@@ -409,7 +417,7 @@ fn keys_missing_at_the_deadline_appear_on_the_next_page() {
             scan.wake(deadline);
         }
         for (tag, reply) in replies {
-            scan.told(Time::ZERO, tag, reply);
+            scan.on_reply(Time::ZERO, tag, reply);
         }
     }
 }

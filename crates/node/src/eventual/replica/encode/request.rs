@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_types::{Epoch, Hlc, NamespaceId, Object, Sibling, Version};
-use ringwood_wire::{Encoded, Kind, Question, Reader, Writer};
+use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer};
 
 use super::{read_bytes, read_key, rest};
 use crate::eventual::replica::message::{
-    GroupRequest, Keep, KeyRequest, Marked, Payload, PeerRequest, RangeRequest, ReplicaRequest,
-    WriteGroup,
+    GroupRequest, KeyRequest, Payload, PeerRequest, RangeRequest, ReplicaRequest, ReplyEnvelope,
+    StoreHint, WriteGroup,
 };
 use crate::storage::Draft;
 use crate::validate::check_content_type;
@@ -16,8 +16,8 @@ use crate::validate::check_content_type;
 /// The minimum encoded size of a write in a group: key length, one key byte and the delete flag.
 const WRITE_LEN_MIN: usize = 6;
 
-impl Question for PeerRequest {
-    type Answer = Marked;
+impl RpcRequest for PeerRequest {
+    type Answer = ReplyEnvelope;
     const KIND: Kind = Kind::Replica;
     const ANSWER: Kind = Kind::ReplicaReply;
 }
@@ -37,7 +37,7 @@ impl Encoded for PeerRequest {
                 });
                 request.write(to);
             }
-            Self::Keep(keep) => {
+            Self::StoreHint(keep) => {
                 to.u8(9);
                 keep.target.write(to);
                 keep.partition.write(to);
@@ -52,7 +52,7 @@ impl Encoded for PeerRequest {
             tag @ (1..=4 | 10) => KeyRequest::read(tag, from).map(Self::Key),
             6 => RangeRequest::read(from).map(Self::Range),
             tag @ 7..=8 => GroupRequest::read(tag, from).map(Self::Group),
-            9 => Some(Self::Keep(Keep {
+            9 => Some(Self::StoreHint(StoreHint {
                 target: Encoded::read(from)?,
                 partition: Encoded::read(from)?,
                 minter: Encoded::read(from)?,
@@ -95,7 +95,7 @@ impl KeyRequest {
                 to.put(record);
             }
             ReplicaRequest::MintSibling(draft) => {
-                to.bool(draft.takes_held);
+                to.bool(draft.replaces_all);
                 to.bool(draft.id.is_some());
                 if let Some(id) = draft.id {
                     to.u128(id);
@@ -126,7 +126,7 @@ impl KeyRequest {
                     record: rest(from),
                 },
                 10 => ReplicaRequest::MintSibling(Box::new(Draft {
-                    takes_held: from.bool()?,
+                    replaces_all: from.bool()?,
                     id: match from.bool()? {
                         true => Some(from.u128()?),
                         false => None,

@@ -6,13 +6,13 @@ use ringwood_types::{Epoch, Hlc, Version};
 use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 
 use super::{read_bytes, read_key, rest};
-use crate::eventual::replica::message::{Found, Marked, PeerReply, RangePart};
+use crate::eventual::replica::message::{PeerReply, RangePart, ReplicaRecord, ReplyEnvelope};
 
 /// The minimum encoded size of a key in a range: key length, one key byte, the expiry flag and the
 /// record length.
 const KEY_LEN_MIN: usize = 10;
 
-encoded_fields!(Marked { mark, reply });
+encoded_fields!(ReplyEnvelope { mark, reply });
 
 impl Encoded for PeerReply {
     fn write(&self, to: &mut Writer) {
@@ -32,7 +32,7 @@ impl Encoded for PeerReply {
                 time.write(to);
             }
             Self::Found(None) => to.u8(4),
-            Self::Found(Some(Found { record, deadline })) => {
+            Self::Found(Some(ReplicaRecord { record, deadline })) => {
                 to.u8(5);
                 deadline.write(to);
                 to.put(record);
@@ -45,7 +45,7 @@ impl Encoded for PeerReply {
                 to.u8(7);
                 part.write(to);
             }
-            Self::Kept => to.u8(8),
+            Self::HintStored => to.u8(8),
         }
     }
 
@@ -55,13 +55,13 @@ impl Encoded for PeerReply {
             2 => Self::Stored(Answer::Held),
             3 => Self::Stored(Answer::Older(Hlc::read(from)?)),
             4 => Self::Found(None),
-            5 => Self::Found(Some(Found {
+            5 => Self::Found(Some(ReplicaRecord {
                 deadline: Encoded::read(from)?,
                 record: rest(from),
             })),
             6 => Self::Failed(read_failure(from)?),
             7 => Self::Range(RangePart::read(from)?),
-            8 => Self::Kept,
+            8 => Self::HintStored,
             9 => Self::MintedSibling {
                 version: Version::read(from)?,
                 object: rest(from),
@@ -74,7 +74,7 @@ impl Encoded for PeerReply {
 impl Encoded for RangePart {
     fn write(&self, to: &mut Writer) {
         to.count(self.keys.len());
-        for (key, Found { record, deadline }) in &self.keys {
+        for (key, ReplicaRecord { record, deadline }) in &self.keys {
             to.bytes(key);
             deadline.write(to);
             to.bytes(record);
@@ -92,7 +92,7 @@ impl Encoded for RangePart {
             let key = read_key(from)?;
             let deadline = Encoded::read(from)?;
             let record = read_bytes(from)?;
-            Some((key, Found { record, deadline }))
+            Some((key, ReplicaRecord { record, deadline }))
         };
         let left_out = |from: &mut Reader<'_>| Some((Encoded::read(from)?, read_failure(from)?));
         let keys = from.count(KEY_LEN_MIN)?;
@@ -110,7 +110,7 @@ impl Encoded for RangePart {
 fn write_failure(failure: Failure, to: &mut Writer) {
     to.u8(match failure {
         Failure::Unreachable => 1,
-        Failure::Silent => 2,
+        Failure::NoResponse => 2,
         Failure::Fenced(_) => 3,
         Failure::DiskFull => 4,
         Failure::Overloaded => 5,
@@ -131,7 +131,7 @@ fn write_failure(failure: Failure, to: &mut Writer) {
 fn read_failure(from: &mut Reader<'_>) -> Option<Failure> {
     Some(match from.u8()? {
         1 => Failure::Unreachable,
-        2 => Failure::Silent,
+        2 => Failure::NoResponse,
         3 => Failure::Fenced(Epoch::read(from)?),
         4 => Failure::DiskFull,
         5 => Failure::Overloaded,

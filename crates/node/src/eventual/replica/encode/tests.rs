@@ -1,8 +1,8 @@
 //! Round-trip and robustness tests of the replica wire format.
 
 use crate::eventual::replica::{
-    Found, GroupRequest, Keep, KeyRequest, Payload, PeerReply, PeerRequest, RangePart,
-    RangeRequest, ReplicaRequest, WriteGroup,
+    GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, RangePart, RangeRequest,
+    ReplicaRecord, ReplicaRequest, StoreHint, WriteGroup,
 };
 use crate::request::limits::KEY_LEN_MAX;
 use crate::storage::Draft;
@@ -11,7 +11,8 @@ use proptest::prelude::*;
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::quorum::write::Answer;
 use ringwood_types::{
-    Dot, Epoch, Hlc, Incarnation, Kind, NamespaceId, NodeId, PartitionId, Past, Sibling, Version,
+    CausalHistory, Dot, Epoch, Hlc, Incarnation, Kind, NamespaceId, NodeId, PartitionId, Sibling,
+    Version,
 };
 use ringwood_wire::Encoded;
 
@@ -42,13 +43,13 @@ fn request() -> impl Strategy<Value = PeerRequest> {
         3 => key_request().prop_map(PeerRequest::Key),
         1 => group_request().prop_map(PeerRequest::Group),
         1 => range_request().prop_map(PeerRequest::Range),
-        1 => keep().prop_map(PeerRequest::Keep),
+        1 => keep().prop_map(PeerRequest::StoreHint),
     ]
 }
 
-fn keep() -> impl Strategy<Value = Keep> {
+fn keep() -> impl Strategy<Value = StoreHint> {
     let numbers = any::<(u64, u16, u64)>();
-    (numbers, bytes()).prop_map(|((target, partition, minter), request)| Keep {
+    (numbers, bytes()).prop_map(|((target, partition, minter), request)| StoreHint {
         target: NodeId::new(target),
         partition: PartitionId::new(partition),
         minter: Incarnation::new(minter),
@@ -107,12 +108,12 @@ fn key_request() -> impl Strategy<Value = KeyRequest> {
             bytes(),
             any::<(bool, Option<u128>, Option<u64>)>()
         )
-            .prop_map(|(version, value, (takes_held, id, actor))| {
-                let mut sibling = Sibling::tombstone(version, Past::new());
+            .prop_map(|(version, value, (replaces_all, id, actor))| {
+                let mut sibling = Sibling::tombstone(version, CausalHistory::new());
                 (sibling.kind, sibling.value) = (Kind::Live, value);
                 ReplicaRequest::MintSibling(Box::new(Draft {
                     sibling,
-                    takes_held,
+                    replaces_all,
                     id,
                     actor: actor.map(Incarnation::new),
                 }))
@@ -138,7 +139,7 @@ fn key_request() -> impl Strategy<Value = KeyRequest> {
 fn failure() -> impl Strategy<Value = Failure> {
     prop_oneof![
         Just(Failure::Unreachable),
-        Just(Failure::Silent),
+        Just(Failure::NoResponse),
         Just(Failure::DiskFull),
         Just(Failure::Overloaded),
         Just(Failure::Refused),
@@ -153,8 +154,8 @@ fn failure() -> impl Strategy<Value = Failure> {
 
 fn part() -> impl Strategy<Value = RangePart> {
     let key = proptest::collection::vec(any::<u8>(), 1..40).prop_map(Bytes::from);
-    let found =
-        (bytes(), any::<Option<u64>>()).prop_map(|(record, deadline)| Found { record, deadline });
+    let found = (bytes(), any::<Option<u64>>())
+        .prop_map(|(record, deadline)| ReplicaRecord { record, deadline });
     let left_out = (any::<u16>().prop_map(PartitionId::new), failure());
     let keys = proptest::collection::vec((key, found), 0..4);
     let left_out = proptest::collection::vec(left_out, 0..3);
@@ -185,10 +186,13 @@ fn reply() -> impl Strategy<Value = PeerReply> {
         Just(PeerReply::Stored(Answer::Held)),
         hlc().prop_map(|time| PeerReply::Stored(Answer::Older(time))),
         Just(PeerReply::Found(None)),
-        found.prop_map(|(record, deadline)| PeerReply::Found(Some(Found { record, deadline }))),
+        found.prop_map(|(record, deadline)| PeerReply::Found(Some(ReplicaRecord {
+            record,
+            deadline
+        }))),
         failure().prop_map(PeerReply::Failed),
         part().prop_map(PeerReply::Range),
-        Just(PeerReply::Kept),
+        Just(PeerReply::HintStored),
     ]
 }
 
@@ -231,7 +235,7 @@ proptest! {
                 ReplicaRequest::Store { record, .. } => record.len(),
                 _ => 0,
             },
-            PeerRequest::Keep(keep) => keep.request.len(),
+            PeerRequest::StoreHint(keep) => keep.request.len(),
             PeerRequest::Range(_) | PeerRequest::Group(_) => 0,
         };
         assert_round_trip(&sent, last);

@@ -100,7 +100,7 @@ pub fn gossip_before_a_wipe(survives: bool) -> Check {
         let new = world.present()[1];
         world.nodes[0]
             .views
-            .heard(new, old.clocks.seen(), old.counter, old.hybrid);
+            .record(new, old.clocks.seen(), old.counter, old.hybrid);
     }
     world.purge(0);
     world.deliver(0, 1)?;

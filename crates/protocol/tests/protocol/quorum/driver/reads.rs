@@ -7,7 +7,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::quorum::read::{
     Ask, Effect, Input, Joinable, Outcome, Read, Request, Tuning,
 };
-use ringwood_protocol::quorum::{Attempt, Failure, Health, Level, Nodes, Standing};
+use ringwood_protocol::quorum::{Attempt, Failure, Health, Level, Nodes, ReplicaTargets};
 use ringwood_types::NodeId;
 
 use super::Table;
@@ -132,13 +132,13 @@ impl ReadPlan {
     }
 
     pub fn request(&self) -> Request {
-        let standing = Standing::new(self.table.set(), |node| {
+        let targets = ReplicaTargets::new(self.table.set(), |node| {
             let known = self.health.iter().find(|(one, _)| *one == node.get());
             known.map_or(Health::Healthy, |&(_, health)| health)
         });
         let best: Vec<_> = self.best.iter().map(|&node| NodeId::new(node)).collect();
         Request {
-            standing,
+            targets,
             best: Nodes::of(&best),
             level: self.level,
             monotonic: self.monotonic,
@@ -222,8 +222,8 @@ impl<S: Made> ReadScript<S> {
     }
 
     pub fn renewed(&mut self, table: &Table) {
-        let standing = Standing::new(table.set(), |_| Health::Healthy);
-        self.handle(Input::Renewed(standing));
+        let targets = ReplicaTargets::new(table.set(), |_| Health::Healthy);
+        self.handle(Input::Renewed(targets));
     }
 
     pub fn abandon(&mut self) {

@@ -120,11 +120,11 @@ impl World {
             true => latest.saturating_sub(1).max(1),
             false => latest,
         };
-        let standing = self.standing(epoch);
+        let targets = self.standing(epoch);
         let monotonic = self.chance.permille(500);
         let best = NodeId::new(self.chance.range(1, NODES));
         let request = Request {
-            standing,
+            targets,
             best: Nodes::of(&[best]),
             level: Level::Quorum,
             monotonic,
@@ -209,8 +209,8 @@ impl World {
                 self.send_read(read, to, repair, failed);
             }
             Effect::Renew { .. } => {
-                let standing = self.standing(self.ring.latest());
-                self.answer_read(read, Input::Renewed(standing));
+                let targets = self.standing(self.ring.latest());
+                self.answer_read(read, Input::Renewed(targets));
             }
             Effect::Reply(outcome) => self.read_replied(read, &outcome),
         }

@@ -29,7 +29,7 @@ fn set(epoch: u64, stage: Stage, replicas: &[Replica]) -> ReplicaSet {
 }
 
 fn whole(node: u64) -> Replica {
-    Replica::whole(NodeId::new(node))
+    Replica::in_sync(NodeId::new(node))
 }
 
 fn moving(epoch: u64, stage: Stage) -> ReplicaSet {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::raft::{Effect, Entry, Group, Index, Persist, ReadId, Stored, Tuning};
+use ringwood_protocol::raft::{Effect, Entry, Index, Persist, RaftNode, ReadId, Stored, Tuning};
 use ringwood_types::NodeId;
 
 use super::NodeDefect;
@@ -14,7 +14,7 @@ use crate::chance::{Chance, mix};
 pub struct Member {
     pub id: NodeId,
     /// `None`: it is down.
-    pub group: Option<Group>,
+    pub group: Option<RaftNode>,
     pub life: u64,
     pub durable: Stored,
     pub queue: VecDeque<Persist>,
@@ -81,7 +81,7 @@ impl Member {
         self.wake_at = None;
         let (seed, local) = (mix(seed ^ self.life), self.local(now));
         let stored = self.durable.clone();
-        self.group = Some(Group::restore(self.id, seed, local, stored, tuning).unwrap());
+        self.group = Some(RaftNode::restore(self.id, seed, local, stored, tuning).unwrap());
     }
 
     pub fn poll(&mut self) -> Option<Effect> {

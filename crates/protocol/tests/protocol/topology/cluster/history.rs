@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_protocol::topology::placement::Goal;
 use ringwood_protocol::topology::{
-    Command, CommandId, GoneStage, NodeChange, NodeState, Outcome, Partition, Plan, Refused,
-    Replica, Request, Settings, Stage, Topology, Witness,
+    Attestation, Command, CommandId, NodeChange, NodeState, Outcome, Partition, Plan, Refused,
+    Replica, Request, RetirementStage, Settings, Stage, Topology,
 };
 use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId};
 
@@ -190,7 +190,7 @@ impl History {
                 .find(|one| one.incarnation == member.incarnation);
             let lost = member.rebuilding && earlier.is_some_and(|one| !one.rebuilding);
             holds(!lost, "a stint that lost something goes on")?;
-            let returned = was.gone(member.incarnation).is_some();
+            let returned = was.retired(member.incarnation).is_some();
             holds(!returned, "a stint that was gone goes on")?;
         }
         let stints = |partition: &Partition| {
@@ -207,7 +207,7 @@ impl History {
         let left = is.transition.as_ref().and_then(|moves| moves.left);
         for incarnation in minted.filter(|one| !stints(is).contains(one)) {
             let cleans = left.is_some_and(|left| left.incarnation == incarnation);
-            let kept = is.gone(incarnation).is_some() || cleans;
+            let kept = is.retired(incarnation).is_some() || cleans;
             holds(kept, "an incarnation left without being settled")?;
         }
         // topology-21: only a disk loss or an operator can remove the last in-sync replica.
@@ -256,7 +256,7 @@ impl History {
             "replicas changed without a move",
         )?;
         // Recount the barriers of rule 13 from the attestations of this command.
-        let word = |since: Epoch, among: Vec<Incarnation>, words: &[Witness]| {
+        let word = |since: Epoch, among: Vec<Incarnation>, words: &[Attestation]| {
             let said = |one: &Incarnation| {
                 let mut words = words.iter();
                 words.any(|word| word.incarnation == *one && word.applied >= since)
@@ -345,9 +345,9 @@ impl History {
                 },
                 _,
             ) => {
-                let gone = was.gone(*incarnation).ok_or("settled out of nowhere")?;
+                let gone = was.retired(*incarnation).ok_or("settled out of nowhere")?;
                 holds(
-                    gone.stage == GoneStage::Closed,
+                    gone.stage == RetirementStage::Closed,
                     "settled before it was closed",
                 )?;
                 let members: Vec<_> = was.members().map(|one| one.incarnation).collect();
@@ -355,7 +355,7 @@ impl History {
                 holds(told == members.len(), "settled without asking all")
             }
             (Command::Close { clear, .. }, _) => {
-                let mut living = before.nodes().filter(|node| node.state.lives());
+                let mut living = before.nodes().filter(|node| node.state.is_active());
                 let all = living.all(|node| clear.iter().any(|(one, _)| *one == node.id));
                 holds(all, "closed without asking all")
             }
@@ -372,7 +372,7 @@ impl History {
     }
 
     /// Returns attestations of most replicas, most of them at a sufficient epoch.
-    fn words(&mut self, partition: PartitionId) -> Vec<Witness> {
+    fn words(&mut self, partition: PartitionId) -> Vec<Attestation> {
         let at = &self.topology.partitions()[partition.index()];
         let left = at.transition.as_ref().and_then(|moves| moves.left);
         let all: Vec<_> = at
@@ -384,7 +384,7 @@ impl History {
         let mut words = Vec::new();
         for incarnation in all {
             if most || self.chance.permille(700) {
-                words.push(Witness {
+                words.push(Attestation {
                     incarnation,
                     applied: self.recent(),
                 });
@@ -545,7 +545,7 @@ impl History {
             Stage::Cleanup => Command::CleanedUp {
                 partition,
                 began,
-                leaver: Witness {
+                leaver: Attestation {
                     incarnation: moves.left.unwrap().incarnation,
                     applied: self.recent(),
                 },
@@ -587,7 +587,7 @@ impl History {
         let gone = self.chance.pick(&gone).clone();
         let incarnation = gone.incarnation;
         match gone.stage {
-            GoneStage::Retired if self.chance.permille(900) => {
+            RetirementStage::Retired if self.chance.permille(900) => {
                 let nodes: Vec<_> = self.topology.nodes().map(|node| node.id).collect();
                 let mut clear = Vec::new();
                 for node in nodes {
@@ -600,12 +600,12 @@ impl History {
                     clear,
                 }
             }
-            GoneStage::Retired | GoneStage::Closed => Command::Settle {
+            RetirementStage::Retired | RetirementStage::Closed => Command::Settle {
                 partition,
                 incarnation,
                 agreed: self.words(partition),
             },
-            GoneStage::Open { .. } | GoneStage::Settled { .. } => Command::Forget {
+            RetirementStage::Open { .. } | RetirementStage::Settled { .. } => Command::Forget {
                 partition,
                 incarnation,
                 covered: self.words(partition),
@@ -704,7 +704,7 @@ impl History {
         let applied = self.topology.epoch();
         let ids = self.topology.ring().partitions().iter();
         for (partition, at) in ids.zip(self.topology.partitions()) {
-            let word = |one: &Replica| Witness {
+            let word = |one: &Replica| Attestation {
                 incarnation: one.incarnation,
                 applied,
             };
