@@ -113,7 +113,7 @@ impl ClusterTask {
                 let request = self.waiting.next();
                 self.waiting.proposed.insert(request, answer);
                 Input::ProposeRequested {
-                    request,
+                    ask: request,
                     from,
                     propose,
                 }
@@ -121,7 +121,7 @@ impl ClusterTask {
             ClusterCommand::JoinRequest(join, answer) => {
                 let request = self.waiting.next();
                 self.waiting.joined.insert(request, answer);
-                Input::JoinRequested { request, join }
+                Input::JoinRequested { ask: request, join }
             }
             ClusterCommand::Propose {
                 command,
@@ -169,11 +169,17 @@ impl ClusterTask {
                     });
                 }
                 // Send errors are ignored here and below: the caller may have stopped waiting.
-                Effect::ReplyToPropose { request, answer } => {
+                Effect::ReplyToPropose {
+                    ask: request,
+                    answer,
+                } => {
                     let asked = self.waiting.proposed.remove(&request);
                     let _ = asked.map(|asked| asked.send(answer));
                 }
-                Effect::ReplyToJoin { request, answer } => {
+                Effect::ReplyToJoin {
+                    ask: request,
+                    answer,
+                } => {
                     let asked = self.waiting.joined.remove(&request);
                     let _ = asked.map(|asked| asked.send(answer));
                 }
