@@ -81,7 +81,7 @@ impl<'a> Validator<'a> {
         })
     }
 
-    /// Validates a last-write-wins put.
+    /// Validates a last-write-wins put. A multi-value put passes these checks too.
     ///
     /// If the namespace is at its quota, this reads the key's current value, and fails with the
     /// engine's `WouldBlock` if that needs more than `tier`.

@@ -115,7 +115,7 @@ pub(crate) enum Rejection {
     /// The request is malformed.
     Malformed,
     /// The version is accepted only through anti-entropy, if at all. Either its incarnation is
-    /// closed (rule 14), or it was purged before this replica joined (`Clocks::begin`).
+    /// closed (rule 14), or it was purged before this replica joined (`CausalState::begin`).
     Closed,
     /// The key has too many siblings, its siblings are too large, or the context has too many
     /// entries.

@@ -155,7 +155,7 @@ impl HighWaterMark {
 }
 
 impl VersionAllocator {
-    /// Loads the marks and seen-clocks. `is_alone` is true if no other node is known to be a
+    /// Loads the marks and seen-clocks. `is_sole_replica` is true if no other node is known to be a
     /// replica of any partition.
     pub(crate) fn open(
         system: Keyspace,

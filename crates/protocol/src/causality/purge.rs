@@ -1,8 +1,8 @@
 //! Tombstone GC: decides when a tombstone may be purged (rules 7, 15, 16 and 20).
 //!
 //! A tombstone may be purged once every replica has seen it and all versions that it supersedes.
-//! There is no grace period. Replicas gossip their seen-clocks as of their last sync, and the
-//! intersection of these clocks is the *stable* clock.
+//! The passage of time alone never permits a purge. Replicas gossip their seen-clocks as of their
+//! last sync, and the intersection of these clocks is the *stable* clock.
 //!
 //! The caller must ensure that the engine stores no older version of the key below the tombstone,
 //! and that the purged clock is durable before the tombstone is removed.

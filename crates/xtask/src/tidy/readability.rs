@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::finding::Finding;
 use super::source::Tree;
 
-/// The most files directly in one source folder of a shipped crate.
+/// The most files directly in one source folder.
 const FILES_MAX: usize = 25;
 /// Words that stand in for a subject which the sentence should name.
 const VAGUE_WORDS: [&str; 9] = [
@@ -22,7 +22,7 @@ const VAGUE_WORDS: [&str; 9] = [
 ];
 /// The most vague words per 1,000 words in the module headers of a crate, and in the manual.
 const VAGUE_RATE_MAX: usize = 4;
-/// Crates that are not shipped.
+/// Crates that are not shipped. Their headers are exempt from the limit on vague words.
 const TOOLS: [&str; 2] = ["sim", "xtask"];
 
 pub(crate) fn check(tree: &Tree) -> Vec<Finding> {

@@ -1,7 +1,7 @@
 //! Handler for `POST /v1/batch`: several gets, puts and deletes, each with its own result.
 //!
 //! An item that cannot be decoded fails alone, and the other items still run. Items that fail with
-//! a retryable error are returned as a batch that the client can send retry unchanged.
+//! a retryable error are returned as a batch that the client can send again unchanged.
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
@@ -51,7 +51,7 @@ pub(super) async fn run(mut call: Call<'_>) -> Result<FullResponse> {
     Ok(response)
 }
 
-/// Copies the `encoding` parameter into the items, so that the unprocessed items can be sent retry
+/// Copies the `encoding` parameter into the items, so that the unprocessed items can be sent again
 /// without the parameter.
 fn apply_encoding(body: &mut BatchBody, encoding: Encoding) {
     if encoding == Encoding::default() {
