@@ -62,7 +62,7 @@ struct Module {
 }
 
 const MODULES: [Module; 12] = [
-    node("mint", "store/mint.rs", "store::mint::"),
+    node("mint", "storage/versioning", "storage::versioning::"),
     node("cursor", "cursor.rs", "cursor::"),
     node("quota", "namespace/quota.rs", "namespace::quota::"),
     engine("retain", "compaction/retain.rs", "compaction::job::"),

@@ -494,7 +494,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn answers_wait_while_the_network_takes_nothing() {
         let (monitor, _) = started();
-        let waker = Waker::noop();
+        // The task's own waker: clones of `Waker::noop` compare equal only in optimised builds.
+        let waker = &std::future::poll_fn(|cx| std::task::Poll::Ready(cx.waker().clone())).await;
         assert!(!monitor.must_wait(waker));
         monitor.wrote(true);
         assert!(monitor.must_wait(waker) && monitor.must_wait(waker));
