@@ -1,4 +1,4 @@
-//! What a request asks of the allocator: the same number of times on every machine.
+//! Checks the number of allocations per request, which is the same on every machine.
 
 #[path = "../examples/bare/constant.rs"]
 mod constant;
@@ -18,16 +18,16 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const REQUESTS: u32 = 512;
 
-/// How often one request of many allocates, all threads together.
+/// Returns the mean number of allocations per request, over all threads.
 fn allocations(mut bench: Bench) -> f64 {
-    bench.run(REQUESTS); // buffers have their lengths now
+    bench.run(REQUESTS); // warm up, so that the buffers reach their final sizes
     let region = Region::new(ALLOCATOR);
     bench.run(REQUESTS);
     let change = region.change();
     (change.allocations + change.reallocations) as f64 / f64::from(REQUESTS)
 }
 
-// One test: others would allocate at the same time.
+// This file has only one test, because concurrent tests would disturb the count.
 #[test]
 fn requests_allocate_little_more_than_constant_answers_do() {
     for (load, more) in [

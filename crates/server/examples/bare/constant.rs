@@ -1,5 +1,5 @@
-//! An application that answers every request at once with the same 1 KiB, and a `PUT` with 204, once
-//! its body is read.
+//! An application that responds to every request with the same 1 KiB. It responds to a `PUT` with
+//! 204 after reading the body.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -29,7 +29,7 @@ impl Service<Request<Incoming>> for Constant {
             return Answer::Now(Some(answer));
         }
         Answer::Later(Box::pin(async move {
-            // A body that breaks off ends its connection; there is nothing to say.
+            // A truncated body closes the connection, so the error needs no response.
             let _ = request.into_body().collect().await;
             let mut answer = Response::new(ResponseBody::default());
             *answer.status_mut() = StatusCode::NO_CONTENT;

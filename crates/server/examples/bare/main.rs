@@ -1,5 +1,5 @@
-//! The yardstick of `bench/`: the server's own connection function, with an application that answers
-//! constants.
+//! The baseline for `bench/`: the server's connection code with an application that returns
+//! constant responses.
 //!
 //! ```console
 //! $ cargo run --release -p ringwood-server --example bare -- 7500

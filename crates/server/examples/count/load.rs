@@ -1,7 +1,7 @@
-//! Kinds of requests whose cost is counted, and a server in this process that answers them: router,
-//! node and engine are those that ship, and the disk is a real one.
+//! The workloads whose cost is counted, and the in-process server that runs them. The server uses
+//! the production router, node and engine on a real disk.
 //!
-//! One thread does everything but what blocks, in an order that is the same each time.
+//! One thread does all non-blocking work, in a deterministic order.
 
 use std::sync::Arc;
 
@@ -15,26 +15,26 @@ use tokio::sync::watch;
 use crate::constant::Constant;
 use crate::stream::{Clients, Script, Stream};
 
-/// Durable puts that come together.
+/// The number of concurrent durable puts.
 const WRITERS: u32 = 32;
 const VALUE_LEN: usize = 1024;
 const TOKEN: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 const PAGE_LEN: usize = 100;
-/// Keys of the range that pages are of.
+/// The number of keys in the scanned range.
 const RANGE_LEN: usize = 50 * PAGE_LEN;
 
 /// A kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Load {
-    /// One key, in a memtable.
+    /// Reads one key from a memtable.
     Get,
-    /// One key, in a block that is cached.
+    /// Reads one key from a cached block.
     GetCached,
-    /// As `Get`, of a server that wants a token.
+    /// Like `Get`, on a server that requires a token.
     GetWithToken,
     /// Durable puts of new keys, from many connections at once.
     Put,
-    /// Following pages of a hundred entries.
+    /// Consecutive scan pages of a hundred entries.
     Pages { keys_only: bool },
 }
 
@@ -50,25 +50,25 @@ impl Load {
     ];
 }
 
-/// A server, and clients that wait for their turn.
+/// A server with its clients, which are idle until a run starts.
 pub(crate) struct Bench {
     runtime: Runtime,
     clients: Arc<Clients>,
-    /// With a directory that is removed with it.
+    /// The node and its temporary directory.
     node: Option<(Node, TempDir)>,
     limits: Arc<Limits>,
     answers: Arc<ResponseBudget>,
     stage: watch::Sender<Stage>,
-    /// Whether somebody must write the log.
+    /// Whether the workload writes, so that the log must be written.
     writes: bool,
 }
 
 impl Bench {
-    /// A node with what the load asks for.
+    /// Creates a node with the data that the workload needs.
     pub(crate) fn of_node(load: Load) -> Self {
         let directory = tempfile::tempdir().expect("a directory is to be had");
         let mut config = NodeConfig::new(directory.path());
-        // The log is written by whoever waits, and nothing happens beside.
+        // Without background threads, the waiting thread writes the log and no other work runs.
         config.engine.threads = 0;
         let node = Node::open(config).expect("a new node comes up");
         let mut bench = Self::new(Some((node.clone(), directory)));
@@ -95,7 +95,7 @@ impl Bench {
         bench
     }
 
-    /// The bare handler.
+    /// Creates a server that returns constant responses.
     pub(crate) fn of_constants(load: Load) -> Self {
         let mut bench = Self::new(None);
         bench.connect(load, &Constant);
@@ -122,7 +122,7 @@ impl Bench {
     fn fill(&mut self, application: &impl Application, prefix: &'static str, keys: usize) {
         self.spawn(Puts::new(prefix, 0), application.clone());
         self.run(u32::try_from(keys).expect("a few thousand"));
-        // Those connections go on waiting, for nothing.
+        // The old connections stay idle and get no further requests.
         self.clients = Arc::default();
     }
 
@@ -151,16 +151,16 @@ impl Bench {
         });
     }
 
-    /// Sends so many requests and has them answered.
+    /// Sends the given number of requests and waits for the responses.
     ///
     /// # Panics
-    /// When one is not answered, or with an error.
+    /// Panics if a request gets an error or no response.
     pub(crate) fn run(&mut self, requests: u32) {
         self.clients.send(requests);
         self.runtime.block_on(async {
             if let Some(node) = self.node.as_ref().filter(|_| self.writes) {
                 while !self.clients.is_done() {
-                    // Everybody who has something to write leaves it in the queue first.
+                    // Let every writer queue its write before the log is written.
                     tokio::task::yield_now().await;
                     if let Some(job) = node.0.engine().next_job() {
                         node.0.engine().run(job).expect("the disk works");
@@ -172,7 +172,7 @@ impl Bench {
     }
 }
 
-/// Asks for one key again and again.
+/// Reads the same key repeatedly.
 struct Get(Vec<u8>);
 
 impl Get {
@@ -189,7 +189,7 @@ impl Script for Get {
     }
 }
 
-/// Puts keys that nobody else puts.
+/// Puts keys that no other client uses.
 struct Puts {
     request: Vec<u8>,
     key_at: usize,
@@ -228,7 +228,7 @@ impl Script for Puts {
     }
 }
 
-/// Reads a range page by page, and begins again at its end.
+/// Scans a range page by page, and restarts at its end.
 struct Pages {
     first: Vec<u8>,
     next: Vec<u8>,
@@ -260,7 +260,7 @@ impl Script for Pages {
 
     fn answer(&mut self, answer: &[u8]) {
         const MARK: &[u8] = b"\"cursor\":\"";
-        // It stands at the end, and is short.
+        // The cursor is short and is the last field of the response.
         let end = &answer[answer.len().saturating_sub(1024)..];
         let found = end.windows(MARK.len()).position(|window| window == MARK);
         self.next.clear();

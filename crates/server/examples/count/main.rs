@@ -1,4 +1,4 @@
-//! What `cargo xtask count` looks at: a server in one process with its clients, and nothing beside.
+//! The program that `cargo xtask count` measures: a server and its clients in one process.
 //!
 //! ```console
 //! $ cargo run --release -p ringwood-server --example count -- ringwood get 1000
@@ -23,9 +23,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut bench = match who.as_str() {
         "ringwood" => Bench::of_node(load),
         "bare" => Bench::of_constants(load),
-        _ => return Err("who is to be asked?".into()),
+        _ => return Err("unknown application name".into()),
     };
     bench.run(requests.parse()?);
-    // Closing a store writes out what was put, which is no part of a request. Its directory stays.
+    // Closing the store would flush the memtables, which is not part of a request's cost. The
+    // directory is left behind.
     std::process::exit(0)
 }

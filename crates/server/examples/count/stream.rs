@@ -1,5 +1,5 @@
-//! The server's end of a connection whose client costs next to nothing: it asks as soon as it has its
-//! answer, and looks at no more of it than it needs to.
+//! An in-memory connection with a client that has almost no cost. The client sends its next request
+//! as soon as it has a response, and parses as little of the response as possible.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -10,31 +10,31 @@ use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
 
-/// What a client says next, and what it makes of the answer.
+/// The behaviour of a client: the requests that it sends and its handling of the responses.
 pub(crate) trait Script: Send + Unpin + 'static {
-    /// Makes the next request.
+    /// Builds the next request.
     fn prepare(&mut self) {}
 
-    /// The request that was made last.
+    /// Returns the latest request.
     fn request(&self) -> &[u8];
 
-    /// Whether it wants to see answers: those it does not are counted and forgotten.
+    /// Returns whether the client needs the responses. Otherwise they are counted and discarded.
     fn reads(&self) -> bool {
         false
     }
 
-    /// Takes an answer.
+    /// Handles a response.
     fn answer(&mut self, _answer: &[u8]) {}
 }
 
-/// What clients share with whoever counts. One thread runs them all, so that nothing here waits for
-/// anything.
+/// The state that the clients share with the benchmark. They all run on one thread, so there is no
+/// contention.
 #[derive(Default)]
 pub(crate) struct Clients {
     /// Requests that may still be sent.
     left: AtomicU32,
     answered: AtomicU32,
-    /// Told when there is nothing left to answer.
+    /// Notified when all responses have arrived.
     rest: Notify,
     awaited: AtomicU32,
     broken: AtomicBool,
@@ -42,7 +42,7 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Lets so many requests be sent.
+    /// Allows the given number of requests to be sent.
     pub(crate) fn send(&self, requests: u32) {
         self.left.store(requests, Relaxed);
         self.awaited.store(self.answered() + requests, Relaxed);
@@ -50,12 +50,12 @@ impl Clients {
         asleep.drain(..).for_each(Waker::wake);
     }
 
-    /// Whether all were answered.
+    /// Returns whether all responses have arrived.
     pub(crate) fn is_done(&self) -> bool {
         self.answered() == self.awaited.load(Relaxed)
     }
 
-    /// Waits until all are answered.
+    /// Waits until all responses have arrived.
     pub(crate) async fn done(&self) {
         while !self.is_done() {
             self.rest.notified().await;
@@ -78,9 +78,9 @@ impl Clients {
 pub(crate) struct Stream<S> {
     script: S,
     clients: Arc<Clients>,
-    /// Bytes of the request that were sent; `None`: its answer is there.
+    /// The bytes of the request that were sent, or `None` once its response has arrived.
     sent: Option<usize>,
-    /// Bytes of the answer that have come.
+    /// The bytes of the response that have arrived.
     len: usize,
     answer: Vec<u8>,
     reader: Option<Waker>,
@@ -173,7 +173,7 @@ impl<S: Script> AsyncWrite for Stream<S> {
         true
     }
 
-    /// The server is done with an answer.
+    /// The server flushes when it has written a whole response.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.len > 0 {

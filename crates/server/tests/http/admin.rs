@@ -1,5 +1,5 @@
-//! A node's upkeep while it serves.
-#![allow(clippy::disallowed_methods)] // flips a byte behind the server's back
+//! Checkpoints and verification of a node that is serving.
+#![allow(clippy::disallowed_methods)] // the test corrupts a file directly
 
 use serde_json::json;
 
@@ -61,7 +61,7 @@ async fn bad_checkpoints_are_refused_and_leave_nothing() {
         );
     }
     assert_eq!(client.get(CHECKPOINT).await.code(), "METHOD_NOT_ALLOWED");
-    // On another file system, where not even root may make anything.
+    // The target is on another file system, in which even root cannot create a directory.
     let refused = client
         .json("POST", CHECKPOINT, &json!({"to": "/proc/copy"}))
         .await;

@@ -1,4 +1,4 @@
-//! Clients that do not take their answers: how much they hold, and for how long.
+//! Clients that do not read their responses: the limits on the memory and time that they can use.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::Running;
 use crate::client::{Client, Http2, request};
 
 const VALUE_LEN: usize = 200 << 10;
-/// Long enough for anything that happens at all.
+/// An upper bound on every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn config(limits: Limits) -> ServerConfig {
@@ -23,7 +23,7 @@ fn config(limits: Limits) -> ServerConfig {
     }
 }
 
-/// Room for four long answers.
+/// Limits with memory for four large responses.
 fn small() -> Limits {
     Limits {
         answer_bytes: 1100 << 10,
@@ -47,7 +47,7 @@ fn path(n: usize) -> String {
     format!("http://localhost/kv/{n}")
 }
 
-/// A connection whose client's system keeps little.
+/// Opens a connection with a small receive buffer.
 async fn narrow(address: SocketAddr) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4096).unwrap();
@@ -207,7 +207,7 @@ async fn a_batch_reads_no_more_than_a_page_does() {
     assert_eq!(answer.json()["results"][0]["status"], "stored");
 }
 
-/// A frame of HTTP/2: type and payload.
+/// An HTTP/2 frame: its type and payload.
 async fn frame(stream: &mut TcpStream) -> Option<(u8, Vec<u8>)> {
     let mut head = [0; 9];
     stream.read_exact(&mut head).await.ok()?;

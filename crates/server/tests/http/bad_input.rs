@@ -514,7 +514,7 @@ async fn bodies_in_codings_that_nobody_takes_off_are_refused() {
 async fn an_http2_head_that_trickles_is_cut_off() {
     let server = Running::with(hasty()).await;
     let start = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-    // A head that ends in no frame; one in a frame of which a byte comes now and then.
+    // First a header block that never ends, then one whose last frame arrives a byte at a time.
     let headers = b"\0\0\x01\x01\0\0\0\0\x01\x82";
     let continuation = b"\0\x0f\x00\x09\0\0\0\0\x01";
     for (begun, more) in [
@@ -638,7 +638,7 @@ async fn numbers_are_written_without_a_plus() {
     }
 }
 
-/// A stream of HTTP/2 that its client gives up without an error.
+/// The client resets an HTTP/2 stream with the code `NO_ERROR`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cut_http2_body_changes_nothing() {
     let server = Running::start().await;

@@ -1,4 +1,4 @@
-//! Batches over the replicas of their keys, on three nodes.
+//! Replicated batches on three nodes.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A small HTTP/1.1 client that also says what a well-behaved one cannot.
+//! A small HTTP/1.1 client that can also send malformed requests.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -15,10 +15,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Long enough for anything that happens at all.
+/// An upper bound on every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// An answer.
+/// A response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -36,7 +36,7 @@ impl Answer {
             .unwrap_or_else(|error| panic!("{error}: {}", self.body.escape_ascii()))
     }
 
-    /// The code of a problem, after checking that it is one in full.
+    /// Checks that the response is a complete problem body, and returns its code.
     pub(crate) fn code(&self) -> String {
         assert_eq!(
             self.header("content-type"),
@@ -53,7 +53,7 @@ impl Answer {
         code
     }
 
-    /// The code of a write's problem, and what became of the write.
+    /// Returns the status, code and outcome of a failed write.
     pub(crate) fn refusal(&self) -> (u16, String, String) {
         let outcome = self.json()["outcome"].as_str().unwrap_or("none").to_owned();
         (self.status, self.code(), outcome)
@@ -74,22 +74,22 @@ impl Client {
         }
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     pub(crate) async fn send(&mut self, bytes: &[u8]) {
         self.stream.write_all(bytes).await.unwrap();
     }
 
-    /// Sends what the server may not want to take.
+    /// Sends bytes to a server that may close the connection. Returns whether they were sent.
     pub(crate) async fn try_send(&mut self, bytes: &[u8]) -> bool {
         self.stream.write_all(bytes).await.is_ok()
     }
 
-    /// Says that nothing more comes.
+    /// Closes the sending half of the connection.
     pub(crate) async fn finish_sending(&mut self) {
         self.stream.shutdown().await.unwrap();
     }
 
-    /// Sends a request and reads its answer.
+    /// Sends a request and reads its response.
     pub(crate) async fn call(
         &mut self,
         method: &str,
@@ -120,14 +120,14 @@ impl Client {
             .await
     }
 
-    /// Reads an answer; panics when the connection ends instead.
+    /// Reads a response. Panics if the connection closes first.
     pub(crate) async fn answer(&mut self, head_only: bool) -> Answer {
         self.try_answer(head_only)
             .await
             .expect("the connection ended without an answer")
     }
 
-    /// Reads an answer; `None` when the connection ends instead.
+    /// Reads a response. Returns `None` if the connection closes first.
     pub(crate) async fn try_answer(&mut self, head_only: bool) -> Option<Answer> {
         let end = loop {
             let end = self
@@ -168,12 +168,12 @@ impl Client {
         })
     }
 
-    /// Whether the server closes the connection, without another byte, within the time.
+    /// Returns whether the server closes the connection within `time`, without sending more data.
     pub(crate) async fn is_closed_within(&mut self, time: Duration) -> bool {
         matches!(timeout(time, self.stream.read_u8()).await, Ok(Err(_)))
     }
 
-    /// Whether the server has closed the connection, whatever it said before.
+    /// Discards pending data and returns whether the server has closed the connection.
     pub(crate) async fn has_ended(&mut self) -> bool {
         let mut sink = [0; 1024];
         loop {
@@ -196,7 +196,7 @@ impl Client {
     }
 }
 
-/// A connection that speaks HTTP/2.
+/// An HTTP/2 connection.
 #[derive(Clone)]
 pub(crate) struct Http2(SendRequest<Full<Bytes>>);
 
@@ -205,7 +205,7 @@ impl Http2 {
         Self::with_window(address, 1 << 20).await
     }
 
-    /// As [`Http2::connect`], taking only so many bytes of each answer before it is read.
+    /// Like [`Http2::connect`], with the given flow-control window for each response.
     pub(crate) async fn with_window(address: SocketAddr, window: u32) -> Self {
         let io = TokioIo::new(TcpStream::connect(address).await.unwrap());
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
@@ -217,7 +217,7 @@ impl Http2 {
         Self(sender)
     }
 
-    /// Sends a request and waits for the head of its answer.
+    /// Sends a request and waits for the head of its response.
     pub(crate) async fn call(
         &mut self,
         method: &str,
@@ -228,7 +228,7 @@ impl Http2 {
         self.try_call(method, uri, headers, body).await.unwrap()
     }
 
-    /// As [`Http2::call`]; an error when the connection ends instead.
+    /// Like [`Http2::call`], but returns an error if the connection closes.
     pub(crate) async fn try_call(
         &mut self,
         method: &str,

@@ -1,4 +1,4 @@
-//! Three real nodes in one process, over loopback, under a topology that stands still.
+//! A test cluster of real nodes in one process, connected over loopback, with a fixed topology.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -20,13 +20,13 @@ use crate::client::Client;
 use crate::{Running, settings};
 
 const CLUSTER: ClusterId = ClusterId::new(7);
-/// Long enough for anything that a test waits for.
+/// An upper bound on every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What the clocks of two nodes differ by.
+/// The clock skew between two consecutive nodes.
 pub(crate) const SKEW_MS: u64 = 150;
 
-/// The clock of a node: no two show the same.
+/// A clock that runs ahead by a fixed offset, which differs for each node.
 #[derive(Debug)]
 struct Ahead(u64);
 
@@ -40,13 +40,13 @@ impl Clock for Ahead {
     }
 }
 
-/// A node with its server, asked by others and asking them.
+/// A node with its HTTP server and peer connections.
 pub(crate) struct Member {
     pub(crate) running: Running,
     pub(crate) id: NodeId,
-    /// Milliseconds that it takes before it does what others ask.
+    /// The delay, in milliseconds, before the node serves a peer request.
     pub(crate) slow_ms: Arc<AtomicU64>,
-    /// How often others have asked it.
+    /// The number of peer requests that the node has received.
     pub(crate) asked: Arc<AtomicU64>,
     peer_address: SocketAddr,
     listening: JoinHandle<()>,
@@ -57,14 +57,14 @@ impl Member {
         Client::connect(self.running.address).await
     }
 
-    /// No other node reaches it any more.
+    /// Makes the node unreachable for its peers.
     pub(crate) async fn cut_off(&mut self) {
         self.listening.abort();
         let _ = (&mut self.listening).await;
     }
 }
 
-/// What others ask of a node.
+/// Serves the peer requests of a node.
 struct Replica {
     node: Node,
     ring: Arc<ReplicationDriver>,
@@ -86,7 +86,7 @@ impl RpcHandler for Replica {
     }
 }
 
-/// Three nodes; each key has so many replicas.
+/// Starts three nodes with the given replication factor.
 pub(crate) async fn cluster(replicas: usize, config: ServerConfig) -> Vec<Member> {
     let mut joins = None;
     let mut members: Vec<Member> = Vec::new();
@@ -137,7 +137,7 @@ impl Member {
         }
     }
 
-    /// Hears what the cluster is: each key has so many replicas. Topologies of more replicas are later ones.
+    /// Installs a topology with the given replication factor. A higher factor gives a later epoch.
     pub(crate) fn hear(&self, members: &[Self], replicas: usize) {
         let node = |(at, member): (usize, &Self)| NewNode {
             id: member.id,
@@ -172,7 +172,7 @@ impl Member {
         self.running.ring.connect(Arc::new(peers));
     }
 
-    /// Waits until all others can be asked.
+    /// Waits until all peers are reachable.
     async fn wait_for_all(&self, replicas: usize) {
         let mut client = self.client().await;
         let until = Instant::now() + PATIENCE;

@@ -1,4 +1,4 @@
-//! Keys, ranges, batches and namespaces, as they are meant to be used.
+//! Normal use of keys, scans, batches and namespaces.
 
 use serde_json::{Value, json};
 

@@ -31,7 +31,7 @@ async fn a_full_disk_takes_no_puts_until_there_is_room_again() {
     let mut client = Client::connect(server.address).await;
     assert_eq!(client.put("/kv/before", b"x").await.status, 204);
     disk.set_capacity(Some(0));
-    // What log and memtable have room for is taken still.
+    // Writes still succeed while the log and the memtable have space.
     let mut refused = None;
     for n in 0..2000 {
         let answer = client.put(&format!("/kv/{n}"), &[0; 4096]).await;
@@ -120,7 +120,7 @@ async fn after_a_failed_sync_nothing_is_promised_and_reads_go_on() {
     assert!(metrics.contains("\nringwood_store_failed 1\n"));
 }
 
-/// Every matching call takes so long.
+/// Delays every matching disk call by the given time.
 fn slow(disk: &FaultyDisk, on: Class, by: Duration) {
     disk.on_delay(std::thread::sleep);
     disk.set_plan(FaultPlan {
@@ -134,7 +134,7 @@ fn slow(disk: &FaultyDisk, on: Class, by: Duration) {
     });
 }
 
-#[tokio::test] // one thread: whoever waits on it stalls everybody
+#[tokio::test] // one thread, so that a blocking call would stall all requests
 async fn a_read_that_waits_for_the_disk_stalls_nobody() {
     let disk = FaultyDisk::new(1);
     let node = node_on(&disk);

@@ -1,4 +1,4 @@
-//! A server over loopback, spoken to as clients do: well, badly, slowly and many at once.
+//! Tests of the HTTP server over loopback, with correct, malformed, slow and concurrent clients.
 #![allow(clippy::unwrap_used)] // a test that cannot go on fails
 
 mod admin;
@@ -29,7 +29,7 @@ use tempfile::TempDir;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-/// How test nodes are brought up.
+/// Returns the configuration of a test node.
 pub(crate) fn settings(directory: &TempDir) -> NodeConfig {
     let mut settings = NodeConfig::new(directory.path());
     settings.engine.memory_budget = 16 << 20;
@@ -37,7 +37,7 @@ pub(crate) fn settings(directory: &TempDir) -> NodeConfig {
     settings
 }
 
-/// A server in a directory of its own.
+/// A running server with its own temporary directory.
 pub(crate) struct Running {
     pub(crate) address: SocketAddr,
     pub(crate) node: Node,
@@ -79,7 +79,7 @@ impl Running {
         }
     }
 
-    /// Stops the server; gives back how many connections were cut off.
+    /// Stops the server and returns the number of connections that had to be closed.
     pub(crate) async fn stop(self) -> (usize, TempDir) {
         self.stop.send(()).unwrap();
         let cut = self.served.await.unwrap();
@@ -87,7 +87,7 @@ impl Running {
         (cut, self.directory)
     }
 
-    /// Tells the server to stop, and gives back what to wait for.
+    /// Starts the shutdown and returns the task to wait for.
     pub(crate) fn begin_stop(self) -> JoinHandle<usize> {
         self.stop.send(()).unwrap();
         self.served

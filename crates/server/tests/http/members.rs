@@ -1,4 +1,4 @@
-//! Whole members in one process: how they come in and stop, and what people are told who change their cluster.
+//! Full cluster members in one process: joining, stopping, and the responses to cluster changes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,11 +20,11 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::client::{Answer, Client};
 use crate::{Running, settings};
 
-/// Long enough for anything that a test waits for.
+/// An upper bound on every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(30);
 const ANY_PORT: &str = "127.0.0.1:0";
 
-/// A member with threads of its own: when it is dropped it is gone, as a process that is killed.
+/// A member with its own runtime. Dropping it has the effect of killing its process.
 pub(crate) struct Whole {
     pub(crate) address: SocketAddr,
     peer_address: String,
@@ -35,7 +35,7 @@ pub(crate) struct Whole {
 
 impl Drop for Whole {
     fn drop(&mut self) {
-        // It waits for its threads, which no task may do itself.
+        // Dropping a runtime waits for its threads, which an async task must not do.
         let runtime = self.runtime.take();
         std::thread::spawn(move || drop(runtime)).join().unwrap();
     }
@@ -132,7 +132,7 @@ impl Whole {
     }
 }
 
-/// The first of two nodes that shared so many replicas of everything; the other, `n2`, is down.
+/// Returns the first of two nodes with the given replication factor. The other node, `n2`, is down.
 async fn bereaved(replicas: u8) -> Whole {
     let first = Whole::start("n1", None).await;
     first.must("settings", json!({"replicas": replicas})).await;
@@ -193,7 +193,8 @@ async fn a_member_that_does_not_lead_lets_in_and_shows_what_it_had_decided() {
     Whole::start("n3", Some(&second)).await;
 }
 
-/// All but one are told that the namespace is there, and may hear that before their node has it.
+/// All requests but one find that the namespace exists, possibly before it reaches the local
+/// catalog.
 #[tokio::test]
 async fn the_first_counts_of_a_cluster_may_come_together() {
     let one = Whole::start("n1", None).await;
@@ -282,11 +283,11 @@ async fn a_node_that_is_down_is_missed_and_goes_only_by_the_right_command() {
     let gone = json!({"node": "n2", "fewer": true});
     first.must("remove", gone.clone()).await;
     first.until(|now| now["nodes"]["removed"] == 1).await;
-    // Its name is free for another.
+    // The name of a removed node is free for reuse.
     assert_eq!(first.change("remove", gone).await.code(), "NODE_NOT_FOUND");
 }
 
-/// The second of two nodes, without the first, which decided alone.
+/// Returns the second of two nodes. The first node, which was the only voter, is gone.
 async fn leaderless() -> Whole {
     let first = Whole::start("n1", None).await;
     let mut hasty = ServerConfig::default();
@@ -302,7 +303,7 @@ async fn what_nobody_decides_in_time_may_still_be_decided() {
     assert_eq!(refused.refusal(), undecided);
 }
 
-/// Others may have made the namespace and written to it, of which a node that is cut off does not hear.
+/// An isolated node cannot know whether other nodes have created the namespace and written to it.
 #[tokio::test]
 async fn a_node_that_hears_nothing_does_not_say_that_sets_and_counters_are_missing() {
     let second = leaderless().await;
@@ -331,7 +332,8 @@ async fn a_change_that_is_refused_halfway_is_not_denied() {
         replicas: 2,
         ..before
     };
-    // The node is held up, so that it rehearses the removal before it hears that one node is too few.
+    // Block the cluster task, so that the dry run of the removal precedes the change of the
+    // replication factor.
     let (go_on, held) = std::sync::mpsc::channel::<()>();
     let hold = first.member.inspect(move |_| held.recv().ok());
     let remove = first.change("remove", json!({"node": "n2"}));
@@ -348,7 +350,8 @@ async fn a_change_that_is_refused_halfway_is_not_denied() {
     }
 }
 
-/// Others may have decided since that a node leaves, and that partitions move.
+/// An isolated node cannot know whether the cluster has since committed a departure or partition
+/// moves.
 #[tokio::test]
 async fn a_node_that_hears_nothing_does_not_say_that_all_is_as_wanted() {
     let second = leaderless().await;

@@ -1,4 +1,4 @@
-//! What a web page may do to a server on its reader's machine: nothing.
+//! Web pages of other origins must not be able to use a server on the browser's machine.
 
 use ringwood_server::{BindError, Server, ServerConfig};
 
@@ -7,7 +7,7 @@ use crate::client::Client;
 
 const FOREIGN: (&str, &str) = ("Host", "evil.example:7400");
 
-/// A request as it stands, with these lines in its head.
+/// Sends a raw request with the given header lines.
 async fn answered(
     client: &mut Client,
     method: &str,

@@ -1,4 +1,4 @@
-//! What one tenant may take, so that something is left for the others.
+//! Namespace quotas and rate limits.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ async fn with_namespace(policy: serde_json::Value) -> (Running, Client) {
     (server, client)
 }
 
-/// The first of many answers that is no success.
+/// Returns the first response that is not a success.
 async fn first_refusal(client: &mut Client, path: &str, body: &[u8]) -> Answer {
     for n in 0..2000 {
         let answer = client.put(&format!("{path}{n}"), body).await;

@@ -1,4 +1,4 @@
-//! Ranges over the replicas of their partitions, on several nodes.
+//! Replicated range scans on several nodes.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use ringwood_server::ServerConfig;
 use crate::client::Client;
 use crate::cluster::cluster;
 
-/// All keys of a range, page by page, each from the next node.
+/// Returns all keys of a range. Each page is requested from a different node.
 async fn keys(nodes: &mut [Client], query: &str) -> Vec<String> {
     let (mut keys, mut cursor) = (Vec::new(), String::new());
     for at in 0.. {
@@ -57,7 +57,7 @@ async fn a_range_goes_over_all_nodes_and_on_without_one() {
         .json();
     assert_eq!(page["items"][0]["value"], "key-2");
 
-    // Whoever gave the cursor is gone.
+    // The node that issued the cursor is gone.
     let page = nodes[0].get("/v1/kv?limit=30&keys_only=true").await.json();
     assert_eq!(page["items"].as_array().unwrap().len(), 30);
     members[0].cut_off().await;

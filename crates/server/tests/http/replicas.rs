@@ -1,4 +1,4 @@
-//! Requests over the replicas of their keys, on three nodes.
+//! Quorum reads and writes on three nodes.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -15,7 +15,7 @@ async fn three() -> Vec<Member> {
     cluster(3, ServerConfig::default()).await
 }
 
-/// Three nodes whose requests have so long.
+/// Starts three nodes with the given request timeout.
 async fn three_within(limit: Duration) -> Vec<Member> {
     let limits = Limits {
         request_timeout: limit,
@@ -70,7 +70,7 @@ async fn what_is_put_at_one_node_is_found_at_all() {
         let missing = a.get(&path).await;
         assert_eq!(missing.code(), "KEY_NOT_FOUND");
         assert!(matches!(replicas(&missing), (2..=3, 3)));
-        // Whoever sets it again says what he has seen.
+        // The next write carries the causal context of the delete.
         let context = missing.header("ringwood-context").expect("it was deleted");
         let headers = [("Ringwood-Context", context)];
         let again = b.call("PUT", &path, &headers, b"again").await;
@@ -121,7 +121,7 @@ async fn a_quorum_goes_on_without_one_node_and_nothing_else_is_promised() {
         );
         assert_eq!(a.get(&path).await.status, 200);
     }
-    // It was done at two, and may show.
+    // Two replicas apply the write, so it may become visible.
     let headers = [("Ringwood-Consistency", "all")];
     let refused = a.call("PUT", "/kv/all", &headers, b"value").await;
     let insufficient =
@@ -144,7 +144,7 @@ async fn a_quorum_goes_on_without_one_node_and_nothing_else_is_promised() {
     let refused = a.put("/kv/two", b"value").await;
     assert_eq!(refused.refusal(), insufficient("unknown"), "{refused:?}");
     assert_eq!(a.get("/kv/key-1").await.code(), "INSUFFICIENT_REPLICAS");
-    // Each alone still answers whoever is content with one.
+    // Each node still serves the consistency level `one` on its own.
     let found = a.get("/kv/key-1?r=1").await;
     assert_eq!((found.status, replicas(&found)), (200, (1, 3)));
     let stored = a.put("/kv/one?w=1", b"value").await;
@@ -155,8 +155,8 @@ async fn a_quorum_goes_on_without_one_node_and_nothing_else_is_promised() {
     );
 }
 
-/// What a client was told last is what stands, though the node that took it has a clock that is behind, and hears
-/// late of what the others took.
+/// The last acknowledged write wins, even if its coordinator has a slow clock and learns late about
+/// the writes of other nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_acknowledged_write_wins_whoever_took_it() {
     let members = three().await;
@@ -169,7 +169,7 @@ async fn the_last_acknowledged_write_wins_whoever_took_it() {
             assert_eq!(stored.status, 204, "{stored:?}");
         }
         assert_eq!(ahead.get(&path).await.body, b"later");
-        // Time passes, until the one that is behind does not know of any of this.
+        // Wait until the slow clock has passed all versions written so far.
         sleep(Duration::from_millis(2 * SKEW_MS)).await;
     }
 }
@@ -207,7 +207,7 @@ async fn who_lets_reads_wait_is_asked_last_until_it_is_quick_again() {
     };
     let usual = asked(0).await;
     assert!(usual > 20, "it is asked for its share: {usual}");
-    // Now and then the other one lets a read wait too, on a machine that has much else to do.
+    // On a busy machine, the other replica occasionally delays a read too.
     let slow = asked(500).await;
     assert!(slow < usual / 2, "{slow} of {usual}");
     let until = Instant::now() + Duration::from_secs(20);
@@ -246,7 +246,7 @@ async fn a_node_that_is_behind_catches_up_or_says_so() {
     assert_eq!((stored.status, replicas(&stored).1), (204, 3), "{stored:?}");
 }
 
-/// ring-3: whoever asks may go; what was begun is done.
+/// ring-3: a write that has started completes even if its client disconnects.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ring_3_a_write_reaches_all_replicas_without_its_client() {
     let members = three().await;
@@ -268,7 +268,7 @@ async fn ring_3_a_write_reaches_all_replicas_without_its_client() {
         };
         let (now, until) = (Instant::now(), Instant::now() + Duration::from_secs(10));
         let coordinator = request.begin(ring.time(now), ring.time(until));
-        // It has its version at most, and that is on its way to the disk.
+        // At most, the write has been assigned its version and is waiting for the disk.
         let gone = timeout(Duration::ZERO, ring.drive(coordinator, until)).await;
         assert!(gone.is_err());
     }

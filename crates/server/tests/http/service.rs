@@ -1,4 +1,4 @@
-//! Health, metrics, the description, and request ids.
+//! Health checks, metrics, the OpenAPI document and request ids.
 
 use serde_json::Value;
 
@@ -73,7 +73,7 @@ async fn metrics_count_what_happened() {
     check_format(&text);
 }
 
-/// Every sample belongs to a metric that was announced, once.
+/// Every sample belongs to a metric family that is declared exactly once.
 fn check_format(text: &str) {
     let mut announced = std::collections::HashSet::new();
     for line in text.lines() {
@@ -103,7 +103,8 @@ async fn everything_described_is_there() {
         for (method, operation) in operations.as_object().unwrap() {
             for parameter in operation["parameters"].as_array().unwrap_or(&Vec::new()) {
                 if parameter["in"] == "query" {
-                    // Nonsense for most of them, but known.
+                    // An empty value is invalid for most parameters, but the name must be
+                    // recognized.
                     let asked = format!("{path}?{}=", parameter["name"].as_str().unwrap());
                     check_known(&mut client, method, &asked).await;
                 }

@@ -1,4 +1,4 @@
-//! Concurrent writes over HTTP: all stay until somebody resolves them, or they count.
+//! Concurrent writes over HTTP: siblings, counters and sets.
 
 use ringwood_server::ServerConfig;
 use serde_json::{Value, json};
@@ -64,7 +64,7 @@ async fn siblings_are_told_apart_from_values_and_resolved_with_their_context() {
         .await
         .json();
     assert_eq!(values(&batch["results"][0]), ["beer", "milk"]);
-    // What was put since stays.
+    // A value that was written after the read is kept.
     put(&mut client, b"eggs", None).await;
     assert_eq!(
         put(&mut client, b"milk, beer", Some(context)).await.status,
@@ -296,7 +296,7 @@ async fn a_counter_that_cannot_count_so_far_says_so_and_stays() {
         assert_eq!(beyond.header("retry-after"), None);
         assert_eq!(client.get(path).await.json(), json!({ "value": first }));
     }
-    // From one end to the other is more than is told at once.
+    // The change from the minimum to the maximum does not fit in one increment.
     let far = client.put(raw, i64::MAX.to_string().as_bytes()).await;
     assert_eq!(far.refusal(), refused("COUNTER_OVERFLOW"));
     assert_eq!(client.get(path).await.json(), json!({ "value": i64::MIN }));
@@ -307,7 +307,7 @@ async fn a_counter_that_cannot_count_so_far_says_so_and_stays() {
     assert_eq!(client.get(raw).await.body, b"5");
 }
 
-/// Each writes at a node of its own, at the same time.
+/// Clients write concurrently, each through a different node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_keep_and_count_what_each_of_them_was_told() {
     let members = cluster(3, ServerConfig::default()).await;
@@ -424,6 +424,6 @@ async fn a_set_too_long_for_a_context_is_counted_and_has_one_for_each_part() {
     let remove = json!({ "remove": ["0000", "1023", "1024"], "context": context });
     let left = client.json("POST", set, &remove).await.json();
     let has = |one: &str| left["elements"].as_array().unwrap().contains(&one.into());
-    // Of another part; read; added again since.
+    // "0000" is on another page, "1023" was read, and "1024" was added again after the read.
     assert_eq!(["0000", "1023", "1024"].map(has), [true, false, true]);
 }

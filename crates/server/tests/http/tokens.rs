@@ -1,4 +1,4 @@
-//! Servers that want a token: who is let in, and that no route forgets to ask.
+//! Bearer tokens: the accepted credentials, and that every route checks them.
 
 use ringwood_server::{ServerConfig, Tokens};
 
@@ -102,7 +102,7 @@ async fn one_right_token_is_let_in_and_nothing_like_it() {
     ];
     for (given, status) in cases {
         let headers: Vec<_> = given.iter().map(|one| ("authorization", *one)).collect();
-        // The one is answered at once, the other on the way that all else goes.
+        // The first path takes the fast path of the router, and the second takes the general path.
         for path in ["/kv/a", "/v1/kv/a"] {
             for method in ["GET", "HEAD"] {
                 let answer = client.call(method, path, &headers, b"").await;
@@ -115,7 +115,7 @@ async fn one_right_token_is_let_in_and_nothing_like_it() {
             }
         }
     }
-    // A token that is taken away is no good from then on, also on connections that are open.
+    // A removed token is rejected immediately, even on open connections.
     assert!(tokens.replace(&Tokens::parse(OTHER.as_bytes()).unwrap()));
     for (given, status) in [(&first, 401), (&second, 200)] {
         let headers = [("Authorization", &**given)];

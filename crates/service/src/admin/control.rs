@@ -23,8 +23,9 @@ use crate::error::{Result, ServiceError};
 
 /// The operations that change the cluster. Nodes are identified by name or id.
 ///
-/// A change fails with `NODE_ALONE` on a standalone node, and with `CLUSTER_UNDECIDED` if the
-/// metadata group does not commit it in time. The methods list their other errors.
+/// On a standalone node, a valid change that would have an effect fails with `NODE_ALONE`. A change
+/// that the metadata group does not commit in time fails with `CLUSTER_UNDECIDED`. The methods list
+/// their other errors.
 #[derive(Clone, Copy)]
 pub struct ClusterControl<'a> {
     backend: &'a Backend,

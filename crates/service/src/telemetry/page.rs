@@ -43,6 +43,6 @@ impl Page {
     }
 
     fn line(&mut self, line: std::fmt::Arguments<'_>) {
-        writeln!(self.text, "{line}").expect("a string takes everything");
+        writeln!(self.text, "{line}").expect("writing to a string cannot fail");
     }
 }

@@ -43,9 +43,9 @@ impl ReplicationDriver {
             pending: Vec::new(),
             timer: None,
         }));
-        let running = guard.0.as_mut().expect("taken when it is dropped");
+        let running = guard.0.as_mut().expect("only `drop` takes the coordinator");
         let outcome = running.next_outcome().await;
-        outcome.expect("a coordinator answers before it is over")
+        outcome.expect("a coordinator produces an outcome before it finishes")
     }
 }
 
