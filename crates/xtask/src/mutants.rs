@@ -55,7 +55,7 @@ struct Module {
     name: &'static str,
     /// Directory below `crates`.
     krate: &'static str,
-    /// Below its `src`: a file, or all files of a directory.
+    /// A file below the crate's `src`, or a prefix that selects a directory or a whole module.
     source: &'static str,
     /// Tests of its own, by a part of their names.
     own: &'static str,
@@ -98,7 +98,7 @@ impl Module {
     fn has(&self, krate: &str, path: &str) -> bool {
         let path = path.strip_prefix("src/").unwrap_or(path);
         let is_meant =
-            path == self.source || self.source.ends_with('/') && path.starts_with(self.source);
+            path == self.source || !self.source.ends_with(".rs") && path.starts_with(self.source);
         krate == self.krate && is_meant && !path.contains("test") && !path.ends_with("fuzz.rs")
     }
 }
