@@ -1,4 +1,4 @@
-//! Worlds for planted defects that need luck.
+//! Targeted configurations for injected bugs that random seeds rarely trigger.
 
 use ringwood_node::ConflictPolicy;
 use ringwood_node::plant::Plant as NodePlant;
@@ -8,7 +8,8 @@ use crate::plant::Plant;
 use crate::queue::SECOND;
 
 impl Plant {
-    /// The world of a seed, with much of what it takes for the defect to show. It is not planted yet.
+    /// Returns the configuration for `seed`, biased towards the conditions that expose this bug.
+    /// The caller must still set the `plant` field to inject the bug.
     #[must_use]
     pub fn aimed_at(self, seed: u64) -> Mix {
         let mut mix = Mix::draw(seed);
@@ -24,7 +25,8 @@ impl Plant {
             }
             Self::GroupTorn => (mix.batches, mix.keys) = (0.3, 5),
             Self::AllIsOne => mix.levels = 0.8,
-            // With times to live, levels and batches nodes make the coordinators, which have no defect.
+            // Requests with TTLs, custom levels or batches use coordinators that the node creates,
+            // and those do not contain the injected bug.
             Self::Coordinator(_) | Self::ReadNotMonotonic => {
                 (mix.ttl, mix.levels, mix.batches) = (0.0, 0.0, 0.0);
             }

@@ -1,4 +1,7 @@
-//! Checks the responses that clients received against the invariants of `docs/internals/invariants.md`.
+//! The history checker for last-write-wins keys.
+//!
+//! Checks every read and scan response that a client received against the invariants of
+//! `docs/internals/invariants.md`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,14 +12,14 @@ use crate::history::{FIRST_KEPT, History, Kind, Op, OpId, Page, Told};
 use crate::lifetimes::Lifetimes;
 use crate::promises::Promises;
 
-/// What must not be, and was.
+/// An invariant violation found in a simulation run.
 #[derive(Clone, Debug)]
 pub struct Violation {
-    /// Of which seed.
+    /// The seed of the run.
     pub seed: u64,
-    /// The number of the invariant.
+    /// The number of the violated invariant.
     pub invariant: u8,
-    /// What was seen.
+    /// A description of the violation.
     pub what: String,
 }
 
@@ -33,18 +36,19 @@ impl fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
-/// What happened to one key where the later write wins.
+/// The history of one last-write-wins key.
 struct OfKey<'a> {
     history: &'a History,
     lifetimes: &'a Lifetimes,
     promises: &'a Promises,
-    /// Those that were acknowledged, by their versions.
+    /// Acknowledged writes, sorted by version.
     writes: Vec<(Version, &'a Op)>,
-    /// Monotonic reads, by what they found: those that found nothing first.
+    /// Monotonic reads, sorted by the version found. Reads that found nothing come first.
     reads: Vec<(Option<Version>, &'a Op)>,
 }
 
-/// Looks at everything that clients were told.
+/// Checks every read and scan page in the history. Returns the first violation as an invariant
+/// number and a description.
 pub(crate) fn check(
     history: &History,
     lifetimes: &Lifetimes,
@@ -84,7 +88,7 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Invariant 23: of the keys that a page covers it tells those that have a value, each once and in order.
+/// Invariant 23: a page lists every key in its range that has a value, once and in order.
 fn check_page(keys: &BTreeMap<u64, OfKey<'_>>, op: &Op, page: &Page) -> Result<(), (u8, String)> {
     let told = page.keys.iter().map(|(key, _)| key);
     let in_order = told.is_sorted_by(|a, b| match page.reverse {
@@ -105,7 +109,8 @@ fn check_page(keys: &BTreeMap<u64, OfKey<'_>>, op: &Op, page: &Page) -> Result<(
 }
 
 impl OfKey<'_> {
-    /// Nothing may only be found where a delete may have taken it, or the last write may have expired.
+    /// Checks a read that found nothing. If the key was written, a delete or an expiry must explain
+    /// the result.
     fn check_absent(&self, read: &Op, invariant: u8) -> Result<(), (u8, String)> {
         if let Some((version, last)) = self.last_written(read)
             && !self.may_be_gone(version, read)
@@ -121,7 +126,8 @@ impl OfKey<'_> {
         }
     }
 
-    /// A read returns what a client wrote, and no less than its level promises.
+    /// Checks that a read returned a version that a client wrote, and that the version is at least
+    /// as recent as the read's consistency level requires.
     fn check_found(&self, read: &Op, found: Version) -> Result<(), (u8, String)> {
         let Some(&source) = self.history.versions(read.key).get(&found) else {
             let what = format!("{read:?} found {found}, which nobody minted for it");
@@ -152,20 +158,21 @@ impl OfKey<'_> {
         }
     }
 
-    /// The latest write that a read must find.
+    /// Returns the latest write that `read` must observe.
     fn last_written(&self, read: &Op) -> Option<(Version, &Op)> {
         let mut writes = self.writes.iter().rev().copied();
         writes.find(|(_, write)| self.promises.must_find(write, read))
     }
 
-    /// The latest of what others have found, of those that a read must follow.
+    /// Returns the latest version found by an earlier read that `read` must not fall behind.
     fn last_read(&self, read: &Op) -> Option<(Version, &Op)> {
         let mut reads = self.reads.iter().rev();
         let &(found, earlier) = reads.find(|(_, one)| self.promises.must_follow(one, read))?;
         Some((found?, earlier))
     }
 
-    /// A read that this one must follow, and which knew of something that has replaced a value.
+    /// Returns an earlier read that found `source` already deleted, if `read` must not fall behind
+    /// it.
     fn found_gone(&self, source: &Op, version: Version, read: &Op) -> Option<&Op> {
         let empty = self.reads.iter().take_while(|(found, _)| found.is_none());
         let is_value = source.kind == Kind::Put && source.told == Told::Applied(version);
@@ -177,7 +184,7 @@ impl OfKey<'_> {
         })
     }
 
-    /// Whether a version, or one above it, may be a delete or have expired.
+    /// Whether version `from` or a later one may be a delete or may have expired.
     fn may_be_gone(&self, from: Version, read: &Op) -> bool {
         let explains = |(_, &id): (&Version, &OpId)| {
             let op = self.history.op(id);

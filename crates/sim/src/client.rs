@@ -1,4 +1,6 @@
-//! What clients do: one request after the other, of a few keys, to any node.
+//! The client workload generator.
+//!
+//! Each client sends one request at a time, for one of a few shared keys, to a random node.
 
 use ringwood_env::SeededRandom;
 use ringwood_protocol::quorum::Level;
@@ -7,10 +9,10 @@ use crate::history::{Kind, Terms};
 use crate::mix::Mix;
 use crate::queue::{MILLI, Moment, SECOND};
 
-/// How long a client waits for its answer before it gives up.
+/// How long a client waits for a response.
 pub(crate) const PATIENCE: Moment = 3000 * MILLI;
 
-/// The next request of a client: after a while, which key, and what.
+/// Draws a client's next request: the delay before it, the key and the operation.
 pub(crate) fn next(random: &SeededRandom, keys: u64) -> (Moment, u64, Kind) {
     let wait = match random.chance(0.8) {
         true => random.below(20 * MILLI),
@@ -25,7 +27,8 @@ pub(crate) fn next(random: &SeededRandom, keys: u64) -> (Moment, u64, Kind) {
     (wait, random.below(keys), kind)
 }
 
-/// What a client asks of replicas, of which it takes there to be so many.
+/// Draws the consistency options of a request. The client assumes that there are `replicas`
+/// replicas.
 pub(crate) fn terms(random: &SeededRandom, mix: &Mix, replicas: u8, may_be_sloppy: bool) -> Terms {
     if mix.levels == 0.0 || !random.chance(mix.levels) {
         return Terms::of(Level::Quorum);
@@ -37,8 +40,10 @@ pub(crate) fn terms(random: &SeededRandom, mix: &Mix, replicas: u8, may_be_slopp
     }
 }
 
-/// What becomes of a request where keys rest: each in its turn is written, then deleted, and then only read. Where there are
-/// times to live, every other key is left to expire instead.
+/// Adjusts an operation so that keys have idle periods.
+///
+/// With `keys_rest`, each key cycles through being written, deleted and only read. In a run with
+/// TTLs, even-numbered keys are left to expire instead of being deleted.
 pub(crate) fn with_rests(mix: &Mix, now: Moment, key: u64, kind: Kind) -> Kind {
     let expires = mix.has_ttls() && key.is_multiple_of(2);
     match (kind, (now / SECOND + 7 * key) % 60) {

@@ -1,4 +1,4 @@
-//! What clients asked, and what they were told.
+//! The history of a run: every client request and its response, recorded for the checkers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,48 +8,49 @@ use ringwood_types::{Dot, Incarnation, PartitionId, Version};
 
 use crate::queue::Moment;
 
-/// Names a request of a client for ever.
+/// Identifies a client request uniquely within a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct OpId(pub(crate) u64);
 
-/// What a client asks.
+/// The operation that a client requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Put,
     Delete,
     Get,
-    /// A page of a scan: [`History::pages`].
+    /// One page of a scan. See [`History::pages`].
     Scan,
-    /// More of a counter, or less.
+    /// A counter increment, which may be negative.
     Count,
 }
 
-/// What it was told.
+/// The response that a client received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Told {
-    /// Nothing, so far or for ever.
+    /// No response yet, or the client timed out.
     Nothing,
     Applied(Version),
     NotApplied,
     Unknown,
-    /// Unknown, because others wrote the key all the time.
+    /// The outcome is unknown because concurrent writes kept superseding this one.
     Contended,
-    /// What it read: the version of a value or of a delete.
+    /// The result of a read: the version of the value or tombstone, if any.
     Read(Option<Version>),
-    /// A page: [`History::pages`].
+    /// A scan page, recorded in [`History::pages`].
     Listed,
-    /// What a key has where concurrent writes stay: [`History::kept`].
+    /// The contents of a multi-value key, recorded in [`History::kept`].
     Shown,
     Refused,
 }
 
-/// What a client asks of replicas.
+/// The consistency options of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Terms {
     pub(crate) level: Level,
-    /// Of a write where the later wins: copies count that others keep for a replica. Once it is acknowledged: some have.
+    /// For last-write-wins writes: whether hints may count towards the quorum. After the write is
+    /// acknowledged: whether any hint did count.
     pub(crate) sloppy: bool,
-    /// Of a read: no later one at its level finds less.
+    /// For reads: whether later reads at the same level must not return an older version.
     pub(crate) monotonic: bool,
 }
 
@@ -75,20 +76,20 @@ pub(crate) struct Op {
     pub(crate) terms: Terms,
 }
 
-/// A page of a scan over all keys.
+/// One page of a scan over all keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Page {
-    /// The key behind which it begins.
+    /// The key after which the page starts.
     pub(crate) after: Option<u64>,
     pub(crate) reverse: bool,
-    /// What it told.
+    /// The keys returned, with their versions.
     pub(crate) keys: Vec<(u64, Version)>,
-    /// The last key of which it knows; `None`: that of all that are left.
+    /// The last key that the page covers, or `None` if it covers all remaining keys.
     pub(crate) up_to: Option<u64>,
 }
 
 impl Page {
-    /// Whether it tells of a key, if only that it has no value.
+    /// Whether `key` is in the range of this page, whether or not it has a value.
     pub(crate) fn covers(&self, key: u64) -> bool {
         let is_behind = |last: u64| match self.reverse {
             true => key < last,
@@ -98,25 +99,26 @@ impl Page {
     }
 }
 
-/// The first number of the keys where concurrent writes stay: those below are of the namespace where the later wins.
+/// The number of the first multi-value key (siblings, counters or sets). Lower numbers belong to
+/// the last-write-wins namespace.
 pub(crate) const FIRST_KEPT: u64 = 1000;
 
-/// What there is to a request for such a key, beside its [`Op`].
+/// The details of a request for a multi-value key, in addition to its [`Op`].
 #[derive(Clone, Debug)]
 pub(crate) struct Kept {
-    /// What a write takes the place of. `None`: its client does not say.
+    /// The causal context of a write, or `None` if the client sends none.
     pub(crate) read: Option<Known>,
-    /// How much is counted.
+    /// The amount of an increment.
     pub(crate) by: i64,
-    /// Who has asked first that this is counted: whatever was asked for twice counts once.
+    /// The first attempt of this increment. Retries share the id and must be counted only once.
     pub(crate) first: OpId,
-    /// Who is to count it.
+    /// The replica incarnation that must apply the increment.
     pub(crate) actor: Option<Incarnation>,
     pub(crate) shown: Option<Shown>,
 }
 
 impl Kept {
-    /// A read.
+    /// Returns the details of a read.
     pub(crate) const fn read(id: OpId) -> Self {
         Self {
             read: None,
@@ -128,14 +130,14 @@ impl Kept {
     }
 }
 
-/// What a client knows of a key.
+/// A client's causal context for a key.
 #[derive(Clone)]
 pub(crate) struct Known {
-    /// As nodes have said it.
+    /// The context token that a node returned.
     pub(crate) token: String,
-    /// The writes that it was shown, with all that these have taken the place of.
+    /// The writes that the client has seen, and all writes that those superseded.
     pub(crate) writes: BTreeSet<OpId>,
-    /// Whether it has all of that from quorums.
+    /// Whether the whole context came from strict quorum requests.
     pub(crate) is_strict: bool,
 }
 
@@ -145,40 +147,44 @@ impl fmt::Debug for Known {
     }
 }
 
-/// What a client was shown of a key.
+/// The contents of a multi-value key, as returned to a client.
 #[derive(Clone, Debug)]
 pub(crate) enum Shown {
-    /// The values that these have written.
+    /// The writes whose values were returned.
     Writes(BTreeSet<OpId>),
-    /// What a counter says.
+    /// The value of a counter.
     Sum(i64),
 }
 
-/// All of them.
+/// All requests of a run.
 #[derive(Default)]
 pub(crate) struct History {
     pub(crate) ops: Vec<Op>,
     pub(crate) pages: BTreeMap<OpId, Page>,
-    /// The items of batches, by the first of each, which stands for all at its coordinator.
+    /// The items of each batch, keyed by the first item, which identifies the batch at its
+    /// coordinator.
     pub(crate) batches: BTreeMap<OpId, Vec<OpId>>,
-    /// Writes that were to be minted together while a wrong clock had left one of their keys ahead: that is refused (`ahead-2`).
+    /// Grouped writes in which a wrong clock had left one key with a future timestamp. A replica
+    /// rejects such a group (`ahead-2`).
     pub(crate) beside_ahead: BTreeSet<OpId>,
-    /// Requests for keys where concurrent writes stay.
+    /// Requests for multi-value keys.
     pub(crate) kept: BTreeMap<OpId, Kept>,
-    /// Which write each version of each key names. One write may have several: it was minted again.
+    /// The write behind each version of each key. A write that was re-versioned has several
+    /// versions.
     pub(crate) minted: BTreeMap<u64, BTreeMap<Version, OpId>>,
-    /// Each partition counts its own, so keys of two may have the same version.
+    /// The write behind each dot. Dots are counted per partition, so keys in different partitions
+    /// may have the same version.
     pub(crate) dots: BTreeMap<(PartitionId, Dot), OpId>,
 }
 
 impl History {
-    /// The writes of a key, by their versions.
+    /// Returns the writes of a key, by version.
     pub(crate) fn versions(&self, key: u64) -> &BTreeMap<Version, OpId> {
         static NONE: BTreeMap<Version, OpId> = BTreeMap::new();
         self.minted.get(&key).unwrap_or(&NONE)
     }
 
-    /// Names the next request.
+    /// Returns the id that the next request will get.
     pub(crate) fn next(&self) -> OpId {
         OpId(self.ops.len() as u64)
     }
@@ -201,7 +207,7 @@ impl History {
         id
     }
 
-    /// Notes an answer; whether it is the first.
+    /// Records a response, unless the request already has one. Returns whether it was recorded.
     pub(crate) fn end(&mut self, id: OpId, told: Told, now: Moment) -> bool {
         let op = &mut self.ops[usize::try_from(id.0).expect("an index")];
         let first = op.ended.is_none();
@@ -220,7 +226,7 @@ impl History {
         &mut self.ops[usize::try_from(id.0).expect("an index")].terms
     }
 
-    /// What a client knows that was shown these: what they have taken the place of too.
+    /// Returns the causal history of `shown`: those writes and all writes that they superseded.
     pub(crate) fn known(&self, shown: &BTreeSet<OpId>) -> BTreeSet<OpId> {
         let read = |id| self.kept.get(id)?.read.as_ref();
         let before = shown.iter().filter_map(read);

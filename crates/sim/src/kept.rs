@@ -1,4 +1,4 @@
-//! What must not be where concurrent writes stay, count, or are elements of sets.
+//! The history checker for multi-value keys: siblings, counters and set elements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,18 +9,19 @@ use crate::lifetimes::Lifetimes;
 use crate::promises::Promises;
 use crate::queue::Moment;
 
-/// What happened to one key.
+/// The history of one key.
 struct OfKey<'a> {
     history: &'a History,
     lifetimes: &'a Lifetimes,
     promises: &'a Promises,
     conflicts: ConflictPolicy,
-    /// Whether copies that other nodes keep count: then only what was read with all of them home has to be all.
+    /// Whether hints count towards quorums. If so, only reads that start after all hints were
+    /// delivered must be complete.
     is_sloppy: bool,
     ops: Vec<(&'a Op, &'a Kept)>,
 }
 
-/// Looks at what clients were shown from a moment on.
+/// Checks the responses to all requests that began at or after `from`.
 pub(crate) fn check(
     history: &History,
     lifetimes: &Lifetimes,
@@ -55,7 +56,8 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Whether it may have been done before another was. What nobody knows of may be done at any later time.
+/// Whether `op` may have taken effect before `other` did. An operation with an unknown outcome may
+/// take effect at any later time.
 fn may_be_before(op: &Op, other: &Op) -> bool {
     let is_open = matches!(other.told, Told::Unknown | Told::Nothing);
     let ended = other.ended.filter(|_| !is_open);
@@ -63,7 +65,8 @@ fn may_be_before(op: &Op, other: &Op) -> bool {
 }
 
 impl OfKey<'_> {
-    /// Invariants 1, 8, 10, 18 and 19: whoever reads is shown what was written and not taken, and nothing else.
+    /// Invariants 1, 8, 10, 18 and 19: a read returns exactly the writes that were applied and have
+    /// been neither superseded nor expired.
     fn check_shown(&self, read: &Op, shown: &BTreeSet<OpId>) -> Result<(), (u8, String)> {
         for &id in shown {
             let source = self.history.op(id);
@@ -92,28 +95,29 @@ impl OfKey<'_> {
         Ok(())
     }
 
-    /// Whether `write` was taken by something that was done before `read` began.
+    /// Whether `by` superseded `write`, and `read` must observe that.
     fn has_taken(&self, (by, kept): &(&Op, &Kept), write: &Op, read: &Op) -> bool {
         self.promises.must_find(by, read)
             && match &kept.read {
-                // Of what its context names, whoever removes an element takes what its own read finds.
+                // Removing a set element removes only the part of its context that its own read
+                // finds, so the result is certain only with strict quorums.
                 Some(known)
                     if self.conflicts.has_sets() && !(known.is_strict && by.is_strict()) =>
                 {
                     false
                 }
                 Some(known) => known.writes.contains(&write.id),
-                // A delete by someone who has read nothing takes what was there.
+                // A delete without a context removes the versions that were present.
                 None => {
                     by.kind == Kind::Delete && !self.is_sloppy && self.promises.must_find(write, by)
                 }
             }
     }
 
-    /// Whether a delete, or another addition of the same element, may have taken `write`. What has expired is a delete of
-    /// itself, and of what it has replaced.
+    /// Whether a delete, or another addition of the same set element, may have removed `write`. An
+    /// expired write acts as a delete of itself and of the writes that it superseded.
     fn may_be_gone(&self, write: &Op, read: &Op, shown: &BTreeSet<OpId>) -> bool {
-        // Whoever adds an element takes what was there of it.
+        // Adding a set element supersedes the earlier additions of that element.
         let has_added =
             |id: &OpId| self.conflicts.has_sets() && may_be_before(write, self.history.op(*id));
         let is_dead = |op: &Op| op.kind == Kind::Delete || self.lifetimes.may_be_over(op, read);
@@ -131,7 +135,8 @@ impl OfKey<'_> {
             })
     }
 
-    /// Rules 18 to 21 of CAUSALITY: what was counted for certain counts once, and what may have been at most once.
+    /// Checks a counter value: acknowledged increments count exactly once, and increments with an
+    /// unknown outcome at most once (`models/CAUSALITY.md`, rules 18 to 21).
     fn check_sum(&self, read: &Op, sum: i64) -> Result<(), (u8, String)> {
         let mut counted = BTreeMap::<OpId, (i64, bool)>::new();
         for (op, kept) in self.ops.iter().filter(|(op, _)| op.kind == Kind::Count) {

@@ -1,6 +1,8 @@
-//! What must not be of who holds what: in one epoch, from one to a later one, and among those that are alive together.
+//! Checks of replica placement: within one epoch, from one epoch to a later one, and between epochs
+//! that are live at the same time.
 //!
-//! Nodes apply several commands at once, so epochs are left out. None is that a node must have known for the next to be decided.
+//! A node may apply several commands at once, so the checks do not see every epoch. They do see
+//! every epoch that a node had to apply before the next one could be committed.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +10,7 @@ use ringwood_protocol::topology::placement::Shortage;
 use ringwood_protocol::topology::{NodeState, Partition, Replica, Stage, majority};
 use ringwood_types::NodeId;
 
-/// The number of an invariant, and what is wrong.
+/// The result of a check. The error holds the invariant number and a description.
 pub(crate) type Checked = Result<(), (u8, &'static str)>;
 
 fn holds(invariant: u8, so: bool, what: &'static str) -> Checked {
@@ -19,7 +21,7 @@ fn nodes<'a>(replicas: impl IntoIterator<Item = &'a Replica>) -> BTreeSet<NodeId
     replicas.into_iter().map(|one| one.node).collect()
 }
 
-/// Invariant 2: every quorum that is read in one epoch meets every write that is acknowledged by quorums in another.
+/// Invariant 2: every read quorum of one epoch intersects every write quorum of the other.
 pub(crate) fn check_quorums(read: &Partition, written: &Partition) -> Checked {
     let read = nodes(read.read_set());
     let meets = |written: BTreeSet<NodeId>| {
@@ -29,7 +31,7 @@ pub(crate) fn check_quorums(read: &Partition, written: &Partition) -> Checked {
     holds(2, so, "a read may miss a write")
 }
 
-/// Invariants 2 to 5: a partition goes from one epoch to the next by the stages of one move.
+/// Invariants 2 to 5: between two epochs, a partition changes only by the stages of one move.
 pub(crate) fn check_step(before: &Partition, after: &Partition) -> Checked {
     holds(3, before.epoch <= after.epoch, "its epoch goes back")?;
     let is_same = before.replicas == after.replicas && before.transition == after.transition;
@@ -61,13 +63,15 @@ pub(crate) fn check_step(before: &Partition, after: &Partition) -> Checked {
     check_quorums(after, before)
 }
 
-/// Invariant 21: somebody has all of it. No world loses so many disks that nobody could.
+/// Invariant 21: at least one replica has all the data. No run loses enough disks to make that
+/// impossible.
 pub(crate) fn check_copies(partition: &Partition) -> Checked {
     let so = partition.replicas.iter().any(|one| !one.rebuilding);
     holds(21, so, "no replica is whole")
 }
 
-/// Invariant 6: replicas in these zones are as many as are wanted, in as many of all `zones` as can be, or that is flagged.
+/// Invariant 6: a partition has `wants` replicas in as many of the `zones` as possible, or `flags`
+/// reports exactly the shortage. `held` lists the zone of each replica.
 pub(crate) fn check_flags(
     held: &[&str],
     wants: usize,
@@ -83,7 +87,8 @@ pub(crate) fn check_flags(
     holds(6, so, "what is flagged is not what is short")
 }
 
-/// Invariant 20: nobody comes back who is being removed, or was, and nobody is forgotten.
+/// Invariant 20: a node that is being removed, or was removed, never returns, and no node
+/// disappears from the topology.
 pub(crate) fn check_edge(before: NodeState, after: Option<NodeState>) -> Checked {
     let so = after.is_some_and(|after| match before {
         NodeState::Removing | NodeState::Removed => after == before || after == NodeState::Removed,
@@ -108,7 +113,7 @@ mod tests {
         }
     }
 
-    /// The move of epoch 2, from node 1 to node 4.
+    /// Returns a partition at one stage of a move from node 1 to node 4 that began in epoch 2.
     fn at(epoch: u64, stage: Option<Stage>) -> Partition {
         let is_over = stage == Some(Stage::Cleanup);
         Partition {

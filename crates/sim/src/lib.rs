@@ -1,14 +1,18 @@
-//! Whole clusters in one thread: real nodes on simulated networks, disks and clocks, all from one seed.
+//! Deterministic simulation of a whole cluster in one thread.
 //!
-//! How to read it: a [`Mix`] is drawn from a seed and says how bad the world is. A [`World`] holds the
-//! members, the messages under way and the clients, and lets time pass from event to event: first with
-//! faults, then without, and then everything must be well again. `history` remembers what clients asked and
-//! were told, and `checks` says what of it must not be; `kept` does both for keys where concurrent writes stay, and
-//! `lifetimes` knows when a value may, and must, have expired, and `promises` what a level must find. `layout` says what the
-//! metadata group must not decide.
+//! Real nodes run on simulated networks, disks and clocks. The simulator reads no real clock,
+//! starts no thread and draws all randomness from one seed, so a failing seed fails the same way
+//! every time.
 //!
-//! Nothing here reads a clock, draws from anywhere but the seed, or starts a thread: a seed that fails,
-//! fails again.
+//! A [`Mix`] is drawn from the seed and sets the workload and the fault rates. A [`World`] holds
+//! the nodes, the clients and the messages in flight, and advances time from event to event. It
+//! forms a cluster, injects faults, stops them, and then requires the cluster to recover.
+//!
+//! - `history` records client requests and responses.
+//! - `checks` verifies the history of last-write-wins keys, and `kept` that of multi-value keys.
+//! - `lifetimes` determines when a value may, and when it must, have expired.
+//! - `promises` determines which writes a read at each consistency level must observe.
+//! - `layout` checks the topologies that the metadata group commits.
 
 #[cfg(feature = "plant")]
 mod aim;
@@ -33,10 +37,10 @@ pub use queue::SECOND;
 pub use report::Report;
 pub use world::{Story, World};
 
-/// Lives through a seed.
+/// Runs the simulation for one seed.
 ///
 /// # Errors
-/// What must not be.
+/// Returns the first invariant violation found.
 pub fn run(seed: u64) -> Result<Report, Violation> {
     World::new(Mix::draw(seed)).live()
 }

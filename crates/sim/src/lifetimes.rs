@@ -1,4 +1,5 @@
-//! Times to live, and what is promised of them in the world's own time (invariant 19).
+//! The TTL model (invariant 19): when a value may, and when it must, have expired in simulated
+//! time, allowing for clock skew.
 
 use std::collections::BTreeMap;
 
@@ -7,33 +8,34 @@ use ringwood_env::UnixMillis;
 use crate::history::{Op, OpId};
 use crate::queue::{MILLI, Moment, SECOND};
 
-/// How far a store's time may be ahead after a start, so that what has expired stays so (`expiry-1`).
+/// How far a store's time may jump ahead at a restart to keep expired values expired (`expiry-1`).
 const AHEAD_AFTER_START: Moment = 5 * SECOND;
 
-/// The times to live of a world, and how far its nodes' times may be apart.
+/// The TTLs of a run, and the bounds on how far the nodes' clocks may differ.
 #[derive(Default)]
 pub(crate) struct Lifetimes {
-    /// What clients have asked for.
+    /// The TTL that the client requested for each write.
     pub(crate) seconds: BTreeMap<OpId, u64>,
-    /// What coordinators have made of that, where the last write wins.
+    /// The expiry time that the coordinator assigned to each last-write-wins write.
     pub(crate) deadlines: BTreeMap<OpId, UnixMillis>,
-    /// Most that clocks differ which have not leapt.
+    /// The largest difference between clocks that have not jumped.
     pub(crate) skew: Moment,
-    /// When a node first came up again.
+    /// When a node first restarted.
     pub(crate) first_restart: Option<Moment>,
-    /// When a clock first leapt. From then on no moment is promised: most clocks may be wrong, or too few be heard.
+    /// When a clock first jumped. After that no expiry time is guaranteed, because most clocks may
+    /// be wrong or too few peers may be reachable.
     pub(crate) first_leap: Option<Moment>,
 }
 
 impl Lifetimes {
-    /// Whether `read` may miss `write` for its time to live.
+    /// Whether `read` may miss `write` because the write has expired.
     pub(crate) fn may_be_over(&self, write: &Op, read: &Op) -> bool {
         let ended = read.ended.expect("it was answered");
         let latest = ended.saturating_add(self.doubt(ended));
         write.began <= ended && self.end(write).is_some_and(|end| end <= latest)
     }
 
-    /// What was shown to `read` had not expired.
+    /// Checks that `write`, which `read` returned, had not certainly expired.
     pub(crate) fn check_shown(&self, write: &Op, read: &Op) -> Result<(), (u8, String)> {
         let doubt = self.doubt(read.ended.expect("it was answered"));
         match self.end(write) {
@@ -48,7 +50,8 @@ impl Lifetimes {
         Some(write.began + self.seconds.get(&write.id)? * SECOND)
     }
 
-    /// Most that two nodes' times have differed until `now`. They count whole milliseconds.
+    /// The largest possible difference between two nodes' times up to `now`, including their
+    /// rounding to milliseconds.
     fn doubt(&self, now: Moment) -> Moment {
         match (self.first_leap, self.first_restart) {
             (Some(leap), _) if leap <= now => Moment::MAX,

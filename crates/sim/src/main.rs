@@ -1,4 +1,4 @@
-//! `cargo run -p ringwood-sim --release -- --seed 42`: worlds from seeds.
+//! The simulator's command line, for example `cargo run -p ringwood-sim --release -- --seed 42`.
 
 use std::panic::catch_unwind;
 use std::process::ExitCode;
@@ -8,25 +8,25 @@ use ringwood_node::CoverageProbe;
 use ringwood_sim::{Mix, SECOND, Story, World};
 use tracing_subscriber::EnvFilter;
 
-/// Runs simulated worlds.
+/// Run deterministic cluster simulations.
 #[derive(Parser)]
 struct Arguments {
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// How many seeds.
+    /// Number of consecutive seeds to run.
     #[arg(long, default_value_t = 1)]
     count: u64,
-    /// Simulated seconds of faults in each world.
+    /// Simulated seconds of fault injection in each run.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// So many nodes to begin with, whatever the seed says.
+    /// Initial number of nodes, instead of the number drawn from the seed.
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..))]
     nodes: Option<u8>,
-    /// Tell what each world was like, what happened in it, and what came of it.
+    /// Print the configuration, the events and the report of each run.
     #[arg(long)]
     explain: bool,
-    /// Tell only what happened to one key, by its number.
+    /// Limit the requests and partitions printed to those of the key with this number.
     #[arg(long, requires = "explain")]
     key: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! One node: its disk, its clock, and while it is up the node itself and its part in the cluster.
+//! A simulated machine: its disk, its clock and, while it is up, its `Node` and `Cluster`.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -20,100 +20,104 @@ use crate::queue::{MILLI, Moment};
 const WALL_START: UnixMillis = 1_750_000_000_000;
 const PARTITIONS: u32 = 4;
 
-/// What a clock shows that is right.
+/// Returns the correct wall-clock time at `now`.
 pub(crate) const fn wall(now: Moment) -> UnixMillis {
     WALL_START + now / MILLI
 }
 
-/// Names a question of one node to another.
+/// Identifies a request from one node to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CallId(pub(crate) u64);
 
-/// Writes of one partition that were minted together: their keys and versions.
+/// Writes of one partition that were versioned together, as keys and versions.
 pub(crate) type Group = (PartitionId, Vec<(u64, Version)>);
 
-/// One node.
+/// One simulated machine.
 pub(crate) struct Member {
     pub(crate) site: NodeInfo,
     pub(crate) up: Option<Up>,
-    /// Nobody has it in a cluster, nor wants it in one.
+    /// Whether the machine is unused: neither a member nor trying to join.
     pub(crate) is_spare: bool,
-    /// What it is on its way in as, while no cluster has taken it.
+    /// The identity with which the node asks to join, until it is admitted.
     pub(crate) newcomer: Option<Newcomer>,
-    /// Goes up at each start: what was meant for an earlier life finds nobody.
+    /// Incremented at each start, so that events for an earlier process are dropped.
     pub(crate) life: u64,
     pub(crate) paused_until: Moment,
     pub(crate) disk_is_slow: bool,
-    /// Bits of its tables have flipped.
+    /// Whether bits were flipped in its SSTables.
     pub(crate) is_rotten: bool,
-    /// Its disk fails, until the machine is started again.
+    /// Whether the disk returns I/O errors until the machine is rebooted.
     pub(crate) disk_fails: bool,
-    /// Its disk was full, rotten or failing, or a record spoiled, at some time: otherwise nothing may fail there.
+    /// Whether the disk was ever full, corrupt or failing, or a record was damaged on purpose.
+    /// Otherwise any storage error on this node is a bug.
     pub(crate) may_fail: bool,
-    /// By how much its wall clock has leapt.
+    /// The current jump of the wall clock, in milliseconds.
     pub(crate) leap_ms: i64,
-    /// Its disk, or a copy of that, may know a time that has not come: that is taken back at each start.
+    /// Whether the disk, or a copy of it, may hold a future time. If so, each start resets the
+    /// store's clock.
     pub(crate) was_far_ahead: bool,
-    /// Its wall clock was wrong at some time, or it has started more often than seconds have passed.
+    /// Whether the wall clock was ever wrong, or the node started more than once per second.
     pub(crate) was_off_time: bool,
-    /// The generations of its starts, and how many of them were before it got this disk.
+    /// The generation of each start. The first `on_other_disks` of them were on earlier disks.
     generations: Vec<u64>,
     on_other_disks: usize,
-    /// What it has last told others of each partition that it still has, from this disk.
+    /// The last status that the node reported from this disk, for each partition that it still
+    /// holds.
     pub(crate) said: BTreeMap<PartitionId, ReplicaStatus>,
-    /// The latest time of its own that it has given to a write and answered, from this disk.
+    /// The latest timestamp from its own clock that the node has assigned and returned, on this
+    /// disk.
     pub(crate) minted_up_to: Hlc,
-    /// Groups that it has minted and not answered.
+    /// Groups that the node has versioned but not yet acknowledged.
     pub(crate) minted_groups: BTreeMap<CallId, Group>,
-    /// What waits for the disk.
+    /// Work that waits for a disk write.
     pub(crate) persisting: Vec<(Ticket, Waiting)>,
     pub(crate) disk_is_busy: bool,
     disk: FaultyDisk,
-    /// As it was once.
+    /// An earlier copy of the disk, for rollback faults.
     copy: Option<FaultyDisk>,
     clock: Arc<ManualClock>,
-    /// Of its wall clock, in milliseconds, from `WALL_START` on.
+    /// The constant offset of the wall clock from the correct time, in milliseconds.
     skew_ms: u64,
     shown: Moment,
     config: NodeConfig,
 }
 
-/// A node that runs.
+/// A running node.
 pub(crate) struct Up {
     pub(crate) node: Node,
     pub(crate) cluster: Cluster,
-    /// What has been decided and has not reached the node yet.
+    /// Committed changes that the node has not applied yet.
     pub(crate) news: News,
-    /// When its part in the cluster is woken next.
+    /// When the cluster state machine is woken next.
     pub(crate) wakes: Option<Moment>,
 }
 
-/// What a cluster is: of several views the last is enough.
+/// Committed cluster state that waits to be applied. Only the latest view is needed.
 #[derive(Default)]
 pub(crate) struct News {
     pub(crate) view: Option<Arc<View>>,
     pub(crate) namespaces: Option<Vec<Namespace>>,
 }
 
-/// A node without a cluster.
+/// The identity of a node that has not joined a cluster yet.
 #[derive(Clone, Copy)]
 pub(crate) struct Newcomer {
     pub(crate) id: NodeId,
     pub(crate) start: u64,
 }
 
-/// What waits for a ticket.
+/// An action that waits for a disk write to complete.
 pub(crate) enum Waiting {
-    /// This answer, to this call of that member.
+    /// Send this reply for this call to the member with this index.
     Reply(CallId, usize, PeerReply),
-    /// This question is asked again.
+    /// Run this deferred request again.
     Behind(CallId, usize, Deferred),
-    /// This write of its part in the cluster.
+    /// Report the write with this number to the cluster state machine.
     Cluster(u64),
 }
 
 impl Member {
-    /// A node with an empty disk, which does not run.
+    /// Creates a stopped node with an empty disk.
     pub(crate) fn new(at: usize, seed: u64, skew_ms: u64, disk_is_slow: bool) -> Self {
         let disk = FaultyDisk::new(seed);
         let clock = Arc::new(ManualClock::new(WALL_START + skew_ms));
@@ -161,8 +165,8 @@ impl Member {
         }
     }
 
-    /// Comes up with what its disk has; where that is nothing, as a member of the cluster that has welcomed it, or as
-    /// the first of a new one. On a disk with faults it may stay down.
+    /// Starts the node from its disk. With an empty disk, the node joins the cluster in `joins` or
+    /// bootstraps a new one. If the disk has faults, the node may stay down.
     pub(crate) fn start(&mut self, now: Moment, joins: Option<ClusterParams>) {
         self.show(now);
         self.life += 1;
@@ -197,7 +201,7 @@ impl Member {
         });
     }
 
-    /// Loses what was not synced, in some way that a disk may.
+    /// Simulates a power failure. `mode` determines which unsynced writes are lost.
     pub(crate) fn crash(&mut self, mode: CrashMode) {
         self.disk_fails = false;
         self.disk.set_plan(FaultPlan::default());
@@ -207,7 +211,7 @@ impl Member {
         self.disk_is_busy = false;
     }
 
-    /// Has an empty disk from now on, and looks for a cluster.
+    /// Replaces the disk with an empty one and prepares the node to join a cluster.
     pub(crate) fn begin_anew(&mut self, seed: u64, newcomer: Newcomer) {
         self.crash(CrashMode::LoseAll);
         self.copy = None;
@@ -221,7 +225,8 @@ impl Member {
         self.copy.is_some()
     }
 
-    /// Whether it is the only one that votes: then nobody could take it in anew, and it stops with an older disk.
+    /// Whether this node is the only voter. No other node could then readmit it, so it would stop
+    /// after a disk rollback.
     pub(crate) fn votes_alone(&self) -> bool {
         self.up.as_ref().is_some_and(|up| {
             let members = up.cluster.status().members;
@@ -229,7 +234,7 @@ impl Member {
         })
     }
 
-    /// Makes a copy of the disk of a member, as it is after a power cut.
+    /// Saves a copy of the disk as it would be after a power failure.
     pub(crate) fn copy_disk(&mut self, seed: u64) {
         if self.is_up() && !self.is_rotten {
             let copy = self.disk.image(seed);
@@ -239,7 +244,8 @@ impl Member {
         }
     }
 
-    /// Stops, and has the disk again that was copied: the whole of it, or its files, with this seed.
+    /// Stops the node and restores the saved disk: as a volume image or, if `by_files` gives a
+    /// seed, as a file-by-file copy.
     pub(crate) fn put_disk_back(&mut self, by_files: Option<u64>) {
         self.crash(CrashMode::LoseAll);
         if let Some(copy) = self.copy.take() {
@@ -256,23 +262,25 @@ impl Member {
         self.on_other_disks = self.generations.len();
     }
 
-    /// Whether it may take a start of its own for a later one: a disk that does not know of that one numbers the next by
-    /// the clock (`starts-2`), and one of the two numbers is not the right time.
+    /// Whether the node may mistake its own earlier start `generation` for a later one. A disk that
+    /// has no record of that start takes the next generation from the clock (`starts-2`), so this
+    /// happens if either number differs from the correct time.
     pub(crate) fn may_be_superseded_by(&self, generation: u64) -> bool {
         self.was_off_time && self.generations[..self.on_other_disks].contains(&generation)
     }
 
-    /// Others take all room that its disk has, or give it back.
+    /// Fills the disk completely, or frees the space again.
     pub(crate) fn fill_disk(&mut self, is_full: bool) {
         self.may_fail |= is_full;
         self.disk.set_capacity(is_full.then_some(0));
         if self.may_fail && !is_full {
-            // As its threads would: writes may be stopped for work that has failed, and then none brings that about.
+            // Retry background work, as the engine's threads would. Writes may be stalled behind a
+            // failed job, and then no write would trigger it.
             self.work();
         }
     }
 
-    /// One of its next writes or syncs fails, or all from that one on.
+    /// Makes one of the next writes or syncs fail, either once or from then on.
     pub(crate) fn fail_disk(&mut self, random: &SeededRandom) {
         (self.disk_fails, self.may_fail) = (true, true);
         let (on, nth) = (
@@ -286,7 +294,7 @@ impl Member {
             }));
     }
 
-    /// Writes out what is in memory, and flips a bit in some of its tables.
+    /// Flushes the memtables and flips a bit in some of the SSTables.
     pub(crate) fn rot(&mut self, random: &SeededRandom) {
         (self.is_rotten, self.may_fail) = (true, true);
         if let Some(up) = &self.up {
@@ -300,7 +308,8 @@ impl Member {
         }
     }
 
-    /// What was done, unless a fault of its disk was in the way.
+    /// Returns the value, or `None` for an error on a node that has had disk faults. Panics on an
+    /// error on any other node.
     pub(crate) fn unless_faulty<T>(&self, done: Result<T, impl Debug>) -> Option<T> {
         match self.may_fail {
             true => done.ok(),
@@ -312,7 +321,8 @@ impl Member {
         self.up.is_some()
     }
 
-    /// The node, if clients may ask it: it has found itself in its cluster.
+    /// Returns the node if it can serve clients: it is up and listed in its own view of the
+    /// cluster.
     pub(crate) fn serving(&self) -> Option<&Node> {
         let node = &self.up.as_ref()?.node;
         let me = node.identity().node;
@@ -320,7 +330,7 @@ impl Member {
         view.node(me).is_some().then_some(node)
     }
 
-    /// Its clock shows that it is `now`.
+    /// Advances the node's clocks to `now`.
     pub(crate) fn show(&mut self, now: Moment) {
         let passed = now.saturating_sub(self.shown);
         self.shown = self.shown.max(now);
@@ -331,21 +341,21 @@ impl Member {
             .set_wall(wall.saturating_add_signed(self.leap_ms));
     }
 
-    /// Does all the work in the background that there is.
+    /// Runs all pending background jobs of the engine.
     pub(crate) fn work(&self) {
         let Some(Up { node, .. }) = &self.up else {
             return;
         };
         while let Some(job) = node.engine().next_job() {
             if self.unless_faulty(node.engine().run(job)).is_none() {
-                return; // it is offered again at once
+                return; // a failed job is offered again immediately
             }
         }
     }
 }
 
 impl Up {
-    /// Tells the node what was decided. What it cannot take stays news.
+    /// Applies the committed changes to the node. After an error they stay pending.
     pub(crate) fn learn(&mut self) -> Result<(), NodeError> {
         if let Some(namespaces) = &self.news.namespaces {
             self.node.namespace_admin().adopt(namespaces)?;

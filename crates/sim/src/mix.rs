@@ -1,111 +1,121 @@
-//! How bad a world is: drawn from its seed, so that some have one kind of fault only and some have all.
+//! The configuration of a simulation run: cluster size, workload and fault rates.
+//!
+//! Each fault is enabled independently from the seed (swarm testing), so some runs have a single
+//! kind of fault and others have many. Durations are in microseconds unless stated otherwise.
 
 use ringwood_env::SeededRandom;
 use ringwood_node::ConflictPolicy;
 
 use crate::queue::{MILLI, Moment, SECOND};
 
-/// Nodes of a world, with those that may join.
+/// The maximum number of nodes in a run, including spares.
 const NODES_MAX: usize = 9;
 
-/// What may happen in a world, and how often.
+/// The workload and the fault rates of one run.
 #[derive(Clone, Debug)]
 pub struct Mix {
-    /// What all else follows from.
+    /// The seed of all randomness in the run.
     pub seed: u64,
-    /// Nodes, to begin with.
+    /// Initial number of nodes.
     pub members: usize,
-    /// Nodes that may join them.
+    /// Number of spare nodes that may join later.
     pub spares: usize,
-    /// How long faults go on, in microseconds.
+    /// How long faults are injected, in microseconds.
     pub faults_for: Moment,
-    /// How long everything has to be whole again, in microseconds.
+    /// How long the cluster may take to recover after the faults, in microseconds.
     pub healing_for: Moment,
-    /// Clients, each with one request at a time.
+    /// Number of clients. Each sends one request at a time.
     pub clients: usize,
-    /// Keys that they share.
+    /// Number of last-write-wins keys that the clients share.
     pub keys: u64,
-    /// Whether keys are deleted now and then and left alone, for so long that their tombstones are purged.
+    /// Whether keys are periodically deleted and left idle until their tombstones are purged.
     pub keys_rest: bool,
-    /// Chance that a put has a time to live.
+    /// Probability that a put has a TTL.
     pub ttl: f64,
-    /// What becomes of concurrent writes to as many other keys.
+    /// The conflict policy of the multi-value namespace, which also has `keys` keys.
     pub kept: ConflictPolicy,
-    /// Whether copies of those count that other nodes keep for a replica.
+    /// Whether the multi-value namespace uses sloppy quorums.
     pub sloppy: bool,
-    /// Of a message.
+    /// Probability that a message is dropped.
     pub drop: f64,
-    /// Of a message that may come twice.
+    /// Probability that a message is duplicated, if its kind allows that.
     pub duplicate: f64,
-    /// Longest usual delay of a message.
+    /// Maximum normal delay of a message.
     pub delay_max: Moment,
-    /// Chance that a message takes a hundred times as long.
+    /// Probability that a message takes a hundred times as long.
     pub straggle: f64,
-    /// Mean time between two crashes of nodes; 0 for none.
+    /// Mean time between node crashes; 0 for none.
     pub crash_every: Moment,
-    /// Mean time between two partitions of the network; 0 for none.
+    /// Mean time between network partitions; 0 for none.
     pub cut_every: Moment,
-    /// Mean time between two pauses of nodes; 0 for none.
+    /// Mean time between node pauses; 0 for none.
     pub pause_every: Moment,
-    /// Mean time between two disks that are lost, each while all else is whole; 0 for none.
+    /// Mean time between disk losses; 0 for none. Applied only to a healthy cluster.
     pub wipe_every: Moment,
-    /// Mean time between two disks of which a copy is made, or put back while all else is whole; 0 for none.
+    /// Mean time between copying a disk or restoring such a copy; 0 for none. A copy is restored
+    /// only in a healthy cluster.
     pub restore_every: Moment,
-    /// Mean time between two changes of who is in the cluster; 0 for none.
+    /// Mean time between membership changes or rebalances; 0 for none.
     pub change_every: Moment,
-    /// Mean time between two nodes that a person has repair and audit everything; 0 for none.
+    /// Mean time between operator requests to repair and scrub one node; 0 for none.
     pub audit_every: Moment,
-    /// Mean time between two disks that others fill to the last byte; 0 for none.
+    /// Mean time between full disks; 0 for none.
     pub fill_every: Moment,
-    /// Mean time between two disks that rot, each while all else is whole; 0 for none.
+    /// Mean time between SSTable corruptions; 0 for none. Applied only to a healthy cluster.
     pub rot_every: Moment,
-    /// Mean time between two leaps of wall clocks; 0 for none.
+    /// Mean time between wall-clock jumps; 0 for none.
     pub leap_every: Moment,
-    /// Mean time between two nodes that die and are removed, each while all else is whole; 0 for none.
+    /// Mean time between permanent node failures, each followed by removal; 0 for none. Applied
+    /// only to a healthy cluster.
     pub death_every: Moment,
-    /// Mean time between two nodes that write out and compact all that they have; 0 for none.
+    /// Mean time between full flushes and compactions of one node; 0 for none.
     pub compact_every: Moment,
-    /// Mean time between two disks that fail a write, until a person starts the machine again; 0 for none.
+    /// Mean time between disk I/O failures, which last until a reboot; 0 for none.
     pub fail_every: Moment,
-    /// Most that a node's wall clock differs, either way, in milliseconds.
+    /// Maximum difference between the nodes' wall clocks, in milliseconds.
     pub skew_ms_max: u64,
-    /// Longest usual write to a disk.
+    /// Maximum normal latency of a disk write.
     pub disk_max: Moment,
-    /// Chance that one node's disk is a hundred times slower.
+    /// Probability that a node's disk is a hundred times slower.
     pub slow_disk: f64,
-    /// Chance that a client asks for another level than a quorum, or to be sloppy.
+    /// Probability that a request draws its own consistency level and sloppy flag instead of using
+    /// a strict quorum.
     pub levels: f64,
-    /// Chance that a client asks for several keys in one batch.
+    /// Probability that a request is a batch of several keys.
     pub batches: f64,
-    /// Chance that a crash, a cut or a pause lasts longer than nodes wait for anything.
+    /// Probability that a crash, network partition or pause lasts 15 to 50 seconds, long enough to
+    /// outlast the nodes' timeouts.
     pub long: f64,
-    /// Silence after which a node is given up, which a person sets, with the other thresholds below it; 0 for as it is.
+    /// The permanent failure threshold; 0 for the default. The other failure detection thresholds
+    /// are scaled to match.
     pub given_up_after: Moment,
-    /// How long hints are kept, which a person sets; 0 for as it is.
+    /// How long hints are kept; 0 for the default.
     pub hints_kept_for: Moment,
-    /// Whether nodes are also replaced, stay after all, and leave or die where only two are left then.
+    /// Whether nodes are also replaced, cancel a leave, and leave or die when only two nodes would
+    /// remain.
     pub reshapes: bool,
-    /// Zones that nodes stand in; 0 for none.
+    /// Number of zones; 0 for none.
     pub zones: u64,
-    /// Whether the weights of nodes differ.
+    /// Whether nodes have different weights.
     pub weights: bool,
-    /// What no seed draws: for tests that would need much luck.
+    /// A rare event to provoke. Only tests set it; it is never drawn from the seed.
     pub aim: Option<Aim>,
-    /// What is wrong with the nodes.
+    /// The bug to inject, if any.
     #[cfg(feature = "plant")]
     pub plant: Option<crate::plant::Plant>,
 }
 
-/// Something rare that happens often.
+/// A rare event that a targeted run makes frequent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aim {
-    /// A node's power goes between minting a version and syncing it.
+    /// A node loses power between assigning a version and syncing it.
     CrashBeforeSync,
-    /// It goes when the node has just said what it has seen.
+    /// A node loses power right after it reports its replica status.
     CrashAfterWord,
-    /// Clients ask for counts again whatever they were told.
+    /// Clients retry increments whatever the response was.
     CountsRepeated,
-    /// A replica that is being filled asks for a page of a repair, too. Nodes put that off until they are filled.
+    /// A replica that is being filled also requests a page of anti-entropy. Real nodes postpone
+    /// that until the replica is complete.
     RepairWhileFilled,
 }
 
@@ -114,7 +124,7 @@ impl Mix {
         self.ttl > 0.0
     }
 
-    /// Whether every key keeps its replicas, and those what they have.
+    /// Whether replicas never move and never lose data in this run.
     pub(crate) fn replicas_stay(&self) -> bool {
         [
             self.wipe_every,
@@ -126,8 +136,8 @@ impl Mix {
         ] == [0; 6]
     }
 
-    /// The same world with clients that ask for quorums of single keys, short faults, settings as they are, and nodes that are
-    /// all alike.
+    /// Returns this configuration with only single-key quorum requests, short faults, default
+    /// settings and identical nodes.
     #[must_use]
     pub const fn plain(mut self) -> Self {
         (self.levels, self.batches, self.long) = (0.0, 0.0, 0.0);
@@ -136,7 +146,7 @@ impl Mix {
         self
     }
 
-    /// The world of a seed.
+    /// Draws the configuration for a seed.
     #[must_use]
     pub fn draw(seed: u64) -> Self {
         let random = SeededRandom::new(seed ^ 0x006d_6978);

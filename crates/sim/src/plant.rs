@@ -1,47 +1,48 @@
-//! Defects planted on purpose, which show that worlds find what they are there for.
+//! Bugs that tests inject on purpose, to show that the simulator detects them.
 
 use ringwood_node::plant::Plant as NodePlant;
 use ringwood_protocol::quorum::plant::Plant as CoordinatorPlant;
 
-/// A defect.
+/// An injected bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
-    /// Replicas answer before what they answer is durable.
+    /// Replicas acknowledge a write before it is durable.
     AnswerBeforeSync,
-    /// Scans leave a partition out.
+    /// Scans skip a partition.
     PartitionLeftOut,
-    /// Scans take a part of what a replica has for all of it.
+    /// Scans treat a replica's partial response as complete.
     BoundIgnored,
-    /// The last hint of a page is dropped, and passes for handed over.
+    /// The last hint of a page is dropped but reported as delivered.
     HintDropped,
-    /// Repair leaves out the keys of its first page.
+    /// Anti-entropy skips the keys of its first page.
     RangeSkipped,
-    /// Who is to leave a partition lets go of it once it has sent its last page.
+    /// A replica that is leaving a partition deletes the data as soon as it has sent its last page.
     CleanedUpEarly,
-    /// What is asked for again is counted by whoever is a replica by then.
+    /// A retried increment is applied by any current replica instead of the original actor.
     ActorIgnored,
-    /// Row 56: a version leaves its minter beside its sync, and what a crash leaves open counts as seen all the same.
+    /// A version leaves its origin replica before it is synced, and the gap that a crash leaves in
+    /// the dots still counts as seen (`models/CAUSALITY.md`, row 56).
     GapSeen,
-    /// Row 39: whoever mints a write counts its time to live anew.
+    /// The origin replica restarts the TTL of a write when it assigns the version (`models/CAUSALITY.md`, row 39).
     TtlCountedAnew,
-    /// A time to live is a second shorter than its client said.
+    /// A TTL is one second shorter than the client requested.
     TtlShort,
-    /// It is a second longer.
+    /// A TTL is one second longer than the client requested.
     TtlLong,
     /// A replica stores a group without its first write.
     GroupTorn,
-    /// A minter is not told what a write succeeds.
+    /// The origin replica is not given the timestamp that a write must exceed.
     SuccessorIgnored,
-    /// A read's repair gives what it brings a new version.
+    /// Read repair assigns a new version.
     RepairMints,
-    /// A monotonic read answers before it has repaired.
+    /// A monotonic read responds before its read repair has finished.
     ReadNotMonotonic,
-    /// A node is given up as soon as it is suspected.
+    /// A node is marked permanently failed as soon as it is suspected.
     SuspectGivenUp,
-    /// A request for all replicas is content with one.
+    /// A request at level `all` succeeds with one replica.
     AllIsOne,
-    /// A replica's.
+    /// A bug in the node's replica code.
     Node(NodePlant),
-    /// A coordinator's.
+    /// A bug in a coordinator.
     Coordinator(CoordinatorPlant),
 }

@@ -1,28 +1,31 @@
-//! Who must find what: the promise of each level, in the world's own time.
+//! The consistency model: which writes a read at each level must observe, in simulated time.
 //!
-//! Quorums meet whatever happens. Less than a quorum meets what makes more than all replicas with it, but only while no replica
-//! is lost or moves: nothing is rebuilt or handed over for its sake. Behind a repair every replica has all that is not lost.
+//! Strict quorums intersect under all faults. Other levels intersect if R + W > N, but only while
+//! no replica is lost or moved, because rebuilds and moves preserve only the writes that a quorum
+//! holds. After a repair, every replica has every write that was not lost.
 
 use crate::history::{Op, Told};
 use crate::queue::Moment;
 
-/// Of a partition. Where there are only two, every level has no fewer of them than it has of three.
+/// The number of replicas of a partition. With only two replicas, each level requires at least as
+/// large a share of them, so the same guarantees hold.
 const REPLICAS: usize = 3;
 const QUORUM: usize = 2;
 
-/// The moments that promises hang on.
+/// The points in time on which the guarantees depend.
 #[derive(Default)]
 pub(crate) struct Promises {
     /// When a disk was first lost, or a replica began to move.
     pub(crate) first_upset: Option<Moment>,
-    /// When all was whole behind the faults, and a person asked for a repair.
+    /// When the cluster had recovered from the faults and a repair was requested.
     pub(crate) repair_began: Option<Moment>,
-    /// From when on that is over, and every request must be done.
+    /// When recovery and repair are complete. Every later request must succeed.
     pub(crate) well: Option<Moment>,
 }
 
 impl Op {
-    /// Replicas that have answered it, at least. Of a write that counts what others keep, that is its minter.
+    /// The minimum number of replicas that responded. For a sloppy write, only the origin replica
+    /// is certain.
     pub(crate) fn heard(&self) -> usize {
         match self.terms.sloppy {
             true => 1,
@@ -30,36 +33,36 @@ impl Op {
         }
     }
 
-    /// Whether a quorum of replicas has a part in it.
+    /// Whether a quorum of replicas took part in the request.
     pub(crate) fn is_strict(&self) -> bool {
         self.heard() >= QUORUM
     }
 
-    /// Whether it was acknowledged before another began.
+    /// Whether this write was acknowledged before `other` began.
     pub(crate) fn is_before(&self, other: &Self) -> bool {
         matches!(self.told, Told::Applied(_)) && self.ended.is_some_and(|at| at < other.began)
     }
 }
 
 impl Promises {
-    /// Whether `read` must find `write`, or what has replaced it.
+    /// Whether `read` must return `write` or a successor.
     pub(crate) fn must_find(&self, write: &Op, read: &Op) -> bool {
         write.is_before(read) && self.meets(write, write.heard(), read)
     }
 
-    /// Invariant 16: whether `read` must find what an earlier read has found, or what has replaced that (`read-3`).
+    /// Invariant 16: whether `read` must return the result of `earlier` or a successor (`read-3`).
     pub(crate) fn must_follow(&self, earlier: &Op, read: &Op) -> bool {
         earlier.terms.monotonic
             && earlier.ended.is_some_and(|at| at < read.began)
             && self.meets(earlier, REPLICAS + 1 - earlier.heard(), read)
     }
 
-    /// Whether no fault until `now` can have taken all copies of a write that was acknowledged.
+    /// Whether an acknowledged write must have survived all faults up to `now`.
     pub(crate) fn is_kept(&self, write: &Op, now: Moment) -> bool {
         write.is_strict() || self.is_calm(write, now)
     }
 
-    /// Whether `read` finds what `op` has left at so many replicas.
+    /// Whether `read` must reach one of the `copies` replicas that hold the result of `op`.
     fn meets(&self, op: &Op, copies: usize, read: &Op) -> bool {
         let is_calm = self.is_calm(op, read.ended.unwrap_or(Moment::MAX));
         let is_repaired = op.ended < self.repair_began && self.is_well(read);

@@ -1,16 +1,16 @@
-//! What is going to happen, in the order of time; at one moment, in the order in which it was foreseen.
+//! The event queue. Events are ordered by time, and simultaneous events by insertion order.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Microseconds of the world.
+/// Simulated time in microseconds.
 pub(crate) type Moment = u64;
 
 pub(crate) const MILLI: Moment = 1000;
-/// A second, in the microseconds of a world.
+/// One second of simulated time, in microseconds.
 pub const SECOND: Moment = 1_000_000;
 
-/// Events to come.
+/// A priority queue of future events.
 pub(crate) struct Queue<E> {
     heap: BinaryHeap<Reverse<Slot<E>>>,
     foreseen: u64,
@@ -18,7 +18,7 @@ pub(crate) struct Queue<E> {
 
 struct Slot<E> {
     at: (Moment, u64),
-    /// Events are large, and the heap moves its slots about.
+    /// Boxed because events are large and the heap moves its slots often.
     event: Box<E>,
 }
 

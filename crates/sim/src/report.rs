@@ -1,58 +1,58 @@
-//! What happened in a world, in numbers.
+//! Statistics of a simulation run.
 
-/// What came of a world.
+/// The counters of a run that found no violation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// A number that another run of the seed has too.
+    /// A hash of all responses and their times. Every run of the same seed has the same hash.
     pub trace: u64,
-    /// Microseconds that passed in it.
+    /// Simulated time, in microseconds.
     pub lived: u64,
-    /// Events.
+    /// Events processed.
     pub events: u64,
     /// Requests that clients made.
     pub requests: u64,
     /// Writes that were acknowledged.
     pub applied: u64,
-    /// Writes of which nobody knows.
+    /// Writes with an unknown outcome.
     pub unknown: u64,
-    /// Reads that were answered.
+    /// Successful reads of last-write-wins keys.
     pub read: u64,
-    /// Pages of scans that were answered.
+    /// Successful scan pages.
     pub listed: u64,
-    /// Reads that were answered of keys where concurrent writes stay.
+    /// Successful reads of multi-value keys.
     pub shown: u64,
-    /// Writes that were minted more than once.
+    /// Writes that were assigned a version more than once.
     pub minted_again: u64,
-    /// Times that a node's power went.
+    /// Simulated power failures.
     pub crashes: u64,
     /// Disks that were lost.
     pub wiped: u64,
-    /// Disks that were older ones.
+    /// Disks that were rolled back to an earlier copy.
     pub restored: u64,
     /// Disks that were full for a while.
     pub filled: u64,
-    /// Answers that said that a disk had failed.
+    /// Replica responses that reported a failed disk.
     pub disk_failed: u64,
-    /// Disks in whose tables bits have flipped.
+    /// Disks with bit flips in their SSTables.
     pub rotten: u64,
-    /// Clocks that leapt.
+    /// Clock jumps.
     pub leaps: u64,
-    /// Nodes that died, and were removed.
+    /// Nodes that failed permanently and were removed.
     pub removed: u64,
-    /// Nodes that came or went.
+    /// Requested joins, leaves and replacements.
     pub changes: u64,
-    /// Nodes that were given up without a person's word.
+    /// Nodes that were marked permanently failed automatically.
     pub given_up: u64,
-    /// Nodes that were given up, and came back.
+    /// Nodes that returned after being marked permanently failed.
     pub returned: u64,
-    /// Batches that clients asked for.
+    /// Batches that clients sent.
     pub batches: u64,
-    /// Writes that were acknowledged by less than a quorum of replicas.
+    /// Writes that were acknowledged by fewer replicas than a quorum.
     pub weak: u64,
-    /// Deleted keys that replicas forgot.
+    /// Tombstones that replicas purged.
     pub purged: u64,
-    /// Spans of partitions that were audited.
+    /// Key ranges that were scrubbed.
     pub audited: u64,
-    /// Records that replicas lost without a sign.
+    /// Records that the simulator silently deleted or corrupted on a replica.
     pub spoiled: u64,
 }

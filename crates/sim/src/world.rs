@@ -1,4 +1,8 @@
-//! A cluster with its clients, from event to event.
+//! The simulation's event loop, which owns the nodes, the clients and the network.
+//!
+//! A run forms a cluster, injects faults while clients send requests, stops the faults and waits
+//! for recovery. It then checks the client history, liveness, replica convergence and scrubbing.
+//! The submodules handle the individual events.
 
 mod audits;
 mod batches;
@@ -45,26 +49,27 @@ use minting::Minting;
 
 pub use story::Story;
 
-/// The namespace that there is from the start.
+/// The default namespace, which uses last-write-wins.
 const NAMESPACE: NamespaceId = NamespaceId::new(1);
 
-/// How long a cluster may take to come into being.
+/// How long the cluster may take to form.
 const FORMED_WITHIN: Moment = 60 * SECOND;
 
-/// How long nodes have to hear that all is whole again, behind which every request is done, and for how long.
+/// After recovery, nodes get `WELL_AFTER` to notice it. Every request must then succeed for
+/// `WELL_FOR`.
 const WELL_AFTER: Moment = 5 * SECOND;
 const WELL_FOR: Moment = 10 * SECOND;
 
-/// How long the last reads have, behind which all replicas must be equal.
+/// The time allowed for the final reads, after which all replicas must be equal.
 const LAST_READS_FOR: Moment = 5 * SECOND;
 
-/// What is going to happen.
+/// A scheduled event.
 enum Event {
     /// A message arrives.
     Deliver { to: usize, message: Message },
-    /// A disk is done with what was given to it.
+    /// A disk completes its pending writes.
     DiskDone { member: usize, life: u64 },
-    /// A thread that may wait for the disk does so.
+    /// A deferred request, which may block on the disk, runs.
     Run {
         member: usize,
         life: u64,
@@ -72,69 +77,70 @@ enum Event {
         call: CallId,
         deferred: Deferred,
     },
-    /// A request's deadline has come.
+    /// A coordinator's timer fires.
     Wake { op: OpId },
-    /// A question was not answered in time.
+    /// A request to a replica times out.
     CallOver { call: CallId },
-    /// A client asks something.
+    /// A client sends its next request.
     Ask { client: usize },
-    /// A client does not wait any longer.
+    /// A client times out.
     GiveUp { client: usize, op: OpId },
-    /// Something that a node has done comes to its part in the cluster.
+    /// The result of local work reaches the node's cluster state machine.
     Came {
         member: usize,
         life: u64,
         input: ClusterInput,
     },
-    /// A node's part in the cluster wants to be woken.
+    /// The timer of a node's cluster state machine fires.
     WakeCluster { member: usize, life: u64 },
-    /// A node is told what was decided.
+    /// A node applies the committed changes.
     Learn { member: usize, life: u64 },
-    /// A question about the cluster was not answered in time.
+    /// A control-plane request times out.
     Unanswered { number: u64 },
-    /// A node asks to be let in.
+    /// A node sends a join request.
     Join {
         member: usize,
         life: u64,
         address: Option<usize>,
     },
-    /// A coordinator waits until its node knows of an epoch.
+    /// A coordinator checks whether its node has applied an epoch.
     Look {
         op: OpId,
         partition: PartitionId,
         epoch: Epoch,
     },
-    /// A node's power goes, for so long.
+    /// A node loses power for `down_for`.
     Crash { member: usize, down_for: Moment },
-    /// A node comes up again.
+    /// A node restarts.
     Start { member: usize },
-    /// A node stands still for so long.
+    /// A node is paused for `lasts`.
     Pause { member: usize, lasts: Moment },
-    /// Messages get lost between these and the others, for so long.
+    /// These one-way links drop all messages for `lasts`.
     Cut {
         cut: Vec<(usize, usize)>,
         lasts: Moment,
     },
-    /// They get through again.
+    /// These links are restored.
     Mend { cut: Vec<(usize, usize)> },
-    /// A full disk has room again.
+    /// A full disk has free space again.
     Room { member: usize },
-    /// A person starts a machine again whose disk fails.
+    /// The operator reboots a machine whose disk is failing.
     Reboot { member: usize },
-    /// Clocks are set right.
+    /// The operator corrects all clocks.
     SetClocks,
-    /// A person gives a node whose disk rots an empty one.
+    /// The operator replaces a corrupt disk with an empty one.
     ReplaceDisk { member: usize },
-    /// A person looks whether a dead node is removed, and asks for that again.
+    /// The operator checks whether a dead node has been removed, and otherwise requests the next
+    /// step.
     Remove { node: NodeId },
-    /// A person calls off what moves.
+    /// The operator cancels the partition moves.
     Cancel,
-    /// A person wants a node to stay after all.
+    /// The operator cancels a node's leave.
     Stay { node: NodeId },
-    /// A defect wants the cluster to change.
+    /// An injected bug proposes a topology command.
     #[cfg(feature = "plant")]
     Propose(Command),
-    /// The next fault of a kind is drawn.
+    /// The next fault of this kind is injected.
     Next(FaultKind),
 }
 
@@ -187,17 +193,17 @@ enum Message {
     Letter(Letter),
 }
 
-/// A question under way.
+/// A request in flight from a coordinator to a replica.
 struct Call {
     op: OpId,
     tag: Tag,
-    /// Who asks, and in which life.
+    /// The sender's index and its `life` counter.
     from: (usize, u64),
-    /// What is to be stored together.
+    /// The writes that the replica must store atomically.
     stores: Option<Group>,
 }
 
-/// A request at its coordinator.
+/// A client request in progress at its coordinator.
 struct Running {
     at: (usize, u64),
     drive: Drive,
@@ -210,25 +216,25 @@ enum Drive {
     Step(Box<dyn Coordinator<Outcome = Result<Reply, NodeError>>>),
 }
 
-/// A cluster with its clients.
+/// One simulation run: a cluster and its clients.
 pub struct World {
     mix: Mix,
     random: SeededRandom,
     now: Moment,
     queue: Queue<Event>,
     members: Vec<Member>,
-    /// What nodes have asked about their cluster, by number.
+    /// Control-plane requests in flight, by number.
     asked: BTreeMap<u64, Asked>,
     last_letter: u64,
-    /// When the cluster stood, and clients and faults began.
+    /// When the cluster had formed, and clients and faults started.
     began: Moment,
     promises: Promises,
     epochs: Epochs,
-    /// What must not be, and was noticed on the way.
+    /// A violation detected during the run: the invariant number and a description.
     broken: Option<(u8, String)>,
     cut: BTreeSet<(usize, usize)>,
     calls: BTreeMap<CallId, Call>,
-    /// Whose write is minted, whether or not anybody waits for the answer.
+    /// Requests to assign versions, tracked even after the coordinator has stopped waiting.
     minting: BTreeMap<CallId, Minting>,
     running: BTreeMap<OpId, Running>,
     history: History,
@@ -236,15 +242,15 @@ pub struct World {
     next_call: u64,
     /// The request that each client waits for.
     waiting: Vec<Option<OpId>>,
-    /// The scan that each client goes on with: behind which key, and whether backwards.
+    /// Each client's unfinished scan: the last key covered, and whether it runs in reverse.
     scanning: Vec<Option<(u64, bool)>>,
-    /// What clients know of keys where concurrent writes stay, by client and key.
+    /// Causal contexts of multi-value keys, by client and key.
     known: BTreeMap<(usize, u64), Known>,
-    /// What each client does not know to be counted.
+    /// Each client's last increment with an unknown outcome.
     uncertain: Vec<Option<OpId>>,
-    /// Who has died for good, and is not removed yet.
+    /// The node that has failed permanently and is not removed yet.
     dead: Option<NodeId>,
-    /// Who was last told to leave even if only two are left then.
+    /// The last node that was told to leave even if only two nodes would remain.
     leaves_fewer: Option<NodeId>,
     healing: bool,
     finishing: bool,
@@ -253,7 +259,7 @@ pub struct World {
 }
 
 impl World {
-    /// Nobody runs yet.
+    /// Creates a run in which no node has started yet.
     #[must_use]
     pub fn new(mix: Mix) -> Self {
         let random = SeededRandom::new(mix.seed);
@@ -308,10 +314,10 @@ impl World {
         }
     }
 
-    /// Lets time pass: until there is a cluster, with faults, and then without.
+    /// Runs the simulation: forms the cluster, injects faults, and then lets the cluster recover.
     ///
     /// # Errors
-    /// What must not be.
+    /// Returns the first invariant violation found.
     pub fn live(mut self) -> Result<Report, Violation> {
         let seed = self.mix.seed;
         #[cfg(feature = "plant")]
@@ -330,12 +336,13 @@ impl World {
             return Err(broken);
         }
         self.heal();
-        // What was wanted before may still be decided.
+        // Changes that were proposed earlier may still be committed.
         self.live_until(self.now + CHANGES_WITHIN);
         let whole = self.until_whole(self.now + self.mix.healing_for);
         whole.map_err(|lacks| (27, format!("all was well, and not all is whole: {lacks}")))?;
         if self.mix.levels > 0.0 {
-            // Nodes repair every ten minutes: behind that a single replica is enough for any read.
+            // Request the repair that nodes run every ten minutes. After it, a single replica is
+            // enough for any read.
             self.promises.repair_began = Some(self.now);
             (0..self.members.len()).for_each(|at| self.ask_for_audit(at));
         }
@@ -346,7 +353,7 @@ impl World {
         self.look()
     }
 
-    /// One node founds a cluster, and the others join.
+    /// Bootstraps a cluster on one node, joins the others, and starts the clients and faults.
     fn form(&mut self) -> Result<(), (u8, String)> {
         self.come_up(0, None);
         for at in 1..self.mix.members {
@@ -366,10 +373,10 @@ impl World {
         Ok(())
     }
 
-    /// Lets time pass until all is whole.
+    /// Runs until the cluster is fully healthy.
     ///
     /// # Errors
-    /// What is lacking at the end.
+    /// Describes the problem that remains at `end`.
     fn until_whole(&mut self, end: Moment) -> Result<(), String> {
         while let Some(lacks) = self.lacks() {
             if self.now >= end {
@@ -421,7 +428,7 @@ impl World {
         Ok(self.sum_up())
     }
 
-    /// Invariant 27: what was begun when all was well, and could have been ended, was done.
+    /// Invariant 27: every request that began after recovery, and had time to finish, succeeded.
     fn check_liveness(&self) -> Result<(), (u8, String)> {
         let well = self.promises.well.expect("it was lived through");
         let end = well + WELL_FOR - client::PATIENCE;
@@ -439,7 +446,8 @@ impl World {
         Ok(())
     }
 
-    /// Invariant 9, as far as reads repair: after a last read of each key all its replicas are equal.
+    /// Invariant 9, as far as read repair ensures it: after the final read of each key, all its
+    /// replicas are equal.
     fn check_replicas(&mut self) -> Result<(), (u8, String)> {
         let nodes = || self.members.iter().filter_map(Member::serving);
         let node = nodes().max_by_key(|node| node.view().map(|view| view.epoch()));
@@ -578,8 +586,8 @@ impl World {
     }
 }
 
-/// What a record says to clients: of its versions those that live. One replica may have forgotten a delete already, or what
-/// has expired.
+/// Describes the client-visible state of a record: its counter value or its live versions.
+/// Tombstones and expired versions are ignored, because a replica may already have purged them.
 fn says(record: &Bytes, deadline: Option<UnixMillis>, now: Moment) -> Option<String> {
     let Ok(object) = Object::decode(record, deadline) else {
         return Some("no record".to_owned());

@@ -1,5 +1,7 @@
-//! Worlds find what is planted, within a stated number of seeds. `RINGWOOD_SIM_FINDS` goes on until so many have: that
-//! tells how much luck it takes.
+//! Checks that the simulator detects each injected bug within a fixed number of seeds.
+//!
+//! Set `RINGWOOD_SIM_FINDS` to continue until that many seeds have detected each bug. This shows
+//! how often a bug is triggered.
 #![allow(clippy::unwrap_used)]
 
 use ringwood_node::plant::Plant as Node;
@@ -7,8 +9,8 @@ use ringwood_protocol::quorum::plant::Plant as Coordinator;
 use ringwood_sim::plant::Plant;
 use ringwood_sim::{Mix, Violation, World};
 
-/// A defect, and how many seeds it may take. Of the coordinators' three need more luck than that, a thousand seeds and
-/// more: the smaller worlds of `ringwood_protocol` are for them.
+/// Each bug, with the number of seeds allowed to detect it. Three coordinator bugs need a thousand
+/// seeds or more, and are covered by the smaller simulations in `ringwood_protocol` instead.
 const PLANTS: [(Plant, u64); 21] = [
     (Plant::AnswerBeforeSync, 200),
     (Plant::PartitionLeftOut, 200),
@@ -37,7 +39,8 @@ fn wanted() -> usize {
     std::env::var("RINGWOOD_SIM_FINDS").map_or(1, |finds| finds.parse().unwrap())
 }
 
-/// What goes wrong with a defect, and not without it.
+/// Returns the violation that `plant` causes for `seed`, if any. The same run must pass without the
+/// bug.
 fn find(seed: u64, plant: Plant) -> Option<Violation> {
     let (sound, plant) = (plant.aimed_at(seed), Some(plant));
     let planted = Mix {
@@ -67,7 +70,8 @@ fn every_planted_defect_is_found() {
     );
 }
 
-/// Other checks would notice what follows from these: this is for the check of each invariant itself.
+/// Each bug must be reported under its own invariant. Other checks would detect its consequences
+/// and so hide a broken check.
 #[test]
 fn a_defect_is_found_as_what_it_is() {
     for (plant, invariant, budget) in [

@@ -1,5 +1,6 @@
-//! Worlds in which everything must be well. `RINGWOOD_SIM_SEEDS` says how many; at length, run
-//! `cargo xtask sim`.
+//! Simulation runs that must find no violation: a range of seeds, and regression seeds.
+//!
+//! `RINGWOOD_SIM_SEEDS` sets the size of the range. For long runs, use `cargo xtask sim`.
 #![allow(clippy::unwrap_used)]
 
 use ringwood_node::CoverageProbe;
@@ -27,11 +28,11 @@ fn clients_of_any_world_are_told_the_truth() {
         batches += report.batches;
         returned += report.returned;
     }
-    // What worlds are there for does happen in them.
+    // The runs must reach the situations that they are meant to test.
     assert!(applied > 0 && read > 0 && again > 0 && crashes > 0 && spoiled > 0);
     assert!(weak > 0 && batches > 0);
     assert!(seeds() < 200 || disk_failed > 0 && returned > 0);
-    // The others take thousands of worlds.
+    // The remaining probes take thousands of runs to reach.
     let usual = [
         CoverageProbe::Fenced,
         CoverageProbe::AskedEarly,
@@ -53,18 +54,20 @@ fn a_seed_is_a_world() {
     }
 }
 
-/// Its time was ahead, or its minter was settled: the others refused it, and so reads could not repair them.
+/// The tombstone has a future timestamp or a settled origin incarnation. If the other replicas
+/// reject it, read repair cannot complete.
 #[test]
 fn a_key_is_read_whose_tombstone_only_one_replica_still_has() {
     for (seed, seconds) in [(1453, 60), (1827, 60), (100_151, 300)] {
         let mut mix = Mix::draw(seed).plain();
         mix.faults_for = seconds * SECOND;
-        (mix.ttl, mix.compact_every, mix.fail_every) = (0.0, 0, 0); // as when they failed
+        (mix.ttl, mix.compact_every, mix.fail_every) = (0.0, 0, 0); // keeps the original failure
         World::new(mix).live().unwrap();
     }
 }
 
-/// A write has replaced the tombstone between the read and its repair: a replica took it for one that it had never got.
+/// A write replaces the tombstone between the read and its read repair. The replica must not treat
+/// the tombstone as one that it never received.
 #[test]
 fn a_key_is_read_while_the_tombstone_of_a_settled_minter_is_replaced() {
     World::new(Mix::draw(6121).plain()).live().unwrap();
@@ -75,7 +78,8 @@ fn the_group_goes_on_when_one_voter_is_dead_and_another_leaves() {
     World::new(Mix::draw(8214).plain()).live().unwrap();
 }
 
-/// The two that were left had seen different things, and no repair was due for ten minutes.
+/// The two remaining replicas have different seen-clocks, and no periodic repair is due for ten
+/// minutes.
 #[test]
 fn a_dead_node_is_removed_whose_place_nobody_takes() {
     let mut mix = Mix::draw(100_010);
@@ -83,19 +87,21 @@ fn a_dead_node_is_removed_whose_place_nobody_takes() {
     World::new(mix).live().unwrap();
 }
 
-/// It had not heard that it was let in, and was told "not now" for ever.
+/// The new node misses its join response. Its retries must not be deferred for ever.
 #[test]
 fn a_newcomer_joins_that_was_given_up_before_its_welcome_came() {
     run(17).unwrap();
 }
 
-/// It was only held, and had one of two whole replicas: removed, it left the partition stuck.
+/// The node is only paused, and holds one of two in-sync replicas. Removing it would leave the
+/// partition stuck.
 #[test]
 fn who_is_given_up_while_it_leaves_beside_a_rebuilding_comes_back() {
     run(1620).unwrap();
 }
 
-/// An older disk had a partition that has moved since: it went half a minute later, during the last audits.
+/// A rolled-back disk holds a partition that has since moved. The data is cleaned up half a minute
+/// later, during the final scrubs.
 #[test]
 fn a_leftover_that_goes_is_no_loss() {
     let mut mix = Mix::draw(100_611).plain();
@@ -103,11 +109,11 @@ fn a_leftover_that_goes_is_no_loss() {
     World::new(mix).live().unwrap();
 }
 
-/// Both were ahead, and the dots of two partitions had the same count.
+/// Both keys have future timestamps, and their dots have the same counter in different partitions.
 #[test]
 fn keys_of_two_partitions_may_have_the_same_version() {
     let mut mix = Mix::draw(9030).plain();
-    mix.fail_every = 0; // as when it failed
+    mix.fail_every = 0; // keeps the original failure
     World::new(mix).live().unwrap();
 }
 

@@ -1,4 +1,4 @@
-//! The binary that ships, and examples, built for a test.
+//! Builds the `ringwood` binary and example programs for the tests that run them.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-/// Builds the binary, and says where it is: by `release` as it ships, by `test` as the tests of the workspace have it,
-/// where it is there once those are.
+/// Builds the binary with `profile` and returns its path. The `test` profile reuses the binary of
+/// the workspace's tests, so it needs no extra build once they are built.
 pub(crate) fn build(root: &Path, profile: &str) -> Result<PathBuf> {
     match profile {
         "test" => run_cargo(root, &["test", "--workspace", "--no-run"], "ringwood"),
@@ -23,7 +23,8 @@ pub(crate) fn given_or_built(root: &Path, given: Option<&Path>, profile: &str) -
     given.map_or_else(|| build(root, profile), |binary| Ok(binary.to_owned()))
 }
 
-/// Builds an example of a package, as fast as what oracles run and of the same dependencies, and says where it is.
+/// Builds an example of a package and returns its path. Uses the optimized `oracle` profile, to
+/// share compiled dependencies with the other tests that use it.
 pub(crate) fn build_example(root: &Path, package: &str, example: &str) -> Result<PathBuf> {
     let target = [
         "build",
@@ -37,7 +38,7 @@ pub(crate) fn build_example(root: &Path, package: &str, example: &str) -> Result
     run_cargo(root, &target, example)
 }
 
-/// Builds what is asked for, and says where the program of this name is that is no test.
+/// Runs cargo with `arguments` and returns the path of the non-test executable called `name`.
 fn run_cargo(root: &Path, arguments: &[&str], name: &str) -> Result<PathBuf> {
     let built = Command::new("cargo")
         .args(arguments)

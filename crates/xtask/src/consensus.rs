@@ -1,4 +1,4 @@
-//! Consensus in simulated worlds, at length: as many as somebody likes.
+//! `cargo xtask consensus`: runs the Raft simulations and the exhaustive search at length.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,13 +8,13 @@ use anyhow::{Context, Result, ensure};
 /// `cargo xtask consensus`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Worlds to run: 60 s of faults and 30 s of healing each.
+    /// Number of simulation runs, each with 60 s of faults and 30 s of recovery.
     #[arg(long, default_value_t = 10_000)]
     seeds: u64,
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// States to visit at most in each small world of all choices.
+    /// Maximum number of states to visit in each exhaustive search.
     #[arg(long, default_value_t = 10_000_000)]
     states: u64,
 }

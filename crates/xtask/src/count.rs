@@ -1,9 +1,9 @@
-//! Counts what a request takes of the server's own code, by Callgrind: figures that are the same on
-//! every machine, and so can be held.
+//! `cargo xtask count`: counts the instructions, allocations and clock reads per request.
 //!
-//! The example `count` of the server serves so many requests in one process with its clients. Each
-//! load runs twice, the second time with twice as many requests: the difference is what requests
-//! take, without the start and the end.
+//! Callgrind's counts do not depend on the speed of the machine, so they can serve as a regression
+//! test. The server's `count` example serves a fixed number of requests from clients in the same
+//! process. Each workload runs twice, the second time with twice as many requests. The difference
+//! excludes the cost of start-up and shutdown.
 
 use std::collections::HashMap;
 use std::fs;
@@ -16,8 +16,8 @@ use ringwood_bench_report::counts::{Counts, Row, Run};
 
 use crate::binary;
 
-/// Loads, how they are called in the report, whether the bare handler has them, and how many
-/// requests are counted.
+/// The workloads: the argument, the name in the report, whether the bare handler supports the
+/// workload, and the number of requests.
 const LOADS: [(&str, &str, bool, u32); 5] = [
     ("get", "get of a key in a memtable", true, 2000),
     ("get-cached", "get of a key in a cached block", false, 2000),
@@ -25,16 +25,16 @@ const LOADS: [(&str, &str, bool, u32); 5] = [
     ("page", "following page, 1 KiB values", false, 200),
     ("page-keys", "following page, keys", false, 200),
 ];
-/// What a count may be above what is kept, as compilers and libraries change.
+/// The factor by which a count may exceed the baseline, to allow for compiler and library changes.
 const SLACK: f64 = 1.05;
 const ALLOCATORS: [&str; 4] = ["malloc", "calloc", "realloc", "posix_memalign"];
 const CLOCKS: [&str; 1] = ["clock_gettime"];
-/// How the report calls them.
+/// The name of the clock read count in the report.
 const CLOCK_READS: &str = "clock reads";
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Keep what is counted among the documents, instead of comparing it with what was kept.
+    /// Save the counts as the new baseline in docs/benchmarks instead of comparing with it.
     #[arg(long)]
     keep: bool,
 }
@@ -66,7 +66,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     }
 }
 
-/// Fails where a request takes more than it did.
+/// Fails if any count exceeds its baseline by more than the slack.
 fn compare(kept: &[Row], rows: &[Row]) -> Result<()> {
     let mut worse = Vec::new();
     for row in rows {
@@ -74,7 +74,8 @@ fn compare(kept: &[Row], rows: &[Row]) -> Result<()> {
         let before = before.with_context(|| format!("nothing is kept of {:?}", row.name))?;
         let counts = row.ringwood.named().into_iter();
         for ((what, now), (_, then)) in counts.zip(before.ringwood.named()) {
-            // A request that threads hand to each other reads clocks as often as the machine lets them wait.
+            // When a request passes between threads, the number of clock reads depends on
+            // scheduling.
             if what == CLOCK_READS && row.bare.is_none() {
                 continue;
             }
@@ -95,7 +96,7 @@ fn compare(kept: &[Row], rows: &[Row]) -> Result<()> {
     Ok(())
 }
 
-/// What one of so many requests takes.
+/// Returns the average counts per request.
 fn count(server: &Path, who: &str, load: &str, requests: u32) -> Result<Counts> {
     let once = profile(server, who, load, requests)?;
     let twice = profile(server, who, load, 2 * requests)?;
@@ -107,7 +108,7 @@ fn count(server: &Path, who: &str, load: &str, requests: u32) -> Result<Counts> 
     })
 }
 
-/// What a whole run takes.
+/// The counts of a whole run.
 #[derive(Debug, PartialEq, Eq)]
 struct Totals {
     instructions: u64,
@@ -128,12 +129,12 @@ fn profile(server: &Path, who: &str, load: &str, requests: u32) -> Result<Totals
         .status()
         .context("valgrind does not start")?;
     ensure!(status.success(), "{who} {load} failed");
-    // Names of functions may be anything.
+    // Function names may be invalid UTF-8.
     read(&String::from_utf8_lossy(&fs::read(path)?))
 }
 
-/// Reads a profile. A function's name stands where it is first mentioned, after a number that stands
-/// for it from then on.
+/// Parses a Callgrind profile. A function's name appears only at its first mention, after the
+/// number that identifies it from then on.
 fn read(profile: &str) -> Result<Totals> {
     let mut names = HashMap::new();
     let mut callee = "";
@@ -150,7 +151,7 @@ fn read(profile: &str) -> Result<Totals> {
             "fn" | "cfn" => {
                 let (number, name) = value.split_once(' ').unwrap_or((value, ""));
                 if !name.is_empty() {
-                    // `'2` and the like are its calls of itself, `@` begins its version.
+                    // Strip the recursion depth (`'2`) and the symbol version (from `@`).
                     let name = name.split(['\'', '@']).next().unwrap_or(name);
                     names.insert(number, name);
                 }

@@ -1,4 +1,6 @@
-//! The engine's tests at length, each with its output: as much of it as somebody likes.
+//! Long runs of the storage engine's tests: `cargo xtask crash`, `flip`, `power` and `threads`.
+//!
+//! Each task sets the size of the run through environment variables and shows the test output.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,13 +10,13 @@ use anyhow::{Context, Result, ensure};
 /// `cargo xtask crash`.
 #[derive(clap::Args)]
 pub(crate) struct Crash {
-    /// Schedules to run.
+    /// Number of crash schedules to run.
     #[arg(long, default_value_t = 20_000)]
     schedules: u64,
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// Steps of the model test.
+    /// Number of steps in the model test.
     #[arg(long, default_value_t = 1_000_000)]
     steps: u64,
 }
@@ -22,7 +24,7 @@ pub(crate) struct Crash {
 /// `cargo xtask flip`.
 #[derive(clap::Args)]
 pub(crate) struct Flip {
-    /// Bytes from one that is changed to the next.
+    /// Distance between corrupted bytes; 1 corrupts every byte.
     #[arg(long, default_value_t = 1)]
     stride: usize,
 }
@@ -30,7 +32,7 @@ pub(crate) struct Flip {
 /// `cargo xtask power`.
 #[derive(clap::Args)]
 pub(crate) struct Power {
-    /// Stores, each with several cuts.
+    /// Number of stores to test, each with several power failures.
     #[arg(long, default_value_t = 600)]
     stores: u64,
     /// The first seed.
@@ -41,7 +43,7 @@ pub(crate) struct Power {
 /// `cargo xtask threads`.
 #[derive(clap::Args)]
 pub(crate) struct Threads {
-    /// How long, in seconds.
+    /// Duration in seconds.
     #[arg(long, default_value_t = 600)]
     seconds: u64,
     /// The first seed.

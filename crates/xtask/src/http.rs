@@ -1,4 +1,4 @@
-//! The HTTP client of the trials: it shares nothing with the binary.
+//! The HTTP client of the system tests. It shares no code with the binary under test.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 use ureq::Agent;
 
-/// A client that asks nobody in between, and does not wait for ever. Whoever asks looks at the status.
+/// Returns a client with no proxy and a 60 s timeout. The caller must check the status code.
 pub(crate) fn agent() -> Agent {
     Agent::config_builder()
         .http_status_as_error(false)
@@ -16,7 +16,7 @@ pub(crate) fn agent() -> Agent {
         .into()
 }
 
-/// What a server answers to a `GET`, as JSON.
+/// Sends a `GET` request and parses the JSON response. Fails on an error status.
 pub(crate) fn ask(url: &str, path: &str) -> Result<Value> {
     let mut answer = agent().get(format!("{url}{path}")).call()?;
     let body = answer.body_mut().read_to_string()?;

@@ -1,14 +1,14 @@
-//! Load on a server under test, made by the binary's own `bench`.
+//! Generates load on a server under test with `ringwood bench`.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-/// Length of a record's value, unless another is asked for.
+/// The default size of a value, in bytes.
 pub(crate) const VALUE_LEN: u64 = 1000;
 
-/// Writes so many bytes of values, and returns when all were acknowledged.
+/// Writes `bytes` bytes of values, and returns when all writes are acknowledged.
 pub(crate) fn fill(binary: &Path, url: &str, bytes: u64, value_len: u64) -> Result<()> {
     let status = bench(binary, url, bytes, value_len)
         .args(["c", "--operations", "1"])
@@ -18,7 +18,7 @@ pub(crate) fn fill(binary: &Path, url: &str, bytes: u64, value_len: u64) -> Resu
     Ok(())
 }
 
-/// Keeps updating what [`fill`] wrote until it is killed.
+/// Starts a process that updates the records of [`fill`] for ten minutes, or until it is killed.
 pub(crate) fn keep_writing(binary: &Path, url: &str, bytes: u64) -> Result<Child> {
     bench(binary, url, bytes, VALUE_LEN)
         .args([

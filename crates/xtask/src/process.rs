@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-/// Ticks of a second in `/proc/PID/stat`: fixed for every program on Linux.
+/// Clock ticks per second in `/proc/PID/stat`. Linux uses this value for every program.
 const TICKS: f64 = 100.0;
 
-/// Ports that systems give to connections begin above them.
+/// The ports to choose from, which lie below the system's ephemeral port range.
 const PORTS: Range<u16> = 20_000..32_000;
 
 /// Runs a command to its end, and fails unless it succeeds.
@@ -30,13 +30,13 @@ pub(crate) fn stdout(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// An address of loopback for a process that is killed and started again there: one that no connection gets
-/// meanwhile, as it may one that the system has chosen.
+/// Returns a free loopback address for a process that will be killed and restarted. The port is not
+/// ephemeral, so no outgoing connection can take it in between.
 pub(crate) fn free_address() -> Result<SocketAddr> {
     Ok(SocketAddr::from(([127, 0, 0, 1], free_ports(1)?)))
 }
 
-/// The first of so many such ports, one after the other.
+/// Finds `count` consecutive free ports and returns the first.
 pub(crate) fn free_ports(count: u16) -> Result<u16> {
     static TAKEN: AtomicU16 = AtomicU16::new(0);
     let places = PORTS.end - PORTS.start - count;
@@ -52,7 +52,7 @@ pub(crate) fn free_ports(count: u16) -> Result<u16> {
     bail!("no {count} ports in a row are free from {} on", PORTS.start)
 }
 
-/// Memory that it has in RAM, in KiB.
+/// Returns the resident memory of a process, in KiB.
 pub(crate) fn rss_kib(pid: u32) -> Result<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -60,19 +60,19 @@ pub(crate) fn rss_kib(pid: u32) -> Result<u64> {
     number.context("the system does not tell the memory of a process")
 }
 
-/// The share of one core that it takes over `time`, in percent.
+/// Measures the CPU use of a process over `time`, in percent of one core.
 pub(crate) fn cpu_percent(pid: u32, time: Duration) -> Result<f64> {
     let before = ticks(pid)?;
     thread::sleep(time);
     Ok((ticks(pid)? - before) / TICKS / time.as_secs_f64() * 100.0)
 }
 
-/// What it has had of the processor.
+/// Returns the total CPU time of a process.
 pub(crate) fn processor_time(pid: u32) -> Result<Duration> {
     Ok(Duration::from_secs_f64(ticks(pid)? / TICKS))
 }
 
-/// Whether all its threads sleep: none runs, or waits for a processor or a disk.
+/// Whether all threads of a process are sleeping: none is running or waiting for a CPU or a disk.
 pub(crate) fn is_asleep(pid: u32) -> bool {
     let sleeps = |thread: fs::DirEntry| {
         fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| stat.contains(") S "))
@@ -82,7 +82,7 @@ pub(crate) fn is_asleep(pid: u32) -> bool {
 
 fn ticks(pid: u32) -> Result<f64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // Its name, in parentheses, may hold anything.
+    // Skip the process name, which is in parentheses and may contain any character.
     let (_, rest) = stat.rsplit_once(')').context("a stat has a name")?;
     let fields: Vec<&str> = rest.split_whitespace().collect();
     let field = |at: usize| fields.get(at).and_then(|field| field.parse::<f64>().ok());
@@ -90,7 +90,7 @@ fn ticks(pid: u32) -> Result<f64> {
     Ok(user + system)
 }
 
-/// Bytes of all files below a directory.
+/// Returns the total size of all files below a directory, in bytes.
 pub(crate) fn bytes_below(directory: &Path) -> u64 {
     let entries = walkdir::WalkDir::new(directory).into_iter().flatten();
     entries

@@ -16,13 +16,13 @@ pub(crate) struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Part {
-    /// How soon a death is known to all, and what failure detection sends.
+    /// Measure the time and the network traffic needed to detect a failed node.
     Membership {
-        /// How many nodes.
+        /// Number of nodes.
         #[arg(long, default_value_t = 1000)]
         nodes: u64,
     },
-    /// What the topology of a thousand nodes takes: bytes, the plan for one more, the routing of a key.
+    /// Measure a topology of 1,000 nodes: its size, planning for a new node, and routing a key.
     Topology,
     /// Plot the failure detection table of docs/internals/scale.md.
     Plot,

@@ -1,4 +1,4 @@
-//! The server under test: a process of ours, killed and restarted on the same address.
+//! A `ringwood serve` process under test, which can be killed and restarted on the same address.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::process;
 
-/// Of its log, when it does not start.
+/// The number of log lines to show when the server fails to start.
 const LINES_SHOWN: usize = 20;
 
 pub(crate) struct Server {
@@ -23,7 +23,7 @@ pub(crate) struct Server {
     slowest_start: Duration,
 }
 
-/// How it is started.
+/// The binary, paths and settings used to start the server.
 struct Program {
     binary: PathBuf,
     data_dir: PathBuf,
@@ -32,17 +32,17 @@ struct Program {
 }
 
 impl Server {
-    /// Starts it on a free port of loopback, with its data below `directory`.
+    /// Starts a server on a free loopback port, with its data and log in `directory`.
     pub(crate) fn start(binary: &Path, directory: &Path) -> Result<Self> {
         Self::start_with(binary, directory, &[])
     }
 
-    /// As [`Server::start`], with some of its settings, each `KEY=VALUE`.
+    /// Like [`Server::start`], with settings of the form `KEY=VALUE`.
     pub(crate) fn start_with(binary: &Path, directory: &Path, settings: &[String]) -> Result<Self> {
         Self::start_beside(binary, directory, directory, settings)
     }
 
-    /// As [`Server::start_with`], with its log lines in another directory.
+    /// Like [`Server::start_with`], with the log in the separate directory `logs`.
     pub(crate) fn start_beside(
         binary: &Path,
         directory: &Path,
@@ -78,7 +78,7 @@ impl Server {
         self.child.id()
     }
 
-    /// How long it took to be ready the last time, from the moment it was started.
+    /// Returns the time that the last start took until the server was ready.
     pub(crate) fn last_start(&self) -> Duration {
         self.last_start
     }
@@ -87,12 +87,12 @@ impl Server {
         self.kills
     }
 
-    /// The longest that it took to be ready.
+    /// Returns the longest time that any start took.
     pub(crate) fn slowest_start(&self) -> Duration {
         self.slowest_start
     }
 
-    /// SIGKILL: it gets no chance to do anything.
+    /// Kills the server with SIGKILL. Fails if it has already exited.
     pub(crate) fn kill(&mut self) -> Result<()> {
         ensure!(
             self.child.try_wait()?.is_none(),
@@ -104,7 +104,7 @@ impl Server {
         Ok(())
     }
 
-    /// Sends it a signal, by its name: `STOP` holds it, `CONT` lets it go on.
+    /// Sends a signal by name, such as `STOP` to pause the server or `CONT` to resume it.
     pub(crate) fn signal(&self, name: &str) -> Result<()> {
         let (signal, pid) = (format!("-{name}"), self.child.id().to_string());
         let sent = Command::new("kill").args([&signal, &pid]).status()?;
@@ -112,8 +112,8 @@ impl Server {
         Ok(())
     }
 
-    /// Kills and restarts it this often, one after the other: kills for which the work was too quick,
-    /// and which what it left behind must stand all the same.
+    /// Kills and restarts the server `times` times. Tests use this for the kills that remain when
+    /// the workload finishes early.
     pub(crate) fn kill_times(&mut self, times: usize) -> Result<()> {
         for _ in 0..times {
             self.kill()?;
@@ -127,7 +127,7 @@ impl Server {
         binary.clone_into(&mut self.program.binary);
     }
 
-    /// Starts it again, on the same address and data.
+    /// Restarts the server with the same address and data.
     pub(crate) fn restart(&mut self) -> Result<()> {
         let address = self.url.trim_start_matches("http://");
         let (child, url, took) = self.program.spawn(address)?;
@@ -136,7 +136,7 @@ impl Server {
         Ok(())
     }
 
-    /// SIGTERM, and waits for it to close in order.
+    /// Sends SIGTERM and waits for a clean shutdown.
     pub(crate) fn stop(&mut self) -> Result<()> {
         self.signal("TERM")?;
         let status = self.child.wait()?;
@@ -150,7 +150,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended; then there is nothing to kill.
+        // The process may already have exited, so ignore errors.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -175,7 +175,7 @@ impl Program {
         let stdout = child.stdout.take().context("stdout is piped")?;
         BufReader::new(stdout).read_line(&mut line)?;
         let ready: Value = serde_json::from_str(&line).with_context(|| {
-            // Whoever reads this may not have the file.
+            // Quote the log in the error, because the reader may not have access to the file.
             let log = fs::read_to_string(&self.log).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
             let last = lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n");

@@ -1,4 +1,4 @@
-//! Whole clusters in simulated worlds, at length: as many as somebody likes.
+//! `cargo xtask sim`: runs the deterministic cluster simulator in a release build.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,19 +11,19 @@ pub(crate) struct Arguments {
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// Worlds to live through: faults first, and what it takes until all is whole again.
+    /// Number of consecutive seeds to run. Each run injects faults and then checks recovery.
     #[arg(long, default_value_t = 1)]
     count: u64,
-    /// Simulated seconds of faults in each world.
+    /// Simulated seconds of fault injection in each run.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// So many nodes to begin with, whatever the seed says.
+    /// Initial number of nodes, instead of the number drawn from the seed.
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..))]
     nodes: Option<u8>,
-    /// Tell what each world was like, what happened in it, and what came of it.
+    /// Print the configuration, the events and the report of each run.
     #[arg(long)]
     explain: bool,
-    /// Tell only what happened to one key, by its number.
+    /// Limit the requests and partitions printed to those of the key with this number.
     #[arg(long, requires = "explain")]
     key: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! The whole test suite in one command, so that README and the build machine say the same.
+//! `cargo xtask test`: runs the whole test suite, with the same command locally and in CI.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -8,8 +8,8 @@ use anyhow::{Context, Result, ensure};
 pub(crate) fn run(root: &Path) -> Result<()> {
     if has_nextest() {
         cargo(root, &["nextest", "run", "--workspace"])?;
-        // It does not run examples in the documentation, which are named by their lines. With `--doc` cargo would build
-        // all dependencies again, with fewer features.
+        // nextest does not run doctests. Select them by the "(line " in their names, because
+        // `--doc` would rebuild all dependencies with fewer features.
         return cargo(root, &["test", "--workspace", "--", "(line "]);
     }
     cargo(root, &["test", "--workspace"])

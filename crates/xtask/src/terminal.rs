@@ -1,4 +1,4 @@
-//! A terminal that nobody looks at: a program on a pseudo-terminal, and what it shows.
+//! A headless terminal emulator: runs a program on a pseudo-terminal and captures its screen.
 
 use std::ffi::OsStr;
 use std::io::{Read, Write};
@@ -14,14 +14,14 @@ use pty_process::Size;
 use pty_process::blocking::{Command, Pty};
 use vt100::{Parser, Screen};
 
-/// Lines of a terminal.
+/// The height of the terminal.
 const ROWS: u16 = 50;
-/// No program here takes longer to show something.
+/// How long to wait for expected output.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two looks.
+/// How often the screen is polled.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// A program, and the terminal that it runs on.
+/// A program running on a pseudo-terminal.
 pub(crate) struct Terminal {
     pty: Arc<Pty>,
     parser: Arc<Mutex<Parser>>,
@@ -29,7 +29,8 @@ pub(crate) struct Terminal {
 }
 
 impl Terminal {
-    /// Starts a program on a terminal of so many columns. `home` is where it finds no settings.
+    /// Starts a program on a terminal that is `columns` wide. `home` replaces the home directory,
+    /// so that the user's settings do not apply.
     pub(crate) fn start(
         program: &Path,
         arguments: &[impl AsRef<OsStr>],
@@ -52,7 +53,7 @@ impl Terminal {
         let (mut output, shown) = (Arc::clone(&pty), Arc::clone(&parser));
         thread::spawn(move || {
             let mut bytes = [0; 4096];
-            // It ends with an error when the program has closed the other side.
+            // The read fails once the program has closed its side.
             while let Ok(len @ 1..) = (&*output).read(&mut bytes) {
                 shown
                     .lock()
@@ -64,12 +65,12 @@ impl Terminal {
         Ok(Self { pty, parser, child })
     }
 
-    /// Types something.
+    /// Sends keystrokes to the program.
     pub(crate) fn type_in(&self, keys: &str) -> Result<()> {
         Ok((&*self.pty).write_all(keys.as_bytes())?)
     }
 
-    /// Waits until something is shown.
+    /// Waits until `text` appears on the screen.
     pub(crate) fn wait_for(&self, text: &str) -> Result<()> {
         let until = Instant::now() + PATIENCE;
         while !self.text().contains(text) {
@@ -81,15 +82,15 @@ impl Terminal {
         Ok(())
     }
 
-    /// Waits until the program has ended; whether it ended well.
+    /// Waits for the program to exit, and returns whether it succeeded.
     pub(crate) fn wait(&mut self) -> Result<bool> {
         let status = self.child.wait()?;
-        // What it wrote last may still be on its way.
+        // Give the reader thread time to process the last output.
         thread::sleep(LOOK * 5);
         Ok(status.success())
     }
 
-    /// What is on the screen.
+    /// Returns the text on the screen.
     pub(crate) fn text(&self) -> String {
         self.look(|screen| {
             let (_, columns) = screen.size();
@@ -99,7 +100,8 @@ impl Terminal {
         })
     }
 
-    /// Whether it is as a shell wants to find it.
+    /// Whether the terminal is in its normal state: cursor visible, main screen, and bracketed
+    /// paste off.
     pub(crate) fn is_clean(&self) -> bool {
         self.look(|screen| {
             !screen.hide_cursor() && !screen.alternate_screen() && !screen.bracketed_paste()
@@ -113,7 +115,7 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // It may have ended; then there is nothing to kill.
+        // The process may already have exited, so ignore errors.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,7 +1,7 @@
-//! Checks of the tree that neither the compiler nor clippy makes.
+//! `cargo xtask tidy`: checks the repository rules that the compiler and clippy do not enforce.
 //!
-//! Each check is a function from what it looks at to findings, so that its tests can show it a
-//! fixture that must fail. A finding fails the run; a warning is only printed.
+//! Each check is a pure function from its input to findings, so it can be tested with fixtures. An
+//! error fails the run, and a warning is only printed.
 
 mod crates;
 mod documents;

@@ -1,5 +1,8 @@
-//! Audits: while disks keep what they were given, none may find anything, whatever else goes wrong. At the end replicas
-//! lose versions without a sign, and audits must bring them back.
+//! Checks of scrubbing (the Merkle tree comparison of replicas).
+//!
+//! As long as no record is silently lost, a scrub must find no difference, whatever other faults
+//! occur. At the end of a run the simulator silently damages records, and scrubbing must restore
+//! them.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::Unbounded;
@@ -11,14 +14,15 @@ use super::held::partition_of;
 use super::{World, says};
 use crate::queue::{Moment, SECOND};
 
-/// How long all nodes take to repair and audit everything.
+/// The time allowed for all nodes to repair and scrub all partitions.
 const AUDITED_WITHIN: Moment = 5 * SECOND;
 
-/// Records by their keys, as they lie in an engine.
+/// The records of an engine, by stored key.
 type Content = BTreeMap<Vec<u8>, Vec<u8>>;
 
 impl World {
-    /// As `ringwood cluster repair` does.
+    /// Requests a repair and scrub of all partitions on one node, as `ringwood cluster repair`
+    /// does.
     pub(super) fn ask_for_audit(&mut self, at: usize) {
         let view = self.members[at].serving().and_then(Node::view);
         for partition in view.iter().flat_map(|view| view.ring().partitions().iter()) {
@@ -29,7 +33,8 @@ impl World {
 
     pub(super) fn check_audited(&mut self, at: usize, found: &ScrubOutcome) {
         self.report.audited += 1;
-        // What has expired by a wrong clock lives again once that is taken back, at the replicas that still have it.
+        // A value that expired under a wrong clock becomes live again after the clock is reset, on
+        // the replicas that still store it.
         let revives = self.mix.has_ttls() && self.members.iter().any(|one| one.was_far_ahead);
         if found.disputed > 0 || found.restored > 0 && self.report.spoiled == 0 && !revives {
             let what = format!("n{at} does not hold what it has seen: {found:?}");
@@ -37,7 +42,8 @@ impl World {
         }
     }
 
-    /// Invariant 22: of each key that three hold, one loses its record, or a bit of its value.
+    /// Invariant 22: for each key with three equal copies, deletes or corrupts one copy and checks
+    /// that scrubbing restores it.
     pub(super) fn check_audits(&mut self) -> Result<(), (u8, String)> {
         let right = self.contents();
         for (key, record) in right.iter().flatten().collect::<BTreeMap<_, _>>() {
@@ -78,7 +84,8 @@ impl World {
         written.expect("faults are over");
     }
 
-    /// What nodes hold as replicas. What an older disk has left of other partitions goes at any moment.
+    /// Returns the records that each node holds as a replica. Leftovers of other partitions on a
+    /// rolled-back disk are excluded, because they may be cleaned up at any time.
     fn contents(&self) -> Vec<Content> {
         let read = |node: &Node| -> ringwood_lsm::Result<Content> {
             let data = node.engine().keyspace("data")?;

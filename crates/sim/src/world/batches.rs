@@ -1,5 +1,7 @@
-//! Clients that ask for several keys at once, where the later write wins. Each item is a request of the history, and is
-//! checked as one; what is left of invariant 24 is that writes of one partition stay together.
+//! Batch requests for last-write-wins keys.
+//!
+//! Each item is recorded and checked as a separate request. This module checks the rest of
+//! invariant 24: the writes of one partition are atomic.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +16,7 @@ use crate::history::{Kind, Op, OpId, Told};
 use crate::member::Group;
 
 impl World {
-    /// Some requests become the first item of a batch, with others for other keys.
+    /// Randomly turns a request into the first item of a batch, adding items for other keys.
     pub(super) fn draw_batch(&mut self, first: OpId) {
         let Op {
             key, kind, terms, ..
@@ -57,14 +59,15 @@ impl World {
         self.step(node, first, request)
     }
 
-    /// The item of a request that writes a key.
+    /// Returns the item of batch `id` for `key`, or `id` itself if it is not a batch.
     pub(super) fn item(&self, id: OpId, key: &[u8]) -> OpId {
         let mut items = self.history.batches.get(&id).into_iter().flatten().copied();
         let item = items.find(|&item| self.history.op(item).key == key_of(key));
         item.unwrap_or(id)
     }
 
-    /// A client is answered, item by item. Writes of one partition have one outcome.
+    /// Records the response to each item, and checks that the writes of one partition have the same
+    /// outcome.
     pub(super) fn answered_batch(
         &mut self,
         at: usize,
@@ -83,7 +86,7 @@ impl World {
             .map(|view| view.ring());
         let mut outcomes = BTreeMap::new();
         let mut is_whole = replies.len() == items.len();
-        // The first item ends the batch.
+        // Go in reverse, because ending the first item ends the whole batch.
         for (&id, reply) in items.iter().zip(replies).rev() {
             let told = self.answered_plain(id, reply.map(Reply::Key));
             let Op { key, kind, .. } = *self.history.op(id);
@@ -101,7 +104,8 @@ impl World {
         }
     }
 
-    /// Invariant 24: a replica that has taken a write of a group holds the others too, or later ones.
+    /// Invariant 24: a replica that holds one write of a group also holds the others, or later
+    /// versions.
     pub(super) fn check_group(&mut self, at: usize, (partition, writes): &Group) {
         let Some(node) = self.node(at) else { return };
         let held = writes.iter().map(|&(key, _)| held(&node, *partition, key));

@@ -1,4 +1,4 @@
-//! What people change of a cluster: its settings, and who is in it.
+//! Simulated operator actions: changes of cluster settings and membership.
 
 use ringwood_env::faulty::CrashMode;
 use ringwood_protocol::topology::placement::Goal;
@@ -9,7 +9,7 @@ use super::{Event, World};
 use crate::queue::{MILLI, Moment, SECOND};
 
 impl World {
-    /// Thresholds so low that faults outlast them.
+    /// Lowers the failure detection thresholds and the hint TTL so that faults can outlast them.
     pub(super) fn set_settings(&mut self) {
         let before = *self.topology().expect("it has formed").settings();
         let mut after = before;
@@ -27,7 +27,7 @@ impl World {
         }
     }
 
-    /// A node never comes back; after a while a person removes it. Two are left at least.
+    /// Kills a node permanently and schedules its removal. At least two nodes remain.
     pub(super) fn die(&mut self, member: usize, unnoticed_for: Moment) {
         let left = if self.mix.reshapes { 2 } else { 3 };
         let others = self.members.iter().filter(|one| one.is_up()).count() > left;
@@ -71,7 +71,8 @@ impl World {
             .push(self.now + 500 * MILLI, Event::Remove { node });
     }
 
-    /// A spare node joins, a member is to go, or a person has the ring balanced, and thinks better of it.
+    /// Makes a random change: a spare joins, a member leaves or is replaced, or a rebalance starts
+    /// and is then cancelled.
     pub(super) fn change(&mut self) {
         self.epochs.may_move = true;
         if let Some(topology) = self
@@ -98,7 +99,8 @@ impl World {
         if self.reshapes(0.3) {
             self.replace(node);
         } else {
-            // Commands may be decided long after they were given: only one node at a time may go without a third.
+            // A command may be committed long after it was proposed, so only one node at a time may
+            // leave without a third node remaining.
             let fewer = self.reshapes(0.5)
                 && self.third().is_none_or(|third| third == node)
                 && joined.len() >= 3
@@ -117,14 +119,14 @@ impl World {
     fn add_spare(&mut self) {
         let spares = (0..self.members.len()).filter(|&at| self.members[at].is_spare);
         let spares: Vec<usize> = spares.collect();
-        // Under the name of a dead member it would be that one.
+        // A spare with the name of a dead member would be readmitted as that member.
         if !spares.is_empty() && self.dead.is_none() {
             self.report.changes += 1;
             self.begin_anew(*self.random.pick(&spares));
         }
     }
 
-    /// Whoever has joined last is to take the place of a node.
+    /// Replaces `old` with the node that joined last.
     fn replace(&mut self, old: NodeId) {
         let others = self.joined().filter(|node| node.id != old);
         if let Some(new) = others.max_by_key(|node| node.since).map(|node| node.id) {
@@ -137,7 +139,7 @@ impl World {
         nodes.filter(|node| node.state == NodeState::Joined)
     }
 
-    /// Who may leave though only two are left then, and has not left.
+    /// Returns the node that may leave even if only two would remain, unless it has already left.
     fn third(&self) -> Option<NodeId> {
         let node = self.topology()?.node(self.leaves_fewer?)?;
         (node.state != NodeState::Removed).then_some(node.id)

@@ -1,4 +1,8 @@
-//! What nodes' parts in their cluster want done: letters to each other, writes, and what the node is told.
+//! The driver of each node's cluster state machine.
+//!
+//! Executes the state machine's effects (control-plane messages, disk writes, streaming, hinted
+//! handoff, scrubbing and view updates) and feeds the results back as inputs. Also handles joins,
+//! and determines whether the cluster is fully healthy.
 
 use std::time::Duration;
 
@@ -23,24 +27,24 @@ use crate::member::{Member, Newcomer, Up, Waiting};
 use crate::mix::Aim;
 use crate::queue::{MILLI, Moment, SECOND};
 
-/// How long somebody tries to change the cluster.
+/// How long a proposed topology change is retried.
 pub(super) const CHANGES_WITHIN: Moment = 5 * SECOND;
-/// How long a question waits for its answer, and a newcomer's.
+/// The timeout of a control-plane request. A new node's join request has a longer one.
 const PATIENCE: Moment = 2 * SECOND;
 const NEWCOMERS_PATIENCE: Moment = 10 * SECOND;
-/// Until a newcomer asks again.
+/// The delay before a new node retries its join request.
 const PAUSE: Moment = 200 * MILLI;
-/// Bytes of a page of a partition: few, so that filling one takes several.
+/// The page size for streaming, in bytes. It is small so that a transfer takes several pages.
 const PAGE_LEN: u32 = 64;
-/// Of a page that no machine waits for.
+/// The number of a page request whose result no state machine waits for.
 const NO_NUMBER: u64 = u64::MAX;
 
-/// What nodes say to each other about their cluster.
+/// A control-plane message between nodes.
 #[derive(Clone)]
 pub(super) enum Letter {
-    /// No answer is expected. It names its sender, and where that is.
+    /// A one-way message, with the sender's id and index.
     Tell(NodeId, usize, ClusterMessage),
-    /// The number comes back with the answer.
+    /// A request. The response carries the same number.
     Question(u64, Question),
     Answer(u64, Answer),
 }
@@ -65,18 +69,18 @@ pub(super) enum Answer {
     Testimony(ScrubResponse),
 }
 
-/// A question that was not answered yet.
+/// A request that awaits its response.
 pub(super) struct Asked {
-    /// Who asks, and in which life.
+    /// The sender's index and its `life` counter.
     from: (usize, u64),
     about: About,
 }
 
 enum About {
     Propose(u64),
-    /// Whether a member lives.
+    /// A join request sent by a member, to check whether another member is running.
     Lives(u64),
-    /// To be let in.
+    /// A new node's join request.
     Welcome(Newcomer),
     Page(PartitionId, u64, PullRequest),
     Words(u64),
@@ -85,7 +89,7 @@ enum About {
 }
 
 impl World {
-    /// Tells a node's part in the cluster what happened, and does what that wants.
+    /// Passes an input to a node's cluster state machine and executes the resulting effects.
     pub(super) fn tell_cluster(&mut self, at: usize, input: Input) {
         let now = self.time();
         self.members[at].show(self.now);
@@ -285,7 +289,7 @@ impl World {
         }
     }
 
-    /// Something that was done here comes to its part in the cluster a little later.
+    /// Schedules the result of local work as an input to the cluster state machine.
     fn soon(&mut self, member: usize, input: Input) {
         let life = self.members[member].life;
         let event = Event::Came {
@@ -296,7 +300,7 @@ impl World {
         self.queue.push(self.now + 1, event);
     }
 
-    /// Where a member is, as `at` knows it.
+    /// Returns the index of `node` according to the addresses known to member `at`.
     pub(super) fn address(&self, at: usize, node: NodeId) -> Option<usize> {
         let up = self.members[at].up.as_ref()?;
         if up.cluster.id() == node {
@@ -307,7 +311,7 @@ impl World {
         address.parse().ok()
     }
 
-    /// Asks a question, if there is anybody to ask.
+    /// Sends a request. Without a destination, the request times out immediately.
     fn inquire(&mut self, from: usize, to: Option<usize>, about: About, question: Question) {
         self.last_letter += 1;
         let number = self.last_letter;
@@ -352,7 +356,7 @@ impl World {
 
     fn asked(&mut self, at: usize, ask: u64, question: Question) {
         let Some(node) = self.node(at) else {
-            // Nobody listens there, and the machine says so.
+            // The node is down, so the connection is refused.
             let back = self.now + self.delay();
             return self.queue.push(back, Event::Unanswered { number: ask });
         };
@@ -393,7 +397,7 @@ impl World {
         }
     }
 
-    /// A question was answered; `None`: nobody did in time.
+    /// Handles the response to a request, or its timeout if `answer` is `None`.
     pub(super) fn answered(&mut self, number: u64, answer: Option<Answer>) {
         let Some(Asked { from, about }) = self.asked.remove(&number) else {
             return;
@@ -463,7 +467,7 @@ impl World {
         self.tell_cluster(at, input);
     }
 
-    /// A node without a cluster asks to be let in: there, or anywhere.
+    /// Sends a new node's join request to `address`, or to a random node.
     pub(super) fn ask_to_join(&mut self, at: usize, life: u64, address: Option<usize>) {
         let member = &self.members[at];
         let Some(newcomer) = member.newcomer.filter(|_| member.life == life) else {
@@ -488,9 +492,11 @@ impl World {
                 return self.come_up(at, Some(joins));
             }
             JoinResponse::Redirect(_, address) => address.parse().ok(),
-            // It was let in, did not hear of it, and was removed: that process ends, and the next is another node.
+            // The node was admitted, missed the response and was then removed. Its process exits,
+            // and the next one joins with a new identity.
             JoinResponse::Refused(Refused::NodeRemoved { .. }) => return self.begin_anew(at),
-            // Whoever is asked may still hear from the process that was here before.
+            // The contacted node may still consider the previous process on this machine to be
+            // running.
             JoinResponse::Refused(_)
             | JoinResponse::MemberRunning(_)
             | JoinResponse::RetryLater => None,
@@ -531,14 +537,14 @@ impl World {
         }
     }
 
-    /// A node takes no part in the cluster any more.
+    /// Handles a node that stops itself.
     fn stopped(&mut self, at: usize, why: StopReason) {
         self.running.retain(|_, running| running.at.0 != at);
         self.tell(|| format!("n{at} stops: {why}"));
         self.members[at].crash(CrashMode::LoseAll);
         match why {
             StopReason::Removed => self.members[at].is_spare = true,
-            // A person does what the node says.
+            // The operator restarts the node, as its message advises.
             StopReason::Superseded { generation }
                 if self.members[at].may_be_superseded_by(generation) =>
             {
@@ -549,7 +555,7 @@ impl World {
         }
     }
 
-    /// A node with an empty disk, which looks for its cluster.
+    /// Gives a node an empty disk and makes it ask to join.
     pub(super) fn begin_anew(&mut self, at: usize) {
         let newcomer = Newcomer {
             id: NodeId::new(self.random.next_u64()),
@@ -562,19 +568,20 @@ impl World {
         self.ask_to_join(at, life, None);
     }
 
-    /// The topology as whoever is furthest knows it.
+    /// Returns the most recent topology known to any running node.
     pub(super) fn topology(&self) -> Option<&Topology> {
         let up = self.members.iter().filter_map(|member| member.up.as_ref());
         let known = up.filter_map(|up| up.cluster.topology());
         known.max_by_key(|topology| topology.epoch())
     }
 
-    /// Whether everybody is in, every partition has all its replicas where they are to be, and all know that.
+    /// Whether the cluster is fully healthy: all members have joined and know the latest topology,
+    /// all replicas are in place and in sync, and no hints remain.
     pub(super) fn is_whole(&self) -> bool {
         self.lacks().is_none()
     }
 
-    /// The first thing that keeps everything from being whole.
+    /// Describes the first reason why the cluster is not fully healthy.
     pub(super) fn lacks(&self) -> Option<String> {
         let Some(topology) = self.topology() else {
             return Some("nobody knows what the cluster is".to_owned());
@@ -629,7 +636,8 @@ impl World {
             _ => 5,
         };
         let leader = self.leader();
-        // Until that is committed, fewer than these decide: with one of their disks the group would be lost.
+        // Until the voter change is committed, a smaller set of voters is in effect, and losing one
+        // of their disks could lose the metadata group.
         let stands = |leader: &Status| {
             let members = &leader.members;
             !members.is_joint() && members.voters().len() == voters && leader.commit == leader.last
@@ -651,7 +659,7 @@ impl World {
         Some(format!("partition {at}, of {joined} nodes: {partition:?}"))
     }
 
-    /// Who leads the metadata group, as it sees that.
+    /// Returns the status of the metadata leader with the highest term.
     fn leader(&self) -> Option<Status> {
         let up = self.members.iter().filter_map(|member| member.up.as_ref());
         let statuses = up.map(|up| up.cluster.status());
@@ -659,7 +667,7 @@ impl World {
         leaders.max_by_key(|status| status.term)
     }
 
-    /// Somebody wants the cluster to change.
+    /// Proposes a topology command on a random node.
     pub(super) fn propose(&mut self, command: Command) {
         let at = self.random.index(self.members.len());
         let until = self.time().after(Duration::from_micros(CHANGES_WITHIN));

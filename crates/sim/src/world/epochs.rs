@@ -1,4 +1,4 @@
-//! Looks at what the metadata group decides, whenever a node hears of it.
+//! Checks each topology that the metadata group commits, when the first node applies it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,19 +11,19 @@ use crate::layout::{self, Checked};
 use crate::member::Member;
 use crate::queue::MILLI;
 
-/// What was decided so far.
+/// The topologies committed so far.
 #[derive(Default)]
 pub(super) struct Epochs {
     last: Option<Topology>,
     partitions: BTreeMap<(PartitionId, Epoch), Partition>,
-    /// Whether there was a reason for replicas to move: a person's word, or a node that was given up.
+    /// Whether replicas have had a reason to move: an operator command or a permanent failure.
     pub(super) may_move: bool,
-    /// Whom a person has given up.
+    /// The nodes that the operator marks permanently failed.
     pub(super) by_operator: BTreeSet<NodeId>,
 }
 
 impl World {
-    /// A node has applied something.
+    /// Checks the topology of member `at`, if it is newer than the last one checked.
     pub(super) fn check_decided(&mut self, at: usize) {
         let known = self.members[at]
             .up
@@ -47,7 +47,8 @@ impl World {
         self.epochs.last = Some(topology);
     }
 
-    /// Invariant 20: legal edges, and nobody is given up unasked before there was the time to be silent for so long.
+    /// Invariant 20: node states follow legal transitions, and no node is automatically marked
+    /// permanently failed before the threshold can have passed.
     fn check_nodes(&mut self, before: &Topology, after: &Topology) -> Result<(), (u8, String)> {
         for was in before.nodes() {
             let is = after.node(was.id).map(|node| node.state);
@@ -97,7 +98,8 @@ impl World {
         Ok(())
     }
 
-    /// Invariant 2: an earlier epoch is alive while a quorum of those that are read in it knows of no later one.
+    /// Invariant 2: the quorums of every live epoch intersect those of the latest. An earlier epoch
+    /// is live while a quorum of its read set has applied no later one.
     fn check_alive(&self, id: PartitionId, latest: &Partition) -> Checked {
         let applied = |node: &Node| Some((node.identity().node, node.view()?.replicas(id).epoch()));
         let nodes = self.members.iter().filter_map(Member::serving);
@@ -116,11 +118,11 @@ impl World {
         Ok(())
     }
 
-    /// Invariant 6: a plan for balance leaves nothing short that could be had.
+    /// Invariant 6: a rebalance plan leaves no avoidable shortage of replicas or zones.
     pub(super) fn check_plan(&mut self, topology: &Topology, plan: &Plan) {
         let is_lost = |state| matches!(state, NodeState::PermanentlyFailed | NodeState::Removing);
         if topology.nodes().any(|node| is_lost(node.state)) {
-            return; // its places are kept for it
+            return; // the plan leaves a failed node's replicas in place
         }
         let zones: Vec<&str> = zones(topology, topology.nodes().map(|node| node.id));
         let wants = usize::from(topology.settings().replicas).min(zones.len());
@@ -140,7 +142,7 @@ impl World {
         }
     }
 
-    /// From now on what less than a quorum has may be lost.
+    /// Records that, from this time on, writes held by fewer replicas than a quorum may be lost.
     pub(super) fn upset(&mut self) {
         self.promises.first_upset.get_or_insert(self.now);
     }
@@ -157,7 +159,7 @@ fn check_placed(topology: &Topology, id: PartitionId, partition: &Partition) -> 
     layout::check_flags(&held, wants, distinct(&all), &flags)
 }
 
-/// The zone of each of these that is to stay.
+/// Returns the zone of each of `nodes` that is in the `Joined` state.
 fn zones(topology: &Topology, nodes: impl IntoIterator<Item = NodeId>) -> Vec<&str> {
     let nodes = nodes.into_iter().filter_map(|id| topology.node(id));
     let staying = nodes.filter(|node| node.state == NodeState::Joined);

@@ -1,5 +1,7 @@
-//! Clients that give times to live, or ask for a level of their own. They ask a node as any client does, for it is the node that
-//! makes a deadline, hides what is past it, and says what a level means.
+//! Requests with a TTL or a custom consistency level.
+//!
+//! These go through `Node::execute`, like real client requests, because the node computes expiry
+//! times, hides expired values and interprets levels.
 
 use bytes::Bytes;
 use ringwood_node::{DEFAULT_NAMESPACE, KeyReply, Node, NodeError, Put, Reply, Request, Ttl};
@@ -8,11 +10,11 @@ use super::kept::told;
 use super::{Drive, World, key_name};
 use crate::history::{FIRST_KEPT, Kind, OpId, Terms, Told};
 
-/// So all has expired by the time that replicas are compared.
+/// Short enough that all values have expired before the replicas are compared.
 const TTL_SECONDS_MAX: u64 = 10;
 
 impl World {
-    /// Some puts get one, while faults go on.
+    /// Randomly gives a put a TTL during the fault phase.
     pub(super) fn draw_ttl(&mut self, id: OpId) {
         let op = self.history.op(id);
         let is_value = op.kind == Kind::Put && (op.key < FIRST_KEPT || !self.mix.kept.has_sets());
@@ -22,7 +24,7 @@ impl World {
         }
     }
 
-    /// What a put writes: its own number.
+    /// Builds a put whose value is its own request id.
     pub(super) fn put(&self, id: OpId, key: Bytes) -> Put {
         let seconds = self.lifetimes.seconds.get(&id).copied();
         #[cfg(feature = "plant")]
@@ -35,7 +37,7 @@ impl World {
         }
     }
 
-    /// Whether a request gives a time to live, or may read what has one.
+    /// Whether a request sets a TTL or may read a value that has one.
     pub(super) fn meets_ttl(&self, id: OpId) -> bool {
         let reads = self.history.op(id).kind == Kind::Get;
         reads && self.mix.has_ttls() || self.lifetimes.seconds.contains_key(&id)
@@ -64,7 +66,7 @@ impl World {
         self.step(node, id, request)
     }
 
-    /// What a client is told who has asked a node about a key where the later write wins.
+    /// Converts a node's reply for a last-write-wins key into the recorded response.
     pub(super) fn answered_plain(&mut self, id: OpId, reply: Result<Reply, NodeError>) -> Told {
         let reply = match reply {
             Ok(Reply::Key(reply)) => reply,
@@ -94,7 +96,7 @@ impl World {
             KeyReply::Missing { .. } => None,
             KeyReply::Siblings(_) => unreachable!("the later write wins"),
         };
-        // As nodes have it.
+        // Nodes make a read monotonic if it uses at least a quorum.
         *self.history.terms_mut(id) = Terms::of(self.history.op(id).terms.level);
         self.history.terms_mut(id).monotonic = self.history.op(id).is_strict();
         Told::Read(found)

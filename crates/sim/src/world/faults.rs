@@ -1,4 +1,7 @@
-//! What goes wrong, and how all is well again.
+//! Fault injection, and the end of the fault phase.
+//!
+//! The faults are crashes, pauses, network partitions, clock jumps, and disks that are lost, rolled
+//! back, full, corrupt or failing.
 
 use ringwood_env::Random;
 use ringwood_env::faulty::CrashMode;
@@ -9,14 +12,16 @@ use crate::history::{FIRST_KEPT, Kept, Kind, Terms};
 use crate::mix::Aim;
 use crate::queue::{MILLI, Moment, SECOND};
 
-/// A store follows such a leap, and its time stands still until it has come: that is over while all heals.
+/// The largest small forward jump. A store follows it, and its time then stands still until the
+/// real time catches up, which happens within the recovery phase.
 const LEAP_AHEAD_MS_MAX: u64 = 5000;
-/// A store follows a leap of up to an hour by itself: both sides of that.
+/// The largest clock jump. A store follows a jump of up to an hour, so this covers both cases.
 const LEAP_FAR_MS_MAX: u64 = 3 * HOUR_MS;
-/// Far enough for `ringwood reset-clock` to take it back.
+/// The smallest jump that `ringwood reset-clock` must undo.
 const LEAP_FAR_MS_MIN: u64 = 2 * 60 * 1000;
 const HOUR_MS: u64 = 60 * 60 * 1000;
-/// From below the 20 s that a purge waits for reads to beyond the 30 s after which a node is down.
+/// The range of long faults: from below the 20 s that a purge waits for reads, to above the 30 s
+/// after which a node is down.
 const LONG_MIN: Moment = 15 * SECOND;
 const LONG_MAX: Moment = 50 * SECOND;
 
@@ -36,7 +41,7 @@ impl World {
         }
     }
 
-    /// Clients ask no more. Each key is read once, from all its replicas.
+    /// Stops the clients and reads each key once from all its replicas.
     pub(super) fn finish(&mut self) {
         self.finishing = true;
         let serving = self
@@ -97,7 +102,8 @@ impl World {
                 self.queue.push(self.now, Event::Crash { member, down_for });
             }
             FaultKind::Pause => {
-                // What waits for its end could not be healed earlier.
+                // End the pause within the fault phase. Events that it has postponed cannot be
+                // brought forward.
                 let end = self.began + self.mix.faults_for;
                 let lasts = lasts.min(end.saturating_sub(self.now));
                 self.tell(|| format!("n{member} stands still, for {lasts} µs"));
@@ -108,7 +114,8 @@ impl World {
                 self.tell(|| format!("nothing comes through {cut:?}, for {lasts} µs"));
                 self.queue.push(self.now, Event::Cut { cut, lasts });
             }
-            // What two of three have lost is lost: a disk may go only while all else is whole.
+            // Data lost on two of three replicas cannot be recovered, so wipe a disk only in a
+            // fully healthy cluster.
             FaultKind::Wipe if self.can_lose(member) => {
                 self.report.wiped += 1;
                 self.upset();
@@ -128,14 +135,15 @@ impl World {
         self.foresee(kind);
     }
 
-    /// A copy is made of a node's disk; or the node is stopped, and comes up with the copy that was made before.
+    /// Copies a node's disk or, if a copy exists, restarts the node from that copy.
     fn restore(&mut self, member: usize) {
         if !self.members[member].is_copied() {
             self.members[member].copy_disk(self.random.next_u64());
         } else if self.can_lose(member) {
             self.report.restored += 1;
             self.upset();
-            // A volume that is put back looks as it always did: it is found out by those who are there.
+            // A restored volume image is indistinguishable locally, so only running peers can
+            // detect the rollback. Crash a peer only for a file-by-file copy.
             let by_files = self.random.chance(0.5).then(|| self.random.next_u64());
             self.tell(|| format!("n{member} has an older disk, copied by files: {by_files:?}"));
             let other = self.random.index(self.members.len());
@@ -171,7 +179,7 @@ impl World {
         }
     }
 
-    /// So little is written in a world that no engine would do this by itself.
+    /// Forces a compaction. A run writes too little for the engine to start one itself.
     fn compact(&mut self, member: usize) {
         if let Some(node) = self.node(member) {
             self.tell(|| format!("n{member} compacts"));
@@ -181,13 +189,13 @@ impl World {
         }
     }
 
-    /// Whether the cluster can do without what a member has.
+    /// Whether the cluster can tolerate the loss of this member's data.
     pub(super) fn can_lose(&self, member: usize) -> bool {
         let one = &self.members[member];
         one.is_up() && !one.votes_alone() && self.is_whole()
     }
 
-    /// A node goes on with damaged tables, until a person notices.
+    /// Corrupts a running node's SSTables, and schedules the replacement of its disk.
     fn rot(&mut self, member: usize, lasts: Moment) {
         if self.can_lose(member) {
             self.report.rotten += 1;
@@ -205,7 +213,8 @@ impl World {
         }
     }
 
-    /// One clock at a time is wrong, as nodes go by most others; or all are, by what they are set from.
+    /// Makes one clock jump, or all clocks together, as a bad time source would. Jumps never
+    /// overlap, because nodes rely on the majority of their peers' clocks.
     fn leap(&mut self, member: usize, lasts: Moment) {
         if self.members.iter().any(|one| one.leap_ms != 0) {
             return;
@@ -228,7 +237,8 @@ impl World {
         self.queue.push(self.now + lasts, Event::SetClocks);
     }
 
-    /// A person sets all clocks right, and stops the nodes that were far ahead, to take their time back.
+    /// Corrects all clocks, and restarts the nodes that were far ahead so that their stores' time
+    /// is reset.
     pub(super) fn set_clocks(&mut self) {
         for at in 0..self.members.len() {
             if std::mem::take(&mut self.members[at].leap_ms) >= LEAP_FAR_MS_MIN.cast_signed() {
@@ -238,7 +248,7 @@ impl World {
         }
     }
 
-    /// Links in one direction: between two parts, both ways or one way, or a single one.
+    /// Draws the one-way links to cut: a full partition, a one-way partition or a single link.
     pub(super) fn draw_cut(&self) -> Vec<(usize, usize)> {
         let all = self.members.len();
         let mut places: Vec<usize> = (0..all).collect();
@@ -252,12 +262,12 @@ impl World {
         }
     }
 
-    /// Whether what a world is aimed at happens this time.
+    /// Draws whether the rare event `aim` happens. Always false unless the run targets it.
     pub(super) fn hits(&self, aim: Aim, chance: f64) -> bool {
         self.mix.aim == Some(aim) && !self.healing && self.random.chance(chance)
     }
 
-    /// The power may go at this very moment, and is back at once.
+    /// In a run that targets `aim`, randomly crashes the node and restarts it after a millisecond.
     pub(super) fn aim_crash(&mut self, aim: Aim, member: usize) {
         if self.hits(aim, 0.05) {
             let down_for = MILLI;

@@ -1,4 +1,5 @@
-//! Writes of one partition that are minted and stored together, as questions tell of them.
+//! Extracts write groups from peer requests. A group is a set of writes to one partition that are
+//! versioned and stored together.
 
 use ringwood_node::{GroupRequest, PeerRequest, WriteGroup};
 use ringwood_types::{Dot, Hlc, Version};
@@ -6,7 +7,7 @@ use ringwood_types::{Dot, Hlc, Version};
 use super::key_of;
 use crate::member::Group;
 
-/// What a question has a replica store together.
+/// Returns the group that a request asks a replica to store, if any.
 pub(super) fn stored(asked: &PeerRequest) -> Option<Group> {
     let PeerRequest::Group(GroupRequest {
         partition,
@@ -24,7 +25,7 @@ pub(super) fn stored(asked: &PeerRequest) -> Option<Group> {
     ))
 }
 
-/// The versions of writes that were minted together.
+/// Returns the `count` consecutive versions of a group, ending with `last`.
 pub(super) fn in_a_row(last: Version, count: usize) -> impl Iterator<Item = Version> {
     (0..count as u64).rev().map(move |before| Version {
         time: Hlc::from_bits(last.time.to_bits() - before),

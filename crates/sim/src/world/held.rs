@@ -1,4 +1,7 @@
-//! Looks into replicas, at the moments when they may lose something: the next write of the key would hide it from clients.
+//! White-box checks of replica contents.
+//!
+//! They run right after each step in which a replica could lose data, because the next write to the
+//! key would hide the loss from clients.
 
 use ringwood_env::UnixMillis;
 use ringwood_lsm::ReadOptions;
@@ -15,8 +18,11 @@ use super::{NAMESPACE, World, key_name};
 use crate::history::{Kind, Told};
 
 impl World {
-    /// Invariants 5 and 12: a replica that is read holds the acknowledged writes that it has seen, or later ones;
-    /// 19: with the deadlines that they were given; and 15: no version but those that were minted for clients.
+    /// Checks the contents of a replica that serves reads:
+    ///
+    /// - Invariants 5 and 12: it holds the acknowledged writes that it has seen, or later versions.
+    /// - Invariant 19: each value has its original expiry time.
+    /// - Invariant 15: every version was assigned to a client's write.
     pub(super) fn check_held(&mut self, at: usize) {
         let node = self.members[at]
             .serving()
@@ -58,9 +64,10 @@ impl World {
             }
             let dies = op.kind == Kind::Delete || self.lifetimes.seconds.contains_key(&op.id);
             if dies && held.is_none() && self.report.purged > 0 {
-                return None; // it may be purged
+                return None; // the tombstone may have been purged
             }
-            // The dots of a minter that is gone count as seen, also those that nobody else had.
+            // All dots of a retired incarnation count as seen, including those that no other
+            // replica received. So check only the writes that must have survived.
             if op.told == Told::Applied(version) && self.promises.is_kept(op, self.now) {
                 return Some((12, format!("has seen {op:?}, and holds {held:?}")));
             }
@@ -76,7 +83,8 @@ impl World {
         self.members[at].said.extend(words);
     }
 
-    /// Invariant 11: others purge by what a replica says, so it has seen that after a crash too.
+    /// Invariant 11: peers purge tombstones based on a replica's reported seen-clock, so that clock
+    /// must survive a crash.
     pub(super) fn check_said(&mut self, at: usize) {
         let Some(node) = self.node(at) else { return };
         for (&partition, word) in &self.members[at].said {
@@ -92,7 +100,8 @@ impl World {
         }
     }
 
-    /// Invariant 14: hints go once this is answered, so their replica has seen what they bring.
+    /// Invariant 14: the sender deletes the hints that this response acknowledges, so the replica
+    /// must have seen their versions.
     pub(super) fn check_taken(
         &mut self,
         at: usize,
@@ -112,7 +121,7 @@ impl World {
     }
 }
 
-/// The latest version of each key that a hint brings.
+/// Returns the latest version of each key in a hint.
 fn brought(hint: PeerRequest) -> Vec<Version> {
     if let PeerRequest::Key(KeyRequest { request, .. }) = &hint
         && let ReplicaRequest::Store { record, .. } = request
@@ -124,7 +133,8 @@ fn brought(hint: PeerRequest) -> Vec<Version> {
     writes.map(|(_, version)| version).collect()
 }
 
-/// The version of a key that an engine holds, if any, and until when. `None`: it cannot be read.
+/// Returns the stored version of a key and its expiry time. The outer `None` means that the read
+/// failed, and the inner one that the key is absent.
 pub(super) fn held(
     node: &Node,
     partition: PartitionId,
@@ -142,7 +152,7 @@ pub(super) fn held(
     }))
 }
 
-/// What a replica has seen, as it would tell any source. Nothing is written for that.
+/// Returns the seen-clock that a replica would send to a source. Writes nothing.
 fn seen(node: &Node, partition: PartitionId) -> Option<DotSet> {
     let pull = node
         .streaming()
@@ -150,7 +160,7 @@ fn seen(node: &Node, partition: PartitionId) -> Option<DotSet> {
     pull.ok().map(|pull| pull.seen)
 }
 
-/// Where a key of the first namespace lies in an engine.
+/// Returns the engine key for a key of the default namespace.
 pub(super) fn stored_key(partition: PartitionId, key: u64) -> Vec<u8> {
     let (namespace, partition) = (NAMESPACE.get().to_be_bytes(), partition.get().to_be_bytes());
     [&namespace[..], &partition, &key_name(key)].concat()

@@ -1,4 +1,6 @@
-//! Clients of keys where concurrent writes stay, count, or are elements of sets. They ask a node as any client does.
+//! Client requests for multi-value keys: siblings, counters and set elements.
+//!
+//! These go through `Node::execute`, like real client requests.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,11 +17,11 @@ use super::{Drive, World};
 use crate::client::with_rests;
 use crate::history::{FIRST_KEPT, Kept, Kind, Known, OpId, Shown, Told};
 
-/// The namespace of these keys.
+/// The name of the multi-value namespace.
 pub(super) const NAMESPACE: &str = "kept";
 
 impl World {
-    /// Somebody makes the namespace.
+    /// Proposes the creation of the multi-value namespace.
     pub(super) fn make_kept(&mut self) {
         let policy = Policy {
             conflicts: self.mix.kept,
@@ -40,7 +42,7 @@ impl World {
         self.tell_cluster(0, propose);
     }
 
-    /// What a client asks next of these keys.
+    /// Draws a client's next request for a multi-value key.
     pub(super) fn draw_kept(&mut self, client: usize) -> (u64, Kind, Kept) {
         let counts = self.mix.kept.counts();
         let kind = match (counts, self.random.below(10)) {
@@ -50,7 +52,7 @@ impl World {
             _ => Kind::Get,
         };
         let next = self.history.next();
-        // Whoever does not know whether it was counted mostly asks for the same again, while faults go on.
+        // During the fault phase, a client usually retries an increment whose outcome is unknown.
         if let Some(open) = self.uncertain[client].take_if(|_| kind == Kind::Count)
             && let kept = &self.history.kept[&open]
             && (kept.actor.is_some() || self.mix.replicas_stay())
@@ -66,7 +68,7 @@ impl World {
         let key = FIRST_KEPT + self.random.below(self.mix.keys);
         let kind = with_rests(&self.mix, self.now, key, kind);
         let says = match kind {
-            // Nobody who adds an element says what was there.
+            // Adding a set element takes no context.
             Kind::Put => !self.mix.kept.has_sets(),
             kind => kind == Kind::Delete,
         };
@@ -85,7 +87,7 @@ impl World {
         (key, kind, kept)
     }
 
-    /// Who counts for a key, as any node says.
+    /// Asks a random node which incarnation applies the increments of a key.
     fn actor(&self, key: u64) -> Option<Incarnation> {
         let node = self.random.pick(&self.members).serving()?;
         node.placement()
@@ -129,7 +131,7 @@ impl World {
         self.step(node, id, request)
     }
 
-    /// Asks a node as its server does.
+    /// Submits a request to a node in the same way as the server does.
     pub(super) fn step(&self, node: &Node, id: OpId, request: Request) -> Result<Drive, Told> {
         let terms = self.history.op(id).terms;
         let level = terms.level;
@@ -151,7 +153,7 @@ impl World {
         }
     }
 
-    /// A client is answered.
+    /// Records the response for a multi-value key and updates the client's causal context.
     pub(super) fn answered_kept(&mut self, id: OpId, reply: Result<Reply, NodeError>) -> Told {
         let reply = match reply {
             Ok(Reply::Key(reply)) => reply,
@@ -203,7 +205,8 @@ impl World {
     }
 }
 
-/// Elements of sets have a zero byte before them: so have all these keys.
+/// Returns the name of a multi-value key. It always contains the zero byte that separates a set
+/// from its element.
 pub(super) fn name(key: u64) -> Bytes {
     Bytes::from(format!("kept-{key}\0element"))
 }

@@ -1,4 +1,5 @@
-//! The versions that replicas give to writes where the later wins: whose they are, and what must not be of them.
+//! Tracks the versions that replicas assign to (mint for) last-write-wins writes, and checks that
+//! timestamps increase and dots are unique.
 
 use ringwood_node::{
     GroupRequest, KeyRequest, Node, Payload, PeerRequest, ReplicaRequest, WriteGroup,
@@ -10,17 +11,19 @@ use super::{World, key_name};
 use crate::history::OpId;
 use crate::member::{CallId, wall};
 
-/// Writes that a replica is asked to mint together.
+/// Writes that a replica is asked to version together.
 pub(super) struct Minting {
     writes: Vec<OpId>,
-    /// What they succeed.
+    /// The timestamp that the new versions must exceed.
     above: Hlc,
-    /// Whether their time is their minter's, and not that of a key which is ahead (`ahead-1`).
+    /// Whether the timestamp comes from the replica's own clock, and not from a key with a future
+    /// timestamp (`ahead-1`).
     is_own: bool,
 }
 
 impl World {
-    /// A coordinator asks something. The deadline with which a write is first to be minted is its deadline for ever.
+    /// Records a coordinator's request to assign versions. The expiry time in the first such
+    /// request for a write must never change.
     pub(super) fn note_minting(&mut self, call: CallId, op: OpId, asked: &PeerRequest) {
         let (writes, above): (Vec<(OpId, &Payload)>, _) = match asked {
             PeerRequest::Key(KeyRequest {
@@ -69,8 +72,11 @@ impl World {
         self.minting.insert(call, minting);
     }
 
-    /// A replica has minted, which may be on its disk whether or not anybody hears of it. Invariant 13: later than what the writes
-    /// succeed, and than all that this disk has given out.
+    /// Records the versions that a replica has assigned. They may reach its disk even if the
+    /// response is lost.
+    ///
+    /// Invariant 13: they are later than the writes that they succeed, and later than all versions
+    /// returned from this disk.
     pub(super) fn minted(&mut self, at: usize, call: CallId, last: Version) {
         let (Some(node), Some(minting)) = (self.node(at), self.minting.get_mut(&call)) else {
             return;
@@ -103,8 +109,8 @@ impl World {
         }
     }
 
-    /// A replica answers with a version. Invariant 7: a dot names one write for ever. One that went with the power before anybody
-    /// heard of it may come again.
+    /// Checks the versions in a replica's response. Invariant 7: a dot identifies one write for
+    /// ever. A dot that was lost in a crash before it left the replica may be reused.
     pub(super) fn check_dots(&mut self, at: usize, node: &Node, call: CallId, last: Version) {
         let (Some(minting), Some(view)) = (self.minting.remove(&call), node.view()) else {
             return;

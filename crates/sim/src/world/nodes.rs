@@ -1,4 +1,4 @@
-//! Messages between nodes, and what replicas make of them.
+//! The simulated network and disk latency, and the execution of peer requests on replicas.
 
 use ringwood_lsm::Ticket;
 use ringwood_node::{
@@ -22,7 +22,8 @@ impl World {
         if self.cut.contains(&(from, to)) || !self.healing && self.random.chance(self.mix.drop) {
             return;
         }
-        // A question to mint comes once: a connection repeats nothing, and nobody asks it again.
+        // A request to assign a version is never duplicated: connections do not repeat messages,
+        // and coordinators do not resend it.
         let may_repeat = match &message {
             Message::Question { request, .. } => !request.is_mint(),
             Message::Answer { .. } => true,
@@ -227,7 +228,8 @@ impl World {
     }
 }
 
-/// Invariant 3: whether a key of the first namespace is asked for in an earlier epoch than the node has applied.
+/// Invariant 3: whether a request has an earlier epoch than the node has applied. Covers write
+/// groups and keys of the default namespace.
 fn is_fenced(node: &Node, request: &PeerRequest) -> bool {
     node.view().is_some_and(|view| match request {
         PeerRequest::Key(asked) => {

@@ -1,4 +1,4 @@
-//! What planted defects make of requests, hints and pages.
+//! The effects of injected bugs on requests, hints and streamed pages.
 
 use ringwood_lsm::{Batch, Durability};
 use ringwood_node::plant::plant;
@@ -25,7 +25,7 @@ impl World {
         });
     }
 
-    /// Whether an answer leaves before its sync.
+    /// Whether this reply is sent before its write is synced.
     pub(super) const fn is_hasty(&self, reply: &PeerReply) -> bool {
         matches!(
             (self.mix.plant, reply),
@@ -140,7 +140,7 @@ impl World {
                 .delete(data, &stored_key(partition, key))
                 .expect("a short key");
         }
-        // On a disk with faults the defect has no chance.
+        // If a disk fault makes the write fail, the injected bug has no effect.
         let _ = node.engine().write(&batch, Durability::Synced);
     }
 }

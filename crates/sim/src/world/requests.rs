@@ -1,4 +1,4 @@
-//! Clients, and the coordinators of what they ask.
+//! Issues client requests, drives their coordinators and records the responses.
 
 use bytes::Bytes;
 #[cfg(feature = "plant")]
@@ -23,9 +23,9 @@ use crate::mix::Aim;
 use crate::plant::Plant;
 use crate::queue::{MILLI, Moment};
 
-/// How long a question waits for its answer.
+/// The timeout of a request to a replica.
 const CALL_PATIENCE: Moment = 1000 * MILLI;
-/// How often a node that is behind looks whether it has caught up.
+/// How often a coordinator checks whether its node has applied a newer epoch.
 const LOOK: Moment = 5 * MILLI;
 
 impl World {
@@ -73,7 +73,7 @@ impl World {
         self.drive(op);
     }
 
-    /// Does what a coordinator wants done.
+    /// Executes the effects of a request's coordinator.
     pub(super) fn drive(&mut self, op: OpId) {
         let Some(mut running) = self.running.remove(&op) else {
             return;
@@ -112,7 +112,8 @@ impl World {
         }
     }
 
-    /// A coordinator goes on once its node knows of an epoch.
+    /// Resumes a coordinator if its node has applied `epoch`, and otherwise schedules another
+    /// check.
     pub(super) fn renew(&mut self, op: OpId, partition: PartitionId, epoch: Epoch) {
         let Some(Running { at, .. }) = self.running.get(&op) else {
             return;
@@ -199,7 +200,7 @@ impl World {
             .collect();
         let at = *self.random.pick(&members);
         let may_be_sloppy = kept.is_none() && matches!(kind, Kind::Put | Kind::Delete);
-        // Behind the faults every request must be done, also where two nodes are left.
+        // After the faults every request must succeed, even if only two nodes remain.
         let replicas = if self.healing { 2 } else { 3 };
         let terms = client::terms(&self.random, &self.mix, replicas, may_be_sloppy);
         let op = self.history.begin(key, kind, terms, self.now);
@@ -223,7 +224,7 @@ impl World {
         }
     }
 
-    /// A node is asked.
+    /// Starts a request with member `at` as its coordinator.
     pub(super) fn coordinate_at(&mut self, at: usize, op: OpId, key: u64, kind: Kind) {
         self.members[at].show(self.now);
         let Some(node) = self.members[at].serving().cloned() else {
@@ -247,7 +248,8 @@ impl World {
         self.drive(op);
     }
 
-    /// Whether it is for the node to say what a level means. The last reads are of tombstones too.
+    /// Whether a request has custom consistency options, which the node must interpret. The final
+    /// reads bypass the node because they must return tombstones too.
     fn has_own_terms(&self, op: OpId) -> bool {
         let op = self.history.op(op);
         op.kind != Kind::Scan && op.terms != Terms::of(Level::Quorum) && !self.finishing
@@ -383,7 +385,8 @@ impl World {
         if self.waiting[client] != Some(op) {
             return;
         }
-        // Some wait for a coordinator that stands still: what it has heard before is old when it answers.
+        // In runs with long faults, keep waiting for a paused coordinator. This tests responses
+        // based on replies from before the pause.
         let running = self.running.get(&op).filter(|_| self.mix.long > 0.0);
         match running.map(|running| self.members[running.at.0].paused_until) {
             Some(until) if until > self.now => {
@@ -394,7 +397,8 @@ impl World {
         }
     }
 
-    /// A write is acknowledged, while others keep it for so many replicas. Without any it is as strict as its level.
+    /// Records an acknowledged write, for which `hints` hints were stored. Without hints, a sloppy
+    /// write is as strict as its level.
     pub(super) fn applied(&mut self, op: OpId, version: Version, hints: usize) -> Told {
         self.history.terms_mut(op).sloppy &= hints > 0;
         self.report.weak += u64::from(!self.history.op(op).is_strict());
@@ -409,7 +413,7 @@ impl World {
         if !self.history.end(op, told, self.now) {
             return;
         }
-        // Items that were not told anything of their own share the fate of their batch.
+        // Items without their own response get the outcome of the batch.
         for item in self.history.batches.get(&op).cloned().unwrap_or_default() {
             self.end(
                 item,
@@ -442,7 +446,7 @@ impl World {
         }
     }
 
-    /// As nodes count it; all their clocks go at the same pace.
+    /// Returns the current monotonic time, which is the same on all nodes.
     pub(super) fn time(&self) -> Time {
         Time::from_micros(self.now)
     }

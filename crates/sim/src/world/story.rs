@@ -1,4 +1,4 @@
-//! What happened, line by line, for whoever looks into a seed: `--explain`, and `--key` for one key only.
+//! The event log for debugging a seed. `--explain` enables it, and `--key` limits it to one key.
 
 use std::fmt::Write as _;
 
@@ -9,17 +9,17 @@ use super::{World, key_name};
 use crate::history::OpId;
 use crate::queue::SECOND;
 
-/// What is told.
+/// The filter and state of the event log.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Story {
-    /// Only of this key and its partition.
+    /// If set, requests for other keys and changes to other partitions are not logged.
     pub key: Option<u64>,
-    /// The last that was told of.
+    /// The last epoch that was logged.
     seen: Option<Epoch>,
 }
 
 impl Story {
-    /// Of all keys, or of one.
+    /// Creates a log for one key, or for all keys if `key` is `None`.
     #[must_use]
     pub const fn of(key: Option<u64>) -> Self {
         Self { key, seen: None }
@@ -27,7 +27,7 @@ impl Story {
 }
 
 impl World {
-    /// Tells what happens from now on, through `tracing`.
+    /// Enables the event log, which is written through `tracing`.
     #[must_use]
     pub const fn with_story(mut self, story: Story) -> Self {
         self.story = Some(story);
@@ -52,7 +52,7 @@ impl World {
         }
     }
 
-    /// Tells what was decided since it was told last.
+    /// Logs the topology changes since the last logged epoch.
     pub(super) fn tell_topology(&mut self) {
         let Some(Story { key, seen }) = self.story else {
             return;
@@ -80,7 +80,8 @@ impl World {
     }
 }
 
-/// `n1/7 n2/9* +n3/12 @Copying`: nodes and their incarnations; `*` rebuilds, `+` joins.
+/// Formats a partition as `n1/7 n2/9* +n3/12 @Join`: nodes with their incarnations, then the stage
+/// of the move. `*` marks a rebuilding replica and `+` a joining one.
 fn draw(topology: &Topology, partition: &Partition) -> String {
     let name = |replica: &Replica| {
         let node = topology.node(replica.node);

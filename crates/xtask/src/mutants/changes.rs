@@ -1,9 +1,10 @@
-//! Changes of code as a careless hand makes them, all written into one source, each behind a number.
+//! Finds the possible mutations of a source file and writes them all into one copy of it.
 //!
-//! A place that is changed becomes `(if crate::mutant::is(7) { changed } else { as it was })`, so that a crate is
-//! built once for thousands of changes, and a test chooses one when it runs. Changed are comparisons, arithmetic,
-//! `&&` and `||`, `!`, guards and arms of `match`, and what a function returns, where that is easily made up.
-//! Planted defects stay as they are, and so does an `if` that only writes a message.
+//! A mutated expression becomes `(if crate::mutant::is(7) { mutated } else { original })`. A crate
+//! is therefore built once for thousands of mutants, and each test run selects one by number.
+//!
+//! The mutations affect comparisons, arithmetic, `&&`, `||`, `!`, the guards and arms of `match`,
+//! and return values of simple types. Injected bugs and `if` statements that only log are skipped.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,24 +15,26 @@ use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 use syn::{Attribute, BinOp, Block, Expr, Pat, ReturnType, Signature, Type, UnOp};
 
-/// One change.
+/// One mutation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Change {
     pub(super) number: u32,
-    /// Where it is and what, in words that stay the same while other lines change.
+    /// The location and a description. It has no line number, so it is stable across unrelated
+    /// edits.
     pub(super) name: String,
 }
 
-/// A source with all its changes.
+/// A source file with its mutations written in.
 #[derive(Debug, Default)]
 pub(super) struct Changed {
     pub(super) text: String,
-    /// Which changes stand where in `text`.
+    /// The byte ranges of `text` that hold mutations, with their numbers.
     places: Vec<(Range<usize>, Vec<u32>)>,
 }
 
 impl Changed {
-    /// The changes at the smallest place around these bytes: what does not build there is their doing.
+    /// Returns the mutations in the smallest range around `bytes`. A compile error there is
+    /// attributed to them.
     pub(super) fn at(&self, bytes: &Range<usize>) -> &[u32] {
         let around = self
             .places
@@ -42,7 +45,7 @@ impl Changed {
     }
 }
 
-/// Where something is changed, and what may stand there instead.
+/// A location in the source, with its numbered replacements.
 #[derive(Debug)]
 struct Site {
     range: Range<usize>,
@@ -52,13 +55,13 @@ struct Site {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Form {
-    /// Something is put there, in front of what follows.
+    /// The text is inserted at the location.
     Inserted,
-    /// An expression.
+    /// The text replaces an expression.
     Replaced,
 }
 
-/// All changes of a source, numbered from `first` on.
+/// Finds all mutations of a source file and numbers them from `first`.
 pub(super) fn find(path: &str, source: &str, first: u32) -> syn::Result<Sites> {
     let file = syn::parse_file(source)?;
     let mut finder = Finder {
@@ -79,7 +82,7 @@ pub(super) fn find(path: &str, source: &str, first: u32) -> syn::Result<Sites> {
     })
 }
 
-/// The places of a source that are changed.
+/// The mutation sites of a source file.
 #[derive(Debug)]
 pub(super) struct Sites {
     sites: Vec<Site>,
@@ -87,7 +90,7 @@ pub(super) struct Sites {
 }
 
 impl Sites {
-    /// The source with all changes that `is_wanted`.
+    /// Returns the source with the mutations that `is_wanted` selects.
     pub(super) fn write(&self, source: &str, is_wanted: impl Fn(u32) -> bool) -> Changed {
         let mut writer = Writer {
             source,
@@ -106,7 +109,7 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Writes a part of the source, with the sites in it.
+    /// Writes a range of the source, including the sites within it.
     fn write(&mut self, range: Range<usize>, mut sites: &[Site]) {
         let mut at = range.start;
         while let Some((site, behind)) = sites.split_first() {
@@ -162,11 +165,11 @@ struct Finder<'a> {
     source: &'a str,
     path: &'a str,
     next: u32,
-    /// The type and the function around.
+    /// The names of the enclosing type and function.
     within: Vec<String>,
     sites: Vec<Site>,
     changes: Vec<Change>,
-    /// How often a name was given.
+    /// How often each name was used, so that duplicates can be numbered.
     seen: BTreeMap<String, u32>,
 }
 
@@ -199,7 +202,7 @@ impl Finder<'_> {
         &self.source[span.byte_range()]
     }
 
-    /// The function's body, and what it may return instead of running.
+    /// Adds mutations that return from a function immediately, then visits its body.
     fn function(&mut self, signature: &Signature, attributes: &[Attribute], body: &Block) {
         if signature.constness.is_some() || is_for_tests(attributes) {
             return;
@@ -227,7 +230,7 @@ impl Finder<'_> {
         self.within.pop();
     }
 
-    /// An expression, and what may stand there instead.
+    /// Adds mutations that replace an expression with each of `others`.
     fn expression(&mut self, whole: Span, others: &[&str]) {
         let was = shortened(self.text(whole));
         let others = others.iter().map(|other| {
@@ -265,7 +268,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
             .trait_
             .as_ref()
             .and_then(|(_, path, _)| path.segments.last());
-        // What people read is looked at by people.
+        // Skip formatting code, whose output is reviewed by hand.
         if shown.is_some_and(|name| name.ident == "Debug" || name.ident == "Display") {
             return;
         }
@@ -315,7 +318,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
                 Some((_, guard)) if !has_let(guard) => {
                     self.expression(guard.span(), &["true", "false"]);
                 }
-                // Without this arm another is taken.
+                // Disable this arm, so that a later catch-all arm matches.
                 None if of.arms[at + 1..].iter().any(takes_all) => {
                     let end = arm.pat.span().byte_range().end;
                     let what = format!("no arm `{}`", shortened(self.text(arm.pat.span())));
@@ -328,7 +331,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
         visit::visit_expr_match(self, of);
     }
 
-    // What is computed while compiling cannot ask which change is chosen.
+    // Code evaluated at compile time cannot call `mutant::is`.
     fn visit_item_const(&mut self, _: &'ast syn::ItemConst) {}
     fn visit_item_static(&mut self, _: &'ast syn::ItemStatic) {}
     fn visit_impl_item_const(&mut self, _: &'ast syn::ImplItemConst) {}
@@ -350,12 +353,12 @@ fn is_for_tests(attributes: &[Attribute]) -> bool {
     })
 }
 
-/// Whether it is a line for the log that people read.
+/// Whether the statement is a `tracing` macro call.
 fn is_message(statement: &syn::Stmt) -> bool {
     matches!(statement, syn::Stmt::Macro(call) if call.mac.path.segments[0].ident == "tracing")
 }
 
-/// Whether an operand binds names for what follows it: it can only stand where it stands.
+/// Whether an operand contains a `let`. Its bindings would go out of scope if it were wrapped.
 fn has_let(expression: &Expr) -> bool {
     match expression {
         Expr::Let(_) => true,
@@ -365,13 +368,13 @@ fn has_let(expression: &Expr) -> bool {
 }
 
 fn takes_all(arm: &syn::Arm) -> bool {
-    // One in capitals, as `None`, is a constant or a variant.
+    // A capitalized name, such as `None`, is a constant or a variant.
     let is_small = |name: &syn::Ident| name.to_string().starts_with(char::is_lowercase);
     let is_name = |pattern: &Pat| matches!(pattern, Pat::Ident(name) if is_small(&name.ident));
     arm.guard.is_none() && (matches!(arm.pat, Pat::Wild(_)) || is_name(&arm.pat))
 }
 
-/// What may stand in the place of an operator.
+/// Returns the replacements for an operator.
 fn operators(operator: &BinOp) -> &'static [&'static str] {
     match operator {
         BinOp::Eq(_) => &["!="],
@@ -397,7 +400,7 @@ fn operators(operator: &BinOp) -> &'static [&'static str] {
     }
 }
 
-/// Values of a type that are easily made up.
+/// Returns simple constant values of a type, as source text.
 fn values(of: &Type) -> Vec<String> {
     let found = |values: &[&str]| values.iter().map(|value| (*value).to_owned()).collect();
     let path = match of {
@@ -428,7 +431,7 @@ fn values(of: &Type) -> Vec<String> {
     }
 }
 
-/// Code on one line, and not too much of it.
+/// Puts code on one line and cuts out the middle if it is long.
 fn shortened(code: &str) -> String {
     const LEN_MAX: usize = 70;
     let words: Vec<_> = code.split_whitespace().collect();

@@ -1,4 +1,4 @@
-//! A copy of the tree in which one crate has all its changes built in.
+//! A copy of the source tree in which one crate is built with all its mutations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,11 +10,13 @@ use serde_json::Value;
 
 use super::changes::{Change, Changed, Sites, find};
 
-/// What overflows for certain is refused while compiling, and should fail a test.
+/// Disables the lints that would reject a mutant at compile time. A certain overflow should fail a
+/// test instead.
 const ALLOWED: &str = "#![allow(warnings, arithmetic_overflow, unconditional_panic)]\n";
 
-/// Asked by the changed code which change is chosen: that of the variable `RINGWOOD_MUTANT`. Where none is, those
-/// that are asked about are written to the file `RINGWOOD_MUTANTS_REACHED`.
+/// The module that mutated code calls. `RINGWOOD_MUTANT` selects the active mutation. If
+/// `RINGWOOD_MUTANTS_REACHED` names a file, the numbers of the other mutations that the test
+/// reaches are appended to it.
 const ASKED: &str = r#"
 pub(crate) mod mutant {
     use std::io::Write;
@@ -44,7 +46,7 @@ pub(crate) mod mutant {
 pub(super) struct Copy {
     root: PathBuf,
     krate: String,
-    /// By path below the crate.
+    /// The mutated sources, by path relative to the crate.
     sources: BTreeMap<String, Source>,
     not_built: BTreeSet<u32>,
 }
@@ -59,7 +61,7 @@ struct Source {
 pub(super) type Binaries = BTreeMap<String, PathBuf>;
 
 impl Copy {
-    /// Copies the tree, and finds the changes of the crate's sources that are `meant`.
+    /// Copies the tree, and finds the mutations in the crate's sources that `meant` selects.
     pub(super) fn new(root: &Path, krate: &str, meant: impl Fn(&str) -> bool) -> Result<Self> {
         let copy = root.join("target/mutants");
         let listed = Command::new("git")
@@ -71,7 +73,7 @@ impl Copy {
         let (mut sources, mut next) = (BTreeMap::new(), 1);
         for path in String::from_utf8(listed.stdout)?.lines() {
             let Ok(bytes) = fs::read(root.join(path)) else {
-                continue; // removed, or a link
+                continue; // a deleted file or a symbolic link
             };
             let within = path.strip_prefix(&format!("crates/{krate}/"));
             match within.filter(|path| meant(path)) {
@@ -101,7 +103,7 @@ impl Copy {
         })
     }
 
-    /// Changes of the sources that are `meant`.
+    /// Returns the mutations of the sources that `meant` selects.
     pub(super) fn changes(&self, meant: impl Fn(&str) -> bool) -> Vec<Change> {
         let sources = self.sources.iter().filter(|(path, _)| meant(path));
         sources
@@ -109,17 +111,17 @@ impl Copy {
             .collect()
     }
 
-    /// The crate's own directory.
+    /// Returns the crate's directory in the copy.
     pub(super) fn directory(&self) -> PathBuf {
         self.root.join("target/mutants/crates").join(&self.krate)
     }
 
-    /// Whether a change was built, and not left out.
+    /// Returns false for a mutation that was dropped because it does not compile.
     pub(super) fn is_built(&self, number: u32) -> bool {
         !self.not_built.contains(&number)
     }
 
-    /// Builds the tests with all changes that are wanted, and leaves out those that do not build.
+    /// Builds the tests with the `wanted` mutations, dropping those that do not compile.
     pub(super) fn build(&mut self, wanted: BTreeSet<u32>) -> Result<Binaries> {
         loop {
             self.write_sources(&wanted)?;
@@ -155,8 +157,8 @@ impl Copy {
             .args(["test", "--no-run", "--message-format", "json", "--tests"])
             .args(["--package", &format!("ringwood-{}", self.krate)])
             .env("CARGO_PROFILE_DEV_DEBUG", "false")
-            // Apart from the tree's own: cargo takes the copy's crates for those, and would run changed code in
-            // ordinary tests.
+            // Use a separate target directory. Cargo would confuse the copied crates with the
+            // originals and run mutated code in ordinary tests.
             .env("CARGO_TARGET_DIR", self.root.join("target/mutants/target"))
             .current_dir(self.root.join("target/mutants"))
             .stderr(Stdio::inherit())
@@ -167,7 +169,7 @@ impl Copy {
         Ok(messages.collect::<Result<_, _>>()?)
     }
 
-    /// The changes that an error of the compiler points at.
+    /// Returns the mutations that a compiler error points at.
     fn changes_behind(&self, error: &Value) -> BTreeSet<u32> {
         let spans = error["spans"].as_array().into_iter().flatten();
         let found = spans.filter_map(|span| {
@@ -190,7 +192,7 @@ fn binaries(messages: &[Value]) -> Binaries {
     built.collect()
 }
 
-/// Writes a file unless it is as it should be: what did not change is not built again.
+/// Writes a file only if its contents differ, to avoid needless rebuilds.
 fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     if fs::read(path).is_ok_and(|there| there == bytes) {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Which test noticed which change, kept from run to run, and which tests are therefore worth trying first.
+//! A persistent record of the test that detected each mutant, used to run the most promising tests
+//! first.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -11,7 +12,8 @@ use super::changes::Change;
 use super::trial::Test;
 
 pub(super) struct Record {
-    /// Lines of a change, a tab, and a test or nothing; the last about a change counts.
+    /// Each line holds a mutation name, a tab, and a test name or nothing. The last line for a
+    /// mutation wins.
     file: File,
     noticed_by: BTreeMap<String, String>,
 }
@@ -37,8 +39,10 @@ impl Record {
         Ok(writeln!(self.file, "{}\t{test}", change.name)?)
     }
 
-    /// The tests that reach a change, by what they promise for their time: most the one that noticed it before,
-    /// then those that noticed others in its function or its file, or whose names have `own` in them.
+    /// Returns the tests that reach a mutation, ordered by running time divided by a weight.
+    ///
+    /// The test that detected the mutation before has the highest weight. Tests that detected
+    /// others in the same function or file, and tests whose names contain `own`, also weigh more.
     pub(super) fn order<'a>(&self, change: &Change, tests: &'a [Test], own: &str) -> Vec<&'a Test> {
         let mut promise = BTreeMap::new();
         for (other, test) in &self.noticed_by {

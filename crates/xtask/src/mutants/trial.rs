@@ -1,7 +1,7 @@
-//! Running one test with one change chosen, for no longer than it takes.
+//! Runs one test against one mutant, with limits on time and memory.
 //!
-//! Time is what a test has of the processor, and what it sleeps. While it waits for a processor none passes: a
-//! busy machine is not taken for a change that never ends.
+//! The time limit counts CPU time and sleep, but not waiting for a CPU. A busy machine is therefore
+//! not mistaken for a mutant that hangs.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,17 +15,17 @@ use anyhow::{Context, Result};
 use super::copy::Binaries;
 use crate::process;
 
-/// A test takes so many times as long as without a change, and this much more, before it never ends.
+/// A test counts as hung after `PATIENCE` times its normal duration plus `MORE`.
 const PATIENCE: u32 = 5;
 const MORE: Duration = Duration::from_millis(1500);
-/// No test takes so long without a change.
+/// The time limit for a test without a mutation.
 const UNCHANGED_MAX: Duration = Duration::from_mins(4);
-/// A test that takes more would go on until the machine has none.
+/// The memory limit, which stops a mutant from exhausting the machine's memory.
 const MEMORY_KIB_MAX: u64 = 3 << 20;
-/// What starting a process takes, which is too little to be measured.
+/// An estimate of the time to start a process, which is too short to measure.
 const START: Duration = Duration::from_millis(4);
 
-/// Short runs, the same each time, and no work on explaining a failure.
+/// Makes tests short and repeatable, and disables shrinking and backtraces.
 const VARIABLES: [(&str, &str); 8] = [
     ("RINGWOOD_CRASH_SCHEDULES", "300"),
     ("RINGWOOD_CRASH_EXHAUSTIVE", "1"),
@@ -37,22 +37,22 @@ const VARIABLES: [(&str, &str); 8] = [
     ("RUST_BACKTRACE", "0"),
 ];
 
-/// Changes are numbered from 1.
+/// Selects no mutation, because mutations are numbered from 1.
 const NO_CHANGE: u32 = 0;
 
-/// A test, and what it does without a change.
+/// A test, with its duration and coverage when no mutation is active.
 #[derive(Debug)]
 pub(super) struct Test {
-    /// Of its binary, a space, and its own.
+    /// The name of the test binary, a space, and the name of the test.
     pub(super) name: String,
     pub(super) takes: Duration,
-    /// Changes that it comes by: it cannot notice others.
+    /// The mutations that the test reaches. It cannot detect any others.
     pub(super) reaches: BTreeSet<u32>,
     binary: PathBuf,
     directory: PathBuf,
 }
 
-/// Runs the tests that are wanted, by their names, without a change.
+/// Measures the tests whose names `is_wanted` selects, with no mutation active.
 pub(super) fn measure(
     directory: &Path,
     binaries: &Binaries,
@@ -87,8 +87,8 @@ impl Test {
         Ok(())
     }
 
-    /// Whether it notices a change. One failure may be chance, or the machine: it must pass without the change
-    /// then, and fail with it again.
+    /// Whether the test detects a mutation. To rule out flakiness, it must fail with the mutation,
+    /// pass without it, and fail with it again.
     pub(super) fn notices(&self, change: u32) -> Result<bool> {
         let fails = |change: u32| -> Result<bool> {
             let mut command = self.command();
@@ -111,9 +111,9 @@ impl Test {
     }
 }
 
-/// How long a test took to pass; `None`: it failed, or never ends.
+/// Returns how long a test took to pass, or `None` if it failed or exceeded a limit.
 fn run(mut command: Command, limit: Duration) -> Result<Option<Duration>> {
-    // A test that is killed does not remove its files.
+    // A killed test does not remove its files, so give it a temporary directory.
     let files = tempfile::tempdir()?;
     let child = command.env("TMPDIR", files.path()).spawn();
     watch(child.context("a test does not start")?, limit)

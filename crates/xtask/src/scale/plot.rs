@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-/// Title, which of a row's numbers, and what it may be at most.
+/// Each panel's title, the index of its number in a table row, and the maximum of its axis.
 const PANELS: [(&str, usize, f64); 2] = [
     ("seconds until all suspect the dead", 4, 15.0),
     ("KB/s that a node sends meanwhile", 7, 10.0),

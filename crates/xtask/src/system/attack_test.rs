@@ -1,7 +1,8 @@
-//! The attack test: clients that ask for much and take nothing, or announce much and send nothing. What the
-//! server holds for them must stay bounded, and others must hardly notice.
+//! The slow-client test: clients request large responses without reading them, or announce large
+//! bodies without sending them.
 //!
-//! The attackers write bytes to sockets of their own: no library would do what they do.
+//! The server's memory must stay bounded, and the latency of a normal client must barely rise. The
+//! slow clients use raw sockets, because HTTP libraries do not behave this way.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -18,25 +19,25 @@ use ureq::Agent;
 use crate::server::Server;
 use crate::{binary, process};
 
-/// Rows of a page, and bytes of each.
+/// The number of rows in a scan page, and the size of each in bytes.
 const PAGE_ROWS: usize = 100;
 const ROW_LEN: usize = 100_000;
-/// Bytes of the values that others put and get meanwhile.
+/// The size of the normal client's value, in bytes.
 const OTHERS_LEN: usize = 100_000;
-/// What may come on top of a budget, in KiB.
+/// The memory allowed in addition to the budget, in KiB.
 const BEYOND_BUDGET_KIB: u64 = 64 << 10;
-/// The budgets of answers and of bodies, in KiB, as they are configured.
+/// The server's memory budget for responses, and that for request bodies, in KiB.
 const BUDGET_KIB: u64 = 128 << 10;
-/// Latencies are told apart from this on: below, it is the machine that one measures.
+/// The lower bound for the baseline latency. Smaller differences are machine noise.
 const NOISE: Duration = Duration::from_millis(10);
 
-/// What to do.
+/// Options of `cargo xtask attack-test`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Arguments {
-    /// Seconds of each attack.
+    /// Duration of each attack, in seconds.
     #[arg(long, default_value_t = 20)]
     seconds: u64,
-    /// Others' p99 may be so many times what it is alone.
+    /// Maximum ratio of the normal client's p99 latency during an attack to its baseline.
     #[arg(long, default_value_t = 2.0)]
     ratio: f64,
     /// The profile to build the binary with.
@@ -44,9 +45,9 @@ pub(crate) struct Arguments {
     profile: String,
 }
 
-/// How attackers begin, at an address.
+/// Opens the connections of an attack to an address.
 type Begin = fn(&str) -> Result<Vec<TcpStream>>;
-/// How they go on with a connection, about ten times a second.
+/// Continues an attack on one connection. Called about ten times per second.
 type GoOn = fn(&mut TcpStream);
 
 const ATTACKS: [(&str, Begin, GoOn); 3] = [
@@ -98,7 +99,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// A client that does nothing wrong.
+/// A well-behaved client, whose latency is measured.
 struct Others {
     agent: Agent,
     url: String,
@@ -124,7 +125,7 @@ impl Others {
         Ok(())
     }
 
-    /// Puts and gets a long value for some time.
+    /// Puts and gets a large value repeatedly for `time`, and returns the p99 latency of a pair.
     fn p99(&self, time: Duration) -> Result<Duration> {
         let value = vec![7; OTHERS_LEN];
         let url = format!("{}/kv/others", self.url);
@@ -142,7 +143,7 @@ impl Others {
     }
 }
 
-/// Pages asked for on many streams, of which not a byte may be sent.
+/// Requests scan pages on many HTTP/2 streams with a flow control window of zero.
 fn pages_without_window(address: &str) -> Result<Vec<TcpStream>> {
     let connections = (0..3).map(|_| {
         let mut stream = TcpStream::connect(address)?;
@@ -186,7 +187,7 @@ fn bodies_that_trickle(address: &str) -> Result<Vec<TcpStream>> {
     many(address, 128, head)
 }
 
-/// Connections with the same head each.
+/// Opens `count` connections and sends the same request head on each.
 fn many(address: &str, count: usize, head: &str) -> Result<Vec<TcpStream>> {
     let connections = (0..count).map(|_| {
         let mut stream = TcpStream::connect(address)?;
@@ -204,7 +205,7 @@ fn send_a_little(stream: &mut TcpStream) {
     let _ = stream.write(b"x");
 }
 
-/// Keeps attacking, until it is stopped.
+/// A thread that continues an attack until it is stopped.
 struct Attackers {
     stopped: Arc<AtomicBool>,
     thread: JoinHandle<Result<usize>>,
@@ -227,7 +228,7 @@ impl Attackers {
         Self { stopped, thread }
     }
 
-    /// How many of them the server has cut.
+    /// Stops the attack and returns how many connections the server has closed.
     fn stop(self) -> Result<usize> {
         self.stopped.store(true, Ordering::Relaxed);
         let ended = self.thread.join();
@@ -235,7 +236,7 @@ impl Attackers {
     }
 }
 
-/// Whether the other side is done with this connection, behind whatever it has sent.
+/// Drains a connection, and returns `Some` if the server has closed it.
 fn is_cut(stream: &mut TcpStream) -> Option<()> {
     let mut buffer = [0; 1 << 16];
     loop {
@@ -248,7 +249,7 @@ fn is_cut(stream: &mut TcpStream) -> Option<()> {
     }
 }
 
-/// The most memory that a process has had.
+/// A thread that samples the peak resident memory of a process.
 struct Peak {
     stopped: Arc<AtomicBool>,
     most: Arc<AtomicU64>,

@@ -1,8 +1,8 @@
-//! The browser test: a page from elsewhere, whose name suddenly means this machine, asks the server for what
-//! it stores. A real browser does the asking (headless Chromium).
+//! The DNS rebinding test: a page from a foreign host name that resolves to this machine tries to
+//! access the server's data. The test uses a real browser (headless Chromium).
 //!
-//! A relay stands where the browser goes: it answers `/` with the attacker's page, as he did before he
-//! changed what his name means, and passes everything else on to the server, byte for byte.
+//! The browser connects to a relay. The relay serves the attacker's page at `/`, as the attacker's
+//! host would before the DNS change, and forwards all other connections to the server unchanged.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use crate::server::Server;
 use crate::{binary, http};
 
-/// What it does, and notes in its document.
+/// The attacker's page. It sends requests and writes the responses into its document.
 const PAGE: &str = r#"<html><body><p id="answers">nothing</p><script>
 (async () => {
   const ask = async (path, options) => {
@@ -37,14 +37,14 @@ const PAGE: &str = r#"<html><body><p id="answers">nothing</p><script>
   document.getElementById('answers').textContent = btoa(JSON.stringify(answers));
 })();
 </script></body></html>"#;
-/// A page that somebody stored: it would say so if its script ran.
+/// A page stored as a value. Its text changes if its script runs.
 const STORED: &str = "<html><body><p id=\"answers\">still</p><script>\
     document.getElementById('answers').textContent = 'ran';</script></body></html>";
 
-/// What to do.
+/// Options of `cargo xtask browser-test`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Arguments {
-    /// The browser.
+    /// The browser executable.
     #[arg(long, default_value = "chromium")]
     browser: String,
     /// The profile to build the binary with.
@@ -52,7 +52,7 @@ pub(crate) struct Arguments {
     profile: String,
 }
 
-/// Runs the test, and prints what the browser was answered.
+/// Runs the test, and prints the responses that the browser received.
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let binary = binary::build(root, &arguments.profile)?;
     let directory = tempfile::tempdir()?;
@@ -72,7 +72,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
 
     let foreign = answers(&browser.show("evil.example", "/")?)?;
     let taken = agent.get(url("/kv/owned")).call()?.status().as_u16();
-    // The same page under a name of the server's own: it shows that the test can fail.
+    // Control case: under an allowed host name the same page must be able to read data.
     let own = answers(&browser.show("localhost", "/")?)?;
     let stored = browser.show("localhost", "/kv/page")?;
     println!(
@@ -99,7 +99,8 @@ struct Browser<'a> {
 }
 
 impl Browser<'_> {
-    /// The document at `path` of `host`, which means this machine, once its scripts have run.
+    /// Loads `path` from `host`, resolved to loopback, and returns the document after its scripts
+    /// have run.
     fn show(&self, host: &str, path: &str) -> Result<String> {
         let output = Command::new(self.program)
             .args(["--headless", "--no-sandbox", "--disable-gpu", "--dump-dom"])
@@ -117,7 +118,7 @@ impl Browser<'_> {
     }
 }
 
-/// What the page was answered.
+/// Extracts the responses that the page wrote into its document.
 fn answers(document: &str) -> Result<Vec<Value>> {
     let (_, rest) = document
         .split_once("id=\"answers\">")
@@ -142,13 +143,13 @@ fn relay(server: SocketAddr) -> Result<u16> {
     Ok(port)
 }
 
-/// One connection. It ends where the browser ends it; errors are its end too.
+/// Relays one connection until the browser closes it or an error occurs.
 fn serve(mut browser: TcpStream, server: SocketAddr) -> io::Result<()> {
     browser.set_read_timeout(Some(Duration::from_secs(30)))?;
     let mut head = [0; 6];
     browser.read_exact(&mut head)?;
     if &head == b"GET / " {
-        // The rest of its head is of no interest, but must be read before the end.
+        // Read and discard the rest of the request head before closing the connection.
         let _ = browser.read(&mut [0; 16 << 10])?;
         let len = PAGE.len();
         write!(

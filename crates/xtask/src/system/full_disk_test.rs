@@ -1,8 +1,10 @@
-//! The full disk test: a server on a small file system is filled until it takes nothing more, and emptied
-//! by deletes, again and again. Each time it must take values again soon, and nothing that was
-//! acknowledged may be missing, also over a SIGKILL while it is full.
+//! The full-disk test: repeatedly fills a server's small file system and empties it with deletes.
 //!
-//! The file systems are mounted in a mount namespace of the test's own, and go with it. That takes root.
+//! After the deletes the server must soon accept writes again. No acknowledged write may be lost,
+//! even if the server is killed while the disk is full.
+//!
+//! The file systems are mounted in a private mount namespace and disappear with it. This requires
+//! root.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -19,29 +21,29 @@ use ureq::Agent;
 use crate::server::Server;
 use crate::{binary, http};
 
-/// Set for the run inside of the namespace.
+/// The environment variable that marks the process inside the mount namespace.
 const INSIDE: &str = "FULL_DISK_TEST_INSIDE";
-/// Longer than any value.
+/// The limit on a response body, larger than any value.
 const BODY_MAX: u64 = 1 << 26;
-/// How long a server may ask to be asked again.
+/// How long to retry after status 429 or 503.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What to do.
+/// Options of `cargo xtask full-disk-test`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Arguments {
-    /// Megabytes of the file systems, one after the other.
+    /// Sizes of the file systems to test, in megabytes.
     #[arg(long, value_delimiter = ',', default_values_t = [64, 160, 420, 1200])]
     megabytes: Vec<u64>,
-    /// Fill and empty each so often.
+    /// Number of times to fill and empty each file system.
     #[arg(long, default_value_t = 10)]
     cycles: u64,
-    /// Bytes of a value.
+    /// Size of a value, in bytes.
     #[arg(long, default_value_t = 600_000)]
     value_bytes: usize,
-    /// It must take values again within so many milliseconds after deletes.
+    /// Maximum time after the deletes until writes succeed again, in milliseconds.
     #[arg(long, default_value_t = 10_000)]
     limit_ms: u64,
-    /// What is mounted: `ext4`, in a file behind a loop device, or `tmpfs`.
+    /// File system type: `ext4` (on a loop device) or `tmpfs`.
     #[arg(long, default_value = "ext4")]
     file_system: String,
     /// The profile to build the binary with.
@@ -76,7 +78,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Runs itself again, where its mounts are nobody else's.
+/// Runs this program again in a private mount namespace.
 fn enter_namespace() -> Result<()> {
     let status = Command::new("unshare")
         .args(["--mount", "--propagation", "private", "--"])
@@ -92,7 +94,7 @@ fn enter_namespace() -> Result<()> {
     Ok(())
 }
 
-/// A file system of some size.
+/// A mounted file system of a fixed size, unmounted on drop.
 struct Mounted {
     at: PathBuf,
 }
@@ -168,7 +170,7 @@ fn fill_and_empty(
             client.url = server.url().to_owned();
         }
         client.check_all()?;
-        // Half of it, evenly spread, and then the rest.
+        // Delete every other key first, and then the rest.
         let (half, rest): (Vec<u64>, Vec<u64>) =
             keys.iter().partition(|key| **key % 2 == cycle % 2);
         for part in [half, rest] {
@@ -201,13 +203,13 @@ fn fill_and_empty(
     }))
 }
 
-/// A client that knows what was acknowledged.
+/// A client that records its acknowledged writes.
 struct Client {
     agent: Agent,
     url: String,
     value_len: usize,
     next: u64,
-    /// Whether each key that was ever acknowledged is there.
+    /// For each key that was ever acknowledged, whether it must currently exist.
     keys: BTreeMap<u64, bool>,
 }
 
@@ -223,12 +225,12 @@ impl Client {
     }
 
     fn path(&self, key: u64) -> String {
-        // Spread over the key space, as keys are.
+        // Spread the keys over the key space, as in real workloads.
         let spread = key.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         format!("{}/kv/{spread:016x}", self.url)
     }
 
-    /// What a key's value is: nothing that compresses.
+    /// Returns the key's value, which is incompressible.
     fn value(&self, key: u64) -> Vec<u8> {
         let mut state = key ^ 0x2545_f491_4f6c_dd1d;
         let mut value = Vec::with_capacity(self.value_len + 8);
@@ -242,7 +244,7 @@ impl Client {
         value
     }
 
-    /// Stores the next value; `None`: the disk is full.
+    /// Stores the next value and returns its key, or `None` if the disk is full.
     fn put(&mut self) -> Result<Option<u64>> {
         let key = self.next;
         let value = self.value(key);
@@ -264,7 +266,8 @@ impl Client {
         }
     }
 
-    /// Stores the next value; `None`: none is taken for a while. What was deleted before is gone by then.
+    /// Stores the next value, or returns `None` if the disk stays full for three seconds. That is
+    /// enough time to reclaim the space of earlier deletes.
     fn put_while_any(&mut self) -> Result<Option<u64>> {
         const WHILE: Duration = Duration::from_secs(3);
         let begun = Instant::now();
@@ -277,7 +280,7 @@ impl Client {
         }
     }
 
-    /// Stores a value as soon as one is taken, and says after how long.
+    /// Retries a put until it succeeds, and returns the key and the time taken.
     fn put_within(&mut self, limit: Duration) -> Result<(u64, Duration)> {
         let begun = Instant::now();
         loop {
@@ -308,7 +311,7 @@ impl Client {
         Ok(())
     }
 
-    /// Reads all that was acknowledged.
+    /// Checks that every acknowledged value that was not deleted reads back correctly.
     fn check_all(&self) -> Result<()> {
         for (key, _) in self.keys.iter().filter(|(_, is_there)| **is_there) {
             let (status, body) = self.get(*key)?;
@@ -321,7 +324,7 @@ impl Client {
         Ok(())
     }
 
-    /// Looks that nothing has come back.
+    /// Checks that no deleted key has reappeared.
     fn check_gone(&self) -> Result<()> {
         for (key, _) in self.keys.iter().filter(|(_, is_there)| !**is_there) {
             let (status, _) = self.get(*key)?;

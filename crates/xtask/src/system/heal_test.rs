@@ -1,5 +1,7 @@
-//! The heal test: how five real nodes with much data become whole again, and what a client notices of it. It prints figures,
-//! and fails only where the cluster does not heal.
+//! The recovery test: measures how long a five-node cluster with much data takes to recover from
+//! failures, and the effect on a client.
+//!
+//! It prints the figures and sets no performance targets. It fails if the cluster does not recover.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -16,27 +18,27 @@ use crate::{binary, load};
 
 const PATIENCE: Duration = Duration::from_secs(3600);
 const POLL: Duration = Duration::from_millis(200);
-/// Between two requests of the client.
+/// The delay between two requests of the client.
 const PAUSE: Duration = Duration::from_millis(5);
-/// How long the healthy cluster is watched.
+/// How long the healthy cluster is measured as a baseline.
 const WATCH: Duration = Duration::from_secs(30);
 
-/// What to do.
+/// Options of `cargo xtask heal-test`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Arguments {
-    /// Megabytes of values, each counted once.
+    /// Megabytes of values to load, before replication.
     #[arg(long, default_value_t = 10_000)]
     megabytes: u64,
-    /// Bytes of each.
+    /// Size of a value, in bytes.
     #[arg(long, default_value_t = 10_000)]
     value_len: u64,
-    /// `streaming_throughput`, in megabytes a second.
+    /// The `streaming_throughput` setting, in megabytes per second.
     #[arg(long, default_value_t = 50)]
     throughput: u64,
-    /// Seconds that a node is away.
+    /// Duration of the node outage, in seconds.
     #[arg(long, default_value_t = 60)]
     away: u64,
-    /// Try this binary, and build none.
+    /// Use this `ringwood` binary instead of building one.
     #[arg(long)]
     binary: Option<PathBuf>,
 }
@@ -44,7 +46,7 @@ pub(crate) struct Arguments {
 struct Trial {
     binary: PathBuf,
     nodes: Nodes,
-    /// Of the first node, to which nothing happens.
+    /// The URL of the first node, which is never disturbed.
     url: String,
 }
 
@@ -73,12 +75,12 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     trial.part("sixth", Trial::sixth)?;
     trial.part("dead", Trial::dead)?;
     trial.nodes.stop()?;
-    // What a failed run leaves behind is wanted.
+    // Clean up only on success, so that a failed run can be inspected.
     Ok(std::fs::remove_dir_all(directory.path())?)
 }
 
 impl Trial {
-    /// Does a part, with a client beside it.
+    /// Runs one part of the test while a client measures latency, and prints the figures.
     fn part(&mut self, name: &str, does: impl FnOnce(&mut Self) -> Result<Value>) -> Result<()> {
         let (url, is_over) = (self.url.clone(), AtomicBool::new(false));
         let (figures, client) = thread::scope(|scope| {
@@ -104,7 +106,7 @@ impl Trial {
         Ok(json!({ "hints": hints, "seconds": seconds, "keys_repaired": repaired }))
     }
 
-    /// A node misses so many bytes of overwrites, and nobody keeps them for it.
+    /// Makes a node miss `bytes` bytes of overwrites with the hints dropped, and times the repair.
     fn diverged(&self, bytes: u64, value_len: u64) -> Result<Value> {
         self.cluster(&["settings", "--max-hints-per-node=1"])?;
         self.nodes.order(&["kill", "n2"])?;
@@ -119,7 +121,8 @@ impl Trial {
         )
     }
 
-    /// What repair has brought to n2, once it has been through all partitions since that started.
+    /// Waits until n2 has repaired all partitions since its start, and returns the number of keys
+    /// repaired.
     fn keys_repaired(&self) -> Result<u64> {
         let url = url_of(&self.nodes, "n2")?;
         until(|| Ok(ask(&url, "/v1/cluster").is_ok_and(|all| all["repair_age_seconds"].is_u64())))?;
@@ -197,7 +200,7 @@ fn held(table: &[Vec<String>], name: &str) -> usize {
     table.iter().flatten().filter(|one| *one == name).count()
 }
 
-/// Seconds until something is so.
+/// Waits until `is_so` returns true, and returns the seconds taken.
 fn until(is_so: impl Fn() -> Result<bool>) -> Result<f64> {
     let began = Instant::now();
     while !is_so()? {
@@ -207,7 +210,7 @@ fn until(is_so: impl Fn() -> Result<bool>) -> Result<f64> {
     Ok(began.elapsed().as_secs_f64())
 }
 
-/// Puts and gets in turns, one request at a time.
+/// Alternates puts and gets, one at a time, until `is_over` is set. Returns the statistics.
 fn client(url: &str, is_over: &AtomicBool) -> Value {
     let (agent, mut times, mut failed) = (http::agent(), Vec::new(), 0);
     while times.is_empty() || !is_over.load(Relaxed) {

@@ -1,5 +1,6 @@
-//! The idle test: what a server takes while nobody asks it anything. When it is empty, with thousands
-//! of connections that say nothing, and when it has rested behind a load.
+//! The idle test: measures the CPU and memory use of an idle server.
+//!
+//! The server is measured when empty, with thousands of idle connections, and after a load.
 
 use std::io::Read;
 use std::net::TcpStream;
@@ -14,27 +15,28 @@ use ureq::Agent;
 use crate::server::Server;
 use crate::{binary, load, process};
 
-/// Requests whose latency is measured, of each kind.
+/// The number of puts, and of gets, whose latency is measured.
 const REQUESTS: usize = 2000;
-/// What a server that did nothing yet may take.
+/// The limits for an idle server. The memory limit applies before any load.
 const CPU_PERCENT_MAX: f64 = 1.0;
 const RSS_KIB_MAX: u64 = 64 << 10;
-/// What a load may leave behind: stacks, buffers, the program's own pages. Less than a memtable.
+/// The memory that a load may leave in use: stacks, buffers and code pages. This is less than one
+/// memtable.
 const LEFT_KIB_MAX: u64 = 24 << 10;
-/// By then a node has begun its rest, and written its memtables out.
+/// The time after which an idle node has flushed its memtables.
 const RESTED_AFTER: Duration = Duration::from_secs(40);
 
-/// What to do.
+/// Options of `cargo xtask idle-test`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Arguments {
-    /// Connections to leave open. The limit of open files (`ulimit -n`) must allow for them here, and
-    /// for twice as many in the server.
+    /// Number of idle connections. The open file limit (`ulimit -n`) must allow this many in the
+    /// test and twice as many in the server.
     #[arg(long, default_value_t = 10_000)]
     connections: usize,
-    /// Megabytes to load before the last rest; 0 for none.
+    /// Megabytes to load before the last measurement; 0 to skip it.
     #[arg(long, default_value_t = 1000)]
     megabytes: u64,
-    /// Seconds of each rest.
+    /// Duration of each idle measurement, in seconds.
     #[arg(long, default_value_t = 60)]
     rest: u64,
     /// The profile to build the binary with.
@@ -91,7 +93,8 @@ fn resting(server: &Server, time: Duration) -> Result<Value> {
     Ok(json!({ "cpu_percent": cpu, "rss_kib": process::rss_kib(server.pid())? }))
 }
 
-/// Opens connections that say nothing, and asks over another one meanwhile.
+/// Opens `count` idle connections, and measures their memory use and the latency on another
+/// connection.
 fn with_connections(server: &Server, count: usize) -> Result<Value> {
     let client = Client::new(server.url());
     let alone = client.latencies()?;
@@ -103,7 +106,7 @@ fn with_connections(server: &Server, count: usize) -> Result<Value> {
     let with = process::rss_kib(server.pid())?;
     refused(address)?;
     drop(idle);
-    // Until the server has seen that they are gone.
+    // Give the server time to notice that the connections are closed.
     thread::sleep(Duration::from_secs(2));
     TcpStream::connect(address)?;
     Ok(json!({
@@ -117,7 +120,7 @@ fn with_connections(server: &Server, count: usize) -> Result<Value> {
     }))
 }
 
-/// One connection too many is told so, in HTTP.
+/// Checks that a connection above the limit receives an HTTP 503 response.
 fn refused(address: &str) -> Result<()> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
@@ -144,7 +147,7 @@ impl Client {
         }
     }
 
-    /// Of puts and of gets, in microseconds.
+    /// Returns the p50 and p99 latencies of puts and gets, in microseconds.
     fn latencies(&self) -> Result<Value> {
         let put = percentiles(|| {
             self.agent.put(&self.url).send(&[7; 1000])?;

@@ -1,10 +1,11 @@
-//! The kill test: a real directory tree goes in while the server is killed again and again, and
-//! every file that was acknowledged must read back; then half of it is deleted, the same way, and
-//! none may come back.
+//! The kill test: imports a real directory tree while the server is killed repeatedly.
 //!
-//! It drives the binary that ships, and checks over HTTP with a client and hashes of its own, so
-//! that no mistake of the binary can hide itself. Kills fall on random moments of the work's
-//! progress, one in each part of it, so that all of them hit work.
+//! Every acknowledged file must read back. Half of the files are then deleted under the same kills,
+//! and none of them may reappear.
+//!
+//! The test runs the real binary and verifies it with an independent HTTP client and hashes, so a
+//! bug in the binary cannot hide itself. The work is divided into equal parts with one kill at a
+//! random point in each, so that the kills interrupt work in progress.
 
 mod check;
 mod files;
@@ -29,38 +30,38 @@ use crate::binary;
 use crate::draw::Draw;
 use crate::server::Server;
 
-/// How often progress is looked at.
+/// How often progress is polled.
 pub(crate) const POLL: Duration = Duration::from_millis(2);
-/// Without progress for so long, the test has failed.
+/// The test fails after this long without progress.
 const STALLED: Duration = Duration::from_secs(180);
 
-/// What to do.
+/// Options of `cargo xtask kill-test`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Arguments {
-    /// Take files from below this directory; otherwise from the Rust toolchain and cargo's registry.
+    /// Take files from this directory instead of the Rust toolchain and cargo's registry.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Take so many files.
+    /// Number of files to import.
     #[arg(long, default_value_t = 300)]
     files: usize,
-    /// Kill the server so often while importing, and so often again while deleting.
+    /// Number of server kills during the import, and again during the deletes.
     #[arg(long, default_value_t = 5)]
     kills: usize,
-    /// Kill the importing client so often; it goes on by its journal.
+    /// Number of times to kill the importing client, which resumes from its journal.
     #[arg(long, default_value_t = 2)]
     client_kills: usize,
-    /// Draws the same moments and files again.
+    /// Seed for the kill points and the choice of files to delete.
     #[arg(long)]
     seed: Option<u64>,
     /// The profile to build the binary with.
     #[arg(long, default_value = "release")]
     profile: String,
-    /// Keep everything in this directory, which must be empty; otherwise a temporary one.
+    /// Work in this empty directory and keep it, instead of using a temporary one.
     #[arg(long)]
     work_dir: Option<PathBuf>,
 }
 
-/// Everything one run uses.
+/// The state of one run.
 struct Run<'a> {
     arguments: &'a Arguments,
     binary: PathBuf,
@@ -117,7 +118,7 @@ impl Run<'_> {
         let delete_seconds = started.elapsed().as_secs_f64();
         checked += Reader::new(self.server.url()).check(&kept, &gone)?;
 
-        // Once more from what is on disk alone.
+        // Check again after a restart, when all data must come from the disk.
         self.server.kill()?;
         self.server.restart()?;
         checked += Reader::new(self.server.url()).check(&kept, &gone)?;
@@ -138,7 +139,7 @@ impl Run<'_> {
         }))
     }
 
-    /// Imports everything. Returns how many runs of the client that took, and what the last one says.
+    /// Imports all files. Returns the number of client runs and the summary of the last one.
     fn import(&mut self) -> Result<(usize, Value)> {
         let mut server_kills = self.moments(self.arguments.kills);
         let mut client_kills = self.moments(self.arguments.client_kills);
@@ -177,7 +178,7 @@ impl Run<'_> {
         )
     }
 
-    /// Deletes these keys with several clients, which repeat what was not acknowledged.
+    /// Deletes `keys` with several clients, which retry until each delete is acknowledged.
     fn delete(&mut self, keys: &[String]) -> Result<()> {
         let mut kills = self.moments_of(self.arguments.kills, keys.len());
         let (next, acknowledged) = (AtomicU64::new(0), AtomicU64::new(0));
@@ -231,13 +232,13 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Random moments of the import, by files acknowledged: the next one last.
+    /// Draws `count` kill points, as numbers of acknowledged files, in descending order.
     fn moments(&mut self, count: usize) -> Vec<u64> {
         self.moments_of(count, self.files.len())
     }
 
     fn moments_of(&mut self, count: usize, all: usize) -> Vec<u64> {
-        // The last part is left alone: a kill there might come too late to hit anything.
+        // Avoid the last tenth, where a kill might arrive after the work has finished.
         let part = (all as u64 * 9 / 10) / (count as u64).max(1);
         let moment = |at: u64| at * part + self.draw.below(part.max(1));
         let mut moments: Vec<_> = (0..count as u64).map(moment).collect();
@@ -246,14 +247,15 @@ impl Run<'_> {
     }
 }
 
-/// The binary, while it imports; a later one goes on by the journal.
+/// A running `ringwood import`. A later run resumes from the same journal.
 pub(crate) struct Importing {
     client: Child,
     journal: PathBuf,
 }
 
 impl Importing {
-    /// Imports all files to any of these servers, with the journal and the log in `directory`.
+    /// Starts importing all files to the servers in `urls`, with the journal and the log in
+    /// `directory`.
     pub(crate) fn start(
         binary: &Path,
         urls: &str,
@@ -276,7 +278,7 @@ impl Importing {
         Ok(Self { client, journal })
     }
 
-    /// Files that were acknowledged: the journal's lines but for the first.
+    /// Returns the number of acknowledged files: the lines of the journal after its header.
     pub(crate) fn acknowledged(&self) -> u64 {
         let text = fs::read(&self.journal).unwrap_or_default();
         (text.split(|&byte| byte == b'\n').count() as u64).saturating_sub(2)
@@ -293,7 +295,7 @@ impl Importing {
         Ok(true)
     }
 
-    /// What it says in the end.
+    /// Waits for the import and returns its JSON summary.
     fn summary(self) -> Result<Value> {
         let output = self.client.wait_with_output()?;
         Ok(serde_json::from_slice(&output.stdout)?)
@@ -306,7 +308,7 @@ impl Importing {
     }
 }
 
-/// Notices when nothing goes forward.
+/// Detects a lack of progress.
 pub(crate) struct Watch {
     seen: u64,
     since: Instant,

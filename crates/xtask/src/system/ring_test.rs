@@ -1,10 +1,14 @@
-//! The ring test: a cluster of real processes that are killed, stopped, cut off from each other, lose their disks, come
-//! and go, and clients that know what they were told.
+//! The ring test: fault injection on a cluster of real processes, with clients that check every
+//! response.
 //!
-//! An acknowledged write must be read until a later one, an error must say truly what became of the write, and in the
-//! end every key is read with each of the nodes gone in turn, and all replicas are equal. What may be read of a key that
-//! one client alone writes (`own`: at every level, with times to live, in batches and scans) say `history` and `walk`; what
-//! of those that all write (`shared`), `elements` and `sum`. Each client asks any node.
+//! Nodes are killed, paused, partitioned, wiped, added and removed, while each client sends its
+//! requests to random nodes. An acknowledged write must stay readable until it is superseded, and
+//! an error must report the true outcome of its write. At the end every key is read with each node
+//! down in turn, and all replicas must be equal.
+//!
+//! - `own` covers keys with a single writer, at every consistency level and with TTLs, batches and
+//!   scans. Its models are `history` and `walk`.
+//! - `shared` covers keys that all clients write. Its models are `elements` and `sum`.
 
 mod client;
 mod clock;
@@ -38,25 +42,25 @@ use shared::Shared;
 use crate::binary;
 use crate::draw::Draw;
 
-/// What to do.
+/// Options of `cargo xtask ring-test`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Arguments {
-    /// So many nodes, more or less: some come and go.
+    /// Initial number of nodes. Nodes are added and removed during the test.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(4..=20))]
     nodes: u16,
-    /// Break something for so long.
+    /// Duration of fault injection, in seconds.
     #[arg(long, default_value_t = 120)]
     seconds: u64,
-    /// So many clients at once.
+    /// Number of concurrent clients.
     #[arg(long, default_value_t = 8)]
     clients: u64,
-    /// Draws the same faults and writes again; the moments are the machine's.
+    /// Seed for the choice of faults and requests. Their timing is not reproducible.
     #[arg(long)]
     seed: Option<u64>,
     /// The profile to build the binary with.
     #[arg(long, default_value = "release")]
     profile: String,
-    /// Try this binary, and build none.
+    /// Use this `ringwood` binary instead of building one.
     #[arg(long)]
     binary: Option<PathBuf>,
 }
@@ -72,7 +76,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let nodes = Nodes::start(&binary, directory.path(), arguments.nodes)?;
     let figures = trial(nodes, arguments, seed)?;
     println!("{figures:#}");
-    // What a failed run leaves behind is wanted.
+    // Clean up only on success, so that a failed run can be inspected.
     std::fs::remove_dir_all(directory.path())?;
     Ok(())
 }
@@ -106,7 +110,7 @@ fn trial(mut nodes: Nodes, arguments: &Arguments, seed: u64) -> Result<Value> {
     }))
 }
 
-/// Reads every key with each of the nodes gone in turn; returns how many reads that were.
+/// Reads every key with each node down in turn, and returns the number of reads.
 fn check_without_each(nodes: &Nodes, clients: &mut [Client<'_>]) -> Result<usize> {
     let mut checked = 0;
     for node in nodes.names() {

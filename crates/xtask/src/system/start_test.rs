@@ -1,5 +1,7 @@
-//! The start test: how soon a server is ready: a new one, one with gigabytes in its store that was killed in
-//! the middle of writing, again and again, and one that was closed in order.
+//! The start-up test: measures how long a server takes to become ready.
+//!
+//! It covers a new store, a store of several gigabytes after kills during writes, and the same
+//! store after clean shutdowns.
 
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -11,22 +13,22 @@ use serde_json::{Value, json};
 use crate::server::Server;
 use crate::{binary, load, process};
 
-/// What to do.
+/// Options of `cargo xtask start-test`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Arguments {
-    /// Gigabytes of values to begin with.
+    /// Gigabytes of values to load first.
     #[arg(long, default_value_t = 5)]
     gigabytes: u64,
-    /// Kill the server so often.
+    /// Number of times to kill the server.
     #[arg(long, default_value_t = 5)]
     kills: u64,
-    /// Every start must be ready within so many milliseconds.
+    /// Maximum start-up time after a kill, in milliseconds.
     #[arg(long, default_value_t = 2000)]
     limit_ms: u64,
     /// The profile to build the binary with.
     #[arg(long, default_value = "release")]
     profile: String,
-    /// Work in this directory, and keep it; a store that is there already is used as it is.
+    /// Work in this directory and keep it. An existing store there is reused without loading.
     #[arg(long)]
     work_dir: Option<PathBuf>,
 }

@@ -1,5 +1,8 @@
-//! The tree test: a real directory tree goes into a cluster while one of its nodes is killed, loses its disk and is
-//! replaced, and another joins. Then every file must read back, by its hash, from every node.
+//! The tree test: imports a real directory tree into a cluster during failures and membership
+//! changes.
+//!
+//! One node is killed, wiped and replaced, and another joins. Every file must then read back with
+//! the right hash from every node.
 
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -12,7 +15,7 @@ use crate::binary;
 use crate::system::kill_test::{Files, Importing, POLL, Reader, Watch};
 use crate::system::ring_test::Nodes;
 
-/// What happens once so many percent of the files are acknowledged.
+/// The demo commands to run, each after a percentage of the files is acknowledged.
 const EVENTS: [(usize, &[&str]); 4] = [
     (15, &["kill", "n2"]),
     (35, &["wipe", "n2"]),
@@ -20,19 +23,19 @@ const EVENTS: [(usize, &[&str]); 4] = [
     (75, &["replace", "n2"]),
 ];
 
-/// What to do.
+/// Options of `cargo xtask tree-test`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Arguments {
-    /// Take files from below this directory; otherwise from the Rust toolchain and cargo's registry.
+    /// Take files from this directory instead of the Rust toolchain and cargo's registry.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Take so many files.
+    /// Number of files to import.
     #[arg(long, default_value_t = 50_000)]
     files: usize,
     /// The profile to build the binary with.
     #[arg(long, default_value = "release")]
     profile: String,
-    /// Try this binary, and build none.
+    /// Use this `ringwood` binary instead of building one.
     #[arg(long)]
     binary: Option<PathBuf>,
 }
@@ -72,12 +75,12 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     });
     println!("{figures:#}");
     nodes.stop()?;
-    // What a failed run leaves behind is wanted.
+    // Clean up only on success, so that a failed run can be inspected.
     std::fs::remove_dir_all(path)?;
     Ok(())
 }
 
-/// Has the binary import everything, and breaks nodes meanwhile. Returns how many seconds that took.
+/// Imports all files while running `EVENTS`, and returns the seconds taken.
 fn import(binary: &Path, directory: &Path, files: &Files, nodes: &mut Nodes) -> Result<f64> {
     let began = Instant::now();
     let urls = nodes.urls().get().join(",");

@@ -1,4 +1,4 @@
-//! Which crate may use which: imports point down only.
+//! Checks the layering of crates: each may depend only on the lower crates listed for it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,7 +8,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 
 use super::finding::Finding;
 
-/// Every crate of the house with all it may depend on. The order is the house's: top floor last.
+/// Every workspace crate with the workspace crates that it may depend on, lowest layer first.
 const MAY_USE: &[(&str, &[&str])] = &[
     ("ringwood-types", &[]),
     ("ringwood-env", &[]),
@@ -76,7 +76,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
-/// Libraries that belong to one crate of ours, and why.
+/// External libraries that only certain crates may use, with the reason.
 const ONLY_IN: &[(&str, &[&str], &str)] = &[
     (
         "anyhow",
@@ -96,7 +96,7 @@ const ONLY_IN: &[(&str, &[&str], &str)] = &[
     ("rand", &[], "randomness comes in through env::Random"),
 ];
 
-/// The direct dependencies of each crate of ours, without those for tests.
+/// The direct dependencies of each workspace crate, without dev and build dependencies.
 pub(crate) type Dependencies = BTreeMap<String, Vec<String>>;
 
 pub(crate) fn read(root: &Path) -> Result<Dependencies> {

@@ -1,4 +1,5 @@
-//! ARCHITECTURE.md and the book name only what exists.
+//! Checks that the required documents exist, and that the paths in `ARCHITECTURE.md` and the
+//! relative links in Markdown files are valid.
 
 use super::finding::Finding;
 use super::source::Tree;
@@ -25,7 +26,7 @@ pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
-/// Every path in backquotes that looks like one of the tree is one.
+/// Checks that every repository path in backquotes exists.
 fn code_map(tree: &Tree, text: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (number, line) in text.lines().enumerate() {
@@ -48,7 +49,7 @@ fn code_map(tree: &Tree, text: &str) -> Vec<Finding> {
     findings
 }
 
-/// Relative links of a page lead somewhere.
+/// Checks that the target of every relative link on a page exists.
 fn links(tree: &Tree, page: &str, text: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (number, line) in text.lines().enumerate() {
@@ -73,7 +74,7 @@ fn links(tree: &Tree, page: &str, text: &str) -> Vec<Finding> {
     findings
 }
 
-/// The path from the root of what `page` calls `target`.
+/// Resolves a link on `page` to a path from the repository root.
 fn resolve(page: &str, target: &str) -> String {
     let mut parts: Vec<&str> = page.split('/').collect();
     parts.pop();

@@ -1,15 +1,15 @@
-//! What a check finds.
+//! The errors and warnings that tidy checks report.
 
 use std::fmt;
 
-/// Something that is not as it should be.
+/// A violation of a rule.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Finding {
-    /// Where: a file, `file:line`, or a crate.
+    /// The location: a file, `file:line`, or a crate.
     pub(crate) place: String,
-    /// What is wrong, and what would be right.
+    /// A description of the problem and its fix.
     pub(crate) what: String,
-    /// Printed, but does not fail the run.
+    /// Whether the finding is only printed and does not fail the run.
     pub(crate) warning: bool,
 }
 

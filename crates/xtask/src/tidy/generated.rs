@@ -1,4 +1,4 @@
-//! Pages of results are what their figures render to, and nothing else.
+//! Checks that the generated benchmark pages and plots match their JSON data.
 
 use ringwood_bench_report::{DIRECTORY, NAMES, rendered};
 
@@ -30,7 +30,7 @@ fn mismatch(figures: &str) -> String {
     format!("is not what {figures} renders to: it is generated, so measure again, or undo the edit")
 }
 
-/// The file, and the first line of it that differs.
+/// Returns the path, with the number of the first line that differs from `text`.
 fn place(tree: &Tree, path: String, text: &str) -> String {
     let Some(found) = tree.files.get(&path) else {
         return path;

@@ -1,8 +1,8 @@
-//! Numbered invariants: whoever bears or cites a number means one that is defined.
+//! Checks that every cited invariant id is defined, and defined only once per crate.
 //!
-//! A definition is an item of a list in a module's header: ``//! - `wal-1`: …`` or
-//! ``//! 1. `wal-1` …``. A citation is the same word in any other comment. Which words are numbers
-//! of invariants follows from the definitions, so `utf-8` is none.
+//! A definition is a list item in a module header: ``//! - `wal-1`: …`` or ``//! 1. `wal-1` …``. A
+//! citation is the same word in any other comment. The definitions determine which prefixes denote
+//! invariants, so `utf-8` is not a citation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +48,7 @@ pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
-/// The number that a line of a module's header defines.
+/// Returns the id that a line of a module header defines, if any.
 fn definition(line: &str) -> Option<String> {
     let item = line.trim_start().strip_prefix("//!")?.trim_start();
     let item = item.strip_prefix("- ").or_else(|| {
@@ -63,7 +63,7 @@ fn definition(line: &str) -> Option<String> {
     is_id(word).then(|| word.to_owned())
 }
 
-/// The words of a comment that look like numbers of invariants.
+/// Returns the words of a comment that have the form of an invariant id.
 fn citations(line: &str) -> impl Iterator<Item = String> {
     let comment = line.find("//").map_or("", |at| &line[at..]);
     let words = comment.split(|one: char| !one.is_ascii_alphanumeric() && one != '-' && one != '_');
@@ -94,7 +94,7 @@ fn place_says_invariant(tree: &Tree, place: &str) -> bool {
     line.is_some_and(|line| line.contains("INVARIANT"))
 }
 
-/// Two crates may number alike; one crate may not.
+/// Whether two of the definitions are in the same crate. Different crates may use the same id.
 fn same_crate_twice(places: &[String]) -> bool {
     let crates: Vec<_> = places
         .iter()

@@ -1,8 +1,8 @@
-//! No cycle between the modules of a crate.
+//! Checks that the modules of a crate have no dependency cycle.
 //!
-//! Modules are compared where they are siblings: what happens below each of them is its own matter,
-//! and is looked at one floor down. A module and its children are one thing to everybody else, and
-//! may lean on each other: they are split for the reader's sake. Names are followed through re-exports, which are signposts and no dependencies. Tests may use all.
+//! Sibling modules are compared at each level of the module tree. A module and its children may use
+//! each other, and count as one unit for the module's siblings. A re-export is not a dependency:
+//! names are followed through it to their definition. Test code is ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,17 +11,17 @@ use syn::visit::{self, Visit};
 
 use super::finding::Finding;
 
-/// A module, or an item, by its path from the root of its crate.
+/// The path of a module or item from the root of its crate.
 type ModPath = Vec<String>;
 
-/// Follows re-exports of re-exports so far.
+/// The longest chain of re-exports that is followed.
 const DEPTH_MAX: usize = 8;
 
 #[derive(Default)]
 struct Module {
-    /// Names that lead elsewhere, from `use`.
+    /// The names that `use` declarations introduce, with their targets.
     names: BTreeMap<String, ModPath>,
-    /// What it uses: the path, and the line.
+    /// The paths that the module uses, with their line numbers.
     uses: Vec<(ModPath, usize)>,
     file: String,
 }
@@ -29,11 +29,11 @@ struct Module {
 #[derive(Default)]
 struct Crate {
     modules: BTreeMap<ModPath, Module>,
-    /// Modules for tests; these and what lies below are not looked at.
+    /// Test modules, which are ignored together with their children.
     tests: Vec<ModPath>,
 }
 
-/// From a sibling to another, with the first place that makes it so.
+/// The dependencies between sibling modules, each with the first location that causes it.
 type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
 
 /// Checks one crate, given its files by their path below `src`.
@@ -89,7 +89,7 @@ impl Crate {
         self.modules.retain(|path, _| !test(path));
     }
 
-    /// The module that defines what `path` names.
+    /// Returns the module that defines the item at `path`.
     fn owner(&self, path: &[String], depth: usize) -> Option<ModPath> {
         let known = (0..=path.len())
             .rev()
@@ -105,7 +105,7 @@ impl Crate {
         }
     }
 
-    /// Which child of each module uses which.
+    /// Returns the dependency graph of each module's children.
     fn graphs(&self) -> BTreeMap<ModPath, Graph<'_>> {
         let mut graphs = BTreeMap::<ModPath, Graph<'_>>::new();
         for (from, module) in &self.modules {
@@ -156,7 +156,8 @@ impl Reader<'_> {
             "self" => rest = &rest[1..],
             "super" => {}
             _ => {
-                // A child, or a name from elsewhere; the first is told by whether it is a module.
+                // The path starts with a child module or an imported name. `owner` distinguishes
+                // the two later.
                 base.push(rest[0].clone());
                 rest = &rest[1..];
             }
@@ -170,7 +171,7 @@ impl Reader<'_> {
     }
 
     fn add_use(&mut self, path: &[String], span: Span) {
-        // One word is a local name or another crate's.
+        // A single word is a local name or another crate.
         if path.len() < 2 && path.first().is_none_or(|first| first != "super") {
             return;
         }
@@ -231,7 +232,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Macros are not parsed; paths from `crate` are recognised in their tokens all the same.
+    /// Records the paths that start with `crate` in a macro's tokens, which are not parsed.
     fn add_tokens(&mut self, tokens: TokenStream) {
         let mut path: Vec<String> = Vec::new();
         for token in tokens {
@@ -331,7 +332,7 @@ fn is_for_tests(attributes: &[syn::Attribute]) -> bool {
     })
 }
 
-/// Sets of siblings in which each leads to each other.
+/// Returns the strongly connected components with more than one module.
 fn cycles<'a>(graph: &Graph<'a>) -> Vec<BTreeSet<&'a str>> {
     let reach: BTreeMap<&str, BTreeSet<&str>> = graph
         .keys()
@@ -459,7 +460,7 @@ mod tests {
         let child = ("a/child.rs", "use super::Parent;");
         let parent = "mod child; struct Parent; fn f(x: child::Child) {}";
         clean(&[("lib.rs", ""), ("a.rs", parent), child]);
-        // To others they are: a cycle through a child is one through its parent.
+        // Siblings see them as one unit, so a cycle through a child is a cycle through its parent.
         let b = ("b.rs", "use crate::a::A;");
         cyclic(
             &[

@@ -1,4 +1,4 @@
-//! The files of the tree, as every check sees them.
+//! Loads the repository's files as the input of the tidy checks.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,7 +16,7 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    /// The files that git tracks or would track.
+    /// Loads the files that git tracks or would track.
     pub(crate) fn tracked(root: &Path) -> Result<Self> {
         let listed = Command::new("git")
             .args([
@@ -32,7 +32,7 @@ impl Tree {
         ensure!(listed.status.success(), "git ls-files failed");
         let mut tree = Self::default();
         for path in String::from_utf8(listed.stdout)?.split_terminator('\0') {
-            // Removed, and not yet committed.
+            // The file was deleted, and the deletion is not staged yet.
             let Ok(bytes) = fs::read(root.join(path)) else {
                 continue;
             };
@@ -44,7 +44,7 @@ impl Tree {
         Ok(tree)
     }
 
-    /// Rust files.
+    /// Returns the path and text of each Rust file.
     pub(crate) fn rust(&self) -> impl Iterator<Item = (&str, &str)> {
         let files = self
             .files
@@ -67,7 +67,7 @@ impl Tree {
         crates
     }
 
-    /// Whether a file or a directory of this path is there.
+    /// Whether a file or directory exists at `path`.
     pub(crate) fn has(&self, path: &str) -> bool {
         let path = path.trim_end_matches('/');
         let directory = format!("{path}/");

@@ -1,17 +1,17 @@
-//! What must not stand in the tree, whatever the file: loose ends, machines, `unsafe` outside of
-//! its modules, files that have grown too long.
+//! Line-based checks: markers of unfinished work, machine-specific paths and hosts, `unsafe`
+//! outside the listed modules, and overlong files.
 
 use super::finding::Finding;
 use super::source::Tree;
 
-/// The modules that may be unsafe, each small, with its safety argument and its tests under Miri
-/// or shuttle. `.ci/run` reads this list.
+/// The modules that may use `unsafe`. Each is small, states its safety argument, and is tested
+/// under Miri or shuttle. `.ci/run` reads this list too.
 const UNSAFE_MODULES: &str = include_str!("unsafe_modules.txt");
 
-/// Lines of a file at which it should be cut.
+/// The number of lines above which a Rust file should be split.
 const LINES_MAX: usize = 800;
 
-/// Checked by this file, which has to name them.
+/// This file is exempt because it contains the forbidden patterns.
 const SELF: &str = "crates/xtask/src/tidy/text.rs";
 
 pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
@@ -82,7 +82,7 @@ fn is_unsafe(line: &str) -> bool {
     words.any(|word| word == "unsafe") || code.contains("allow(unsafe_code)")
 }
 
-/// Paths that exist on one machine only, and package hosts, which belong in nobody's tree.
+/// Returns any machine-specific path or package registry host in `line`.
 fn machine(line: &str) -> Option<&'static str> {
     const PATHS: &[&str] = &[
         "/home/",

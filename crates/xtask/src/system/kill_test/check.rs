@@ -1,4 +1,4 @@
-//! What the server must hold: read back by a client that shares nothing with the binary.
+//! Verifies the server's contents with a client that shares no code with the binary.
 
 use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,10 +13,10 @@ use ureq::Agent;
 use super::files::{ByKey, PREFIX};
 use crate::http;
 
-/// Threads that work at once.
+/// The number of client threads.
 pub(crate) const CLIENTS: usize = 8;
 
-/// Longer than any value.
+/// The limit on a response body, larger than any value.
 const BODY_MAX: u64 = 1 << 26;
 
 pub(crate) struct Reader {
@@ -32,8 +32,8 @@ impl Reader {
         }
     }
 
-    /// Checks that exactly these files are there, each as it is on disk, and none of `gone`.
-    /// Returns how many keys were read.
+    /// Checks that the server holds exactly the `expected` files with the right contents, and none
+    /// of `gone`. Returns the number of keys read.
     pub(crate) fn check(&self, expected: &ByKey, gone: &[String]) -> Result<usize> {
         let expected_keys: Vec<_> = expected.keys().cloned().collect();
         let files: Vec<_> = expected.iter().collect();
@@ -63,7 +63,7 @@ impl Reader {
         Ok(expected.len() + gone.len())
     }
 
-    /// Deletes a key; whether that was acknowledged.
+    /// Deletes a key, and returns whether the delete was acknowledged.
     pub(crate) fn delete(&self, key: &str) -> bool {
         let answer = self.agent.delete(self.raw(key)).call();
         answer.is_ok_and(|answer| answer.status().is_success())
@@ -123,7 +123,7 @@ impl Reader {
     }
 }
 
-/// Does something for each, on several threads; the first failure ends it.
+/// Calls `each` for every item on several threads. A thread stops at its first error.
 fn in_parallel<T: Sync>(all: &[T], each: impl Fn(&T) -> Result<()> + Sync) -> Result<()> {
     let next = AtomicUsize::new(0);
     let work = || -> Result<()> {
@@ -139,7 +139,7 @@ fn in_parallel<T: Sync>(all: &[T], each: impl Fn(&T) -> Result<()> + Sync) -> Re
                 .join()
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         };
-        // All of them end before the first failure is told.
+        // Join all threads before reporting the first error.
         let results: Vec<Result<()>> = threads.into_iter().map(join).collect();
         results.into_iter().collect()
     })

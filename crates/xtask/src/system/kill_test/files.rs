@@ -1,4 +1,4 @@
-//! The real input: files that every machine with a Rust toolchain has.
+//! The input of the import tests: real files, by default those of the Rust toolchain.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -11,16 +11,16 @@ use walkdir::WalkDir;
 
 use crate::draw::Draw;
 
-/// What every key begins with.
+/// The prefix of every key.
 pub(crate) const PREFIX: &str = "tree/";
 
-/// Longer ones a server refuses by default.
+/// The server's default limit on the size of a value.
 const LEN_MAX: u64 = 1 << 20;
 
 /// Files by their key.
 pub(crate) type ByKey = BTreeMap<String, PathBuf>;
 
-/// A directory of files, linked (or copied) so that nothing changes them meanwhile.
+/// A directory of input files, hard-linked or copied so that the set stays fixed during the test.
 pub(crate) struct Files {
     directory: PathBuf,
     paths: ByKey,
@@ -28,7 +28,7 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    /// Takes the first `count` files below `from`, or below what the toolchain installs.
+    /// Collects the first `count` files below `from`, or from the toolchain, into `into`.
     pub(crate) fn gather(from: Option<&Path>, count: usize, into: &Path) -> Result<Self> {
         let sources = match from {
             Some(directory) => vec![directory.to_owned()],
@@ -93,7 +93,7 @@ impl Files {
         self.paths.clone()
     }
 
-    /// Draws half of the keys to go; the others stay.
+    /// Splits the files randomly into the keys to delete and an equal share to keep.
     pub(crate) fn halve(&self, draw: &mut Draw) -> (Vec<String>, ByKey) {
         let mut gone: Vec<_> = self.paths.keys().cloned().collect();
         for at in (1..gone.len()).rev() {
@@ -109,7 +109,7 @@ impl Files {
     }
 }
 
-/// Where the toolchain keeps its files, and cargo its sources.
+/// Returns the toolchain's sysroot and the source directory of cargo's registry.
 fn toolchain() -> Result<Vec<PathBuf>> {
     let sysroot = Command::new("rustc")
         .args(["--print", "sysroot"])

@@ -1,4 +1,5 @@
-//! A client that writes and reads its own keys at any node, and some that all share, and knows what it was told.
+//! A ring test client. It reads and writes its own keys and the shared keys on random nodes, and
+//! checks each response against the models.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -12,7 +13,7 @@ use super::requests::{Counts, Level, Requests};
 use super::shared::{Party, Shared};
 use crate::draw::Draw;
 
-/// How often a read is tried at the end, where nothing is broken any more but one node.
+/// The number of attempts for each final read, when at most one node is down.
 const TRIES: usize = 20;
 
 pub(super) struct Client<'a> {
@@ -37,7 +38,7 @@ impl<'a> Client<'a> {
         self.requests.counts()
     }
 
-    /// Writes, deletes and reads until the end.
+    /// Sends random requests until `ended` is set.
     pub(super) fn work(&mut self, ended: &AtomicBool) -> Result<()> {
         while !ended.load(Ordering::Relaxed) {
             match self.draw.below(8) {
@@ -49,7 +50,7 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
-    /// Reads its keys at every level, while all nodes are there and whole.
+    /// Checks the client's keys at levels `one` and `all`. The cluster must be fully healthy.
     pub(super) fn check_levels(&mut self) -> Result<()> {
         let answered = persist(|| self.own.write_one_read_all(&mut self.requests));
         answered.context("what is written at one cannot be read at all")?;
@@ -57,7 +58,7 @@ impl<'a> Client<'a> {
         self.check_own(Level::All)
     }
 
-    /// Reads every key. All must answer.
+    /// Reads every key and returns their number. Every read must succeed.
     pub(super) fn check(&mut self) -> Result<usize> {
         self.check_own(Level::Quorum)?;
         for key in 0..Party::KEYS {
@@ -77,13 +78,13 @@ impl<'a> Client<'a> {
         answered.context("a client's keys cannot be listed")
     }
 
-    /// Of its own keys.
+    /// Returns the names of the client's own keys.
     pub(super) fn names(&self) -> impl Iterator<Item = String> {
         (0..Own::KEYS).map(|key| self.own.name(key))
     }
 }
 
-/// Tries a read until it is answered.
+/// Retries a read until it succeeds, up to `TRIES` times.
 fn persist(mut read: impl FnMut() -> Result<bool>) -> Result<()> {
     for _ in 0..TRIES {
         if read()? {

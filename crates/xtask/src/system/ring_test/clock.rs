@@ -1,8 +1,8 @@
-//! The time of day, which clients share with the nodes.
+//! The wall clock, which the clients share with the nodes.
 
 use std::time::SystemTime;
 
-/// Since the Unix epoch.
+/// Milliseconds since the Unix epoch.
 pub(super) type Millis = u64;
 
 pub(super) fn now() -> Millis {

@@ -1,14 +1,13 @@
-//! What stays side by side until somebody who knows of it takes it away: the siblings of a key, the elements of a set.
-//! All clients change it at once.
+//! The model of a key's siblings or a set's elements, which all clients change concurrently.
 //!
-//! Nothing comes twice. So it must be there from the moment that it was acknowledged, until somebody begins to take it
-//! away; and it must not be there once that was acknowledged.
+//! Each element is added only once. It must be present from when its addition is acknowledged until
+//! a removal begins, and absent once a removal is acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::requests::Outcome;
 
-/// Before and after a change.
+/// Logical time, which advances whenever a change ends.
 pub(super) type Moment = u64;
 
 #[derive(Debug, Default)]
@@ -20,12 +19,12 @@ pub(super) struct Elements {
 #[derive(Debug, Default)]
 struct Element {
     acknowledged: Option<Moment>,
-    /// How many take it away, or may have.
+    /// The number of removals that are in progress or may have been applied.
     takers: usize,
     gone: Option<Moment>,
 }
 
-/// What one request does.
+/// The elements that one request adds and removes.
 #[derive(Debug, Default)]
 pub(super) struct Change {
     pub(super) adds: Option<u64>,
@@ -37,13 +36,13 @@ impl Elements {
         self.now
     }
 
-    /// Those that are there for certain.
+    /// Returns the elements that must be present.
     pub(super) fn certain(&self) -> impl Iterator<Item = u64> {
         let certain = self.all.iter().filter(|(_, one)| one.is_there(self.now));
         certain.map(|(&element, _)| element)
     }
 
-    /// Before the request is sent: it may come about from now on.
+    /// Records a change before its request is sent. It may take effect from this point.
     pub(super) fn begins(&mut self, change: &Change) {
         if let Some(element) = change.adds {
             self.all.insert(element, Element::default());
@@ -72,7 +71,7 @@ impl Elements {
         }
     }
 
-    /// What is wrong with what was read by a request that was sent at that moment.
+    /// Checks the result of a read that was sent at time `sent`, and describes any violation.
     pub(super) fn wrong(&self, sent: Moment, read: &BTreeSet<u64>) -> Option<String> {
         let strange = read.iter().find(|element| !self.all.contains_key(element));
         let lost = || {
@@ -95,7 +94,7 @@ impl Elements {
 }
 
 impl Element {
-    /// Whether whoever has asked since then must find it.
+    /// Whether a read that was sent at time `since` must return this element.
     fn is_there(&self, since: Moment) -> bool {
         let is_acknowledged = self.acknowledged.is_some_and(|moment| moment <= since);
         is_acknowledged && self.takers == 0
@@ -125,7 +124,7 @@ mod tests {
         elements.ended(change, outcome);
     }
 
-    /// Whether each of these may be read now, all others being as they must be.
+    /// Whether a read that is sent now may return exactly these elements.
     fn allowed(elements: &Elements, read: &[u64]) -> bool {
         let read = read.iter().copied().collect();
         elements.wrong(elements.now(), &read).is_none()

@@ -1,4 +1,4 @@
-//! What happens to nodes and between them, one after the other.
+//! Injects node and network faults into the ring test's cluster, one at a time.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::nodes::Nodes;
 use crate::draw::Draw;
 
-/// All of it, before anything comes again.
+/// All faults. Each occurs once, in random order, before any repeats.
 const FAULTS: [Fault; 10] = [
     Fault::Killed,
     Fault::AllKilled,
@@ -28,16 +28,16 @@ const FAULTS: [Fault; 10] = [
 enum Fault {
     Killed,
     AllKilled,
-    /// Stopped where it stands: the others see it silent, and it finds time gone.
+    /// The process is paused. Its peers get no responses, and it sees a time jump when it resumes.
     Held,
     DiskLost,
-    /// Half of the nodes cut off from the others.
+    /// Half of the nodes are cut off from the others.
     Halves,
     HalvesAndKilled,
-    /// What one node sends does not arrive at the others, or what they send does not arrive there.
+    /// One node's outgoing or incoming messages are dropped.
     OneWay,
     Added,
-    /// In order, or once it was killed.
+    /// A node is removed, either while running or after it was killed.
     Removed,
     Replaced,
 }
@@ -45,7 +45,7 @@ enum Fault {
 pub(super) struct Faults<'a> {
     nodes: &'a mut Nodes,
     draw: Draw,
-    /// To come before any comes again.
+    /// The faults that remain in this round.
     left: Vec<Fault>,
     done: BTreeMap<Fault, u64>,
 }
@@ -67,7 +67,7 @@ impl<'a> Faults<'a> {
             .collect()
     }
 
-    /// Breaks something and mends it again, or changes which nodes there are.
+    /// Injects the next fault and undoes it, or changes the membership.
     pub(super) fn next(&mut self) -> Result<()> {
         if self.left.is_empty() {
             self.left = FAULTS.into();
@@ -111,7 +111,8 @@ impl<'a> Faults<'a> {
                 };
                 self.for_a_while(&["partition", &way], &["heal"])
             }
-            // A disk may go only while all else is whole: what two of three have lost is lost.
+            // Data lost on two of three replicas cannot be recovered, so wipe a disk only in a
+            // fully healthy cluster.
             Fault::DiskLost => {
                 self.nodes.urls().until_whole()?;
                 self.nodes.order(&["wipe", node])
@@ -133,7 +134,8 @@ impl<'a> Faults<'a> {
 
     fn for_a_while(&mut self, breaks: &[&str], mends: &[&str]) -> Result<()> {
         self.nodes.order(breaks)?;
-        // Now and then longer than a client waits, and than nodes need to be down for others.
+        // Sometimes outlast both the client timeout and the time after which peers consider a node
+        // down.
         let longest = if self.draw.below(5) == 0 {
             20_000
         } else {

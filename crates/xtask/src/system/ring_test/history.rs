@@ -1,21 +1,23 @@
-//! What a key may hold, to the one client that writes it.
+//! The model of a key with a single writer: the values that a read may return.
 //!
-//! A write may be read until a later one has replaced it for certain. One that a quorum has acknowledged does so for
-//! whoever reads at a quorum, one that all have also for whoever reads at `one`. One at `one` replaces nothing for
-//! certain, and may be lost with a disk: it counts as one whose outcome is unknown. Nodes and clients have one clock.
+//! A write may be read until a later write has certainly superseded it. A write acknowledged at
+//! `quorum` supersedes earlier ones for quorum reads, and one acknowledged at `all` also for reads
+//! at `one`. A write at `one` may be lost with a disk, so it is treated as having an unknown
+//! outcome. The nodes and the clients use the same clock.
 
 use super::clock::Millis;
 use super::requests::{Level, Outcome};
 
-/// How far the time of a node may be ahead: five seconds after a start (`expiry-1`), and one to spare.
+/// How far a node's time may be ahead: five seconds after a start (`expiry-1`), plus a margin of
+/// one second.
 const AHEAD: Millis = 6000;
-/// How far it may seem to be behind.
+/// How far a node's time may appear to be behind.
 const BEHIND: Millis = 1000;
 
-/// What a client writes.
+/// A write by the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Written {
-    /// The value with this number, for so many seconds.
+    /// The number of the value, and its TTL in seconds.
     Put(u64, Option<u64>),
     Delete,
 }
@@ -27,7 +29,7 @@ pub(super) struct Found {
     pub(super) expires_at: Option<Millis>,
 }
 
-/// How a request was made, and when.
+/// The consistency level of a request, and its start and end times.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Asked {
     pub(super) level: Level,
@@ -35,7 +37,7 @@ pub(super) struct Asked {
     pub(super) ended: Millis,
 }
 
-/// What may be read of a key: the writes that some replica may have as its latest.
+/// The writes of a key that may still be the latest on some replica.
 #[derive(Debug)]
 pub(super) struct History(Vec<Write>);
 
@@ -43,11 +45,11 @@ pub(super) struct History(Vec<Write>);
 struct Write {
     written: Written,
     sent: Millis,
-    /// It has its version by then, if it ever gets one.
+    /// The latest time at which the write can have been assigned its version.
     ended: Millis,
-    /// Writes that are sent from then on are later than this one.
+    /// Writes sent at or after this time are ordered after this one.
     ordered_from: Millis,
-    /// Whether every quorum has something later.
+    /// Whether every quorum holds a later write.
     is_stale: bool,
 }
 
@@ -68,7 +70,7 @@ impl History {
         let (ended, ordered_from) = match (outcome, asked.level) {
             (Outcome::NotApplied, _) => return,
             (Outcome::GivenUp, _) => (Millis::MAX, Millis::MAX),
-            // No quorum need know of it, so its order is up to the clocks.
+            // The write may not have reached a quorum, so only the clocks determine its order.
             (Outcome::Unknown, _) | (_, Level::One) => (asked.ended, asked.ended + AHEAD),
             (Outcome::Applied, level) => {
                 for earlier in &mut self.0 {
@@ -87,7 +89,7 @@ impl History {
         });
     }
 
-    /// When it was last written; 0 for never.
+    /// Returns when the last write was sent, or 0 if there was none.
     pub(super) fn written_at(&self) -> Millis {
         self.0.last().map_or(0, |last| last.sent)
     }
@@ -99,7 +101,7 @@ impl History {
 }
 
 impl Write {
-    /// Whether a replica that has it may answer so.
+    /// Whether a replica that holds this write may return `read`.
     fn shows(&self, read: Option<Found>, asked: Asked) -> bool {
         let Written::Put(number, seconds) = self.written else {
             return read.is_none();
@@ -132,7 +134,7 @@ mod tests {
         Written::Put(number, None)
     }
 
-    /// The numbers that may be read; 0 for no value.
+    /// Returns the value numbers that may be read, with 0 for no value.
     fn allowed(history: &History, level: Level) -> Vec<u64> {
         let expires_at = None;
         let read = |number| (number > 0).then_some(Found { number, expires_at });

@@ -1,7 +1,6 @@
-//! The nodes of the cluster, and what happens to them.
+//! Starts and controls the nodes of a test cluster through `ringwood demo`.
 //!
-//! They are those of `ringwood demo`, which does to them what people ask it for: it can cut their network already, and
-//! so its orders are tried too.
+//! The demo can already kill nodes and partition the network. Using it also tests its commands.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -16,7 +15,7 @@ use super::cluster::{PATIENCE, POLL, Urls};
 use crate::http::ask;
 use crate::process;
 
-/// A demonstration listens on so many ports from its own on.
+/// The number of consecutive ports that a demo cluster uses.
 const PORTS: u16 = 300;
 pub(crate) struct Nodes {
     binary: PathBuf,
@@ -27,7 +26,7 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Starts a cluster of so many.
+    /// Starts a cluster of `count` nodes.
     pub(crate) fn start(binary: &Path, directory: &Path, count: u16) -> Result<Self> {
         let base_port = process::free_ports(PORTS)?;
         let log = File::create(directory.join("demo.log"))?;
@@ -47,7 +46,7 @@ impl Nodes {
             names: Vec::new(),
             urls: Urls::default(),
         };
-        // The first of them. It is obeyed once all are up.
+        // Begin with the first node's URL. The demo accepts commands once all nodes are up.
         nodes
             .urls
             .set(vec![format!("http://127.0.0.1:{}", base_port + 1)]);
@@ -71,7 +70,7 @@ impl Nodes {
         &self.names
     }
 
-    /// Finds out which nodes there are.
+    /// Refreshes the names and URLs of the members.
     fn find(&mut self) -> Result<()> {
         let known = self.urls.get();
         let mut answers = known.iter().map(|url| ask(url, "/v1/cluster/nodes"));
@@ -91,7 +90,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Has the demonstration do something.
+    /// Runs a `ringwood demo` command.
     pub(crate) fn order(&self, words: &[&str]) -> Result<()> {
         let done = Command::new(&self.binary)
             .args(["demo", "--base-port", &self.base_port.to_string()])
@@ -103,13 +102,13 @@ impl Nodes {
         Ok(())
     }
 
-    /// As [`Self::order`], for what changes which nodes there are.
+    /// Like [`Self::order`], for commands that change the membership.
     pub(crate) fn change(&mut self, words: &[&str]) -> Result<()> {
         self.order(words)?;
         self.find()
     }
 
-    /// Does something while a node is gone, of which clients know.
+    /// Runs `does` while `node` is down and excluded from the clients' URLs.
     pub(super) fn without<T>(&self, node: &str, does: impl FnOnce() -> Result<T>) -> Result<T> {
         let (at, urls) = (
             self.names.iter().position(|name| name == node),
@@ -141,7 +140,7 @@ impl Nodes {
 
 impl Drop for Nodes {
     fn drop(&mut self) {
-        // In order: killed, it would leave its nodes behind.
+        // Use SIGTERM. After SIGKILL the demo would leave its nodes running.
         if matches!(self.demo.try_wait(), Ok(None)) && terminate(&self.demo).is_ok() {
             let _ = self.demo.wait();
         }

@@ -1,4 +1,5 @@
-//! The keys that one client alone writes: one by one, in batches and in scans, at every level.
+//! The workload on keys with a single writer: single requests, batches and scans at every
+//! consistency level.
 
 use std::ops::Range;
 
@@ -11,26 +12,26 @@ use super::requests::{Level, Outcome, Reply, Requests};
 use super::walk::Walk;
 use crate::draw::Draw;
 
-/// Few, so that each is written often.
+/// The hot keys. There are few, so each is written often.
 const BUSY: Range<usize> = 0..40;
-/// Only these are written at `one`, after which little is certain.
+/// The only keys chosen for writes at level `one`, after which few guarantees hold.
 const WEAK: Range<usize> = BUSY.end..48;
-/// These are left alone for a while after each write: they expire, and scans must find them.
+/// Keys that are left idle after each write, so that they can expire and scans must find them.
 const CALM: Range<usize> = WEAK.end..72;
 const LEFT_ALONE: Millis = 15_000;
-/// How often a page is asked for, each time at any node.
+/// The number of attempts for a scan page, each on a random node.
 const PAGE_TRIES: usize = 3;
 
 pub(super) struct Own {
-    /// What the names of its keys begin with.
+    /// The prefix of this client's keys.
     prefix: String,
     draw: Draw,
-    /// Of the last put.
+    /// The number of the last value written.
     number: u64,
     keys: Vec<History>,
 }
 
-/// An item of a batch: a key, and what is written to it unless it is read.
+/// An item of a batch: a key, and the write or `None` for a read.
 type Item = (usize, Option<Written>);
 
 impl Own {
@@ -49,7 +50,7 @@ impl Own {
         format!("{}{key:02}", self.prefix)
     }
 
-    /// Does something to its keys, or reads them.
+    /// Performs one random operation.
     pub(super) fn act(&mut self, requests: &mut Requests) -> Result<()> {
         let level = self.level();
         match self.draw.below(32) {
@@ -74,7 +75,7 @@ impl Own {
         }
     }
 
-    /// A key that may be written at this level, and what to.
+    /// Draws a key that may be written at `level`, and a write for it.
     fn change(&mut self, level: Level) -> (usize, Written) {
         let key = self.draw.index(Self::KEYS);
         let rests = CALM.contains(&key) && now() < self.keys[key].written_at() + LEFT_ALONE;
@@ -94,7 +95,7 @@ impl Own {
         (key, written)
     }
 
-    /// Of every length up to some thousand bytes.
+    /// Returns a value that starts with `number` and has up to 3,000 bytes of padding.
     fn value(&mut self, number: u64) -> String {
         format!("{number} {}", "x".repeat(self.draw.index(3000)))
     }
@@ -114,7 +115,7 @@ impl Own {
         self.keys[key].wrote(written, asked, reply.outcome());
     }
 
-    /// Whether it was answered.
+    /// Reads a key and checks the result. Returns false if the request failed.
     pub(super) fn read(&self, key: usize, level: Level, requests: &mut Requests) -> Result<bool> {
         let path = format!("/v1/kv/{}?encoding=utf8", self.name(key));
         let (reply, asked) = timed(level, || requests.at(level, "get", "GET", &path, ()));
@@ -137,7 +138,8 @@ impl Own {
         Ok(())
     }
 
-    /// Puts, deletes and gets in one request, some of the same key. They take effect in their order.
+    /// Sends a batch of puts, deletes and gets, some for the same key. They must take effect in
+    /// order.
     fn batch(&mut self, level: Level, requests: &mut Requests) -> Result<()> {
         let mut items: Vec<Item> = Vec::new();
         for _ in 0..2 + self.draw.below(8) {
@@ -195,7 +197,8 @@ impl Own {
         Ok(())
     }
 
-    /// Lists all its keys, each page at any node, and `writes` between them. Whether it came to the end.
+    /// Scans all of the client's keys, requesting each page from a random node. If `writes` is set,
+    /// writes between the pages. Returns whether the scan completed.
     pub(super) fn scan(
         &mut self,
         level: Level,
@@ -248,8 +251,8 @@ impl Own {
         walked.with_context(|| format!("it lists {listed:?}"))
     }
 
-    /// While no replica moves or loses its disk, all of them together have what one has acknowledged. Whether it was
-    /// answered.
+    /// Checks that a read at `all` returns a write acknowledged at `one`. This holds while no
+    /// replica moves or loses its disk. Returns false if a request failed.
     pub(super) fn write_one_read_all(&mut self, requests: &mut Requests) -> Result<bool> {
         self.number += 1;
         let path = format!("/kv/{}-of-{}", self.number, self.prefix);
@@ -275,7 +278,7 @@ fn timed(level: Level, ask: impl FnOnce() -> Reply) -> (Reply, Asked) {
     (reply, Asked { level, sent, ended })
 }
 
-/// The value of an answer, an item of a page or a result of a batch.
+/// Parses the value in a get response, a scan item or a batch result.
 fn found(entry: &Value) -> Result<Found> {
     let value = entry["value"].as_str();
     let number = value.and_then(|value| value.split(' ').next()?.parse().ok());

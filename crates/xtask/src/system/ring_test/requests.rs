@@ -1,4 +1,4 @@
-//! Requests of one client, each at any of the nodes, and how they were answered.
+//! Sends one client's HTTP requests to random nodes, and classifies and counts the responses.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -12,13 +12,14 @@ use ureq::{Agent, AsSendBody};
 use super::cluster::Urls;
 use crate::draw::Draw;
 
-/// A client gives up after it: less than a node is held.
+/// The client timeout. It is shorter than the longest pause of a node.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// The header that says what a client has read.
+/// The header that carries the causal context.
 const CONTEXT: &str = "ringwood-context";
-/// The header that says how many replicas take part.
+/// The header that sets the consistency level.
 const CONSISTENCY: &str = "ringwood-consistency";
-/// What no node may answer to these clients, whatever is broken: a cursor goes on at any of them.
+/// Error codes that these clients must never receive, whatever the fault. In particular, a cursor
+/// is valid on every node.
 const MISUNDERSTOOD: [&str; 4] = [
     "CURSOR_INVALID",
     "HEADER_INVALID",
@@ -26,7 +27,7 @@ const MISUNDERSTOOD: [&str; 4] = [
     "PARAMETER_INVALID",
 ];
 
-/// How many replicas take part.
+/// A consistency level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Level {
     One,
@@ -34,31 +35,32 @@ pub(super) enum Level {
     All,
 }
 
-/// How a request was answered.
+/// The result of a request.
 pub(super) enum Reply {
-    /// It was done.
+    /// The request succeeded.
     Done(Told),
     /// The key has no value.
     Missing(Told),
     Failed(Outcome),
 }
 
-/// What the answer says.
+/// The contents of a response.
 pub(super) struct Told {
     pub(super) body: String,
-    /// What its client has read with it.
+    /// The causal context that the response returned.
     pub(super) context: Option<String>,
 }
 
-/// What became of a write.
+/// The outcome of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Applied,
-    /// The answer says that nothing has changed.
+    /// The write certainly had no effect.
     NotApplied,
-    /// It says that it does not know, or it broke off: what there is of the write has its version by now.
+    /// The server reported an unknown outcome, or the connection broke. If the write was applied,
+    /// it already has its version.
     Unknown,
-    /// Nobody waited for an answer: the write may still come about, at any time.
+    /// The client timed out. The write may still be applied at any later time.
     GivenUp,
 }
 
@@ -72,7 +74,7 @@ impl Reply {
 }
 
 impl Outcome {
-    /// As a problem says, or an item of a batch that has failed.
+    /// Returns the outcome in an error response or a failed batch item.
     pub(super) fn of(problem: &Value) -> Self {
         match problem["outcome"].as_str() {
             Some("not_applied") => Self::NotApplied,
@@ -87,17 +89,17 @@ pub(super) struct Requests {
     urls: Urls,
     draw: Draw,
     counts: Counts,
-    /// A request that was in order and was refused as a mistake, and the answer.
+    /// A valid request that was rejected as malformed, with the response.
     misunderstood: Option<String>,
 }
 
-/// How many requests were answered in which way.
+/// Request counts by result.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     done: u64,
-    /// Those about a client's own keys, by what they were and their level.
+    /// Successful requests for the client's own keys, by operation and level.
     own: BTreeMap<String, u64>,
-    /// By status and code, or the client's own words.
+    /// Failed requests, by status and error code or by the kind of connection failure.
     failed: BTreeMap<String, u64>,
     slowest: Duration,
 }
@@ -129,7 +131,7 @@ impl Requests {
         }
     }
 
-    /// Asks at a level; `what` it is counted as.
+    /// Sends a request at `level`, and counts it under the operation name `what`.
     pub(super) fn at(
         &mut self,
         level: Level,

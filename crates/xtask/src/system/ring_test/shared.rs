@@ -1,4 +1,4 @@
-//! Keys that all clients change at once: siblings, sets and counters. One client's part in it.
+//! The workload on keys that all clients change concurrently: siblings, sets and counters.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,30 +13,30 @@ use super::requests::{Reply, Requests, Told};
 use super::sum::Sum;
 use crate::draw::Draw;
 
-/// Of each kind: few, so that clients meet there.
+/// The number of keys of each kind. It is small so that clients conflict.
 const KEYS: usize = 8;
-/// A set has about so many elements.
+/// The approximate number of elements in a set.
 const SET_LEN: usize = 20;
 
-/// What all clients know of them together.
+/// The models of the shared keys, common to all clients.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
-    /// Elements that were written.
+    /// The number of elements written, which also numbers the next one.
     written: AtomicU64,
     siblings: [Mutex<Elements>; KEYS],
     sets: [Mutex<Elements>; KEYS],
     sums: [Mutex<Sum>; KEYS],
 }
 
-/// One client of them.
+/// One client's state for the shared keys.
 pub(super) struct Party<'a> {
     shared: &'a Shared,
     draw: Draw,
-    /// What this client has read last of the siblings of each key.
+    /// The siblings of each key that this client read last.
     read: [Read; KEYS],
 }
 
-/// Siblings that a client knows of, and what it says of them when it writes.
+/// The siblings that a client has seen, and the context that it sends with its next write.
 #[derive(Debug, Default)]
 struct Read {
     context: Option<String>,
@@ -44,7 +44,8 @@ struct Read {
 }
 
 impl Shared {
-    /// Its keys and their namespaces, but those of sets: there each element is one.
+    /// Returns the namespace and name of each shared key. Sets are excluded, because each element
+    /// is stored as its own key.
     pub(super) fn names() -> impl Iterator<Item = (&'static str, String)> {
         let namespaces = [SIBLINGS, "counters"].into_iter();
         namespaces.flat_map(|namespace| (0..KEYS).map(move |key| (namespace, format!("key{key}"))))
@@ -68,7 +69,7 @@ impl<'a> Party<'a> {
         }
     }
 
-    /// Does something to one of the keys, or reads it.
+    /// Performs one random operation on a shared key.
     pub(super) fn act(&mut self, requests: &mut Requests) -> Result<()> {
         let key = self.draw.index(KEYS);
         match self.draw.below(6) {
@@ -83,10 +84,11 @@ impl<'a> Party<'a> {
         Ok(())
     }
 
-    /// How many keys there are to be read.
+    /// The total number of shared keys.
     pub(super) const KEYS: usize = 3 * KEYS;
 
-    /// Reads one of all keys; returns whether it was answered.
+    /// Reads the shared key with index `at` and checks the result. Returns false if the request
+    /// failed.
     pub(super) fn read(&mut self, at: usize, requests: &mut Requests) -> Result<bool> {
         let key = at % KEYS;
         match at / KEYS {
@@ -96,7 +98,7 @@ impl<'a> Party<'a> {
         }
     }
 
-    /// Puts a value beside those that this client has not read, or deletes those that it has.
+    /// Replaces or deletes the siblings that this client has read. Other siblings must remain.
     fn change_siblings(&mut self, key: usize, requests: &mut Requests) {
         let model = &self.shared.siblings[key];
         let path = format!("/v1/namespaces/{SIBLINGS}/raw/key{key}");
@@ -105,7 +107,8 @@ impl<'a> Party<'a> {
         }
         let read = &self.read[key];
         let context = read.context.as_deref();
-        // A delete without a context takes whatever it finds, of which its client does not hear.
+        // Delete only with a context. Without one, the client cannot know which siblings were
+        // removed.
         let deletes = context.is_some() && self.draw.below(5) == 0;
         let change = Change {
             adds: (!deletes).then(|| self.shared.next()),
@@ -176,7 +179,7 @@ impl<'a> Party<'a> {
         let reply = requests.post(&format!("/v1/sets/key{key}"), &body);
         lock(model).ended(&change, reply.outcome());
         match reply {
-            // It says what the set has then.
+            // The response lists the set's elements after the change.
             Reply::Done(told) => self.check_set(key, sent, &told),
             _ => Ok(()),
         }
@@ -233,7 +236,7 @@ impl<'a> Party<'a> {
     }
 }
 
-/// What was read, which clients have written as numbers.
+/// Parses values that clients wrote as decimal numbers.
 fn numbers<'a>(texts: impl IntoIterator<Item = &'a Value>) -> Result<BTreeSet<u64>> {
     let number = |text: &Value| text.as_str()?.parse().ok();
     let numbers = texts.into_iter().map(number);

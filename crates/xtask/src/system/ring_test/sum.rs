@@ -1,27 +1,27 @@
-//! What a counter may say that all clients count with.
+//! The model of a counter that all clients increment: the range of values that a read may return.
 
 use super::requests::Outcome;
 
-/// All that is counted goes up.
+/// The bounds of a counter. All increments are positive.
 #[derive(Debug, Default)]
 pub(super) struct Sum {
     acknowledged: u64,
-    /// With all that may have been counted.
+    /// The sum of all increments that were or may have been applied.
     possible: u64,
 }
 
 impl Sum {
-    /// What it says at least, to whoever asks from now on.
+    /// Returns the lower bound for any read that starts from now on.
     pub(super) fn least(&self) -> u64 {
         self.acknowledged
     }
 
-    /// Whether it may say so now, to whoever was told that much at least.
+    /// Whether a read that started with the lower bound `least` may return `said`.
     pub(super) fn allows(&self, least: u64, said: u64) -> bool {
         (least..=self.possible).contains(&said)
     }
 
-    /// Before the request is sent: it may come about from now on.
+    /// Records an increment before its request is sent. It may take effect from this point.
     pub(super) fn begins(&mut self, by: u64) {
         self.possible += by;
     }

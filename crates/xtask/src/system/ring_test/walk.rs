@@ -1,13 +1,14 @@
-//! What the pages of one scan may list, of keys that their client changes between them.
+//! The model of a paginated scan over keys that change between pages.
 //!
-//! Keys come in order, and none twice. One is left out only if it may have had no value when one of the pages was asked
-//! for that could have listed it: where a page ends, only its cursor knows.
+//! Keys must appear in order and at most once. A key may be omitted only if it may have had no
+//! value during one of the pages that could have listed it. Several pages may qualify, because the
+//! cursor does not reveal where a page ends.
 
 use anyhow::{Result, bail, ensure};
 
-/// A scan under way, over keys that are numbered in their order.
+/// A scan in progress, over keys that are numbered in sort order.
 pub(super) struct Walk {
-    /// The keys that have not come, the next one last; and whether each may be left out.
+    /// The keys not yet listed, with the next one last, and whether each may be omitted.
     ahead: Vec<(usize, bool)>,
 }
 
@@ -20,7 +21,8 @@ impl Walk {
         Self { ahead }
     }
 
-    /// Takes a page, to which a key `may_be_missing`.
+    /// Checks a page. `may_be_missing` returns whether a key may have had no value during the
+    /// request.
     pub(super) fn page(
         &mut self,
         listed: &[usize],
@@ -44,7 +46,7 @@ impl Walk {
         }
     }
 
-    /// Until so many are ahead.
+    /// Skips keys until `left` remain. Fails if a skipped key had to be listed.
     fn leave_out(&mut self, left: usize) -> Result<()> {
         for (key, is_excused) in self.ahead.drain(left..) {
             ensure!(is_excused, "key {key} is left out");
@@ -57,7 +59,8 @@ impl Walk {
 mod tests {
     use super::*;
 
-    /// Of four keys, of which key 2 has no value during the page with this number.
+    /// Whether `pages` is a valid scan of four keys, if key 2 has no value during page
+    /// `missing_in`.
     fn is_right(pages: &[&[usize]], is_reverse: bool, missing_in: usize) -> bool {
         let mut walk = Walk::new(4, is_reverse);
         pages.iter().enumerate().all(|(at, listed)| {
