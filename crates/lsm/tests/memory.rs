@@ -17,7 +17,7 @@ fn resident() -> usize {
     kib.parse::<usize>().unwrap() << 10
 }
 
-/// Writes a part of the keys, and reads it so often that it takes the whole cache.
+/// Writes one part of the keys, and reads it often enough to fill the cache.
 fn work(db: &Db, keyspace: &Keyspace, part: u8, value: &[u8]) {
     let keys = || (0..BUDGET / value.len()).map(|i| [&[part][..], &i.to_be_bytes()].concat());
     for key in keys() {
@@ -29,7 +29,8 @@ fn work(db: &Db, keyspace: &Keyspace, part: u8, value: &[u8]) {
     }
 }
 
-/// Runs `load` on a new store; it leaves the process near the budget, and the closed store gives that back.
+/// Runs `load` on a new store. Resident memory must stay near the budget, and closing the store
+/// must release it.
 fn stays_near_the_budget(name: &str, load: impl FnOnce(&Db, &Keyspace)) {
     let before = resident();
     let directory = tempfile::tempdir().unwrap();
@@ -47,14 +48,15 @@ fn stays_near_the_budget(name: &str, load: impl FnOnce(&Db, &Keyspace)) {
     );
 
     db.close().unwrap();
-    drop(keyspace); // a handle may be the last to go
+    drop(keyspace); // a handle may outlive the store
     let left = resident().saturating_sub(before);
     assert!(left < BUDGET / 2, "{name}: {left} are left");
 }
 
 fn take_turns(db: &Db, keyspace: &Keyspace, value: &[u8]) {
     std::thread::scope(|scope| {
-        // Each stays until the last is done: the next would inherit what the allocator keeps for it.
+        // Keep each thread alive until the end. Otherwise the next one would reuse its allocator
+        // arena.
         let mut staying = Vec::new();
         for part in 0..THREADS {
             let (done, is_done) = mpsc::channel::<()>();
@@ -70,7 +72,7 @@ fn take_turns(db: &Db, keyspace: &Keyspace, value: &[u8]) {
     });
 }
 
-// One test: others would take memory at the same time.
+// This is a single test, because parallel tests would allocate at the same time.
 #[test]
 fn the_process_stays_near_the_budget_and_a_closed_store_gives_it_back_heap_2() {
     stays_near_the_budget("threads, tables", |db, keyspace| {

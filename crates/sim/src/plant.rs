@@ -23,7 +23,8 @@ pub enum Plant {
     /// A version leaves its origin replica before it is synced, and the gap that a crash leaves in
     /// the dots still counts as seen (`models/CAUSALITY.md`, row 56).
     GapSeen,
-    /// The origin replica restarts the TTL of a write when it assigns the version (`models/CAUSALITY.md`, row 39).
+    /// The origin replica restarts the TTL of a write when it assigns the version
+    /// (`models/CAUSALITY.md`, row 39).
     TtlCountedAnew,
     /// A TTL is one second shorter than the client requested.
     TtlShort,

@@ -42,7 +42,7 @@ fn assert_near_the_budget(db: &Db) {
     assert!(len < BUDGET * 3 / 2, "{len}");
 }
 
-/// Puts as a writer does who is faster than the disk: a job ends only when he waits for one.
+/// Simulates a writer that is faster than the disk: a job runs only when the put stalls.
 fn put_ahead_of_jobs(db: &Db, keyspace: &Keyspace, i: u32) {
     while let Err(error) = put(keyspace, i) {
         assert!(matches!(error, Error::Stalled), "{error:?}");
@@ -50,7 +50,7 @@ fn put_ahead_of_jobs(db: &Db, keyspace: &Keyspace, i: u32) {
     }
 }
 
-/// Writes to all in turn, and runs no job.
+/// Writes to the keyspaces in turn, without running jobs, until writes stall.
 fn write_until_stopped(keyspaces: &[Keyspace]) {
     let mut puts = (0..20_000).zip(keyspaces.iter().cycle());
     let refused = puts.find_map(|(i, keyspace)| put(keyspace, i).err());
@@ -74,7 +74,7 @@ fn deletes_go_on_where_those_flushes_find_no_room() {
     disk.set_capacity(Some(0));
     let failed = (0..10).find_map(|_| db.run(db.next_job()?).err());
     assert!(failed.unwrap().is_disk_full());
-    disk.set_capacity(None); // for the log; the store has yet to notice
+    disk.set_capacity(None); // space for the log; the store has not noticed it yet
     keyspaces[0].delete(&key(0), Durability::Buffered).unwrap();
 }
 
@@ -108,7 +108,7 @@ fn a_keyspace_dropped_while_it_is_sealed_is_not_waited_for() {
             }
             let until = SystemClock.monotonic() + head_start;
             while SystemClock.monotonic() < until {}
-            // Homes in on the moment at which the keyspace goes.
+            // Adjust the head start to converge on the moment at which the keyspace is dropped.
             head_start = match db.keyspace("k") {
                 Ok(_) => head_start + Duration::from_nanos(300),
                 Err(_) => head_start.saturating_sub(Duration::from_nanos(300)),
@@ -210,11 +210,11 @@ fn a_flush_that_failed_once_has_its_turn_while_others_keep_the_disk_busy() {
     for (i, keyspace) in (0..20_000).zip(busy.iter().cycle()) {
         put_ahead_of_jobs(&db, keyspace, i);
     }
-    // Until then no log can go.
+    // No log segment can be removed until this keyspace is flushed.
     assert_eq!(db.statistics().keyspaces[0].table_entries, 1);
 }
 
-/// Stops writers, and has one of the flushes that they wait for find no room.
+/// Stalls writes, then makes one of the pending flushes fail on a full disk.
 fn after_a_flush_without_room(disk: &FaultyDisk) -> (Db, Vec<Keyspace>) {
     disk.set_capacity(Some(8 << 30));
     let (db, keyspaces) = open(disk, BUDGET, 40);

@@ -103,7 +103,7 @@ fn writes_go_on_while_a_callback_takes_its_time() {
         let (entered, inside) = channel();
         let (leave, left) = channel::<()>();
         submit(&site, b"slow").on_complete(move |_| {
-            // Where the write is done already, this is called at once.
+            // If the write has already completed, the callback runs immediately on this thread.
             let is_elsewhere = thread::current().id() != here;
             entered.send(is_elsewhere).unwrap();
             if is_elsewhere {
@@ -114,7 +114,7 @@ fn writes_go_on_while_a_callback_takes_its_time() {
             break leave;
         }
     };
-    // Of every sort: inline, through a ticket, and many together.
+    // Write in every way: inline, through a ticket, and many at once.
     site.space.put(b"one", b"", Durability::Synced).unwrap();
     submit(&site, b"two").wait().unwrap();
     let tickets: Vec<_> = (0..50_u8).map(|n| submit(&site, &[n])).collect();
@@ -159,7 +159,7 @@ fn commit_5_a_callback_that_comes_up_behind_a_waker_may_wait_for_a_ticket() {
                 submit(&self.0, b"third").wait().unwrap();
                 self.1.send(()).unwrap();
             });
-            // Takes the second along, as any other writer might at this moment.
+            // This write's group also commits the second write, as any concurrent writer's could.
             site.space.put(b"other", b"", Durability::Synced).unwrap();
         }
     }
@@ -211,7 +211,7 @@ fn key_lock_1_an_update_inside_an_update_is_refused_whatever_the_keys() {
         });
         assert!(updated.unwrap().is_some());
     }
-    // It may be updated again afterwards, and in another store meanwhile.
+    // The key can be updated again afterwards, and in another store during the update.
     let other = self::site(1);
     let updated = site.space.update(b"outer", Durability::Buffered, |_| {
         other
@@ -227,7 +227,7 @@ fn key_lock_1_an_update_inside_an_update_is_refused_whatever_the_keys() {
 fn commit_5_a_callback_may_update_the_key_that_is_being_updated() {
     let site = site(1);
     let (told, hear) = channel();
-    // The group of an update's own write takes other writers' changes along, and their callbacks.
+    // An update's commit group includes other writers' changes and runs their callbacks.
     for n in 0..200_u8 {
         let (space, told) = (site.space.clone(), told.clone());
         submit(&site, &[n]).on_complete(move |_| {

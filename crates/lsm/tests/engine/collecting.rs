@@ -39,7 +39,7 @@ fn written(db: &Db) -> u64 {
     db.statistics().compaction_written_bytes
 }
 
-/// Does all background work; the most that one job wrote.
+/// Runs all background jobs, and returns the most bytes that one job wrote.
 fn work(db: &Db) -> u64 {
     let mut most = 0;
     for _ in 0..5000 {
@@ -69,7 +69,8 @@ fn used(disk: &FaultyDisk) -> u64 {
     files(disk, "store/").iter().map(len).sum()
 }
 
-/// 24 MB of short values, and among them 89 long ones, with 30 more at the end: all of one flush.
+/// Stores 24 MB of small values, with 89 large values among them and 30 more at the end. All large
+/// values come from one flush.
 fn few_long_values_among_many_short(disk: &FaultyDisk) -> (Db, Keyspace) {
     let db = Db::open(options(disk)).unwrap();
     let options = KeyspaceOptions {
@@ -121,7 +122,7 @@ fn collecting_does_not_fill_a_disk_that_is_two_fifths_empty() {
     let mut refused = 0;
     while let Some(job) = db.next_job().filter(|_| refused < 20) {
         refused += u32::from(db.run(job).is_err_and(|error| error.is_disk_full()));
-        // Looks at the disk again, as an idle worker does.
+        // Make the store check the free space again, as an idle worker does.
         data.put(b"k", b"v", Buffered).unwrap();
     }
     assert_eq!(refused, 0, "times that the collector ran the disk full");
@@ -156,7 +157,7 @@ fn stopped_writers_do_not_wait_for_every_byte_of_garbage() {
     }
     data.compact().unwrap();
     work(&db);
-    // Less garbage than is borne even where room is tight.
+    // Create less garbage than GC tolerates even when space is tight.
     for i in (0..5000).step_by(25) {
         data.delete(&key(i), Buffered).unwrap();
     }
@@ -237,7 +238,7 @@ fn space_3_deletes_on_a_full_disk_gather_no_values() {
         work(&db);
     }
     data.compact().unwrap();
-    // A few that will be thin among them.
+    // Add a few large values that are sparse among the others.
     data.put(&key(1), &LONG, Buffered).unwrap();
     data.put(&key(1997), &LONG, Buffered).unwrap();
     db.flush().unwrap();
@@ -254,7 +255,8 @@ fn space_3_deletes_on_a_full_disk_gather_no_values() {
     assert_eq!(files(&disk, ".vlog"), before);
 }
 
-/// Writes keys around that of the first flush, until its value would be gathered; how many jobs have failed.
+/// Writes keys around the key of the first flush until its value is due to be rewritten. Returns
+/// the number of failed jobs.
 fn write_around(db: &Db, data: &Keyspace) -> u64 {
     for _ in 0..8 {
         for i in 0..50 {

@@ -6,7 +6,7 @@
 use crate::oracle::coverage::Coverage;
 use crate::oracle::schedule::Schedule;
 
-/// From so many schedules on, every rare state must have been reached.
+/// A run with at least this many schedules must reach every rare state.
 const LONG_RUN: u64 = 5000;
 
 fn from_env(name: &str) -> Option<u64> {
@@ -64,7 +64,7 @@ fn every_call_of_a_short_run_may_be_the_last() {
             );
             schedules += 1;
             if outcome.coverage.of("crashes at a planned call") == 0 {
-                break; // it ended before
+                break; // the run ended before this call
             }
         }
     }

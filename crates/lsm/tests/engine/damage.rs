@@ -14,25 +14,25 @@ use ringwood_lsm::{Db, Durability, Error, KeyspaceOptions, Options, VerifyReport
 use crate::store_kit;
 use crate::store_kit::{Expected, PATH, closed_store, options, read_everything};
 
-/// How many bytes lie between two that are changed.
+/// Returns the distance between two corrupted bytes.
 fn stride() -> usize {
     std::env::var("RINGWOOD_FLIP_STRIDE").map_or(499, |stride| {
         stride.parse().expect("RINGWOOD_FLIP_STRIDE is a number")
     })
 }
 
-/// What came of one damage.
+/// The result of one corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Outcome {
-    /// Opening named it.
+    /// Opening the store reported the corruption.
     RefusedToOpen,
-    /// A read named it; every other answer was right.
+    /// A read reported the corruption, and all other reads were correct.
     ReadFailed,
-    /// Every answer was right, and verify named it.
+    /// All reads were correct, and `verify` reported the corruption.
     Found,
-    /// Every answer was right, and it was noted as healed or torn off.
+    /// All reads were correct, and a corrected byte or a torn tail was reported.
     Noted,
-    /// Every answer was right, and nothing was to be seen: the byte counts for nothing.
+    /// All reads were correct and nothing was reported, because the byte is unused.
     Unseen,
 }
 
@@ -129,7 +129,7 @@ fn any_changed_byte_of_any_file_gives_an_error_or_the_right_answer() {
     let mut tally = Tally::default();
     let mut bytes = 0;
     for (path, content) in files(&disk) {
-        // The start of each file is tried whole: headers are there.
+        // Try every byte at the start of each file, where the headers are.
         let stride = stride();
         let positions = (0..content.len()).filter(|at| *at < 64 || at % stride == 0);
         for at in positions {
@@ -153,7 +153,8 @@ fn any_changed_byte_of_any_file_gives_an_error_or_the_right_answer() {
     assert!(tally.of(Outcome::ReadFailed) > 0 && tally.of(Outcome::Noted) > 0);
 }
 
-/// Attacks wal-7. Nothing follows the last write, and still it is not taken for one that a crash tore.
+/// Tests `wal-7`. Corruption in the last write must not be mistaken for a torn write, although
+/// nothing follows it.
 #[test]
 fn any_changed_byte_of_a_killed_store_is_put_right() {
     for value_len in [10, 3000, 70_000] {
@@ -166,7 +167,8 @@ fn any_changed_byte_of_a_killed_store_is_put_right() {
     }
 }
 
-/// Writes some, and then one of `value_len` bytes; changes bytes of every file as that left it.
+/// Writes `before` values and then one of `value_len` bytes, kills the store, and corrupts bytes of
+/// every file.
 fn flip_killed_store(before: u32, value_len: usize, durability: Durability, what: &str) {
     let disk = FaultyDisk::new(9);
     let store = |disk: &FaultyDisk| Options {
@@ -246,7 +248,7 @@ fn a_file_cut_short_or_missing_gives_an_error_or_the_right_answer() {
     assert!(tally.of(Outcome::RefusedToOpen) > 0 && tally.of(Outcome::ReadFailed) > 0);
 }
 
-/// As a restored backup of half a directory leaves it, or a disk that lost writes it had confirmed.
+/// A partly restored backup can leave such a file, as can a disk that loses confirmed writes.
 #[test]
 fn an_older_copy_of_any_file_gives_an_error_or_the_right_answer() {
     let (disk, expected) = closed_store();

@@ -17,7 +17,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 const HOUR_MS: u64 = 3_600_000;
 const HUNDRED_YEARS_MS: u64 = 100 * 365 * 24 * HOUR_MS;
 
-/// Runs all jobs there are, and says how many.
+/// Runs all pending jobs and returns their number.
 fn work(db: &Db) -> usize {
     let mut jobs = 0;
     while let Some(job) = db.next_job() {
@@ -34,7 +34,7 @@ fn table_bytes(db: &Db) -> u64 {
     levels.map(|level| level.bytes).sum()
 }
 
-/// Nine tenths that live for an hour, and a tenth that lives for a hundred years.
+/// Writes keys of which nine tenths expire in an hour and one tenth in a hundred years.
 fn short_and_far(db: &Db) {
     let space = db
         .create_keyspace("data", KeyspaceOptions::default())
@@ -68,7 +68,7 @@ fn one_far_deadline_does_not_hold_the_room_of_what_has_expired() {
         if at_the_bottom {
             db.keyspace("data").unwrap().compact().unwrap();
         }
-        // What is known of a table is known after a restart.
+        // A table's expiry statistics must survive a restart.
         db.close().unwrap();
         let db = Db::open(options(&disk, &clock)).unwrap();
         work(&db);
@@ -99,7 +99,8 @@ fn one_far_deadline_does_not_hold_the_room_of_what_has_expired() {
     }
 }
 
-/// A snapshot keeps what it sees from being forgotten, so the table does not shrink: that is seen once.
+/// A snapshot keeps the expired entries, so the table does not shrink. The engine must detect that
+/// and stop rewriting it.
 #[test]
 fn a_table_that_does_not_shrink_is_not_rewritten_again_and_again() {
     let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));
@@ -119,7 +120,7 @@ fn a_table_that_does_not_shrink_is_not_rewritten_again_and_again() {
     drop(snapshot);
 }
 
-/// expiry-1, and a disk that does nothing any more: whatever has just expired was noted before.
+/// `expiry-1`: the time bound is written in advance, so reading a newly expired key needs no I/O.
 #[test]
 fn a_get_of_a_newly_expired_key_waits_for_no_disk() {
     let memory = ReadOptions {
@@ -170,7 +171,7 @@ const MEMORY: ReadOptions<'static> = ReadOptions {
     show_expired: false,
 };
 
-/// What expired while the store was closed is found noted, however it was closed.
+/// The bound covers keys that expired while the store was down, after both a close and a kill.
 #[test]
 fn expiry_2_the_first_reader_after_an_open_waits_for_no_disk() {
     for killed in [false, true] {
@@ -200,7 +201,7 @@ fn expiry_2_the_first_reader_after_an_open_waits_for_no_disk() {
     }
 }
 
-/// The clock takes a step, and the disk takes its time to note it.
+/// The clock jumps forward, and the disk is slow to record the new time bound.
 #[test]
 fn expiry_2_nobody_waits_for_a_slow_disk() {
     let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));
@@ -261,7 +262,7 @@ fn bounds_of_many_short_runs_do_not_add_up() {
     }
 }
 
-/// Who remembers what was there sees it until a compaction has dropped it.
+/// With `show_expired`, an expired value stays visible until a compaction drops it.
 #[test]
 fn what_has_expired_is_shown_to_whoever_asks_for_it() {
     let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));

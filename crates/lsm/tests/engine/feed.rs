@@ -79,7 +79,8 @@ fn follow(feed: &mut ChangeFeed, copy: &mut Copy) -> Result<(), Error> {
     }
 }
 
-/// Lives of a store that end in every way, and a follower; how often that had to begin anew.
+/// Restarts a store in every way while a follower reads its feed. Returns how often the follower
+/// had to start over.
 fn lives(seed: u64, log_len_kept: u64) -> u32 {
     let random = SeededRandom::new(seed);
     let mut disk = FaultyDisk::new(seed);
@@ -345,7 +346,7 @@ fn damage_in_log_that_only_feeds_need_does_not_shut_the_store() {
     Db::open(options(&disk)).unwrap();
 }
 
-/// Two keyspaces, torn crashes, kills, and another `log_len_kept` in each life.
+/// Uses two keyspaces, torn writes, kills, and a different `log_len_kept` for each open.
 #[test]
 fn a_crash_leaves_a_prefix_and_the_feed_gives_just_that() {
     for seed in 0..300 {
@@ -484,8 +485,8 @@ fn older_log_may_go_while_a_feed_reads_it() {
     assert_eq!(db.statistics().flushes, 1);
 }
 
-/// A store whose last changes were to a keyspace that is dropped, and whose log has given its room back; after a crash.
-/// With the number of the last of them.
+/// Writes to a keyspace, drops it, lets the log free its space, and reopens the store after a
+/// crash. Also returns the sequence number of the last write.
 fn dropped_and_given_back(durability: Durability, log_len_kept: u64) -> (Db, Keyspace, SeqNo) {
     let disk = FaultyDisk::new(1);
     let options = |disk| Options {

@@ -17,7 +17,7 @@ struct Store {
     clock: Arc<ManualClock>,
     db: Option<Db>,
     value_len: usize,
-    /// Numbers of the values that are there.
+    /// The numbers of the values that must be present.
     stored: BTreeSet<u64>,
     next: u64,
 }
@@ -77,7 +77,7 @@ impl Store {
         self.db().keyspace("data").unwrap()
     }
 
-    /// What a pool of threads would do meanwhile; failures for want of room are its daily bread.
+    /// Runs pending jobs, as the thread pool would. Full-disk errors are expected.
     fn work(&self) {
         for _ in 0..10_000 {
             let Some(job) = self.db().next_job() else {
@@ -85,7 +85,7 @@ impl Store {
             };
             match self.db().run(job) {
                 Err(error) if error.is_disk_full() => return,
-                // Damage is told to whoever reads it.
+                // Corruption is reported to readers.
                 Err(ringwood_lsm::Error::Corruption(_)) => {}
                 ended => ended.unwrap(),
             }
@@ -93,7 +93,7 @@ impl Store {
         panic!("background work does not come to an end");
     }
 
-    /// Keys lie anywhere in the key space, whatever order they come in.
+    /// Spreads consecutive numbers over the whole key space.
     fn key(number: u64) -> [u8; 8] {
         number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes()
     }
@@ -107,7 +107,7 @@ impl Store {
         value
     }
 
-    /// Whether the next value was taken.
+    /// Stores the next value. Returns false if the disk is full.
     fn put(&mut self) -> bool {
         let (key, value) = (Self::key(self.next), self.value(self.next));
         for _ in 0..100 {
@@ -125,7 +125,8 @@ impl Store {
         panic!("writes are stopped for good");
     }
 
-    /// Stores the next value, and does no more of the work in the background than it must wait for.
+    /// Stores the next value, running only the jobs needed to end a stall, so that L0 is not
+    /// compacted.
     fn put_unmerged(&mut self) {
         let (key, value) = (Self::key(self.next), self.value(self.next));
         while let Err(error) = self.data().put(&key, &value, Durability::Synced) {
@@ -138,7 +139,8 @@ impl Store {
         self.next += 1;
     }
 
-    /// Until nothing is taken, not even some time later: what was deleted before is gone by then.
+    /// Stores values until the disk stays full, even after time to reclaim earlier deletes. Returns
+    /// their number.
     fn fill(&mut self) -> usize {
         let before = self.stored.len();
         loop {
@@ -183,7 +185,7 @@ impl Store {
     }
 }
 
-/// Fills and empties the store; a part of its values stays all the time.
+/// Fills and empties the store repeatedly. A few values remain throughout.
 fn fill_and_empty(capacity: u64, value_len: usize, cycles: u64) {
     let mut store = Store::new(capacity, value_len);
     for _ in 0..4 {
@@ -203,7 +205,7 @@ fn fill_and_empty(capacity: u64, value_len: usize, cycles: u64) {
             let numbers = numbers.into_iter().filter(|n| part == 1 || n % 2 == 0);
             for (at, number) in numbers.enumerate() {
                 store.delete(number);
-                // Threads would work beside.
+                // Run jobs, as background threads would.
                 if at % 16 == 0 {
                     store.work();
                 }
@@ -229,7 +231,7 @@ fn space_2_deletes_end_in_room_with_small_values() {
     fill_and_empty(24 * MIB, 5_000, 4);
 }
 
-/// Without a delete: what was overwritten is what there is to gain.
+/// There are no deletes, so only overwritten values can be reclaimed.
 #[test]
 fn space_2_values_that_were_overwritten_end_in_room() {
     let mut store = Store::new(32 * MIB, 20_000);
@@ -252,7 +254,7 @@ fn space_2_values_that_were_overwritten_end_in_room() {
     store.check();
 }
 
-/// The disk is not full, and what has piled up in L0 is more than it has room for.
+/// The disk is not full, but L0 is larger than the free space.
 #[test]
 fn space_3_compactions_fit_where_room_is_tight() {
     let mut store = Store::new(160 * MIB, 50_000);
@@ -264,7 +266,7 @@ fn space_3_compactions_fit_where_room_is_tight() {
         .map(|path| store.disk.read_file(path).unwrap().len())
         .sum();
     store.disk.set_capacity(Some(used as u64 + 36 * MIB));
-    // The disk is looked at when the log grows.
+    // The store checks the free space when the log grows.
     for _ in 0..120 {
         store.put_unmerged();
     }
@@ -276,7 +278,7 @@ fn space_3_compactions_fit_where_room_is_tight() {
     store.check();
 }
 
-/// Who keeps tombstones of its own, because others must hear of them, makes room all the same.
+/// An application that writes its own tombstones, as replication requires, can still free space.
 #[test]
 fn space_2_what_its_owner_calls_essential_ends_in_room() {
     let mut store = Store::new(64 * MIB, 100_000);

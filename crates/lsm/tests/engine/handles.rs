@@ -16,7 +16,7 @@ fn open(directory: &Path) -> (Db, Keyspace) {
     (db, space)
 }
 
-/// So much that the next log segment is to be made ready.
+/// Writes enough that the next log segment must be prepared.
 fn fill(space: &Keyspace) {
     let value = vec![0; 100_000];
     space.put(b"key", &value, Durability::Buffered).unwrap();
@@ -37,7 +37,7 @@ fn a_batch_for_another_store_is_refused_and_harms_neither() {
     let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (db, space) = open(here.path());
     let (other, _) = open(there.path());
-    // A number that the first store does not know yet.
+    // Create a keyspace whose number does not exist in the first store.
     let far = other.create_keyspace("far", KeyspaceOptions::default());
     for foreign in [far.unwrap().id(), other.keyspace("data").unwrap().id()] {
         assert!(is_foreign(&db.write(&one_put(foreign), Durability::Synced)));

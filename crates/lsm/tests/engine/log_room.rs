@@ -18,7 +18,7 @@ fn options(disk: &FaultyDisk, clock: &Arc<ManualClock>) -> Options {
     }
 }
 
-/// Bytes of all files, or of those whose name ends so.
+/// Returns the total size of the files whose names end with `suffix`.
 fn room(disk: &FaultyDisk, suffix: &str) -> u64 {
     let paths = disk.paths().into_iter();
     let files = paths.filter(|path| path.ends_with(suffix));
@@ -116,7 +116,7 @@ fn grows_and_shrinks(end: impl Fn(&Db, &ManualClock)) {
             .max()
     };
     assert_eq!(longest(&disk), Some(4 * MIB));
-    // Little is in memory, and writes go on.
+    // The memtables are nearly empty, but writes continue.
     db.flush().unwrap();
     keyspace.put(b"last", b"", Durability::Buffered).unwrap();
     run_jobs(&db);
@@ -141,7 +141,7 @@ fn a_full_disk_keeps_no_long_segment_for_a_rate_that_was() {
         logs.map(|path| disk.read_file(&path).unwrap().len() as u64)
             .collect()
     };
-    // Until a spare that is longer stands beside segments of the first length.
+    // Write until a larger spare segment exists next to segments of the initial size.
     let put = |i| keyspace.put(&number(i), &[7; 10_000], Durability::Buffered);
     let mut i = 0;
     while lens().iter().all(|len| *len <= MIB / 4) {
@@ -168,7 +168,7 @@ fn a_batch_longer_than_the_first_segment_is_taken() {
     let clock = Arc::default();
     let db = Db::open(options(&disk, &clock)).unwrap();
     let keyspace = made(&db);
-    // The first finds an empty segment, the second one that is too full.
+    // The first put finds an empty segment, and the second one a segment without enough space.
     for key in [b"a", b"b"] {
         let value = vec![key[0]; 3 << 20];
         keyspace.put(key, &value, Durability::Synced).unwrap();
@@ -209,7 +209,7 @@ fn a_store_closed_in_order_leaves_no_log_of_what_tables_hold() {
     );
 }
 
-/// Written when every segment was as long as configured, and a close kept the log.
+/// The fixtures have segments of the full configured size, and a log that was kept on close.
 #[test]
 fn directories_with_segments_of_one_length_still_open() {
     for (kind, clean) in [("closed", true), ("killed", false)] {

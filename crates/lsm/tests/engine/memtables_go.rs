@@ -11,7 +11,7 @@ use ringwood_lsm::{Db, Durability, Keyspace, KeyspaceOptions, Options};
 use crate::store_kit::{in_memtables, key, options};
 
 const LOAD_LEN: usize = 400_000;
-/// What an empty memtable may take.
+/// The most memory that an empty memtable may use.
 const LEFT_MAX: usize = LOAD_LEN / 10;
 
 fn open(disk: &FaultyDisk, threads: usize) -> (Db, Keyspace) {
@@ -53,14 +53,15 @@ fn before_a_flush_returns() {
     let disk = FaultyDisk::new(0);
     let (db, keyspace) = open(&disk, 2);
     load(&keyspace);
-    // Logs are removed when the table is in force already.
+    // Log segments are removed after the table is installed.
     disk.on_delay(std::thread::sleep);
     delay(&disk, Operation::Remove, ".log");
     let left = left_by_a_flush(&db);
     assert!(left < LEFT_MAX, "{left}");
 }
 
-/// Fills a memtable and flushes it when `work` first does this to a table.
+/// Fills and flushes a memtable when `work` first performs `operation` on a table, and checks that
+/// the memtable is freed.
 fn goes_during(operation: Operation, work: impl FnOnce(&Db, &Keyspace)) {
     let disk = FaultyDisk::new(0);
     let (db, keyspace) = open(&disk, 0);

@@ -1,6 +1,6 @@
 //! Tests of opening a store: the report that it returns and the cases that it rejects.
 
-#![allow(clippy::disallowed_methods)] // files are put back as a person would
+#![allow(clippy::disallowed_methods)] // files are restored as an operator would
 
 use std::fs;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::store_kit::{after_a_crash, key, options, options_by};
 
 const DAY: Duration = Duration::from_hours(24);
 
-/// Writes a key durably, in a keyspace that is made if need be.
+/// Writes a key durably, creating the keyspace if needed.
 fn put(db: &Db, name: &str) -> SeqNo {
     let create = |_| db.create_keyspace(name, KeyspaceOptions::default());
     let keyspace = db.keyspace(name).or_else(create).unwrap();
@@ -119,7 +119,7 @@ fn only_for_want_of_room_is_a_store_opened_without_a_log() {
         disk.set_plan(FaultPlan::fail(failure));
         Db::open(options(&disk)).map(|_db| disk.paths())
     };
-    // The first write is of the last record, once more.
+    // The first write rewrites the last record.
     let no_room = |on| Failure::for_good(on, 2, Fault::NoSpace).of(&manifest_of(&closed));
     let files = files_after(no_room(Class::Only(Operation::Write))).unwrap();
     assert_eq!(files, closed.paths(), "a segment that is not listed goes");
@@ -170,7 +170,7 @@ fn a_store_is_read_without_its_lock_only_where_nobody_can_have_that() {
 #[test]
 fn a_store_is_made_under_a_bare_name() {
     let directory = tempfile::tempdir().unwrap();
-    // No other test of this file has a real path that is relative.
+    // Changing the working directory is safe: no other test uses a relative path on the real disk.
     std::env::set_current_dir(directory.path().parent().unwrap()).unwrap();
     let db = Db::open(Options::new(directory.path().file_name().unwrap())).unwrap();
     assert!(db.open_report().created);
@@ -275,7 +275,7 @@ fn a_reserve_that_was_copied_as_a_hole_holds_room_again() {
     let directory = tempfile::tempdir().unwrap();
     let open = || Db::open(Options::new(directory.path())).unwrap();
     open().close().unwrap();
-    // As `rsync --sparse` leaves it.
+    // Make the file sparse, as `rsync --sparse` does.
     let path = directory.path().join("RESERVE");
     let hollow = fs::File::create(&path).unwrap();
     hollow.set_len(256 << 10).unwrap();

@@ -1,13 +1,13 @@
-//! Power cuts under many threads: writers, flushes and compactions at once, on a disk that fails.
+//! Power failure tests with concurrent writers, flushes and compactions.
 //!
-//! What runs beside what is up to the machine, so a seed names the faults, not the run; what is found
-//! after a cut must be right whichever it was. The long run: `cargo xtask power --stores 600`.
+//! A seed determines the faults but not the thread interleaving. The recovered state must be
+//! correct for every interleaving. The long run: `cargo xtask power --stores 600`.
 //!
-//! What it holds the store to:
-//! - P1: what was acknowledged as durable survives, and everything numbered before it.
-//! - P2: what is left is a prefix of the numbers, batches whole.
-//! - P3: opening again, also with the power failing meanwhile, changes nothing.
-//! - P4: no number is issued twice.
+//! The tests check these properties:
+//! - P1: a write acknowledged as durable survives, as do all writes with lower sequence numbers.
+//! - P2: the recovered writes are a prefix of the sequence numbers, with atomic batches.
+//! - P3: opening again changes nothing, even with a power failure during recovery.
+//! - P4: no sequence number is issued twice.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,9 +23,9 @@ use crate::oracle::coverage::Coverage;
 use crate::oracle::draw::skewed;
 
 const WRITERS: usize = 4;
-/// Writes of one writer before the power fails at the latest.
+/// The maximum number of writes per writer before the power fails.
 const WRITES_MAX: u64 = 300;
-/// Lives of one store.
+/// The number of power failures per store.
 const LIVES: usize = 5;
 const SPACES: [&str; 2] = ["one", "other"];
 
@@ -49,9 +49,9 @@ fn power_cuts_under_threads_leave_a_prefix() {
 /// A write of one writer.
 #[derive(Clone, Copy, Debug)]
 struct Written {
-    /// Counted from 1 for each writer: what it wrote.
+    /// The value written: a counter per writer, starting at 1.
     n: u64,
-    /// `None`: nobody was told.
+    /// The sequence number, or `None` if the write was not acknowledged.
     seq: Option<u64>,
     synced: bool,
 }
@@ -61,9 +61,9 @@ struct Machine {
     random: SeededRandom,
     disk: FaultyDisk,
     options: Options,
-    /// What each writer's key holds for sure.
+    /// The value that each writer's key held after the last recovery.
     settled: [u64; WRITERS],
-    /// No larger number was seen.
+    /// The largest sequence number seen.
     last_seq: u64,
 }
 
@@ -120,7 +120,7 @@ impl Machine {
         coverage.note("power cuts");
     }
 
-    /// Opens it, with the power failing meanwhile now and then.
+    /// Opens the store, sometimes with power failures during recovery.
     fn open(&self, coverage: &mut Coverage) -> Db {
         for _ in 0..self.random.below(3) {
             let at = skewed(&self.random, 60);
@@ -134,7 +134,7 @@ impl Machine {
         db.unwrap_or_else(|error| panic!("seed {}: P1: it does not open: {error}", self.seed))
     }
 
-    /// All writers at once, until the power fails or all have written enough.
+    /// Runs all writers until the power fails or they have finished.
     fn work(&self, db: &Db) -> [Vec<Written>; WRITERS] {
         for space in SPACES {
             let exists = db.keyspace(space).is_ok();
@@ -156,8 +156,8 @@ impl Machine {
         })
     }
 
-    /// A machine without power ends all its threads; here they must notice. Writers who wait for a
-    /// compaction that cannot read write nothing by which they would.
+    /// Makes the store notice a power failure by attempting a write. A real failure stops all
+    /// threads, but here writers stalled behind a compaction that cannot read would wait for ever.
     fn end_with_the_power(&self, db: &Db, done: &AtomicBool) {
         while !done.load(Ordering::Acquire) {
             if self.disk.is_crashed() {
@@ -230,7 +230,7 @@ fn key(id: usize) -> Vec<u8> {
     format!("writer-{id}").into_bytes()
 }
 
-/// What a writer's key holds, and as of when it was written.
+/// Returns the value of a writer's key and its sequence number.
 fn look(db: &Db, space: &str, id: usize) -> Option<(u64, u64)> {
     let space = db.keyspace(space).ok()?;
     let found = space.get_with(&key(id), &ReadOptions::default()).unwrap()?;
@@ -238,7 +238,7 @@ fn look(db: &Db, space: &str, id: usize) -> Option<(u64, u64)> {
     Some((n, found.seq.get()))
 }
 
-/// One writer's life: the same number to both keyspaces, and something beside it.
+/// Runs one writer. Each batch writes the same number to both keyspaces, and one extra key.
 fn write(db: &Db, id: usize, from: u64, random: &SeededRandom) -> Vec<Written> {
     let spaces = SPACES.map(|space| db.keyspace(space).unwrap().id());
     let mut written = Vec::new();
@@ -247,7 +247,8 @@ fn write(db: &Db, id: usize, from: u64, random: &SeededRandom) -> Vec<Written> {
         value.resize(8 + random.index(300), b'.');
         let beside = format!("beside-{id}-{:03}", random.below(50));
         let mut batch = Batch::new();
-        // The last change bears the number that is told: the first keyspace shows it.
+        // A write returns the sequence number of its last change, so put the first keyspace's key
+        // last.
         for (space, key) in [
             (spaces[1], key(id)),
             (spaces[0], beside.into_bytes()),

@@ -13,8 +13,8 @@ fn key(n: u32) -> Vec<u8> {
     format!("q/{n:08}").into_bytes()
 }
 
-/// Range deletes, one write each; then what they delete is gone and nothing else, before and after they
-/// are written out and read back. Returns what they took of the budget.
+/// Performs one range delete per write, and checks that exactly the covered keys are gone, both
+/// before and after a flush and reopen. Returns the memtable memory that the deletes used.
 fn delete_and_look(range: impl Fn(u32) -> (u32, u32)) -> usize {
     let directory = TempDir::new().unwrap();
     let options = || Options {
@@ -47,7 +47,7 @@ fn delete_and_look(range: impl Fn(u32) -> (u32, u32)) -> usize {
         }
     };
     check(&db);
-    drop((keyspace, db)); // without writing them out: they are replayed
+    drop((keyspace, db)); // no flush, so the next open replays them
     let db = Db::open(options()).unwrap();
     check(&db);
     db.flush().unwrap();

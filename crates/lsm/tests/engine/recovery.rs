@@ -33,7 +33,7 @@ fn a_store_opens_any_number_of_times_with_nothing_written_in_between() {
         let db = Db::open(options(&disk)).unwrap();
         let space = db.keyspace("data").unwrap();
         assert_eq!(space.get(b"key").unwrap().unwrap(), b"value");
-        std::mem::forget(db); // no order in its end
+        std::mem::forget(db); // skip the clean shutdown
     }
 }
 
@@ -96,7 +96,7 @@ fn a_checkpoint_in_a_new_directory_below_a_new_one_survives_a_crash() {
     let db = Db::open(options(&disk)).unwrap();
     db.create_keyspace("data", KeyspaceOptions::default())
         .unwrap();
-    // Made just now by somebody who does not sync.
+    // Create the parent directories without syncing them.
     disk.create_dir_all(Path::new("copies/of")).unwrap();
     db.checkpoint(Path::new("copies/of/today")).unwrap();
     let disk = after_a_crash(&disk);
@@ -110,7 +110,7 @@ fn a_checkpoint_in_a_new_directory_below_a_new_one_survives_a_crash() {
     assert_eq!(Db::open(copy).unwrap().keyspaces(), ["data"]);
 }
 
-/// A directory that could not be listed was taken for one that has a durable name.
+/// A directory that cannot be listed must not be assumed to have a durable name.
 #[test]
 fn a_checkpoint_that_was_made_beside_a_failed_read_survives_a_crash() {
     for nth in 1..12 {
@@ -145,7 +145,7 @@ fn an_end_mark_whose_write_failed_is_made_durable_before_it_is_relied_upon() {
     ));
     assert!(db.close().is_err());
 
-    // Another process finds the mark in the page cache, or does not; then the power fails twice.
+    // A new process may or may not find the mark in the page cache. Then the power fails twice.
     let mut disk = disk.image(1);
     for _ in 0..3 {
         let db = Db::open(options(&disk)).unwrap();
@@ -156,8 +156,8 @@ fn an_end_mark_whose_write_failed_is_made_durable_before_it_is_relied_upon() {
     }
 }
 
-/// The system calls pages clean that it could not write, and goes on showing them: the sync of the next
-/// process succeeds and saves nothing (wal-6).
+/// After a failed sync, the kernel marks the unwritten pages clean and keeps serving them. A sync
+/// by the next process then succeeds without writing them (`wal-6`).
 #[test]
 fn what_a_failed_sync_left_in_the_cache_is_made_durable_by_the_next_process() {
     for seed in 0..20 {
@@ -166,7 +166,7 @@ fn what_a_failed_sync_left_in_the_cache_is_made_durable_by_the_next_process() {
         let space = db
             .create_keyspace("data", KeyspaceOptions::default())
             .unwrap();
-        // Over more than one segment.
+        // Write more than one segment.
         for n in 0..12_u8 {
             space.put(&[n], &[n; 3000], Durability::Buffered).unwrap();
         }
@@ -189,7 +189,7 @@ fn what_a_failed_sync_left_in_the_cache_is_made_durable_by_the_next_process() {
     }
 }
 
-/// Logs whose changes are all in tables go at the next open, without a flush.
+/// The next open removes logs whose changes are all in tables, without a flush.
 #[test]
 fn a_store_does_not_grow_by_being_opened() {
     let mut disk = FaultyDisk::new(0);
@@ -237,7 +237,7 @@ fn a_directory_that_takes_no_change_is_an_error_and_stays_as_it_is() {
     assert_eq!(Db::open(options(&disk)).unwrap().keyspaces(), ["data"]);
 }
 
-/// expiry-1: nothing is written after the key expired, but somebody was told.
+/// `expiry-1`: a reader has observed the expiry, and no write follows it.
 #[test]
 fn a_key_that_a_reader_saw_expire_does_not_come_back() {
     const START: u64 = 1_700_000_000_000;
@@ -283,7 +283,7 @@ fn a_key_that_a_reader_saw_expire_does_not_come_back() {
     }
 }
 
-/// expiry-1: a store that cannot note it says so, unless there is merely no room.
+/// `expiry-1`: the read fails if the expiry cannot be recorded, unless the cause is a full disk.
 #[test]
 fn that_a_key_has_expired_is_not_told_where_it_cannot_be_noted() {
     const START: u64 = 1_700_000_000_000;

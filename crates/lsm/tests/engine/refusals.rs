@@ -43,7 +43,7 @@ impl Site {
         written.map(drop)
     }
 
-    /// Tables that overlap: a get may look into each.
+    /// Creates overlapping tables, so that a get may have to open each of them.
     fn make_tables(&self, count: u64) {
         for n in 0..count {
             self.put(n).unwrap();
@@ -102,7 +102,7 @@ fn latch_4_tables_are_closed_when_files_are_too_many() {
     site.make_tables(8);
     site.check_all(8);
     assert!(site.db.statistics().open_tables >= 4);
-    // The next open is refused once, and then no more: as if closing had helped.
+    // The next open fails only once, as if closing other files had helped.
     for on in [Operation::Open, Operation::Create] {
         let once = Failure::once(Class::Only(on), 1, Fault::TooManyFiles);
         site.disk.set_plan(FaultPlan::fail(once));
@@ -178,7 +178,7 @@ fn a_flush_hears_of_its_own_failures_only() {
     site.check_all(1);
 }
 
-/// No end of it is in sight, and nobody would know why.
+/// Otherwise writes would stall indefinitely with no indication of the cause.
 #[test]
 fn writers_hear_which_table_keeps_them_stopped() {
     let (disk, clock) = (FaultyDisk::new(7), Arc::new(ManualClock::default()));
@@ -188,7 +188,7 @@ fn writers_hear_which_table_keeps_them_stopped() {
     let space = db
         .create_keyspace("data", KeyspaceOptions::default())
         .unwrap();
-    // Tables that all overlap.
+    // Make all tables overlap.
     let submit = || {
         let mut batch = Batch::new();
         for key in [b"a", b"z"] {
@@ -317,16 +317,16 @@ fn where_links_cannot_be_tables_are_copied_and_progress_is_told() {
     assert!(space.get(&5_u64.to_be_bytes()).unwrap().is_none());
 }
 
-/// Writes go on while memtables are written out for a checkpoint, and are not in it.
+/// Writes continue while a checkpoint flushes the memtables, and are not included in it.
 #[test]
 fn checkpoint_1_writers_go_on_during_the_flush_and_the_copy_is_one_moment() {
     let directory = tempfile::tempdir().unwrap();
     let mut options = Options::new(directory.path().join("store"));
-    // Memtables have room for all of it: nobody is held back for another reason.
+    // Give the memtables room for all writes, so that backpressure does not delay the writer.
     options.memory_budget = 256 << 20;
     let db = Db::open(options).unwrap();
     let spaces = ["a", "b"].map(|name| {
-        // Not compressed: each flush takes as long as its bytes do.
+        // Disable compression, so that the flush time is proportional to the bytes written.
         let options = KeyspaceOptions {
             compression: Compression::None,
             ..KeyspaceOptions::default()
@@ -346,7 +346,7 @@ fn checkpoint_1_writers_go_on_during_the_flush_and_the_copy_is_one_moment() {
         u64::from_be_bytes(found.unwrap().value[..].try_into().unwrap())
     };
     (0..1000).for_each(put_both);
-    // One mebibyte a second: the flush takes a while.
+    // Limit the rate to 1 MiB/s, so that the flush is slow.
     db.set_background_rate(Some(1 << 20));
     let copy = directory.path().join("copy");
     let mut written = 1000;
@@ -421,7 +421,7 @@ fn a_table_that_cannot_be_read_holds_up_no_other_keyspace() {
         let first = disk.paths().into_iter().find(|path| path.ends_with(".sst"));
         let unreadable = Failure::for_good(Class::Only(Operation::Read), 1, Fault::Io);
         disk.set_plan(FaultPlan::fail(unreadable.of(&first.unwrap())));
-        // The clock stands still: whoever rests, rests for good.
+        // The clock is frozen, so a job that backs off is not retried.
         let clock = Arc::new(ManualClock::new(1_000_000));
         let db = Db::open(Options {
             threads,

@@ -13,7 +13,7 @@ use ringwood_lsm::{
 use crate::store_kit;
 use crate::store_kit::{Expected, KEYS, closed_store, key, options, read_everything};
 
-/// What may happen to a file.
+/// The ways to damage a file.
 const DAMAGES: [&str; 7] = [
     "flip",
     "two flips",
@@ -56,7 +56,7 @@ fn files_of(disk: &FaultyDisk, suffix: &str) -> Vec<String> {
     files(disk).into_iter().filter(is_named).collect()
 }
 
-/// Opens the repaired store and compares: what the report does not name as lost must be right.
+/// Opens the repaired store and checks all data that the report does not list as lost.
 fn check(disk: &FaultyDisk, expected: &Expected, report: &RepairReport, what: &str) {
     let again = verify(&options(disk)).unwrap_or_else(|error| panic!("{what}: {error}"));
     assert!(again.is_clean(), "{what}: {:?}", again.problems);
@@ -206,7 +206,7 @@ fn a_hole_in_the_log_costs_what_stood_in_it_and_nothing_behind() {
     let hole = 4096..second as u64;
     assert_eq!(loss.bytes, std::slice::from_ref(&hole));
     assert!(report.log_entries_saved > 20, "{report:?}");
-    // Of the next frame one byte was changed, and it is known which.
+    // One byte of the next frame was changed, and its position is reported.
     let [mended] = &report.healed[..] else {
         panic!("{report:?}");
     };
@@ -219,7 +219,8 @@ fn a_hole_in_the_log_costs_what_stood_in_it_and_nothing_behind() {
     }
 }
 
-/// Where the second frame of a log stands: behind the first one, or on the next page if that says so.
+/// Returns the offset of a log's second frame: right after the first, or on the next page if the
+/// first frame's flags say so.
 fn second_frame(log: &[u8]) -> usize {
     let len = u32::from_le_bytes(log[4096 + 24..4096 + 28].try_into().unwrap());
     let alignment = if log[4096 + 56] & 1 == 0 { 8 } else { 4096 };
@@ -273,7 +274,7 @@ fn a_repair_that_crashes_anywhere_is_done_again() {
         image.crash(mode);
         let what = format!("crash at {crash_at}, {mode:?}");
         let second = repair(&options(&image)).unwrap_or_else(|error| panic!("{what}: {error}"));
-        // Where the crash came behind the last step, the first report tells.
+        // If the crash came after the last step, the first report applies.
         let report = match first {
             Ok(first) if second.is_clean() => first,
             _ if second.is_clean() => continue,

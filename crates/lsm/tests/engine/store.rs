@@ -339,7 +339,7 @@ fn ranges_are_measured_to_within_some_blocks() {
     let keyspace = db.create_keyspace("data", small_tables()).unwrap();
     let measure = |from: u32, to: u32| keyspace.approximate_len(&key(from), &key(to)).unwrap();
     assert_eq!(measure(0, 10_000), 0);
-    // Values that do not get shorter by compression, so that lengths are known.
+    // Use incompressible values, so that the sizes are known.
     let random = |i: u32| -> Vec<u8> {
         let mut x = u64::from(i) + 1;
         let byte = |_| {
@@ -407,7 +407,7 @@ fn what_is_synced_is_there_at_the_next_open() {
     assert_eq!(db.synced(), later);
 }
 
-/// A memtable gets a filter on its way to being large.
+/// A memtable gains a filter as it grows large.
 #[test]
 fn a_large_memtable_has_every_key() {
     let directory = tempfile::tempdir().unwrap();
@@ -474,7 +474,7 @@ fn a_get_that_may_not_wait_takes_what_the_system_has_cached() {
     db.flush().unwrap();
     // Opens the table and the value log.
     data.get(&[99]).unwrap();
-    // Not every file system can say what it has cached.
+    // Not every file system supports reads from the cache only.
     let any = RealDisk
         .open(&directory.path().join("CURRENT"), OpenMode::Read)
         .unwrap();

@@ -15,7 +15,7 @@ pub const PATH: &str = "/store";
 const ALL: (Bound<&[u8]>, Bound<&[u8]>) = (Bound::Unbounded, Bound::Unbounded);
 const FAR: u64 = 1 << 50;
 
-/// What each keyspace must show.
+/// The expected contents of each keyspace.
 pub type Expected = BTreeMap<&'static str, BTreeMap<Vec<u8>, Vec<u8>>>;
 
 const KEYSPACES: [(&str, Compression); 3] = [
@@ -40,7 +40,7 @@ pub fn options(disk: &FaultyDisk) -> Options {
     }
 }
 
-/// With a clock that the test sets.
+/// Like `options`, with a clock that the test controls.
 pub fn options_by(disk: &FaultyDisk, clock: &Arc<ManualClock>) -> Options {
     Options {
         clock: Arc::clone(clock) as _,
@@ -48,14 +48,14 @@ pub fn options_by(disk: &FaultyDisk, clock: &Arc<ManualClock>) -> Options {
     }
 }
 
-/// What is there after the power failed, and only durable things are left.
+/// Returns an image of the disk after a power failure that loses all unsynced data.
 pub fn after_a_crash(disk: &FaultyDisk) -> FaultyDisk {
     let left = disk.image(0);
     left.crash(CrashMode::LoseAll);
     left
 }
 
-/// Bytes of the budget that memtables take.
+/// Returns the memory that memtables use, in bytes.
 pub fn in_memtables(db: &Db) -> usize {
     let memory = db.statistics().memory;
     memory.iter().find(|(of, _)| *of == "memtables").unwrap().1
@@ -69,11 +69,11 @@ pub fn value(i: u32, round: u32) -> Vec<u8> {
     format!("value-{i}-{round}-").repeat(3).into_bytes()
 }
 
-/// Keys that some table or log holds, and some between them.
+/// The number of test keys. Most are stored in a table or log, and some are absent.
 pub const KEYS: u32 = 120;
 
-/// A store of three keyspaces with tables in two levels, range deletes, entries that expire and have
-/// expired, and changes that stand in the log only; closed in order.
+/// Returns a cleanly closed store with three keyspaces. It has tables in two levels, range deletes,
+/// entries that will expire or have expired, and changes that are only in the log.
 pub fn closed_store() -> (FaultyDisk, Expected) {
     let disk = FaultyDisk::new(7);
     let db = Db::open(options(&disk)).unwrap();
@@ -84,7 +84,7 @@ pub fn closed_store() -> (FaultyDisk, Expected) {
             table_len: 4 << 10,
             compression,
             bottom_compression: compression,
-            // Some of the values are so long.
+            // Only some of the values reach this size.
             value_log: Some(ValueLogOptions {
                 value_len_min: value(100, 0).len(),
                 ..ValueLogOptions::default()
@@ -108,7 +108,7 @@ pub fn closed_store() -> (FaultyDisk, Expected) {
         }
     }
     db.close().unwrap();
-    // Opening removes files that nothing needs any more; the log is kept, and a new segment begun.
+    // Opening removes obsolete files, keeps the log and starts a new segment.
     let db = Db::open(options(&disk)).unwrap();
     for (name, model) in &mut expected {
         let keyspace = db.keyspace(name).unwrap();
@@ -153,8 +153,8 @@ fn write_round(db: &Db, name: &str, round: u32, model: &mut BTreeMap<Vec<u8>, Ve
     }
 }
 
-/// Reads every key, and scans in both directions. Every answer that is no error must be right; returns
-/// the errors.
+/// Reads every key and scans in both directions. Every successful read must be correct. Returns the
+/// errors.
 pub fn read_everything(db: &Db, expected: &Expected, what: &dyn Display) -> Vec<Error> {
     let mut errors = Vec::new();
     for (name, model) in expected {

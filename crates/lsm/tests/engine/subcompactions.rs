@@ -10,7 +10,8 @@ use ringwood_lsm::{Db, Keyspace, KeyspaceOptions, Options, ReadOptions};
 use crate::store_kit;
 use crate::store_kit::key;
 
-/// Three short tables in the lowest level, and one above them all, with a range delete over the second.
+/// Creates three small tables in the bottom level, and one table above that overlaps them all, with
+/// a range delete that covers the second.
 fn store(disk: &FaultyDisk, threads: usize) -> (Db, Keyspace) {
     let db = Db::open(Options {
         threads,

@@ -2,7 +2,7 @@
 //!
 //! The long run: `cargo xtask threads --seconds 3600`.
 
-#![allow(clippy::disallowed_methods)] // a real disk, for as long as was said
+#![allow(clippy::disallowed_methods)] // these tests run on a real disk, in real time
 
 use std::path::Path;
 use std::thread;
@@ -21,13 +21,13 @@ use crate::oracle::model::State;
 
 const WRITERS: usize = 3;
 const READERS: usize = 2;
-/// Times that a store is opened.
+/// The number of times that each store is opened.
 const LIVES: usize = 3;
-/// Times in each life that all writers meet.
+/// The number of times per open that all writers pause for a full comparison.
 const LEGS: usize = 4;
-/// How long they work in between.
+/// How long the writers run between those pauses.
 const LEG: Duration = Duration::from_millis(120);
-/// Snapshots held.
+/// The maximum number of open snapshots.
 const HELD_MAX: usize = 3;
 
 fn from_env(name: &str, default: u64) -> u64 {
@@ -52,7 +52,7 @@ fn threads_see_their_own_writes_and_whole_moments() {
     }
 }
 
-/// Several lives of a store that is drawn from a seed.
+/// Runs several sessions on a store whose options are drawn from `seed`.
 fn one_store(seed: u64) -> Coverage {
     let directory = TempDir::new().unwrap();
     let random = SeededRandom::new(seed);
@@ -103,7 +103,7 @@ fn one_life(site: &Site, writers: &mut [Writer], random: &SeededRandom, director
     });
 }
 
-/// The writers work, while snapshots of earlier moments are read.
+/// Runs the writers while checking the earlier snapshots.
 fn one_leg(site: &Site, writers: &mut [Writer], held: &[(Snapshot, Vec<State>)]) {
     let end = Instant::now() + LEG;
     thread::scope(|scope| {

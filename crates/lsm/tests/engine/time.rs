@@ -94,7 +94,8 @@ fn a_wrong_clock_at_an_open_is_not_noted_before_something_rests_on_it() {
     assert!(keyspace(&db).get(b"hour").unwrap().is_some());
 }
 
-/// A store that a clock ten years ahead was believed in: what expired by it is in tables and in the log.
+/// Returns a store that was opened with a clock ten years ahead. Keys that expired under that clock
+/// are in a table and in the log.
 fn poisoned(clock: &Arc<ManualClock>, closed: bool) -> FaultyDisk {
     let disk = FaultyDisk::new(0);
     let db = Db::open(options(&disk, clock)).unwrap();
@@ -150,7 +151,7 @@ fn a_store_that_believed_a_wrong_clock_is_taken_back() {
     }
 }
 
-/// However little room there is, it ends or is done again once there is more.
+/// With any amount of free space, the reset either completes or can be repeated once there is more.
 #[test]
 fn taking_time_back_goes_on_where_a_full_disk_ended_it() {
     let clock = Arc::new(ManualClock::new(START));
@@ -185,7 +186,7 @@ fn a_store_that_was_killed_again_and_again_has_no_time_to_take_back() {
     for _ in 0..5 {
         let db = Db::open(options(&disk, &clock)).unwrap();
         put(&keyspace(&db), b"key", db.now() + 1000);
-        // Some time after the deadline, which is noted with a bound that lies ahead.
+        // Read some time after the deadline, which records a time bound in the future.
         clock.advance(Duration::from_secs(2));
         keyspace(&db).get(b"key").unwrap();
         disk = after_a_crash(&disk);
@@ -194,7 +195,7 @@ fn a_store_that_was_killed_again_and_again_has_no_time_to_take_back() {
     assert!(!reset.taken_back, "{reset:?}");
 }
 
-/// Whatever fails on the way, nothing is lost, and it can be done again.
+/// A failure at any disk call loses nothing, and the reset can be repeated.
 #[test]
 fn taking_time_back_may_fail_at_any_call() {
     let clock = Arc::new(ManualClock::new(START));

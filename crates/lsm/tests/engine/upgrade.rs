@@ -1,7 +1,9 @@
-//! A directory of format 2: its tables have no fingerprints, and its pointers no checks.
+//! Tests of opening a format 2 directory, whose tables have no fingerprints and whose value
+//! pointers have no checksums.
 //!
-//! `fixtures/format-2` is what a power failure left of the [`changes`], as the last build without either made them. Values
-//! from the tenth on stand in value logs. Round 0 was compacted, round 1 flushed, and round 2 is in the log only.
+//! `fixtures/format-2` holds the [`changes`] as the last format 2 build left them after a power
+//! failure. Values from the tenth on are stored in value logs. Round 0 was compacted, round 1 was
+//! flushed, and round 2 is only in the log.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -107,7 +109,8 @@ fn a_crash_at_any_call_of_the_upgrade_loses_nothing() {
     }
 }
 
-/// An earlier build would not refuse the directory, but call it damaged, and offer to repair it.
+/// Otherwise an earlier build would report the directory as corrupt and offer to repair it, instead
+/// of rejecting its format.
 #[test]
 fn no_table_of_format_3_is_listed_in_a_manifest_of_format_2() {
     let disk = fixture();

@@ -67,7 +67,7 @@ impl Store {
         self.work();
     }
 
-    /// INVARIANT values-3: there is an end to it.
+    /// INVARIANT values-3: background work terminates.
     fn work(&self) {
         for _ in 0..1000 {
             let Some(job) = self.db.next_job() else {
@@ -229,7 +229,7 @@ fn a_damaged_value_costs_one_key_and_stops_no_compaction() {
 #[test]
 fn a_file_of_another_store_is_neither_read_nor_saved() {
     for ending in [".vlog", ".sst"] {
-        // Alike in all but their values.
+        // Create two stores that differ only in their values.
         let [disk, other] = [1, 2].map(|round| {
             let store = Store::new(SEPARATED);
             store.put(0..20, round);
@@ -254,7 +254,8 @@ fn a_file_of_another_store_is_neither_read_nor_saved() {
 
 #[test]
 fn repair_3_nothing_is_saved_of_a_damaged_table_of_another_store() {
-    // Without its footer it still has its properties; without those, keys that ours had not.
+    // Without its footer, the foreign table is recognized by its properties. Without those too, it
+    // is recognized by keys that the original table did not have.
     for (keys, cut) in [(0..19, 1), (10..30, 2000)] {
         let [disk, other] = [(0..20, 1), (keys, 2)].map(|(keys, round)| {
             let store = Store::new(None);
@@ -283,7 +284,7 @@ fn a_table_that_was_overwritten_in_part_by_another_stores_is_found_and_not_saved
     let mut paths = disk.paths().into_iter();
     let path = paths.find(|path| path.ends_with(".sst")).unwrap();
     let [mut ours, theirs] = [&disk, &other].map(|disk| disk.read_file(&path).unwrap());
-    // The file's header, and the first block with its own.
+    // Overwrite the file header and the first block, including its header.
     let end = 32 + 24 + usize::from(u16::from_le_bytes([ours[32], ours[33]]));
     ours[..end].copy_from_slice(&theirs[..end]);
     disk.write_file(&path, ours);
@@ -368,7 +369,7 @@ fn writers_who_outrun_the_flush_are_slowed_before_they_are_stopped() {
         put(&store.data);
     }
     assert_eq!(store.db.write_delay(), None);
-    // A millisecond's worth, as the clock stands still.
+    // Write one millisecond's worth of the rate limit. The clock is frozen.
     for name in ["a", "b", "c", "d"] {
         put(&data(name));
     }

@@ -1,4 +1,4 @@
-//! A store whose filters are more than its memory.
+//! A store whose filters are larger than its memory budget.
 
 use ringwood_env::FaultyDisk;
 use ringwood_lsm::{Batch, Db, Durability, KeyspaceOptions, Options};
@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 const KEYS: u32 = 300_000;
 
-/// Reads keys from all over it; how many were not found, and how many of its tables are not open afterwards.
+/// Reads keys from the whole store. Returns the number not found, and the number of tables that are
+/// not open afterwards.
 pub fn missed_and_closed() -> (usize, usize) {
     let db = Db::open(Options {
         memory_budget: 1 << 20,

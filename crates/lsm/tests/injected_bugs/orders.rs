@@ -17,10 +17,10 @@ use ringwood_lsm::{
 
 const ALL: (Bound<&[u8]>, Bound<&[u8]>) = (Bound::Unbounded, Bound::Unbounded);
 
-/// A broken promise, in words.
+/// A description of the violation, if there was one.
 type Found = Option<String>;
 
-/// Looks a key up, in one of the ways there are.
+/// One way to look up a key.
 type Look = fn(&Keyspace) -> Option<Vec<u8>>;
 
 const LOOKS: [(&str, Look); 3] = [
@@ -62,12 +62,12 @@ fn every_rule_of_order_is_needed_and_tested() {
         let found = scenario().unwrap_or_else(|| panic!("{defect:?}: not found"));
         println!("{defect:?}: {found}");
     }
-    // read-1, each way of reading by itself.
+    // Check `read-1` separately for each way of reading.
     plant(Some(Plant::MomentBeforeView));
     for (name, look) in LOOKS {
         assert!(overwritten_in_a_read(name, look).is_some(), "{name}");
     }
-    // Not a rule by itself, as long as the inputs are decided on before.
+    // This order alone is not required, as long as the inputs are chosen first.
     for defect in [None, Some(Plant::PublishedAfterSnapshots)] {
         plant(defect);
         assert_eq!(snapshot_taken_in_a_flush(Pause::Moments), None);
@@ -96,7 +96,7 @@ fn put(space: &Keyspace, key: &[u8], value: &[u8]) {
     space.put(key, value, Durability::Buffered).unwrap();
 }
 
-/// More than a memtable takes: what was written so far is sealed.
+/// Writes more than a memtable holds, which seals the earlier writes.
 fn put_much(space: &Keyspace) {
     put(space, b"much", &[7; 40 << 10]);
 }
@@ -144,8 +144,8 @@ fn snapshot_taken_in_a_flush(pause: Pause) -> Found {
     (found.as_deref() != Some(b"2")).then(|| format!("a snapshot shows {found:?}, not 2"))
 }
 
-/// install-3: the first write of a keyspace, and then a new log segment, while a flush of another looks
-/// for the oldest log that is needed. The process is killed afterwards.
+/// `install-3`: a keyspace gets its first write, and a new log segment starts, while another
+/// keyspace's flush determines the oldest log that is needed. The process is then killed.
 fn log_begun_in_an_install() -> Found {
     let disk = FaultyDisk::new(1);
     let db = open(&disk);
@@ -157,7 +157,7 @@ fn log_begun_in_an_install() -> Found {
     at_next(Pause::NeededLog, move || {
         put(&other, b"k", b"v");
         let space = other.clone();
-        // It waits for the manifest, which is this thread's, once it is written.
+        // After its write, the new thread waits for the manifest lock, which this thread holds.
         *slot.lock().unwrap() = Some(thread::spawn(move || put_much(&space)));
         while other
             .get_with(b"much", &ReadOptions::default())
@@ -186,7 +186,7 @@ fn log_begun_in_an_install() -> Found {
         .then(|| "a write is lost with its log".to_owned())
 }
 
-/// The flush that is to be done, once everything else is.
+/// Runs all other jobs and returns the pending flush.
 fn the_flush(db: &Db) -> Job {
     let mut flush = None;
     while let Some(job) = db.next_job() {

@@ -11,9 +11,9 @@ use ringwood_lsm::{Db, Durability, KeyspaceOptions, Options, ReadOptions};
 use crate::many_keys;
 use crate::oracle::schedule::Schedule;
 
-/// Runs schedules until one finds a defect; how many it took and what was said.
+/// Runs schedules until one detects a bug. Returns the number of schedules and the violation.
 fn first_found(defects: &FaultPlan, budget: u64) -> Option<(u64, String)> {
-    // What the store says of itself when it finds the defect first is no news here.
+    // Silence the panics of the store's own assertions, which are expected here.
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
     let found = (0..budget).find_map(|seed| {
@@ -78,7 +78,8 @@ fn every_planted_defect_is_found() {
     plant(None);
 }
 
-/// Every write adds one to a counter and takes one number: at a snapshot, number and counter agree.
+/// Every write increments a counter and uses one sequence number, so the two must agree in every
+/// snapshot.
 fn readers_beside_a_writer(writes: u64) -> Option<String> {
     let directory = tempfile::tempdir().unwrap();
     let db = Db::open(Options::new(directory.path())).unwrap();

@@ -1,4 +1,4 @@
-//! Comparing what a store shows with models, while the clock goes on.
+//! Compares the store's contents with the models, allowing for values that expire during a read.
 
 use std::ops::Bound;
 
@@ -8,15 +8,15 @@ use super::writer::Writer;
 use crate::oracle::model::{Entry, State};
 use crate::oracle::world::{ALL, Found, walk};
 
-/// Runs `read`, and says what the store's clock showed before and after.
+/// Runs `read`, and returns its result with the store's time before and after.
 pub fn timed<T>(db: &Db, read: impl FnOnce() -> T) -> (T, u64, u64) {
     let before = db.now();
     let shown = read();
     (shown, before, db.now())
 }
 
-/// T1, T3, T4: compares what was found with entries, in order, that were visible before; those that
-/// are not visible `after` may be missing.
+/// T1, T3, T4: compares `found` with the sorted entries that were visible before the read. Entries
+/// that have expired by `after` may be missing.
 pub fn compare<'a>(
     what: &str,
     expected: impl Iterator<Item = (&'a Vec<u8>, &'a Entry)>,
@@ -40,7 +40,7 @@ pub fn compare<'a>(
     assert!(more.is_none(), "{what}: nobody wrote {more:?}");
 }
 
-/// What a range of one keyspace shows must be what `states`, of writers in order, have.
+/// Checks a range of one keyspace against `states`, which must be in writer order.
 pub fn compare_range(
     db: &Db,
     space: &Keyspace,
@@ -63,8 +63,8 @@ pub fn compare_range(
     }
 }
 
-/// T3, T4: the whole store is as the writers have it; nobody writes meanwhile, or `snapshot` is of a
-/// moment when nobody did.
+/// T3, T4: checks the whole store against the models. Either no writer is running, or `snapshot`
+/// was taken while none was.
 pub fn compare_all<'a>(
     db: &Db,
     spaces: impl Iterator<Item = &'a Keyspace>,
@@ -76,7 +76,7 @@ pub fn compare_all<'a>(
     }
 }
 
-/// What the writers have now.
+/// Returns the current model of each writer.
 pub fn states(writers: &[Writer]) -> Vec<&State> {
     writers.iter().map(|writer| &writer.state).collect()
 }

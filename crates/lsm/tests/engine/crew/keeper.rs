@@ -1,4 +1,4 @@
-//! A keeper: what an operator does to a store while others work.
+//! The maintenance thread: flushes, compacts, verifies and checkpoints while other threads work.
 
 use std::path::Path;
 use std::thread;
@@ -10,7 +10,7 @@ use ringwood_lsm::{Db, Durability, KeyspaceOptions, Options};
 use super::reader::batches_in;
 use super::site::Site;
 
-/// Goes on until the site is done; copies go below `directory`.
+/// Runs random maintenance until the site is done. Checkpoints are created in `directory`.
 pub fn keep(site: &Site, random: &SeededRandom, directory: &Path) {
     let mut copies = 0;
     while !site.is_done() {
@@ -34,7 +34,7 @@ pub fn keep(site: &Site, random: &SeededRandom, directory: &Path) {
     }
 }
 
-/// A keyspace of its own, which leaves nothing.
+/// Creates, fills and drops a temporary keyspace, which must leave no data behind.
 fn come_and_go(db: &Db) {
     const NAME: &str = "passing";
     let space = db
@@ -54,7 +54,7 @@ fn verify(db: &Db) {
     assert!(report.is_clean(), "{report:?}");
 }
 
-/// T2, of a copy.
+/// Checks T2 on a checkpoint.
 fn copy(site: &Site, path: &Path) {
     let writers = 0..site.writers();
     let acknowledged: Vec<_> = writers.clone().map(|one| site.acknowledged(one)).collect();

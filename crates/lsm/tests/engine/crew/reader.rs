@@ -1,4 +1,4 @@
-//! A reader: which batches does a moment hold?
+//! The reader thread: checks that every read sees a prefix of each writer's batches.
 
 use std::ops::Bound;
 use std::thread;
@@ -29,12 +29,12 @@ pub fn read(site: &Site, random: &SeededRandom) {
         );
         seen[writer] = shown;
         site.note("moments read");
-        // The cores are for the writers.
+        // Leave most of the CPU time to the writers.
         thread::sleep(Duration::from_micros(random.below(500)));
     }
 }
 
-/// A moment in every way it can be read, and again a little later.
+/// Reads a snapshot in every way, and checks that a later read of it has the same result.
 fn read_snapshot(site: &Site, random: &SeededRandom, writer: usize) -> u64 {
     let snapshot = site.db.snapshot();
     let shown = batches_in(&site.journal, &site.mirror, writer, &snapshot);
@@ -49,7 +49,7 @@ fn read_snapshot(site: &Site, random: &SeededRandom, writer: usize) -> u64 {
     shown
 }
 
-/// How many batches of a writer's a snapshot holds.
+/// Returns how many of a writer's batches a snapshot contains.
 pub fn batches_in(
     journal: &Keyspace,
     mirror: &Keyspace,
@@ -66,7 +66,7 @@ pub fn batches_in(
     forward
 }
 
-/// As the journal's entries have it, which stand without a gap.
+/// Returns the number of batches according to the journal, whose entries must have no gap.
 fn batches_at(
     journal: &Keyspace,
     writer: usize,

@@ -1,4 +1,4 @@
-//! The store that a crew works on, and what its threads tell each other.
+//! The store of the stress test, and the progress counters that its threads share.
 
 use std::fmt;
 use std::sync::Mutex;
@@ -10,11 +10,11 @@ use ringwood_lsm::{Db, Durability, Keyspace, Options};
 use crate::oracle::coverage::Coverage;
 use crate::oracle::draw;
 
-/// Where the writers' random changes go.
+/// The keyspaces for the writers' random changes.
 const DATA: [&str; 2] = ["data", "more data"];
-/// Where each writer numbers its batches; see [`writer`](super::writer).
+/// The keyspace in which each writer numbers its batches; see [`writer`](super::writer).
 const JOURNAL: &str = "journal";
-/// Where each writer's last number stands once more.
+/// The keyspace that holds a second copy of each writer's last batch number.
 const MIRROR: &str = "mirror";
 
 /// An open store.
@@ -28,7 +28,7 @@ pub struct Site {
     coverage: Mutex<Coverage>,
 }
 
-/// How far a writer is.
+/// The numbers of a writer's last started and last acknowledged batches.
 #[derive(Default)]
 struct Progress {
     begun: AtomicU64,
@@ -36,8 +36,8 @@ struct Progress {
 }
 
 impl Site {
-    /// Opens the store, and makes its keyspaces where it is new. `written` says how many batches each
-    /// writer has written.
+    /// Opens the store and creates any missing keyspaces. `written` gives the number of batches
+    /// that each writer has written.
     pub fn open(options: Options, random: &SeededRandom, written: &[u64]) -> Self {
         let db = Db::open(options).unwrap();
         let space = |name: &str| match db.keyspace(name) {
@@ -71,12 +71,12 @@ impl Site {
         self.data.iter().chain([&self.journal, &self.mirror])
     }
 
-    /// Says that a writer begins with this batch.
+    /// Records that a writer is starting this batch.
     pub fn begin(&self, writer: usize, number: u64) {
         self.progress[writer].begun.store(number, Ordering::SeqCst);
     }
 
-    /// Says that this batch and all before it were acknowledged.
+    /// Records that this batch and all earlier ones were acknowledged.
     pub fn acknowledge(&self, writer: usize, number: u64) {
         let progress = &self.progress[writer];
         progress.acknowledged.store(number, Ordering::SeqCst);
@@ -94,7 +94,7 @@ impl Site {
         self.is_done.load(Ordering::SeqCst)
     }
 
-    /// Lets readers and keepers end when the value is dropped, by a panic too.
+    /// Returns a guard that stops the readers and keepers when dropped, including on a panic.
     pub fn until_dropped(&self) -> impl Drop + '_ {
         struct Done<'a>(&'a AtomicBool);
         impl Drop for Done<'_> {
@@ -109,7 +109,7 @@ impl Site {
         self.coverage.lock().unwrap().note(what);
     }
 
-    /// What was reached since it was opened.
+    /// Returns the states reached since the store was opened.
     pub fn coverage(&self) -> Coverage {
         let mut coverage = self.coverage.lock().unwrap().clone();
         let statistics = self.db.statistics();
@@ -136,8 +136,9 @@ impl fmt::Debug for Site {
     }
 }
 
-/// Waits until values expire on time. A store's first deadline passes only once a bound for it is on the disk (`expiry-1`),
-/// which the models know nothing of; later bounds are noted seconds ahead.
+/// Waits until values expire on time. A store's first deadline passes only after a time bound for
+/// it is on disk (`expiry-1`), a delay that the models do not include. Later bounds are written
+/// seconds in advance.
 fn await_expiry(db: &Db, space: &Keyspace) {
     let key = b"of no writer";
     let put = space.put_expiring(key, b"", db.now(), Durability::Buffered);

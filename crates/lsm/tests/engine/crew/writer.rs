@@ -1,8 +1,8 @@
-//! A writer: random batches on keys of its own, and a model of them.
+//! The writer thread: writes random batches to its own keys and keeps a model of them.
 //!
-//! Each batch has the writer's next number. It goes in three places, so that a reader can tell which
-//! batches a moment holds: the journal's `count`, an entry of its own in the journal, and the
-//! mirror. Old entries are taken off by range deletes, and the journal's `floor` says how far.
+//! Each batch stores the writer's next number in three places, so that a reader can tell which
+//! batches it sees: the journal's `count`, a new journal entry, and the mirror. Range deletes
+//! remove old entries, and the journal's `floor` records the last one removed.
 
 use std::ops::Bound;
 use std::thread;
@@ -16,12 +16,12 @@ use super::site::Site;
 use crate::oracle::draw::{self, Data};
 use crate::oracle::model::{Change, ChangeKind, State, Write};
 
-/// Journal entries that are kept, at least.
+/// The minimum number of journal entries to keep.
 const KEPT: u64 = 40;
 
 pub struct Writer {
     pub id: usize,
-    /// What is there of its keys.
+    /// The model of this writer's keys.
     pub state: State,
     /// Batches written so far.
     pub written: u64,
@@ -31,7 +31,7 @@ pub struct Writer {
     data: Data,
 }
 
-/// The keys that are a writer's.
+/// Returns the start and end of a writer's key range.
 pub fn keys_of(writer: usize) -> [Vec<u8>; 2] {
     let first = u8::try_from(writer).expect("a few writers");
     [vec![first], vec![first + 1]]
@@ -66,7 +66,7 @@ impl Writer {
         }
     }
 
-    /// Works until `end`, and checks what it is shown.
+    /// Writes and reads until `end`, checking every result.
     pub fn work(&mut self, site: &Site, end: Instant) {
         while Instant::now() < end {
             match self.random.below(10) {
@@ -77,7 +77,7 @@ impl Writer {
         }
     }
 
-    /// Writes a batch, or some without waiting in between.
+    /// Writes one batch, or submits several without waiting in between.
     fn write(&mut self, site: &Site) {
         let count = draw::skewed(&self.random, 4);
         let writes: Vec<_> = (1..=count)
@@ -139,7 +139,7 @@ impl Writer {
         change
     }
 
-    /// What says that batch `number` is there.
+    /// Returns the journal and mirror changes that record batch `number`.
     fn journal(&mut self, site: &Site, number: u64) -> Vec<Change> {
         let (journal, mirror) = (site.journal.id().number(), site.mirror.id().number());
         let id = self.id;
@@ -163,7 +163,7 @@ impl Writer {
         changes
     }
 
-    /// T1, of one key.
+    /// Checks T1 for one key.
     fn get(&mut self, site: &Site) {
         let space = self.random.pick(&site.data);
         let key = own_key(self.id, &self.data.key(&self.random));
@@ -184,7 +184,7 @@ impl Writer {
         site.note("keys compared");
     }
 
-    /// T1, of all keys in one keyspace, which goes on changing around them.
+    /// Checks T1 for all of this writer's keys in one keyspace, while other writers change theirs.
     fn walk(&self, site: &Site) {
         let spaces: Vec<&Keyspace> = site.spaces().collect();
         let space = *self.random.pick(&spaces);

@@ -11,17 +11,18 @@ use super::*;
 
 const ALIEN: &str = "elsewhere/file";
 
-/// What became of a delete.
+/// The outcome of a delete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Deleted,
     Refused,
-    /// It would still wait, though all background work there is was done many times.
+    /// The delete is still stalled after many rounds of background work.
     Waits,
 }
 
 impl Store {
-    /// Half of a disk of so many MiB is stored, and has rested, so little is kept aside.
+    /// Fills half of a disk of `capacity` MiB and lets the store go idle, so that its reserve is
+    /// small.
     fn rested(capacity: u64, value_len: usize) -> Self {
         let mut store = Self::new(capacity * MIB, value_len);
         while store.next * (value_len as u64) < capacity * MIB / 2 && store.put() {
@@ -36,14 +37,14 @@ impl Store {
         self.disk.available_space("store".as_ref()).unwrap()
     }
 
-    /// Somebody else takes what is left of the disk.
+    /// Simulates another program that takes all free space.
     fn crowd(&self) {
         let taken = self.disk.read_file(ALIEN).map_or(0, |bytes| bytes.len());
         let len = taken + usize::try_from(self.free()).unwrap();
         self.disk.write_file(ALIEN, vec![7; len]);
     }
 
-    /// What they took is free again.
+    /// Frees the space that `crowd` took.
     fn leave(&self) {
         self.disk.remove_file(Path::new(ALIEN)).unwrap();
     }
@@ -70,7 +71,7 @@ impl Store {
         End::Waits
     }
 
-    /// One delete a second.
+    /// Deletes one key per second.
     fn trickle(&mut self, numbers: &[u64]) -> Vec<End> {
         let trickled = numbers.iter().map(|number| {
             let end = self.try_delete(*number);
@@ -81,7 +82,7 @@ impl Store {
         trickled.collect()
     }
 
-    /// Many deletes a second.
+    /// Deletes many keys per second.
     fn delete_all(&mut self, numbers: &[u64]) {
         for (at, number) in numbers.iter().enumerate() {
             assert_eq!(self.try_delete(*number), End::Deleted);
@@ -96,7 +97,7 @@ impl Store {
         }
     }
 
-    /// Everything that is left is deleted: then there must be room.
+    /// Deletes all remaining keys, and checks that a put succeeds afterwards.
     fn empty(&mut self) {
         self.delete_all(&self.in_key_order());
         for _ in 0..10 {
@@ -111,8 +112,8 @@ fn all_deleted(ends: &[End]) -> bool {
     ends.iter().all(|end| *end == End::Deleted)
 }
 
-/// A few range deletes that meet next to nothing, far apart: more comes of their compaction than expected,
-/// more than there is room for. Those behind must have their turn.
+/// A few range deletes, far apart, cover almost no data. Their compaction writes more than
+/// estimated and does not fit. It must not block the compactions queued after it.
 #[test]
 fn range_deletes_that_meet_little_keep_nothing_from_room() {
     let mut store = Store::new(24 * MIB, 5_000);
@@ -130,7 +131,7 @@ fn range_deletes_that_meet_little_keep_nothing_from_room() {
     store.empty();
 }
 
-/// As many deletes of keys that are not there.
+/// Deletes many keys that do not exist.
 #[test]
 fn deletes_that_meet_nothing_keep_nothing_from_room() {
     let mut store = Store::new(24 * MIB, 5_000);
@@ -147,8 +148,7 @@ fn deletes_that_meet_nothing_keep_nothing_from_room() {
     store.empty();
 }
 
-/// Attacks space-3: no table goes while a checkpoint on the same disk has it too, so no compaction ends in
-/// room.
+/// Tests `space-3`. A checkpoint on the same disk links every table, so no compaction frees space.
 #[test]
 fn space_3_deletes_go_on_beside_a_checkpoint() {
     let mut store = Store::new(64 * MIB, 20_000);
@@ -167,7 +167,7 @@ fn space_3_deletes_go_on_beside_a_checkpoint() {
     store.empty();
 }
 
-/// Nor while somebody reads.
+/// An open iterator pins every table, so no compaction frees space.
 #[test]
 fn space_3_deletes_go_on_beside_a_long_scan() {
     let mut store = Store::new(64 * MIB, 20_000);
@@ -194,7 +194,7 @@ fn a_snapshot_does_not_end_deletes() {
     store.empty();
 }
 
-/// Attacks space-3: memtables that cannot be written out must not pile up until all writing stops.
+/// Tests `space-3`. Memtables that cannot be flushed must not accumulate until all writes stall.
 #[test]
 fn space_3_nobody_waits_for_ever_where_others_took_the_disk() {
     let mut store = Store::new(32 * MIB, 20_000);
@@ -221,7 +221,7 @@ fn a_store_is_closed_on_a_disk_with_nothing_free() {
     store.check();
 }
 
-/// A fourth of all tables and value logs is damaged, each fourth in turn.
+/// Corrupts a quarter of all tables and value logs, each quarter in turn.
 #[test]
 fn damaged_tables_do_not_end_deletes() {
     for part in 0..4 {
@@ -242,7 +242,7 @@ fn damaged_tables_do_not_end_deletes() {
     }
 }
 
-/// A process that ends again and again, with a delete each time and no background work.
+/// Kills the process repeatedly, with one delete each time and no background work.
 #[test]
 fn space_3_a_store_is_opened_after_many_kills() {
     let mut store = Store::new(24 * MIB, 5_000);
@@ -254,7 +254,7 @@ fn space_3_a_store_is_opened_after_many_kills() {
     store.empty();
 }
 
-/// What is deleted in one of many keyspaces is room for all.
+/// Deletes in one keyspace free space for all keyspaces.
 #[test]
 fn many_keyspaces_share_the_room() {
     let store = Store::new(48 * MIB, 20_000);
@@ -316,7 +316,7 @@ fn many_keyspaces_share_the_room() {
     assert!(put(next));
 }
 
-/// Filled by others to the last byte, and opened so, twice.
+/// Opens the store twice on a disk that another program has filled completely.
 fn opened_without_a_free_byte(end: impl Fn(&mut Store)) {
     let mut store = Store::new(24 * MIB, 5_000);
     for _ in 0..300 {
@@ -330,7 +330,7 @@ fn opened_without_a_free_byte(end: impl Fn(&mut Store)) {
         store.open();
         assert!(store.db().is_disk_full());
         store.check();
-        store.fill(); // takes nothing of what deletes need
+        store.fill(); // must leave the space that deletes need
         assert_eq!(store.try_delete(round), End::Deleted);
         store.work();
         store.check();
@@ -356,7 +356,7 @@ fn a_closed_store_opens_without_a_free_byte() {
     opened_without_a_free_byte(Store::close);
 }
 
-/// The log begins once there is room: before that memtables are written out, or not.
+/// The new log is created once space is free. Tested with and without a flush before that.
 #[test]
 fn what_was_replayed_outlives_a_log_that_begins_late() {
     for flushed in [false, true] {
@@ -387,7 +387,7 @@ fn what_was_replayed_outlives_a_log_that_begins_late() {
     }
 }
 
-/// Others fill the disk to the last byte, and stay: what is deleted is room all the same, for whoever needs it.
+/// Another program fills the disk and keeps its space. Deletes must still free space.
 #[test]
 fn reserve_1_deletes_end_in_room_without_a_free_byte() {
     for killed in [false, true] {
@@ -410,7 +410,7 @@ fn reserve_1_deletes_end_in_room_without_a_free_byte() {
     }
 }
 
-/// A quota of which the disk says nothing: it is met, and then known.
+/// The disk does not report its quota, so the store discovers it when a write fails.
 #[test]
 fn deletes_end_in_room_within_a_quota() {
     let mut store = Store::new(1 << 30, 20_000);
@@ -449,7 +449,8 @@ fn a_quota_that_is_raised_is_noticed() {
     assert!(more > 2500, "{more} values of {}", store.stored.len());
 }
 
-/// Each delete takes a page of log. In key order their tables lie side by side in L0, otherwise one upon the other.
+/// Each delete uses a page of the log. Deletes in key order produce disjoint L0 tables, and other
+/// orders produce overlapping ones.
 #[test]
 fn space_2_whoever_deletes_all_on_a_crowded_disk_has_room() {
     let stores = [
@@ -465,7 +466,7 @@ fn space_2_whoever_deletes_all_on_a_crowded_disk_has_room() {
             store.crowd();
             let mut numbers: Vec<_> = (0..store.next).collect();
             if is_in_order {
-                // They lie over all keys, and under all deletes.
+                // These tombstones span all keys and lie below all later deletes.
                 delete_in_a_burst(&store, 8, Durability::Synced);
                 numbers = store.in_key_order();
             }
@@ -499,7 +500,7 @@ fn reserve_2_one_large_batch_does_not_take_it_all() {
     store.empty();
 }
 
-/// No work has failed: what would not fit is not begun.
+/// No job has failed, because a job that would not fit is not started.
 #[test]
 fn space_3_who_is_stopped_for_long_hears_that_the_disk_is_full() {
     let mut store = Store::new(24 * MIB, 5_000);
@@ -530,7 +531,7 @@ fn a_small_store_keeps_a_fourth_aside_up_to_a_limit() {
     }
 }
 
-/// The clock stands still: work that rests does so for ever.
+/// The clock is frozen, so a job that backs off would never be retried.
 #[test]
 fn a_flush_that_is_given_of_the_reserve_is_tried_again_at_once() {
     let mut store = Store::rested(12, 3_000);
@@ -552,7 +553,7 @@ fn a_flush_that_is_given_of_the_reserve_is_tried_again_at_once() {
     assert!((0..30_000).any(is_written));
 }
 
-/// Puts lie over all of the store, which there is no room to rewrite.
+/// The puts span the whole store, and there is no space to rewrite it.
 #[test]
 fn reserve_1_tables_that_stop_deletes_are_merged_among_themselves() {
     let mut store = Store::rested(12, 3_000);
@@ -569,7 +570,8 @@ fn reserve_1_tables_that_stop_deletes_are_merged_among_themselves() {
     assert_eq!(store.try_delete(0), End::Deleted);
 }
 
-/// Deletes keys that are not there until one is refused. Long ones take as much room in a table as in the log.
+/// Deletes absent keys until a delete is rejected. Long keys need as much space in a table as in
+/// the log.
 fn delete_in_a_burst(store: &Store, key_len: usize, durability: Durability) {
     let delete = |number| {
         store
@@ -593,7 +595,7 @@ fn reserve_2_a_burst_of_deletes_can_be_written_out() {
     assert_eq!(store.try_delete(0), End::Deleted);
 }
 
-/// Nobody knows before what a range delete meets.
+/// The amount of data that a range delete covers is not known in advance.
 #[test]
 fn reserve_1_a_compaction_that_never_fits_does_not_feed_it_to_others() {
     let mut store = Store::rested(12, 3_000);

@@ -1,9 +1,9 @@
-//! Proof that rare states were reached.
+//! Coverage counters, which show that the tests reach rare states.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// States that are rare, and that thousands of schedules come by.
+/// Rare states that a run of thousands of schedules must reach.
 pub const REACHED_IN_LONG_RUNS: &[&str] = &[
     "background work failed",
     "calls failed with EACCES",
@@ -77,7 +77,7 @@ impl Coverage {
         }
     }
 
-    /// What a long run must have reached, and this one did not.
+    /// Returns the states in `REACHED_IN_LONG_RUNS` that this run did not reach.
     pub fn missing(&self) -> Vec<&'static str> {
         let is_missing = |what: &&str| self.of(what) == 0;
         REACHED_IN_LONG_RUNS

@@ -1,4 +1,4 @@
-//! What is drawn from a seed: options, keys, values, faults.
+//! Seeded generators of options, keys, values and faults.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use ringwood_lsm::{Compression, KeyspaceOptions, ValueLogOptions};
 
 use super::model::{Change, ChangeKind};
 
-/// A number from 1 to `max`, small ones as likely as large ones.
+/// Returns a number from 1 to `max`, with each order of magnitude about equally likely.
 pub fn skewed(random: &SeededRandom, max: u64) -> u64 {
     let bits = 64 - u64::leading_zeros(max);
     let limit = 1 << random.below(u64::from(bits) + 1);
@@ -47,7 +47,7 @@ pub struct Data {
     keys: u64,
     value_len_max: u64,
     values_made: u64,
-    /// Where the keys of now are, if not everywhere: tables then overlap some others, not all.
+    /// The moving key range that writes focus on, if any. It makes tables overlap only some others.
     window: Option<Window>,
 }
 
@@ -55,9 +55,9 @@ pub struct Data {
 struct Window {
     begin: u64,
     len: u64,
-    /// Values until it moves.
+    /// The number of values after which the window moves.
     stay: u64,
-    /// How likely a key is elsewhere.
+    /// The probability that a key is drawn from outside the window.
     elsewhere: f64,
 }
 
@@ -95,7 +95,7 @@ impl Data {
         }
     }
 
-    /// A range of keys, mostly a short one; never an empty one.
+    /// Returns a non-empty key range, usually a short one.
     pub fn range(&self, random: &SeededRandom) -> (Vec<u8>, Vec<u8>) {
         let (a, b) = if random.chance(0.7) {
             let from = match &self.window {
@@ -113,13 +113,14 @@ impl Data {
         }
     }
 
-    /// A value that was never given before.
+    /// Returns a value that is unique in this run.
     pub fn value(&mut self, random: &SeededRandom) -> Arc<[u8]> {
         self.values_made += 1;
         if let Some(window) = &mut self.window
             && self.values_made.is_multiple_of(window.stay)
         {
-            // Mostly it slides: a table then overlaps the one before, and not the one before that.
+            // Usually slide the window, so that a table overlaps its predecessor but not the one
+            // before that.
             window.begin = if random.chance(0.7) {
                 (window.begin + 1 + random.below(window.len)) % self.keys
             } else {
@@ -138,7 +139,7 @@ impl Data {
         value.into()
     }
 
-    /// A change of some key; what expires does so a little before `now` or soon after.
+    /// Returns a change to a random key. Expiry times fall shortly before or after `now`.
     pub fn change(&mut self, random: &SeededRandom, space: u32, now: u64) -> Change {
         let key = self.key(random);
         let (key, kind) = match random.below(20) {
@@ -162,7 +163,7 @@ fn plain_key(n: u64) -> Vec<u8> {
     format!("key-{n:05}").into_bytes()
 }
 
-/// Calls that fail, once or from then on.
+/// Returns a plan of disk calls that fail, either once or permanently.
 pub fn failures(random: &SeededRandom) -> FaultPlan {
     let classes = [
         Class::Any,

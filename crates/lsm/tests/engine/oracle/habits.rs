@@ -1,4 +1,5 @@
-//! How one run is spent: each seed has a mix of its own, so that some do often what others never do.
+//! The operation mix of a run. Each seed has its own mix (swarm testing), so that some runs often
+//! perform operations that others never do.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,20 +10,20 @@ use ringwood_lsm::{ExpiryFilter, ReadTier};
 
 use super::steps::ALPHABET;
 
-/// What a run likes.
+/// The operation weights and options of one run.
 #[derive(Debug)]
 pub struct Habits {
-    /// How often each letter of the alphabet is drawn, beside the others.
+    /// The relative weight of each operation in `ALPHABET`.
     weights: [u64; ALPHABET.len()],
-    /// How much longer a life is than usual.
+    /// The factor by which the number of operations between restarts is multiplied.
     pub endurance: u64,
-    /// How likely a write is durable on return.
+    /// The probability that a write is synced.
     pub synced: f64,
-    /// How likely something is done in the middle of a job.
+    /// The probability that other operations run in the middle of a job.
     pub interludes: f64,
-    /// How likely a read may not wait.
+    /// The probability that a read uses the memory tier.
     in_memory: f64,
-    /// Keyspaces that are made if there are less.
+    /// The minimum number of keyspaces.
     pub spaces_min: usize,
     pub refuses_direct: bool,
     filter: Option<Arc<Hesitant>>,
@@ -30,7 +31,7 @@ pub struct Habits {
 
 impl Habits {
     pub fn new(random: &SeededRandom) -> Self {
-        // The first letter is a write: without any there is nothing to lose.
+        // The first operation is a write. Never disable it, or there would be no data to lose.
         let like = |at: usize| match at {
             0 => *random.pick(&[1, 1, 2]),
             _ => *random.pick(&[0, 1, 1, 1, 4]),
@@ -48,7 +49,7 @@ impl Habits {
         }
     }
 
-    /// The next thing to do, by its place in the alphabet.
+    /// Draws the next operation, as an index into `ALPHABET`.
     pub fn letter(&self, random: &SeededRandom) -> usize {
         let mut left = random.below(self.weights.iter().sum());
         let is_drawn = |weight: &u64| {
@@ -68,7 +69,7 @@ impl Habits {
         }
     }
 
-    /// For the keyspaces that will be made.
+    /// Returns the expiry filters for the keyspaces that the run will create.
     pub fn expiry_filters(&self) -> BTreeMap<String, Arc<dyn ExpiryFilter>> {
         let Some(filter) = &self.filter else {
             return BTreeMap::new();
@@ -79,14 +80,14 @@ impl Habits {
             .collect()
     }
 
-    /// Since this was asked last.
+    /// Returns the number of filter calls since the last call of this method.
     pub fn times_filter_was_asked(&self) -> u64 {
         let filter = self.filter.as_ref();
         filter.map_or(0, |filter| filter.asked.swap(0, Ordering::Relaxed))
     }
 }
 
-/// Lets one of so many expired keys be forgotten.
+/// An expiry filter that lets about one in `one_of` expired keys be dropped.
 #[derive(Debug)]
 struct Hesitant {
     one_of: u64,

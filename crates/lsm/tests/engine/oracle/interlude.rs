@@ -1,6 +1,6 @@
-//! What other threads would do in the middle of a job, done there by the one thread there is.
+//! Simulates concurrency on one thread by running other operations in the middle of a job.
 //!
-//! The disk calls back between two calls of a job that writes tables, when no lock is held.
+//! The disk invokes a callback between two calls of a job that writes tables, when no lock is held.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use ringwood_lsm::{Batch, Db, Result, SeqNo, Snapshot};
 
 use super::model::Write;
 
-/// One thing to do.
+/// An operation to run in the middle of a job.
 pub enum Part {
     Write(Write, Batch),
     TakeSnapshot,
@@ -20,7 +20,7 @@ pub enum Part {
     Job,
 }
 
-/// What was done, and what came of it.
+/// A completed operation and its result.
 pub enum Done {
     Wrote(Write, Result<SeqNo>),
     Took(Snapshot),
@@ -30,7 +30,7 @@ pub enum Done {
 
 type Act = Box<dyn FnOnce() + Send>;
 
-/// What is to be done in the middle of the next job, and what was.
+/// The operations planned for the middle of the next job, and their results.
 #[derive(Clone, Default)]
 pub struct Interlude {
     next: Arc<Mutex<Option<Act>>>,
@@ -38,7 +38,7 @@ pub struct Interlude {
 }
 
 impl Interlude {
-    /// From now on the disk calls back; what it calls depends on [`delays`].
+    /// Installs the disk's callback. [`delays`] determines which calls invoke it.
     pub fn attach(&self, disk: &FaultyDisk) {
         let next = Arc::clone(&self.next);
         disk.on_delay(move |_| {
@@ -49,7 +49,7 @@ impl Interlude {
         });
     }
 
-    /// Plans what is done in the middle of a job of `db`.
+    /// Plans the operations to run in the middle of a job of `db`.
     pub fn plan(&self, db: Db, parts: Vec<Part>) {
         let done = Arc::clone(&self.done);
         let act = move || {
@@ -61,7 +61,7 @@ impl Interlude {
         *self.next.lock().unwrap() = Some(Box::new(act));
     }
 
-    /// Ends it: what was done, in order.
+    /// Cancels any pending plan, and returns the completed operations in order.
     pub fn end(&self) -> Vec<Done> {
         *self.next.lock().unwrap() = None;
         std::mem::take(&mut self.done.lock().unwrap())
@@ -86,7 +86,7 @@ impl Part {
     }
 }
 
-/// Calls in the middle of which something may be done: a job's that makes a table.
+/// Returns the disk calls that may invoke the callback: creating, writing and syncing a table.
 pub fn delays() -> Vec<Delay> {
     let calls = [Class::Only(Operation::Create), Class::Writes, Class::Syncs];
     calls

@@ -1,4 +1,4 @@
-//! What a store must hold: a sorted map for each keyspace, and the writes that a crash may take.
+//! The reference model: a sorted map for each keyspace, and the writes that a crash may lose.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,7 +11,7 @@ use ringwood_lsm::{Batch, Db, Durability, Error, Result, SeqNo};
 pub struct Entry {
     pub value: Arc<[u8]>,
     pub deadline: Option<u64>,
-    /// `None`: nobody was told.
+    /// The sequence number, or `None` if the write was not acknowledged.
     pub seq: Option<u64>,
 }
 
@@ -30,13 +30,13 @@ pub struct State {
 }
 
 impl State {
-    /// Looks a key up; the clock shows `now`.
+    /// Looks up a key at time `now`.
     pub fn get(&self, space: u32, key: &[u8], now: u64) -> Option<&Entry> {
         let entry = self.maps.get(&space)?.get(key)?;
         entry.is_visible(now).then_some(entry)
     }
 
-    /// What a scan of `bounds` shows, in order.
+    /// Returns the entries that a scan of `bounds` must return, in order.
     pub fn range(
         &self,
         space: u32,
@@ -49,8 +49,8 @@ impl State {
             .filter(move |(_, entry)| entry.is_visible(now))
     }
 
-    /// The latest deadline up to `now` of the keys in `spaces` that pass `is_of`: whoever looks at those
-    /// keys is told that it has passed.
+    /// Returns the latest deadline up to `now` among the keys in `spaces` that `is_of` selects. A
+    /// reader of those keys learns that this deadline has passed.
     pub fn passed(&self, spaces: &[u32], is_of: impl Fn(&[u8]) -> bool, now: u64) -> Option<u64> {
         let maps = spaces.iter().filter_map(|space| self.maps.get(space));
         let entries = maps.flatten().filter(|(key, _)| is_of(key));
@@ -123,7 +123,7 @@ pub struct Write {
 }
 
 impl Write {
-    /// As `db`, which is open, is to be told.
+    /// Builds the batch with the keyspace ids of the open store `db`.
     pub fn batch(&self, db: &Db) -> Batch {
         let spaces = db
             .keyspaces()
@@ -152,32 +152,32 @@ impl Write {
     }
 }
 
-/// What a restart may leave of the writes.
+/// The kind of restart, which determines the writes that must survive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restart {
-    /// Everything acknowledged.
+    /// A killed process: every acknowledged write survives.
     Process,
-    /// Everything acknowledged as durable, and everything before it.
+    /// A power failure: every synced write survives, and all earlier writes.
     Power,
 }
 
-/// All writes in the order of submission, by what became of them.
+/// All writes in the order of submission, grouped by outcome.
 #[derive(Default)]
 pub struct History {
-    /// What every crash leaves.
+    /// The state that survives any crash.
     durable: State,
-    /// Acknowledged since, in order.
+    /// Writes acknowledged since the last sync, in order.
     buffered: Vec<Write>,
-    /// What readers see: `durable` and then `buffered`.
+    /// The state that readers see: `durable` with `buffered` applied.
     pub visible: State,
-    /// Failed with an unknown outcome, behind all others.
+    /// Writes with an unknown outcome. They come after all others.
     unknown: Vec<Write>,
     /// The largest sequence number seen.
     pub last_seq: u64,
 }
 
 impl History {
-    /// Notes what a write was told. `Err`: what it was told breaks a promise.
+    /// Records the result of a write. Returns an error if the result violates a guarantee.
     pub fn note(&mut self, mut write: Write, told: Result<SeqNo>) -> Result<(), String> {
         match told {
             Ok(last) => {
@@ -203,14 +203,15 @@ impl History {
         Ok(())
     }
 
-    /// Notes that everything acknowledged is durable.
+    /// Records that all acknowledged writes are durable.
     pub fn all_durable(&mut self) {
         for write in self.buffered.drain(..) {
             self.durable.apply(&write);
         }
     }
 
-    /// Every state that `restart` may leave, the oldest first, with the number of writes in it.
+    /// Returns every state that `restart` may leave, oldest first, each with its number of writes
+    /// after the durable ones.
     pub fn outcomes(&self, restart: Restart) -> impl Iterator<Item = (usize, State)> {
         let sure = match restart {
             Restart::Process => self.buffered.len(),
@@ -234,8 +235,8 @@ impl History {
         })
     }
 
-    /// Goes on from the outcome with the first `count` writes behind the durable ones. What a store
-    /// was opened with is durable, however the one before ended.
+    /// Continues from the recovered state, which has `count` writes after the durable ones.
+    /// Recovered data is durable, however the previous process ended.
     pub fn settle(&mut self, count: usize, state: State) {
         self.buffered.append(&mut self.unknown);
         self.buffered.truncate(count);
@@ -243,7 +244,7 @@ impl History {
         self.visible = state;
     }
 
-    /// Acknowledged writes that the next crash may take.
+    /// Returns the number of acknowledged writes that a crash may lose.
     pub fn at_risk(&self) -> usize {
         self.buffered.len()
     }

@@ -1,4 +1,5 @@
-//! One run from a seed: several lives of a store, each ended in one way or another.
+//! One seeded run: a store is opened several times, and each session ends with a close, a kill or a
+//! power failure.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -10,22 +11,22 @@ use super::draw;
 use super::model::Restart;
 use super::world::{Kept, Violation, World, violation};
 
-/// What a run is to be.
+/// The parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     pub seed: u64,
-    /// The power fails in this call of the first life; otherwise faults are drawn.
+    /// The disk call of the first session at which the power fails. If `None`, faults are random.
     pub crash_at: Option<u64>,
-    /// A planted defect of the disk.
+    /// A bug injected into the disk.
     pub plant: FaultPlan,
 }
 
-/// What a run came to.
+/// The result of a run.
 pub struct Outcome {
     pub coverage: Coverage,
-    /// Calls of the disk.
+    /// The number of disk calls.
     pub operations: u64,
-    /// The broken promise, with the seed and what was done.
+    /// A report of the violation, with the seed and the operations performed.
     pub violation: Option<String>,
 }
 
@@ -47,7 +48,7 @@ impl Schedule {
     }
 }
 
-/// `steps` steps in which nothing fails; the process is killed or closes the store now and then.
+/// Runs `steps` steps without I/O errors, with occasional restarts.
 pub fn without_faults(seed: u64, keys_max: u64, steps: u64) -> Outcome {
     let world = World::new(seed, keys_max, FaultPlan::default());
     watched(world, format!("seed {seed}"), |world| {
@@ -66,7 +67,7 @@ pub fn without_faults(seed: u64, keys_max: u64, steps: u64) -> Outcome {
     })
 }
 
-/// Runs it, and reports a broken promise or a panic.
+/// Runs `run`, and reports any violation or panic.
 fn watched(mut world: World, name: String, run: impl FnOnce(&mut World) -> Kept) -> Outcome {
     let ran = catch_unwind(AssertUnwindSafe(|| run(&mut world)));
     let ran = ran.unwrap_or_else(|panic| {
@@ -92,7 +93,7 @@ fn report(world: &World, name: &str, Violation(what): &Violation) -> String {
     )
 }
 
-/// A run whose every call may be the last one: for loops over `n`.
+/// Runs one session in which the power fails at disk call `n`. Callers loop over `n`.
 fn one_life(world: &mut World, n: u64) -> Kept {
     world.plan(FaultPlan::crash_at(n));
     match ringwood_lsm::Db::open(world.options.clone()) {
@@ -124,7 +125,7 @@ fn lives(world: &mut World) -> Kept {
     power_cut_twice(world)
 }
 
-/// The same state is recovered twice.
+/// Checks that two recoveries in a row yield the same state.
 fn power_cut_twice(world: &mut World) -> Kept {
     for _ in 0..2 {
         world.restart(Restart::Power);
@@ -133,7 +134,7 @@ fn power_cut_twice(world: &mut World) -> Kept {
     world.check_all(None)
 }
 
-/// Works until the store is down, or has done enough.
+/// Plans a random fault, and runs `ops` steps or until the store is down.
 fn live(world: &mut World, ops: u64) -> Kept {
     let fault = world.random.below(11);
     let disk_fills = fault == 9;
@@ -180,7 +181,7 @@ fn fill_disk(world: &mut World) {
     world.say(format!("{left} bytes are left on the disk"));
 }
 
-/// A sector of some table or value log cannot be read for the rest of this life.
+/// Makes a sector of a random table or value log unreadable until the next restart.
 fn spoil_a_sector(world: &mut World) {
     let is_table = |path: &String| {
         path.starts_with("store/") && (path.ends_with(".sst") || path.ends_with(".vlog"))
@@ -200,7 +201,7 @@ fn spoil_a_sector(world: &mut World) {
     world.coverage.note("lives with a bad sector");
 }
 
-/// E4: writes resume by themselves.
+/// E4: writes resume automatically when space is free again.
 fn room_returns(world: &mut World) -> Kept {
     let was_full = world.db().statistics().disk_full;
     world.disk.set_capacity(None);
@@ -216,7 +217,7 @@ fn room_returns(world: &mut World) -> Kept {
     Ok(())
 }
 
-/// E4: a store that failed refuses writes, and what it shows is right.
+/// E4: a failed store rejects writes and still returns correct reads.
 fn check_read_only(world: &mut World) -> Kept {
     world.coverage.note("stores that refused writes");
     for _ in 0..5 {
@@ -229,7 +230,7 @@ fn end(world: &mut World) -> Kept {
     let closes = !world.is_down() && world.random.chance(0.4);
     let closed = closes && world.close()?;
     world.coverage.note_if(closed, "closed in order");
-    // A file system that cannot save its directories takes no more changes before it is mounted anew.
+    // After a failed directory sync, a file system accepts no changes until it is remounted.
     let must_cut = world.disk.is_crashed() || world.has_failed(Operation::SyncDir, "");
     let restart = if must_cut || world.random.chance(0.5) {
         Restart::Power

@@ -1,4 +1,4 @@
-//! The alphabet: what a run is made of.
+//! The operations that a run draws from, each with its checks.
 
 use std::ops::Bound;
 use std::path::PathBuf;
@@ -11,12 +11,12 @@ use super::interlude::{Done, Part};
 use super::model::{Change, ChangeKind, Write};
 use super::world::{Doubt, HeldIter, Kept, Violation, World, violation};
 
-/// A key's number that a walk came by, with its value.
+/// A clock time, and the key at which an iterator must stand if it uses that time.
 type Walked = (u64, Option<Vec<u8>>);
 
 type Letter = fn(&mut World) -> Kept;
 
-/// What is done, and how often among a thousand times if a seed does not like it more or less.
+/// The operations with their base weights, which each seed scales.
 pub const ALPHABET: [(u64, Letter); 22] = [
     (420, World::write),
     (80, World::submit),
@@ -43,7 +43,7 @@ pub const ALPHABET: [(u64, Letter); 22] = [
 ];
 
 impl World {
-    /// Does one thing, drawn at random, and checks what it shows.
+    /// Performs one random operation and checks its result.
     pub fn step(&mut self) -> Kept {
         if self.spaces.is_empty() {
             return self.create_keyspace();
@@ -92,7 +92,7 @@ impl World {
         self.write_now(write)
     }
 
-    /// Writes, making room for it where background work is behind.
+    /// Performs a write. If it stalls, runs the background jobs and retries.
     pub fn write_now(&mut self, write: Write) -> Kept {
         let batch = write.batch(self.db());
         let mut told = self.db().write(&batch, write.durability);
@@ -104,7 +104,7 @@ impl World {
                 return violation("writes stall, and there is nothing to do");
             }
         }
-        // What was queued before was written before.
+        // Earlier queued writes were committed first, so record them first.
         self.poll()?;
         self.note(write, told)
     }
@@ -209,7 +209,7 @@ impl World {
         self.allow("job", ran).map(drop)
     }
 
-    /// Now and then something else is done in the middle of the job that comes.
+    /// Sometimes plans other operations for the middle of the next job.
     fn plan_interlude(&mut self) {
         if self.spaces.is_empty() || !self.random.chance(self.habits.interludes) {
             return;
@@ -230,12 +230,12 @@ impl World {
         self.interlude.plan(self.db().clone(), parts);
     }
 
-    /// Notes what was done in the middle of a job.
+    /// Records the operations that ran in the middle of a job.
     fn note_interlude(&mut self) -> Kept {
         let mut queue_is_written = false;
         for done in self.interlude.end() {
-            // What was queued before is written before the first write, and is the first job: a snapshot
-            // taken earlier does not show it.
+            // Queued writes are committed before the first write or job. A snapshot taken earlier
+            // does not include them.
             let writes = matches!(done, Done::Wrote(..) | Done::Ran(..));
             if writes && !queue_is_written {
                 queue_is_written = true;
@@ -277,7 +277,7 @@ impl World {
     /// Runs jobs until there are none, or one fails.
     pub fn run_all_jobs(&mut self) -> Kept {
         for turn in 0..10_000 {
-            // What is done in the middle of jobs makes more of them, for as long as it is.
+            // Operations in the middle of jobs keep creating new jobs, so disable them eventually.
             if turn == 1000 {
                 self.habits.interludes = 0.0;
             }
@@ -305,7 +305,7 @@ impl World {
         self.say("flush");
         let flushed = self.db().flush();
         if self.allow("flush", flushed)?.is_some() {
-            // Not what was queued, and written while others were flushed.
+            // This excludes queued writes that were committed during the flush.
             self.history.all_durable();
         }
         Ok(())
@@ -483,7 +483,7 @@ impl World {
             let now = self.db().now();
             let (moved, expected) = held.step(way, &key, now);
             if self.allow("move an iterator", moved)?.is_none() {
-                return Ok(()); // it stands nowhere: given up
+                return Ok(()); // the iterator has no position, so drop it
             }
             held.check(&expected).map_err(Violation)?;
         }
@@ -504,7 +504,7 @@ impl World {
                 .advance(Duration::from_millis(1 + self.random.below(1000)));
         }
         self.check_time()?;
-        // Somebody looks, and is told of what has expired by now.
+        // A read observes the expiries up to the new time.
         if self.random.chance(0.5) {
             self.check_all(None)?;
         }
@@ -558,7 +558,7 @@ impl World {
         let path = PathBuf::from(format!("copy-{}", self.directories_made));
         self.say(format!("checkpoint {}", path.display()));
         if !self.queued.is_empty() {
-            self.run_a_job()?; // it writes the log, so that all is acknowledged before
+            self.run_a_job()?; // writes the log, to acknowledge queued writes first
         }
         let made = self.db().checkpoint(&path);
         if self.allow("checkpoint", made)?.is_some() {
@@ -571,8 +571,8 @@ impl World {
 }
 
 impl HeldIter {
-    /// Moves, and says where it may stand then, by the time it goes by: an iterator reads the clock
-    /// once, when it first meets an entry that expires.
+    /// Moves the iterator, and returns its expected position for each time that it may be using. An
+    /// iterator reads the clock once, when it first meets an entry with a deadline.
     fn step(&mut self, way: u64, key: &[u8], now: u64) -> (ringwood_lsm::Result<()>, Vec<Walked>) {
         if !self.times.contains(&now) {
             self.times.push(now);
@@ -639,7 +639,7 @@ fn as_slice(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {
     bound.as_ref().map(Vec::as_slice)
 }
 
-/// Ranges that a `BTreeMap` does not take.
+/// Whether a range is empty in a way that makes `BTreeMap::range` panic.
 fn is_empty((lower, upper): (Bound<&[u8]>, Bound<&[u8]>)) -> bool {
     match (lower, upper) {
         (Bound::Excluded(a), Bound::Excluded(b)) => a >= b,

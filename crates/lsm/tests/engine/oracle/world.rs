@@ -20,32 +20,32 @@ use super::model::{History, Map, Restart, State, Write};
 
 pub const ALL: (Bound<&[u8]>, Bound<&[u8]>) = (Bound::Unbounded, Bound::Unbounded);
 
-/// A broken promise, in words.
+/// A description of a violated guarantee.
 #[derive(Debug)]
 pub struct Violation(pub String);
 
-/// Whether the store kept its promises so far.
+/// The result of a check.
 pub type Kept<T = ()> = std::result::Result<T, Violation>;
 
 pub fn violation<T>(what: impl fmt::Display) -> Kept<T> {
     Err(Violation(what.to_string()))
 }
 
-/// An iterator that is held, and what it must show.
+/// An open iterator and its expected contents.
 pub struct HeldIter {
     pub iter: Iter,
     pub map: Map,
     pub bounds: (Bound<Vec<u8>>, Bound<Vec<u8>>),
-    /// Where it stands.
+    /// The key at the current position.
     pub at: Option<Vec<u8>>,
-    /// Times it may have read on the clock.
+    /// The times that the iterator may have read from the clock.
     pub times: Vec<u64>,
 }
 
-/// Creating or dropping a keyspace that failed with the store.
+/// A keyspace creation or drop whose outcome is unknown because the store failed.
 pub struct Doubt {
     pub name: String,
-    /// `None`: it was being created.
+    /// The number of the keyspace being dropped, or `None` for a creation.
     pub dropped: Option<u32>,
 }
 
@@ -58,9 +58,9 @@ pub struct World {
     pub habits: Habits,
     pub interlude: Interlude,
     pub coverage: Coverage,
-    /// A defect of the disk, there all the time.
+    /// A bug injected into the disk for the whole run.
     pub plant: FaultPlan,
-    /// Whether calls may fail without the power failing.
+    /// Whether disk calls may fail without a power failure.
     pub faults_planned: bool,
     /// Whether a sector is bad.
     pub is_spoilt: bool,
@@ -75,10 +75,10 @@ pub struct World {
     pub jobs: Vec<Job>,
     pub checkpoints: Vec<(PathBuf, State, BTreeMap<String, u32>)>,
     pub directories_made: u32,
-    /// The last time that must not be forgotten by a crash, and the last one shown.
+    /// The latest store time that must survive a crash. `last_now` is the latest time observed.
     pub durable_now: u64,
     pub last_now: u64,
-    /// What was done, for the report.
+    /// The operations performed, for the report.
     pub log: Vec<String>,
 }
 
@@ -149,7 +149,7 @@ impl World {
         self.log.push(format!("{at:>6} {what}"));
     }
 
-    /// Plans faults, on top of the planted one.
+    /// Plans faults in addition to the injected bug.
     pub fn plan(&mut self, plan: FaultPlan) {
         self.is_spoilt = !plan.bad_sectors.is_empty();
         self.faults_planned = !plan.failures.is_empty() || self.is_spoilt;
@@ -165,12 +165,12 @@ impl World {
         });
     }
 
-    /// Whether the store must not go on, be it right in that or not.
+    /// Whether the disk has crashed, or the store is closed or has failed.
     pub fn is_down(&self) -> bool {
         self.disk.is_crashed() || self.db.as_ref().is_none_or(|db| db.failure().is_some())
     }
 
-    /// Whether such a call failed lately, on a path that ends so.
+    /// Whether `operation` recently failed on a path that ends with `suffix`.
     pub fn has_failed(&self, operation: Operation, suffix: &str) -> bool {
         let matches = |entry: &TraceEntry| {
             entry.operation == operation && entry.path.ends_with(suffix) && entry.outcome.is_err()
@@ -178,7 +178,7 @@ impl World {
         self.disk.trace().iter().any(matches)
     }
 
-    /// The outcome of a call, `None` where it failed and was allowed to.
+    /// Returns the result of a call, or `None` for an error that the planned faults explain.
     pub fn allow<T>(&mut self, what: &str, outcome: Result<T>) -> Kept<Option<T>> {
         match outcome {
             Ok(value) => Ok(Some(value)),
@@ -212,12 +212,12 @@ impl World {
         Ok(())
     }
 
-    /// Ends the process, or the machine, without closing the store.
+    /// Simulates a kill or a power failure, without closing the store.
     pub fn restart(&mut self, restart: Restart) {
         self.note_how_it_was();
         let seed = self.random.below(u64::MAX);
         if restart == Restart::Process {
-            // The old process closes its store on a disk that nobody looks at any more.
+            // Continue on an image, so that closing the old store does not affect the disk.
             self.disk = self.disk.image(seed);
             self.options.disk = Arc::new(self.disk.clone());
             self.interlude.attach(&self.disk);
@@ -243,7 +243,7 @@ impl World {
         self.coverage.note("clocks set back");
     }
 
-    /// Closes the store in order.
+    /// Closes the store cleanly, and returns whether that succeeded.
     pub fn close(&mut self) -> Kept<bool> {
         self.jobs.clear();
         self.iters.clear();
@@ -265,7 +265,7 @@ impl World {
         self.queued.clear();
         self.iters.clear();
         self.snapshots.clear();
-        // Closes on a disk that fails, if it was not closed before.
+        // If the store is still open, this closes it on a failing disk.
         self.db = None;
     }
 
@@ -302,8 +302,8 @@ impl World {
         coverage.note_if(deepest >= 3, "restarts with three levels or more");
     }
 
-    /// Opens the store after `restart`, with the power failing meanwhile now and then, and checks
-    /// what is left.
+    /// Opens the store after `restart`, sometimes with power failures during recovery, and checks
+    /// the recovered state.
     pub fn open(&mut self, mut restart: Restart) -> Kept {
         let mut crashes_left = self.random.below(8).saturating_sub(4);
         loop {
@@ -353,7 +353,7 @@ impl World {
         self.check_recovered(restart)
     }
 
-    /// E1, E2: what was recovered is one of the outcomes that the restart may have had.
+    /// E1, E2: the recovered state is one of those that the restart allows.
     fn check_recovered(&mut self, restart: Restart) -> Kept {
         self.last_now = self.db().now();
         if self.last_now < self.durable_now {
@@ -383,7 +383,7 @@ impl World {
         };
         self.coverage
             .note_if(tried.len() > 1, "recovered more than what was durable");
-        // What the clock says at an open is noted once somebody was told of what it expired.
+        // The time at open must be durable once a reader has observed an expiry under it.
         let spaces: Vec<_> = self.spaces.values().copied().collect();
         self.told_passed(state.passed(&spaces, |_| true, now));
         self.history.settle(count, state);
@@ -438,7 +438,7 @@ impl World {
         Ok(())
     }
 
-    /// E6, for writes that nobody was told of: what they were numbered is not issued again.
+    /// E6: the sequence numbers of unacknowledged writes that survived must not be issued again.
     fn check_seqs(&mut self) -> Kept {
         for (name, id) in self.spaces.clone() {
             let space = self.space(&name);
@@ -452,7 +452,7 @@ impl World {
         Ok(())
     }
 
-    /// Checkpoints that were finished before the power failed are whole stores.
+    /// Checks that checkpoints completed before the power failure are intact stores.
     fn check_checkpoints(&mut self) -> Kept {
         for (path, state, spaces) in std::mem::take(&mut self.checkpoints) {
             self.check_checkpoint(path, &state, &spaces)?;
@@ -501,7 +501,7 @@ impl World {
         self.db().keyspace(name).expect("the model knows it")
     }
 
-    /// Everything the store shows, by keyspace; `None` where reading failed and was allowed to.
+    /// Returns the contents of each keyspace, or `None` if a planned fault made a read fail.
     pub fn scan_all(
         &mut self,
         snapshot: Option<&Snapshot>,
@@ -522,7 +522,7 @@ impl World {
         Ok(Some(all))
     }
 
-    /// E7: notes that the store has called a deadline past.
+    /// E7: records that the store has treated `deadline` as passed.
     pub fn told_passed(&mut self, deadline: Option<u64>) {
         let told = deadline.unwrap_or(0);
         self.coverage
@@ -530,7 +530,7 @@ impl World {
         self.durable_now = self.durable_now.max(told);
     }
 
-    /// E5: everything is as the model has it, now or at a snapshot.
+    /// E5: the contents match the model, either now or at a snapshot.
     pub fn check_all(&mut self, snapshot: Option<(&Snapshot, &State)>) -> Kept {
         let Some(found) = self.scan_all(snapshot.map(|(snapshot, _)| snapshot))? else {
             return Ok(());
@@ -557,7 +557,7 @@ impl World {
         Ok(())
     }
 
-    /// Notes what became of queued writes.
+    /// Records the results of completed queued writes.
     pub fn poll(&mut self) -> Kept {
         while let Some((_, ticket)) = self.queued.first()
             && ticket.is_done()
@@ -568,13 +568,13 @@ impl World {
         Ok(())
     }
 
-    /// Notes what a write was told.
+    /// Records the result of a write.
     pub fn note(&mut self, write: Write, told: Result<ringwood_lsm::SeqNo>) -> Kept {
         let synced = write.durability == ringwood_lsm::Durability::Synced;
         match &told {
             Ok(_) if synced => self.durable_now = self.db.as_ref().map_or(0, Db::now),
             Ok(_) => {}
-            // Refused, which needs no fault.
+            // These rejections can occur without a fault.
             Err(Error::Stalled | Error::Closed) => {}
             Err(Error::BatchTooLarge { .. }) => self.coverage.note("batches too large"),
             Err(error) => {
@@ -590,7 +590,7 @@ impl World {
     }
 }
 
-/// What of an operating system's errors is counted.
+/// Returns the coverage counter for an OS error code, if it has one.
 fn counted_as(code: i32) -> Option<&'static str> {
     const EIO: i32 = 5;
     const EACCES: i32 = 13;
@@ -610,7 +610,7 @@ pub fn scan(space: &Keyspace, options: &ReadOptions<'_>) -> Result<Found> {
     walk(space, ALL, options, true)
 }
 
-/// What an iterator shows of `bounds`, in order whichever way it goes.
+/// Returns the entries in `bounds` in ascending order, iterating in the given direction.
 pub fn walk(
     space: &Keyspace,
     bounds: (Bound<&[u8]>, Bound<&[u8]>),
