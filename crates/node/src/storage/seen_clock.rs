@@ -292,9 +292,9 @@ impl KnownClocks {
     ///
     /// An in-sync replica has seen all dots of its previous incarnation. A joining or rebuilding
     /// replica has not, because its disk may have been rolled back or emptied.
-    pub(super) fn with_incarnation(&self, incarnation: Incarnation, is_whole: bool) -> Self {
+    pub(super) fn with_incarnation(&self, incarnation: Incarnation, is_in_sync: bool) -> Self {
         let (mut seen, mut maybe_stored) = (self.clocks.seen().clone(), self.maybe_stored.clone());
-        if !is_whole {
+        if !is_in_sync {
             let ended = self.clocks.incarnation();
             maybe_stored.merge(&seen.of(ended));
             seen.forget(ended);

@@ -292,10 +292,10 @@ impl VersionAllocator {
         db: &Db,
         partition: PartitionId,
         state: &mut PartitionState,
-        (incarnation, is_whole): (Incarnation, bool),
+        (incarnation, is_in_sync): (Incarnation, bool),
     ) -> ringwood_lsm::Result<()> {
         state.seen.refresh(state.last);
-        let known = state.seen.known().with_incarnation(incarnation, is_whole);
+        let known = state.seen.known().with_incarnation(incarnation, is_in_sync);
         let mut batch = Batch::new().allow_on_full_disk();
         // Normally zero. A caller with an outdated view may name an incarnation that has ended;
         // continuing from its last counter ensures that no dot is reused.

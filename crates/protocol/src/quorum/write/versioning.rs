@@ -69,25 +69,25 @@ impl Write {
     /// healthy replica in table order. All coordinators then re-version on the same replica, which
     /// guarantees that one of several competing writes finishes.
     fn next_minter(&self) -> Option<usize> {
-        let standing = &self.request.targets;
-        let left = |all: Members| all.and(standing.reachable).without(self.tried);
+        let targets = &self.request.targets;
+        let left = |all: Members| all.and(targets.reachable).without(self.tried);
         if let Some(minter) = self.minter {
-            let index = standing.replicas.index(minter);
-            return index.filter(|&index| left(standing.replicas.old()).contains(index));
+            let index = targets.replicas.index(minter);
+            return index.filter(|&index| left(targets.replicas.old()).contains(index));
         }
-        let in_sync = left(standing.replicas.minting());
+        let in_sync = left(targets.replicas.minting());
         let first =
             self.rounds == 0 && !self.may_exist() || self.planted.has(Plant::SecondMintingAnywhere);
-        let me = standing.replicas.index(self.request.me);
+        let me = targets.replicas.index(self.request.me);
         if self.planted.has(Plant::RebuildingMints) {
-            return left(standing.replicas.old()).iter().last();
+            return left(targets.replicas.old()).iter().last();
         }
-        let own = me.filter(|&index| first && in_sync.and(standing.healthy).contains(index));
-        own.or_else(|| in_sync.and(standing.healthy).iter().next())
+        let own = me.filter(|&index| first && in_sync.and(targets.healthy).contains(index));
+        own.or_else(|| in_sync.and(targets.healthy).iter().next())
             .or_else(|| in_sync.iter().next())
             .or_else(|| match self.request.conflict {
                 // A rebuilding replica may mint, because siblings are not ordered by its clock.
-                Conflict::Siblings => left(standing.replicas.old()).iter().next(),
+                Conflict::Siblings => left(targets.replicas.old()).iter().next(),
                 Conflict::LastWriteWins => None,
             })
     }
