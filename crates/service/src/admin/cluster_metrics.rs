@@ -89,7 +89,12 @@ fn render_hints(summary: &ClusterReply, page: &mut Page) {
 }
 
 fn render_anti_entropy(snapshot: &ClusterSnapshot, summary: &ClusterReply, page: &mut Page) {
-    page.single("ringwood_cluster_keys_disputed", "gauge", "Keys on which scrubs found replicas to differ, with no way to determine the correct version.", summary.keys_disputed);
+    page.single(
+        "ringwood_cluster_keys_disputed",
+        "gauge",
+        "Keys on which scrubs found replicas to differ, with no way to determine the correct version.",
+        summary.keys_disputed,
+    );
     page.single(
         "ringwood_cluster_keys_repaired_total",
         "counter",

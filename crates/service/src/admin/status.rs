@@ -95,7 +95,12 @@ impl<'a> Status<'a> {
             backend.admission.in_flight(),
         );
         backend.replication.render(page);
-        page.single("ringwood_cluster_clock_ahead_milliseconds", "gauge", "How far this node's clock is ahead of most other nodes. Above 500, other replicas assign the versions of writes.", backend.node.clock_lead().as_millis());
+        page.single(
+            "ringwood_cluster_clock_ahead_milliseconds",
+            "gauge",
+            "How far this node's clock is ahead of most other nodes. Above 500, other replicas assign the versions of writes.",
+            backend.node.clock_lead().as_millis(),
+        );
         page.single(
             "ringwood_cluster_clock_behind_milliseconds",
             "gauge",

@@ -456,7 +456,7 @@ mod tests {
         };
         assert_eq!(export.write(b"p/a/b", b"1").unwrap(), None);
         assert_eq!(fs::read(directory.path().join("a/b")).unwrap(), b"1");
-        for classify_error in [
+        for key in [
             &b"p/../x"[..],
             b"p//x",
             b"p/link/x",
@@ -465,10 +465,7 @@ mod tests {
             b"p/a/b/c",
             b"p/",
         ] {
-            assert!(
-                export.write(classify_error, b"2").unwrap().is_some(),
-                "{classify_error:?}"
-            );
+            assert!(export.write(key, b"2").unwrap().is_some(), "{key:?}");
         }
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
         assert_eq!(fs::read(directory.path().join("a/b")).unwrap(), b"1");

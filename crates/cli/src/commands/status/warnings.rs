@@ -170,13 +170,13 @@ fn long_gap(now: &Reading) -> Option<Warning> {
 
 /// Reports a forward jump of the clock that the store is ignoring.
 fn clock_jumped(now: &Reading) -> Option<Warning> {
-    let clock_ahead = now.integer("ringwood_clock_held_back_milliseconds");
-    (clock_ahead > 0).then(|| Warning {
+    let ahead_ms = now.integer("ringwood_clock_held_back_milliseconds");
+    (ahead_ms > 0).then(|| Warning {
         severe: false,
         message: format!(
             "This machine's clock jumped ahead by {}. The store ignores the jump and expires no \
              keys because of it.",
-            human::duration(Duration::from_millis(clock_ahead))
+            human::duration(Duration::from_millis(ahead_ms))
         ),
         action: "Correct the clock. If the new time is correct, restart the server to accept it."
             .to_owned(),
@@ -184,13 +184,13 @@ fn clock_jumped(now: &Reading) -> Option<Warning> {
 }
 
 fn clock_set_back(now: &Reading) -> Option<Warning> {
-    let clock_behind = now.integer("ringwood_clock_behind_milliseconds");
-    (clock_behind > CLOCK_OFF_MS).then(|| Warning {
+    let behind_ms = now.integer("ringwood_clock_behind_milliseconds");
+    (behind_ms > CLOCK_OFF_MS).then(|| Warning {
         severe: false,
         message: format!(
             "This machine's clock is {} behind the store's time. No keys expire until the clock \
              catches up.",
-            human::duration(Duration::from_millis(clock_behind))
+            human::duration(Duration::from_millis(behind_ms))
         ),
         action: format!(
             "Correct the clock. If it is correct and was wrong earlier, stop the server and run \
@@ -201,13 +201,13 @@ fn clock_set_back(now: &Reading) -> Option<Warning> {
 }
 
 fn clock_behind(now: &Reading) -> Option<Warning> {
-    let clock_behind = now.integer("ringwood_cluster_clock_behind_milliseconds");
-    (clock_behind > CLOCK_OFF_MS).then(|| Warning {
+    let behind_ms = now.integer("ringwood_cluster_clock_behind_milliseconds");
+    (behind_ms > CLOCK_OFF_MS).then(|| Warning {
         severe: false,
         message: format!(
             "This node's clock is {} behind most peers, so it keeps keys that have expired on \
              other nodes.",
-            human::duration(Duration::from_millis(clock_behind))
+            human::duration(Duration::from_millis(behind_ms))
         ),
         action: "Correct this machine's clock and keep it synchronized with NTP.".to_owned(),
     })

@@ -60,7 +60,7 @@ pub(super) async fn scrub(
     loop {
         let (to, request, scrub) = match step.await.map_err(|_| Failure::Void)?? {
             ScrubStep::Request(to, request, scrub) => (to, request, scrub),
-            ScrubStep::Done(audited) => return Ok(audited),
+            ScrubStep::Done(outcome) => return Ok(outcome),
         };
         let response = peers
             .call(to, &request, Instant::now() + TRANSFER_TIMEOUT)
