@@ -125,11 +125,15 @@ impl Cluster {
                 command,
                 until,
             } => (cx.outbox.proposals).add(now, command, Purpose::Client(tag), until),
-            Input::ProposeRequested { ask, from, propose } => {
-                self.on_propose_request(now, ask, from, propose);
+            Input::ProposeRequested {
+                call_id,
+                from,
+                propose,
+            } => {
+                self.on_propose_request(now, call_id, from, propose);
             }
-            Input::JoinRequested { ask, join } => {
-                admission::on_join_request(cx, &self.registration, now, ask, join);
+            Input::JoinRequested { call_id, join } => {
+                admission::on_join_request(cx, &self.registration, now, call_id, join);
             }
             Input::ProposeReplied { number, answer } => {
                 self.on_propose_response(now, number, answer)
@@ -274,7 +278,7 @@ impl Cluster {
             metadata::Effect::Write { number, ticket } => cx.await_log_write(number, ticket),
             metadata::Effect::View(view) => self.on_topology(now, view),
             metadata::Effect::Decided(id, decided) => match (self.forwarded.remove(&id), decided) {
-                (Some(ask), decided) => {
+                (Some(call_id), decided) => {
                     let answer = match decided {
                         ProposalResult::Outcome(outcome) => ProposeResponse::Committed(outcome),
                         ProposalResult::NotLeader => {
@@ -282,7 +286,7 @@ impl Cluster {
                         }
                         ProposalResult::Unknown => ProposeResponse::Unknown,
                     };
-                    cx.outbox.push(Effect::ReplyToPropose { ask, answer });
+                    cx.outbox.push(Effect::ReplyToPropose { call_id, answer });
                 }
                 (None, ProposalResult::Outcome(outcome)) => self.on_committed(now, id, outcome),
                 (None, ProposalResult::NotLeader | ProposalResult::Unknown) => {
@@ -366,7 +370,7 @@ impl Cluster {
     fn on_propose_request(
         &mut self,
         now: Time,
-        ask: u64,
+        call_id: u64,
         from: NodeId,
         ProposeRequest(request): ProposeRequest,
     ) {
@@ -374,12 +378,12 @@ impl Cluster {
         // A peer may propose only under its own id.
         if request.id.proposer != from {
             let answer = ProposeResponse::NotLeader(None);
-            return cx.outbox.push(Effect::ReplyToPropose { ask, answer });
+            return cx.outbox.push(Effect::ReplyToPropose { call_id, answer });
         }
         // A retry replaces the earlier request, for which the peer has stopped waiting.
-        if let Some(ask) = self.forwarded.insert(request.id, ask) {
+        if let Some(call_id) = self.forwarded.insert(request.id, call_id) {
             let answer = ProposeResponse::Unknown;
-            cx.outbox.push(Effect::ReplyToPropose { ask, answer });
+            cx.outbox.push(Effect::ReplyToPropose { call_id, answer });
         }
         cx.metadata.handle(now, metadata::Input::Propose(request));
     }
@@ -492,11 +496,12 @@ impl Cluster {
                 Ok(_) => registration::on_accepted(cx, now),
                 Err(refused) => self.registration.on_refused(cx, refused),
             },
-            (Some(Purpose::Admit(ask, newcomer)), outcome) => {
-                admission::on_admitted(cx, ask, newcomer, outcome);
+            (Some(Purpose::Admit(call_id, newcomer)), outcome) => {
+                admission::on_admitted(cx, call_id, newcomer, outcome);
             }
-            (Some(Purpose::Readmit(ask, member)), outcome) => {
-                self.admission.on_readmitted(cx, ask, member, Some(outcome));
+            (Some(Purpose::Readmit(call_id, member)), outcome) => {
+                self.admission
+                    .on_readmitted(cx, call_id, member, Some(outcome));
             }
             (Some(Purpose::Internal), Err(refused)) => {
                 tracing::debug!(%refused, "an internal command was refused; reevaluating");
@@ -510,8 +515,12 @@ impl Cluster {
         let cx = &mut self.cx;
         match purpose {
             Purpose::Client(tag) => cx.outbox.push(Effect::ProposalEnded { tag, outcome: None }),
-            Purpose::Admit(ask, _) => cx.outbox.reply_to_join(ask, JoinResponse::RetryLater),
-            Purpose::Readmit(ask, member) => self.admission.on_readmitted(cx, ask, member, None),
+            Purpose::Admit(call_id, _) => {
+                cx.outbox.reply_to_join(call_id, JoinResponse::RetryLater)
+            }
+            Purpose::Readmit(call_id, member) => {
+                self.admission.on_readmitted(cx, call_id, member, None)
+            }
             Purpose::Register | Purpose::Confirm | Purpose::Internal => {}
         }
     }

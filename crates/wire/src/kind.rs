@@ -65,12 +65,12 @@ kinds! {
     35 Proposed, Requests, since 1: "The outcome of a forwarded command.";
     36 Join => Joined, Requests, since 1: "A node's request to join the cluster.";
     37 Joined, Requests, since 1: "The bootstrap state for a new member, or the reason why it was not admitted.";
-    38 Word => WordSaid, Background, since 1: "A request for a replica's status in some partitions.";
-    39 WordSaid, Background, since 1: "A replica's applied epoch, seen-clock and purged clock for those partitions.";
+    38 StatusRequest => StatusResponse, Background, since 1: "A request for a replica's status in some partitions.";
+    39 StatusResponse, Background, since 1: "A replica's applied epoch, seen-clock and purged clock for those partitions.";
     42 HandOver => HandedOver, Bulk, since 1: "Hinted handoff: writes that a replica missed.";
     43 HandedOver, Bulk, since 1: "The hints that the replica has stored.";
-    44 Inquiry => Testimony, Bulk, since 1: "A scrub request.";
-    45 Testimony, Bulk, since 1: "A scrub response: Merkle tree hashes or versions.";
+    44 ScrubRequest => ScrubResponse, Bulk, since 1: "A scrub request.";
+    45 ScrubResponse, Bulk, since 1: "A scrub response: Merkle tree hashes or versions.";
     48 Pull => Pulled, Bulk, since 2: "An anti-entropy request for one page of a partition.";
     49 Pulled, Bulk, since 2: "One page of a partition.";
     50 AskReport => Report, Background, since 2: "A request for a node's report.";
@@ -306,12 +306,12 @@ mod tests {
         35 Proposed Requests 1
         36 Join Requests 1
         37 Joined Requests 1
-        38 Word Background 1
-        39 WordSaid Background 1
+        38 StatusRequest Background 1
+        39 StatusResponse Background 1
         42 HandOver Bulk 1
         43 HandedOver Bulk 1
-        44 Inquiry Bulk 1
-        45 Testimony Bulk 1
+        44 ScrubRequest Bulk 1
+        45 ScrubResponse Bulk 1
         48 Pull Bulk 2
         49 Pulled Bulk 2
         50 AskReport Background 2

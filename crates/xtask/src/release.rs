@@ -17,7 +17,14 @@ const PUBLIC_LIBRARIES: [&str; 2] = ["ringwood-env", "ringwood-lsm"];
 /// Unpacks the sources of a commit below the target directory, unless they are there already.
 fn sources(root: &Path, commit: &str) -> Result<PathBuf> {
     let releases = cargo::target_directory(root)?.join("releases");
-    let directory = releases.join(commit);
+    // Cache by hash, because a branch name moves.
+    let mut git = Command::new("git");
+    let hash = process::stdout(
+        git.args(["rev-parse", "--verify", commit])
+            .current_dir(root),
+    )
+    .with_context(|| format!("commit {commit} is needed; is this a shallow clone?"))?;
+    let directory = releases.join(hash.trim());
     if !directory.exists() {
         fs::create_dir_all(&releases)?;
         // Rename at the end, so that an interrupted run leaves no partial tree.
@@ -25,8 +32,7 @@ fn sources(root: &Path, commit: &str) -> Result<PathBuf> {
         let archive = partial.path().join("sources.tar");
         let mut git = Command::new("git");
         git.args(["archive", "--prefix=sources/", commit, "--output"]);
-        process::run(git.arg(&archive).current_dir(root))
-            .with_context(|| format!("commit {commit} is needed; is this a shallow clone?"))?;
+        process::run(git.arg(&archive).current_dir(root))?;
         let mut tar = Command::new("tar");
         process::run(tar.arg("-xf").arg(&archive).current_dir(partial.path()))?;
         fs::rename(partial.path().join("sources"), &directory)?;

@@ -33,7 +33,7 @@ pub(super) struct Admission {
 #[derive(Debug)]
 struct Readmission {
     /// The number of the join request.
-    ask: u64,
+    call_id: u64,
     member: NodeId,
     boot_id: u64,
     deadline: Time,
@@ -53,7 +53,7 @@ impl Admission {
         response: Option<JoinResponse>,
         is_leader: bool,
     ) {
-        let (ask, member, newcomer) = (probe.ask, probe.member, &probe.newcomer);
+        let (call_id, member, newcomer) = (probe.call_id, probe.member, &probe.newcomer);
         let is_same_id = newcomer.id == member;
         let is_same_address =
             (cx.member(member)).is_some_and(|known| known.peer_address == newcomer.peer_address);
@@ -61,22 +61,22 @@ impl Admission {
             Some(response) if !is_same_id || matches!(response, JoinResponse::MemberRunning(_)) => {
                 return cx
                     .outbox
-                    .reply_to_join(ask, JoinResponse::MemberRunning(member));
+                    .reply_to_join(call_id, JoinResponse::MemberRunning(member));
             }
             // A member that sent the request from this address would also answer the probe. Either
             // the request is an old one, or the member will retry.
             None if is_same_id && is_same_address => {
-                return cx.outbox.reply_to_join(ask, JoinResponse::RetryLater);
+                return cx.outbox.reply_to_join(call_id, JoinResponse::RetryLater);
             }
             _ => {}
         }
         if let Some(at) = (self.readmissions.iter()).position(|one| one.member == member) {
             let earlier = self.readmissions.remove(at);
             cx.outbox
-                .reply_to_join(earlier.ask, JoinResponse::RetryLater);
+                .reply_to_join(earlier.call_id, JoinResponse::RetryLater);
         }
         self.readmissions.push(Readmission {
-            ask,
+            call_id,
             member,
             boot_id: newcomer.start,
             deadline: now.after(JOIN_TIMEOUT),
@@ -93,7 +93,7 @@ impl Admission {
         let is_over = |one: &mut Readmission| one.deadline <= now || !is_leader;
         for abandoned in self.readmissions.extract_if(.., is_over) {
             cx.outbox
-                .reply_to_join(abandoned.ask, JoinResponse::RetryLater);
+                .reply_to_join(abandoned.call_id, JoinResponse::RetryLater);
         }
         for one in &self.readmissions {
             // Raft refuses the removal if too few voters would remain. The member should then come
@@ -113,7 +113,7 @@ impl Admission {
                 partitions: None,
             };
             if !cx.outbox.proposals.contains(&command) {
-                let purpose = Purpose::Readmit(one.ask, one.member);
+                let purpose = Purpose::Readmit(one.call_id, one.member);
                 cx.outbox.proposals.add(now, command, purpose, one.deadline);
             }
         }
@@ -123,15 +123,17 @@ impl Admission {
     pub(super) fn on_readmitted(
         &mut self,
         cx: &mut Context,
-        ask: u64,
+        call_id: u64,
         member: NodeId,
         outcome: Option<Outcome>,
     ) {
         self.readmissions.retain(|one| one.member != member);
         match outcome {
-            Some(Ok(_)) => accept(cx, ask, member),
-            Some(Err(refused)) => cx.outbox.reply_to_join(ask, JoinResponse::Refused(refused)),
-            None => cx.outbox.reply_to_join(ask, JoinResponse::RetryLater),
+            Some(Ok(_)) => accept(cx, call_id, member),
+            Some(Err(refused)) => cx
+                .outbox
+                .reply_to_join(call_id, JoinResponse::Refused(refused)),
+            None => cx.outbox.reply_to_join(call_id, JoinResponse::RetryLater),
         }
     }
 }
@@ -141,7 +143,7 @@ pub(super) fn on_join_request(
     cx: &mut Context,
     registration: &Registration,
     now: Time,
-    ask: u64,
+    call_id: u64,
     JoinRequest(newcomer): JoinRequest,
 ) {
     let claims_this_node = match newcomer.id == cx.me {
@@ -153,14 +155,14 @@ pub(super) fn on_join_request(
     if claims_this_node {
         return cx
             .outbox
-            .reply_to_join(ask, JoinResponse::MemberRunning(cx.me));
+            .reply_to_join(call_id, JoinResponse::MemberRunning(cx.me));
     }
     if !registration.is_leader(cx) {
         let response = match cx.peers.leader(&cx.metadata) {
             Some((leader, address)) => JoinResponse::Redirect(leader, address),
             None => JoinResponse::RetryLater,
         };
-        return cx.outbox.reply_to_join(ask, response);
+        return cx.outbox.reply_to_join(call_id, response);
     }
     let node = newcomer.id;
     let record = cx.member(node);
@@ -169,31 +171,34 @@ pub(super) fn on_join_request(
             let command = Command::AddNode {
                 node: newcomer.clone(),
             };
-            let (purpose, until) = (Purpose::Admit(ask, newcomer), now.after(JOIN_TIMEOUT));
+            let (purpose, until) = (Purpose::Admit(call_id, newcomer), now.after(JOIN_TIMEOUT));
             cx.outbox.proposals.add(now, command, purpose, until);
         }
         Some((NodeState::Removed, _)) => {
             let refused = Refused::NodeRemoved { node };
-            cx.outbox.reply_to_join(ask, JoinResponse::Refused(refused));
+            cx.outbox
+                .reply_to_join(call_id, JoinResponse::Refused(refused));
         }
         // This boot was already admitted: the response was lost, or the request is a delayed one.
         // A node that was marked as permanently failed in the meantime reverses that itself.
         Some((NodeState::Joined | NodeState::Leaving | NodeState::PermanentlyFailed, true)) => {
-            accept(cx, ask, node);
+            accept(cx, call_id, node);
         }
-        Some(_) => probe(cx, ask, newcomer, node),
+        Some(_) => probe(cx, call_id, newcomer, node),
     }
 }
 
 /// Answers a new node with the outcome of the command that was to add it.
-pub(super) fn on_admitted(cx: &mut Context, ask: u64, newcomer: NewNode, outcome: Outcome) {
+pub(super) fn on_admitted(cx: &mut Context, call_id: u64, newcomer: NewNode, outcome: Outcome) {
     match outcome {
-        Ok(_) => accept(cx, ask, newcomer.id),
+        Ok(_) => accept(cx, call_id, newcomer.id),
         Err(Refused::NameTaken {
             by,
             same_address: true,
-        }) => probe(cx, ask, newcomer, by),
-        Err(refused) => cx.outbox.reply_to_join(ask, JoinResponse::Refused(refused)),
+        }) => probe(cx, call_id, newcomer, by),
+        Err(refused) => cx
+            .outbox
+            .reply_to_join(call_id, JoinResponse::Refused(refused)),
     }
 }
 
@@ -202,15 +207,15 @@ pub(super) fn on_admitted(cx: &mut Context, ask: u64, newcomer: NewNode, outcome
 /// A newcomer with the member's name and address is the same machine with an empty disk, or a
 /// duplicate. A newcomer with the member's id has a stale disk, has missed its join response, or
 /// sent the request long ago.
-fn probe(cx: &mut Context, ask: u64, newcomer: NewNode, member: NodeId) {
+fn probe(cx: &mut Context, call_id: u64, newcomer: NewNode, member: NodeId) {
     if member == cx.me {
         return cx
             .outbox
-            .reply_to_join(ask, JoinResponse::MemberRunning(member));
+            .reply_to_join(call_id, JoinResponse::MemberRunning(member));
     }
     let (to, join) = (member, JoinRequest(newcomer.clone()));
     let number = cx.outbox.start_rpc(PendingRpc::Probe(Probe {
-        ask,
+        call_id,
         newcomer,
         member,
     }));
@@ -218,9 +223,9 @@ fn probe(cx: &mut Context, ask: u64, newcomer: NewNode, member: NodeId) {
 }
 
 /// Sends an admitted node its bootstrap state.
-fn accept(cx: &mut Context, ask: u64, node: NodeId) {
+fn accept(cx: &mut Context, call_id: u64, node: NodeId) {
     let Some(topology) = cx.metadata.topology() else {
-        return cx.outbox.reply_to_join(ask, JoinResponse::RetryLater);
+        return cx.outbox.reply_to_join(call_id, JoinResponse::RetryLater);
     };
     let status = cx.metadata.status();
     let known = cx.health.detector.members().find(|one| one.node == node);
@@ -237,5 +242,5 @@ fn accept(cx: &mut Context, ask: u64, node: NodeId) {
         cursor_secret: *topology.cursor_secret(),
         members,
     };
-    (cx.outbox).reply_to_join(ask, JoinResponse::Accepted(Box::new(state)));
+    (cx.outbox).reply_to_join(call_id, JoinResponse::Accepted(Box::new(state)));
 }

@@ -72,7 +72,7 @@ pub enum Input {
     /// A peer forwards a command. Answered by [`Effect::ReplyToPropose`], or not at all.
     ProposeRequested {
         /// A number that is returned with the response.
-        ask: u64,
+        call_id: u64,
         /// The peer, which the caller must have authenticated.
         from: NodeId,
         /// The request.
@@ -81,7 +81,7 @@ pub enum Input {
     /// A node asks to join. Answered by [`Effect::ReplyToJoin`].
     JoinRequested {
         /// A number that is returned with the response.
-        ask: u64,
+        call_id: u64,
         /// The request.
         join: JoinRequest,
     },
@@ -235,14 +235,14 @@ pub enum Effect {
     /// Send the response to an [`Input::ProposeRequested`].
     ReplyToPropose {
         /// The number from the input.
-        ask: u64,
+        call_id: u64,
         /// The response.
         answer: ProposeResponse,
     },
     /// Send the response to an [`Input::JoinRequested`].
     ReplyToJoin {
         /// The number from the input.
-        ask: u64,
+        call_id: u64,
         /// The response.
         answer: JoinResponse,
     },

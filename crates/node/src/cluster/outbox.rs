@@ -71,7 +71,7 @@ pub(super) enum PendingRpc {
 #[derive(Debug)]
 pub(super) struct Probe {
     /// The number of the join request.
-    pub(super) ask: u64,
+    pub(super) call_id: u64,
     pub(super) newcomer: NewNode,
     pub(super) member: NodeId,
 }
@@ -174,7 +174,7 @@ impl Outbox {
         });
     }
 
-    pub(super) fn reply_to_join(&mut self, ask: u64, answer: JoinResponse) {
-        self.push(Effect::ReplyToJoin { ask, answer });
+    pub(super) fn reply_to_join(&mut self, call_id: u64, answer: JoinResponse) {
+        self.push(Effect::ReplyToJoin { call_id, answer });
     }
 }

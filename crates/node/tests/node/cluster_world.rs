@@ -238,11 +238,11 @@ impl World {
                 Effect::RequestStatus {
                     to,
                     number,
-                    request: ask,
+                    request,
                 } => {
                     let mut told = self
                         .node_of(to)
-                        .and_then(|node| node.streaming().status(&ask).ok());
+                        .and_then(|node| node.streaming().status(&request).ok());
                     let said = told.iter_mut().flat_map(|told| &mut told.statuses);
                     said.for_each(&self.on_word);
                     let comes = self.words_lost == 0;
@@ -290,13 +290,13 @@ impl World {
                     let gone = Input::CleanedUp { partition, applied };
                     self.packets.push((at, at, Packet::Came(gone)));
                 }
-                Effect::ReplyToPropose { ask, answer } => {
-                    let (to, number) = self.asks.remove(&ask).unwrap();
+                Effect::ReplyToPropose { call_id, answer } => {
+                    let (to, number) = self.asks.remove(&call_id).unwrap();
                     let packet = Packet::Proposed(number, answer);
                     self.packets.push((at, to, packet));
                 }
-                Effect::ReplyToJoin { ask, answer } => {
-                    let (to, number) = self.asks.remove(&ask).unwrap();
+                Effect::ReplyToJoin { call_id, answer } => {
+                    let (to, number) = self.asks.remove(&call_id).unwrap();
                     self.packets.push((at, to, Packet::Joined(number, answer)));
                 }
                 Effect::Write { number, ticket } => {
@@ -367,7 +367,7 @@ impl World {
 
     pub(crate) fn deliver(&mut self, from: usize, to: usize, packet: Packet) {
         let is_up = self.machines[to].up.is_some();
-        let ask = |world: &mut Self, number| {
+        let call_id = |world: &mut Self, number| {
             world.last_ask += 1;
             world.asks.insert(world.last_ask, (from, number));
             world.last_ask
@@ -382,12 +382,19 @@ impl World {
                 self.packets.push((to, from, Packet::Failed(number, true)));
             }
             Packet::Propose(node, number, propose) => {
-                let (ask, from) = (ask(self, number), node);
-                self.handle(to, Input::ProposeRequested { ask, from, propose });
+                let (call_id, from) = (call_id(self, number), node);
+                self.handle(
+                    to,
+                    Input::ProposeRequested {
+                        call_id,
+                        from,
+                        propose,
+                    },
+                );
             }
             Packet::Join(number, join) => {
-                let ask = ask(self, number);
-                self.handle(to, Input::JoinRequested { ask, join });
+                let call_id = call_id(self, number);
+                self.handle(to, Input::JoinRequested { call_id, join });
             }
             Packet::Proposed(number, answer) => {
                 let answer = Some(answer);

@@ -17,6 +17,7 @@
 
 mod anti_entropy;
 mod cluster_task;
+mod command;
 mod join;
 mod reports;
 mod rpc_handler;
@@ -36,7 +37,7 @@ use crate::peer::Peers;
 
 pub use join::{JoinError, Joining, MemberConfig};
 
-use cluster_task::ClusterCommand;
+use command::ClusterCommand;
 
 /// Interval between warnings while a member waits for its first topology.
 const TOPOLOGY_WARNING_INTERVAL: Duration = Duration::from_secs(30);

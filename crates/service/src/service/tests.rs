@@ -42,7 +42,7 @@ async fn put(service: &Service, context: &RequestContext<'_>) -> Result<()> {
         value: "value".into(),
         ..Put::default()
     };
-    let namespace = service.namespaces().resolve(None)?;
+    let namespace = service.namespaces().resolve(context, None)?;
     let written = service
         .kv()
         .put(context, namespace, put, WriteOptions::default());

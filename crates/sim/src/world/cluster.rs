@@ -177,14 +177,14 @@ impl World {
             Effect::RequestStatus {
                 to,
                 number,
-                request: ask,
+                request,
             } => {
                 let to = if to == me {
                     Some(at)
                 } else {
                     self.address(at, to)
                 };
-                self.inquire(at, to, About::Words(number), Question::Words(ask));
+                self.inquire(at, to, About::Words(number), Question::Words(request));
             }
             Effect::DeliverHints { number, queue } => {
                 match node.hints().next_page(node.now(), queue) {
@@ -225,10 +225,12 @@ impl World {
                 let applied = epoch.filter(|_| gone);
                 self.soon(at, Input::CleanedUp { partition, applied });
             }
-            Effect::ReplyToPropose { ask, answer } => {
-                self.reply(at, ask, Answer::Proposed(answer));
+            Effect::ReplyToPropose { call_id, answer } => {
+                self.reply(at, call_id, Answer::Proposed(answer));
             }
-            Effect::ReplyToJoin { ask, answer } => self.reply(at, ask, Answer::Joined(answer)),
+            Effect::ReplyToJoin { call_id, answer } => {
+                self.reply(at, call_id, Answer::Joined(answer))
+            }
             Effect::Write { number, ticket } => {
                 self.persist(at, ticket, Waiting::Cluster(number));
             }
@@ -349,37 +351,48 @@ impl World {
                 self.tell_cluster(at, Input::PeerAddress { node, address });
                 self.tell_cluster(at, Input::Received { from, message });
             }
-            Letter::Question(ask, question) => self.asked(at, ask, question),
+            Letter::Question(call_id, question) => self.asked(at, call_id, question),
             Letter::Answer(number, answer) => self.answered(number, Some(answer)),
         }
     }
 
-    fn asked(&mut self, at: usize, ask: u64, question: Question) {
+    fn asked(&mut self, at: usize, call_id: u64, question: Question) {
         let Some(node) = self.node(at) else {
             // The node is down, so the connection is refused.
             let back = self.now + self.delay();
-            return self.queue.push(back, Event::Unanswered { number: ask });
+            return self.queue.push(back, Event::Unanswered { number: call_id });
         };
         match question {
             Question::Propose(from, propose) => {
-                self.tell_cluster(at, Input::ProposeRequested { ask, from, propose });
+                self.tell_cluster(
+                    at,
+                    Input::ProposeRequested {
+                        call_id,
+                        from,
+                        propose,
+                    },
+                );
             }
-            Question::Join(join) => self.tell_cluster(at, Input::JoinRequested { ask, join }),
+            Question::Join(join) => self.tell_cluster(at, Input::JoinRequested { call_id, join }),
             Question::Pull(pull) => {
                 let pulled = node.streaming().pull(&pull);
                 #[cfg(feature = "plant")]
                 let pulled = self.planted_page(&node, &pull, pulled);
-                self.reply(at, ask, Answer::Pulled(pulled));
+                self.reply(at, call_id, Answer::Pulled(pulled));
             }
             Question::Inquiry(inquiry) => {
-                self.reply(at, ask, Answer::Testimony(node.scrub().respond(&inquiry)));
+                self.reply(
+                    at,
+                    call_id,
+                    Answer::Testimony(node.scrub().respond(&inquiry)),
+                );
             }
             Question::Words(words) => {
                 if let Some(words) = self.members[at].unless_faulty(node.streaming().status(&words))
                 {
                     self.note_said(at, &words);
                     self.aim_crash(Aim::CrashAfterWord, at);
-                    self.reply(at, ask, Answer::Words(words));
+                    self.reply(at, call_id, Answer::Words(words));
                 }
             }
             Question::HandOver(hints) => {
@@ -392,7 +405,7 @@ impl World {
                     let partition = hints.partition;
                     self.tell_cluster(at, Input::HintsReceived { partition, is_gap });
                 }
-                self.reply(at, ask, Answer::HandedOver(taken));
+                self.reply(at, call_id, Answer::HandedOver(taken));
             }
         }
     }

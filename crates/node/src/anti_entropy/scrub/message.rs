@@ -114,6 +114,6 @@ encoded_variants!(Reply {
 
 impl RpcRequest for ScrubRequest {
     type Answer = ScrubResponse;
-    const KIND: Kind = Kind::Inquiry;
-    const ANSWER: Kind = Kind::Testimony;
+    const KIND: Kind = Kind::ScrubRequest;
+    const ANSWER: Kind = Kind::ScrubResponse;
 }

@@ -90,8 +90,8 @@ encoded_fields!(ReplicaStatus {
 
 impl RpcRequest for StatusRequest {
     type Answer = StatusResponse;
-    const KIND: Kind = Kind::Word;
-    const ANSWER: Kind = Kind::WordSaid;
+    const KIND: Kind = Kind::StatusRequest;
+    const ANSWER: Kind = Kind::StatusResponse;
 }
 
 impl Streaming<'_> {

@@ -43,7 +43,8 @@ impl<'a> Call<'a> {
     /// Looks up the namespace in the path, or the default namespace.
     pub(super) fn namespace(&self) -> Result<Arc<Namespace>> {
         let name = self.namespace_name()?;
-        Ok(self.app.service.namespaces().resolve(name.as_deref())?)
+        let namespaces = self.app.service.namespaces();
+        Ok(namespaces.resolve(&self.context, name.as_deref())?)
     }
 
     pub(super) fn key(&mut self) -> Result<Cow<'a, [u8]>> {

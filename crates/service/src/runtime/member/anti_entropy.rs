@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use super::cluster_task::ClusterCommand;
+use super::command::ClusterCommand;
 use crate::peer::Peers;
 
 /// Target size of one page of a partition stream, in bytes.
@@ -33,9 +33,9 @@ pub(super) async fn next_page(
     source: Source,
     path: Path,
 ) -> Result<Page, Failure> {
-    let asking = node.clone();
+    let local = node.clone();
     let next = move || {
-        asking
+        local
             .streaming()
             .next_pull(partition, source.incarnation, path, PAGE_LEN)
     };
@@ -76,22 +76,22 @@ pub(super) async fn deliver_hints(
     node: Node,
     peers: &Peers,
     commands: &mpsc::UnboundedSender<ClusterCommand>,
-    pile: HintQueue,
+    queue: HintQueue,
 ) -> Result<HandoffResult, HandoffResult> {
     let from = node.clone();
-    let next = spawn_blocking(move || from.hints().next_page(from.now(), pile));
-    let handing = next.await.map_err(|_| HandoffResult::NotNow)??;
-    let (to, question) = (handing.target(), handing.request());
+    let next = spawn_blocking(move || from.hints().next_page(from.now(), queue));
+    let page = next.await.map_err(|_| HandoffResult::NotNow)??;
+    let (to, delivery) = (page.target(), page.request());
     let answer = match to == node.identity().node {
-        true => apply_hints(&node, commands, question).await,
+        true => apply_hints(&node, commands, delivery).await,
         false => {
             let deadline = Instant::now() + TRANSFER_TIMEOUT;
-            peers.call(to, &question, deadline).await.ok()
+            peers.call(to, &delivery, deadline).await.ok()
         }
     };
     let answer = answer.ok_or(HandoffResult::NotNow)?;
-    let handed = spawn_blocking(move || node.hints().acknowledge(&handing, answer));
-    handed.await.map_err(|_| HandoffResult::NotNow)
+    let result = spawn_blocking(move || node.hints().acknowledge(&page, answer));
+    result.await.map_err(|_| HandoffResult::NotNow)
 }
 
 /// Applies hints that were delivered to this node. Returns `None` after a panic, which has already

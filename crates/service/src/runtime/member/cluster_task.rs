@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use ringwood_node::{
     Cluster, ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, JoinResponse,
-    NodeReport, PartitionKey, ProposeResponse, StableClocks, StatusRequest, StopReason,
+    PartitionKey, ProposeResponse, StableClocks, StatusRequest, StopReason,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::raft;
 use ringwood_protocol::streaming::Source;
-use ringwood_protocol::topology::{Command, Outcome};
+use ringwood_protocol::topology::Outcome;
 use ringwood_types::{NodeId, PartitionId};
 use ringwood_wire::{Encoded, Kind, RpcRequest};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -25,29 +25,12 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
 use super::anti_entropy::{deliver_hints, next_page, scrub};
+use super::command::ClusterCommand;
 use super::topology_applier::TopologyApplier;
 use crate::peer::Peers;
 
 /// Timeout of a control-plane RPC.
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A message to the cluster task.
-pub(super) enum ClusterCommand {
-    Input(Input),
-    ForwardedProposal(
-        NodeId,
-        ringwood_node::ProposeRequest,
-        oneshot::Sender<ProposeResponse>,
-    ),
-    JoinRequest(ringwood_node::JoinRequest, oneshot::Sender<JoinResponse>),
-    Propose {
-        command: Command,
-        within: Duration,
-        answer: oneshot::Sender<Option<Outcome>>,
-    },
-    ReportRequest(oneshot::Sender<NodeReport>),
-    Inspect(Box<dyn FnOnce(&Cluster) + Send>),
-}
 
 /// The state of the cluster task.
 pub(super) struct ClusterTask {
@@ -110,18 +93,18 @@ impl ClusterTask {
         let input = match command {
             ClusterCommand::Input(input) => input,
             ClusterCommand::ForwardedProposal(from, propose, answer) => {
-                let request = self.waiting.next();
-                self.waiting.proposed.insert(request, answer);
+                let call_id = self.waiting.next();
+                self.waiting.proposed.insert(call_id, answer);
                 Input::ProposeRequested {
-                    ask: request,
+                    call_id,
                     from,
                     propose,
                 }
             }
             ClusterCommand::JoinRequest(join, answer) => {
-                let request = self.waiting.next();
-                self.waiting.joined.insert(request, answer);
-                Input::JoinRequested { ask: request, join }
+                let call_id = self.waiting.next();
+                self.waiting.joined.insert(call_id, answer);
+                Input::JoinRequested { call_id, join }
             }
             ClusterCommand::Propose {
                 command,
@@ -169,23 +152,17 @@ impl ClusterTask {
                     });
                 }
                 // Send errors are ignored here and below: the caller may have stopped waiting.
-                Effect::ReplyToPropose {
-                    ask: request,
-                    answer,
-                } => {
-                    let asked = self.waiting.proposed.remove(&request);
-                    let _ = asked.map(|asked| asked.send(answer));
+                Effect::ReplyToPropose { call_id, answer } => {
+                    let caller = self.waiting.proposed.remove(&call_id);
+                    let _ = caller.map(|caller| caller.send(answer));
                 }
-                Effect::ReplyToJoin {
-                    ask: request,
-                    answer,
-                } => {
-                    let asked = self.waiting.joined.remove(&request);
-                    let _ = asked.map(|asked| asked.send(answer));
+                Effect::ReplyToJoin { call_id, answer } => {
+                    let caller = self.waiting.joined.remove(&call_id);
+                    let _ = caller.map(|caller| caller.send(answer));
                 }
                 Effect::ProposalEnded { tag, outcome } => {
-                    let asked = self.waiting.decided.remove(&tag);
-                    let _ = asked.map(|asked| asked.send(outcome));
+                    let caller = self.waiting.decided.remove(&tag);
+                    let _ = caller.map(|caller| caller.send(outcome));
                 }
                 Effect::PullChunk {
                     partition,
@@ -198,7 +175,7 @@ impl ClusterTask {
                     number,
                     request,
                 } => self.request_status(to, number, request),
-                Effect::DeliverHints { number, queue } => self.hand_over(number, queue),
+                Effect::DeliverHints { number, queue } => self.start_hint_delivery(number, queue),
                 Effect::Scrub { partition, after } => self.scrub(partition, after),
                 Effect::Purge {
                     partition,
@@ -288,15 +265,15 @@ impl ClusterTask {
         });
     }
 
-    fn hand_over(&self, number: u64, queue: HintQueue) {
+    fn start_hint_delivery(&self, number: u64, queue: HintQueue) {
         let (node, peers) = (self.applier.node.clone(), Arc::clone(&self.peers));
         let sender = self.sender.clone();
         tokio::spawn(async move {
-            let handed = deliver_hints(node, &peers, &sender, queue).await;
-            let handed = handed.unwrap_or_else(|handed| handed);
+            let result = deliver_hints(node, &peers, &sender, queue).await;
+            let result = result.unwrap_or_else(|result| result);
             let _ = sender.send(ClusterCommand::Input(Input::HintsDelivered {
                 number,
-                result: handed,
+                result,
             }));
         });
     }

@@ -25,7 +25,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Member;
-use super::cluster_task::{ClusterCommand, ClusterTask, PendingReplies};
+use super::cluster_task::{ClusterTask, PendingReplies};
+use super::command::ClusterCommand;
 use super::rpc_handler::MemberRpcHandler;
 use super::topology_applier::TopologyApplier;
 use crate::auth::ExposedPort;

@@ -15,7 +15,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::anti_entropy::apply_hints;
-use super::cluster_task::ClusterCommand;
+use super::command::ClusterCommand;
 use crate::peer::RpcHandler;
 use crate::runtime::replication::ReplicationDriver;
 
@@ -83,11 +83,11 @@ impl RpcHandler for MemberRpcHandler {
                 let pulled = spawn_blocking(move || node.streaming().pull(&pull)).await;
                 Some(pulled.ok()?.to_vec())
             }
-            Kind::Inquiry => {
-                let inquiry = ScrubRequest::decode(&payload).ok()?;
+            Kind::ScrubRequest => {
+                let request = ScrubRequest::decode(&payload).ok()?;
                 let node = self.node.clone();
-                let testimony = spawn_blocking(move || node.scrub().respond(&inquiry)).await;
-                Some(testimony.ok()?.to_vec())
+                let response = spawn_blocking(move || node.scrub().respond(&request)).await;
+                Some(response.ok()?.to_vec())
             }
             Kind::HandOver => {
                 let hints = HintDelivery::decode(&payload).ok()?;
@@ -105,11 +105,11 @@ impl RpcHandler for MemberRpcHandler {
                         .to_vec(),
                 )
             }
-            Kind::Word => {
+            Kind::StatusRequest => {
                 let ask = StatusRequest::decode(&payload).ok()?;
                 let node = self.node.clone();
-                let words = spawn_blocking(move || node.streaming().status(&ask)).await;
-                Some(words.ok()?.ok()?.to_vec())
+                let statuses = spawn_blocking(move || node.streaming().status(&ask)).await;
+                Some(statuses.ok()?.ok()?.to_vec())
             }
             _ => None,
         }

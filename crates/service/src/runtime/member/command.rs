@@ -1,0 +1,24 @@
+//! The messages that other tasks send to the cluster task, with the channels for its replies.
+
+use std::time::Duration;
+
+use ringwood_node::{
+    Cluster, ClusterInput, JoinRequest, JoinResponse, NodeReport, ProposeRequest, ProposeResponse,
+};
+use ringwood_protocol::topology::{Command, Outcome};
+use ringwood_types::NodeId;
+use tokio::sync::oneshot;
+
+/// A message to the cluster task.
+pub(super) enum ClusterCommand {
+    Input(ClusterInput),
+    ForwardedProposal(NodeId, ProposeRequest, oneshot::Sender<ProposeResponse>),
+    JoinRequest(JoinRequest, oneshot::Sender<JoinResponse>),
+    Propose {
+        command: Command,
+        within: Duration,
+        answer: oneshot::Sender<Option<Outcome>>,
+    },
+    ReportRequest(oneshot::Sender<NodeReport>),
+    Inspect(Box<dyn FnOnce(&Cluster) + Send>),
+}
