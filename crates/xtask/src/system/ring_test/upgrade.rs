@@ -23,7 +23,7 @@ const CLIENTS: u64 = 4;
 /// `cargo xtask upgrade-test`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// The commit to upgrade from. Give a hash, not a branch: the build is cached under this name.
+    /// The commit to upgrade from.
     #[arg(long, default_value = release::LATEST)]
     from: String,
     /// Use this binary as the old release instead of building the commit.
