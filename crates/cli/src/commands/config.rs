@@ -25,7 +25,7 @@ impl Command {
     /// Prints the configuration.
     ///
     /// # Errors
-    /// [`ConfigError`], or if stdout cannot be written.
+    /// [`ConfigError`](crate::config::ConfigError), or if stdout cannot be written.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
         let Self::Show { sources, origin } = self;
         let loaded = sources.load()?;

@@ -1,8 +1,9 @@
 //! The data directories of a cluster that an earlier release wrote open whole in this build.
 //!
-//! `fixtures/make-cluster.sh` wrote `cluster-0.2.0.tar.gz` with commit 5729277. Node `n3` stopped
-//! first and missed the last three writes, `n2` was killed, and `n1` stopped cleanly. The fixture
-//! therefore holds tables, value logs, an unflushed write-ahead log, hints and the metadata log.
+//! `fixtures/make-cluster.sh` wrote the fixture with release 0.2.0 (commit 5729277). Node `n3`
+//! stopped first and missed the last three writes, `n2` was killed, and `n1` stopped cleanly. The
+//! fixture therefore holds tables, value logs, an unflushed write-ahead log, hints and the metadata
+//! log.
 
 use std::path::Path;
 use std::process::Command;

@@ -22,8 +22,6 @@ const VAGUE_WORDS: [&str; 9] = [
 ];
 /// The most vague words per 1,000 words in the module headers of a crate, and in the manual.
 const VAGUE_RATE_MAX: usize = 4;
-/// Crates that are not shipped. Their headers are exempt from the limit on vague words.
-const TOOLS: [&str; 2] = ["sim", "xtask"];
 
 pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -42,11 +40,9 @@ pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
             let advice = format!("has {files} files; group them in folders of at most {FILES_MAX}");
             findings.push(Finding::error(place, advice));
         }
-        if !TOOLS.contains(&name) {
-            let lines = sources.values().flat_map(|text| text.lines());
-            let headers = lines.filter_map(|line| line.strip_prefix("//!"));
-            findings.extend(vagueness(&format!("headers of crates/{name}"), headers));
-        }
+        let lines = sources.values().flat_map(|text| text.lines());
+        let headers = lines.filter_map(|line| line.strip_prefix("//!"));
+        findings.extend(vagueness(&format!("headers of crates/{name}"), headers));
     }
     let pages = tree.files.iter().filter(|(path, _)| is_manual_page(path));
     findings.extend(vagueness("the manual", pages.map(|(_, text)| &**text)));
