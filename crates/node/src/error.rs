@@ -328,6 +328,7 @@ impl fmt::Display for QuorumError {
             QuorumFailure::Write(write::WriteFailure::TooFewAnswered) => {
                 write!(f, "only {answered} of {of} replicas confirmed the write")?;
             }
+            QuorumFailure::Write(why @ write::WriteFailure::NobodyMints) => write!(f, "{why}")?,
             QuorumFailure::Read(why) => write!(f, "{why}; {answered} of {of} replicas answered")?,
             QuorumFailure::Write(why) => {
                 write!(f, "{why}; {answered} of {of} replicas confirmed the write")?;

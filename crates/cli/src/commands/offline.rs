@@ -395,9 +395,9 @@ impl Recover {
         let (name, others) = (survivor.name().to_owned(), survivor.others().join(", "));
         let (partitions, whole) = survivor.partitions();
         let cost = format!(
-            "{name} becomes the only node of a new cluster, with the {whole} of {partitions} \
-             partitions that are complete on its disk. Data that only other nodes held is lost, \
-             including acknowledged writes. Never start these nodes with their old data \
+            "{name} would become the only node of a new cluster, with the {whole} of {partitions} \
+             partitions that are complete on its disk. Data that only other nodes held would be \
+             lost, including acknowledged writes. Never start these nodes with their old data \
              directories again: {others}"
         );
         if !self.yes
@@ -452,7 +452,7 @@ impl Vouch {
         };
         let done = json!({ "status": status, "node": name });
         output::show(format, &done, |_| {
-            vec![vec![status.into(), format!("start {name} as before")]]
+            vec![vec![format!("{status}; start {name} as before")]]
         })?;
         Ok(Outcome::Done)
     }

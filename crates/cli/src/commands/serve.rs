@@ -133,10 +133,7 @@ fn serve(config: Config, format: Format, hints: bool) -> Result<Outcome> {
         let stop = interrupt::shutdown_signal()?;
         tokio::pin!(stop);
         let listen = config.server.listen;
-        let bind_error = |error| {
-            anyhow!("{error}; choose another address with --listen")
-                .context(format!("cannot serve on {listen}"))
-        };
+        let bind_error = |error| anyhow!("{error}; choose another address with --listen");
         // Bind first: a node that cannot serve clients must not join a cluster.
         let door = BoundListener::open(config.server).map_err(bind_error)?;
         let joining = match config.member {

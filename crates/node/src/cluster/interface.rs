@@ -256,9 +256,9 @@ pub enum Effect {
     /// Peer addresses may have changed. Read them with
     /// [`Cluster::addresses`](super::Cluster::addresses).
     Addresses,
-    /// Install a new view with [`Placement::set_view`](crate::Placement::set_view), which blocks on
-    /// disk I/O. A view may be skipped in favour of a later one, but its namespaces must still be
-    /// applied.
+    /// Install a new view with [`PlacementView::set_view`](crate::PlacementView::set_view), which
+    /// blocks on disk I/O. A view may be skipped in favour of a later one, but its namespaces must
+    /// still be applied.
     View {
         /// The topology as the data path sees it.
         view: Arc<View>,
@@ -267,7 +267,7 @@ pub enum Effect {
         namespaces: Option<Vec<Namespace>>,
     },
     /// Pass the complete set of unhealthy peers to
-    /// [`Placement::set_health`](crate::Placement::set_health).
+    /// [`PlacementView::set_health`](crate::PlacementView::set_health).
     Unhealthy(BTreeMap<NodeId, Health>),
     /// The result of an [`Input::Propose`].
     ProposalEnded {

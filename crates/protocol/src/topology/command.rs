@@ -531,7 +531,7 @@ impl fmt::Display for Refused {
             ),
             Self::NodeActive { node } => write!(
                 f,
-                "node {node} is not permanently failed; use `leave` for a running node, or wait until a failed node is marked as down before removing it"
+                "node {node} is not down; use `leave` for a running node, or wait until a failed node is marked as down before removing it"
             ),
             Self::NodeFailed { node } => write!(
                 f,

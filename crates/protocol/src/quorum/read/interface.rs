@@ -229,7 +229,7 @@ impl fmt::Display for ReadFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Impossible(impossible) => impossible.fmt(f),
-            Self::TooFewUp(up) => write!(f, "only {up} readable replicas are up"),
+            Self::TooFewUp(up) => write!(f, "too few readable replicas are up ({up})"),
             Self::TooFewAnswered => f.write_str("too few replicas answered"),
             Self::NotRepaired => {
                 f.write_str("read repair could not store the result on enough replicas")

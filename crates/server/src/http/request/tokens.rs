@@ -79,8 +79,7 @@ pub(crate) fn credentials<'a>(headers: &KnownHeaders<'a>) -> Credentials<'a> {
 
 /// Extends an authentication error with instructions for sending a token over HTTP.
 pub(crate) fn challenge(error: &ServiceError) -> Box<Problem> {
-    let detail =
-        format!("{error}; send `Authorization: Bearer TOKEN` (with `ringwood`, pass --token-file)");
+    let detail = format!("{error}; send `Authorization: Bearer TOKEN`");
     let scheme = HeaderValue::from_static("Bearer");
     Problem::new(error.code(), detail).header(header::WWW_AUTHENTICATE, scheme)
 }
