@@ -12,6 +12,7 @@ libfuzzer_sys::fuzz_target!(|input: (bool, Vec<(u8, Vec<u8>)>)| {
             cluster: Some(ClusterId::new(1)),
             node: Some(NodeId::new(1)),
             name: "n1".to_owned(),
+            address: String::new(),
             generation: 1,
         },
         versions: Versions::OURS,

@@ -172,6 +172,7 @@ fn peers(corpus: &Path) -> Result<()> {
         cluster: Some(ClusterId::new(1)),
         node: Some(NodeId::new(2)),
         name: "n2".to_owned(),
+        address: String::new(),
         generation: 1,
     };
     let (versions, secret) = (Versions::OURS, Secret::new(&[7; 32]).ok());
@@ -214,7 +215,8 @@ fn small_values(corpus: &Path) -> Result<()> {
     };
     seed(corpus, "record", "record", &record.to_vec())?;
     let vector = VersionVector::from_iter([version.dot]);
-    let token = context::encode(NamespaceId::new(1), PartitionId::new(0), &vector);
+    let seen = context::Context::Past(vector.into());
+    let token = context::encode(NamespaceId::new(1), PartitionId::new(0), &seen);
     seed(corpus, "context", "token", token.as_bytes())?;
     let mut content = vec![1, 1, 0, 0, 0, 0, 0, 1, 0];
     content.extend([[1, 0, 0, 0, 0, 0, 0, 0], [2, 0, 0, 0, 0, 0, 0, 0]].concat());
