@@ -5,16 +5,24 @@
 // The tests use real files and real time, and a failed `unwrap` is a test failure.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
+mod bootstrap;
+mod client;
 mod closed;
 mod cluster;
 mod commands;
 mod config;
+mod csv;
 mod damage;
 mod data_dir;
+mod disk_space;
 mod exit_codes;
 mod hangup;
 mod import_export;
+mod input_files;
 mod limits;
+mod operations;
+mod settings;
+mod shortcuts;
 mod siblings;
 mod support;
 mod terminal;
