@@ -21,6 +21,7 @@ pub(crate) mod token_file;
 pub(crate) mod units;
 
 use std::net::SocketAddr;
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use figment::value::Value;
@@ -47,6 +48,9 @@ pub(crate) struct Config {
     pub(crate) server: ServerConfig,
     /// `None` for a standalone node.
     pub(crate) member: Option<MemberConfig>,
+    /// The number of empty nodes that create a cluster together. If it is set, `member` has at
+    /// least one address to join.
+    pub(crate) bootstrap_expect: Option<NonZeroU32>,
     /// The file from which the server reloads its tokens.
     pub(crate) token_file: Option<PathBuf>,
     /// Secret files that all users of this machine can read.
@@ -250,6 +254,7 @@ impl Loaded {
             node,
             server,
             member: self.member()?,
+            bootstrap_expect: NonZeroU32::new(self.raw.cluster.bootstrap_expect),
             world_readable_secrets: self.world_readable_secrets(),
             warnings: self.warnings.clone(),
             token_file,
@@ -274,6 +279,11 @@ impl Loaded {
     fn member(&self) -> Result<Option<MemberConfig>, ConfigError> {
         let cluster = &self.raw.cluster;
         let invalid = |key: &str, why: String| self.invalid(key, why);
+        if cluster.bootstrap_expect > 0 && cluster.join.0.is_empty() {
+            let why = "the nodes need each other's addresses; list the peer addresses of all of \
+                them in cluster.join (--join)";
+            return Err(invalid("cluster.bootstrap_expect", why.into()));
+        }
         let Some(listen) = &cluster.peer_listen.0 else {
             if cluster.join.0.is_empty() {
                 return Ok(None);

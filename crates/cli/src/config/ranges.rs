@@ -42,6 +42,7 @@ pub(super) fn numbers(raw: &mut Raw) -> Vec<Number<'_>> {
     let Raw { grace, cluster, storage: s, limits: l, .. } = raw;
     vec![
         key("grace", grace, 0..=DAY).clamps(ANY),
+        key("cluster.bootstrap_expect", &mut cluster.bootstrap_expect, 0..=1000),
         key("cluster.weight", &mut cluster.weight, 1..=MILLION),
         key("storage.memory_budget", &mut s.memory_budget, MIB..=TIB).clamps(MIB..=u64::MAX),
         key("storage.background_threads", &mut s.background_threads, 1..=256).clamps(ANY),

@@ -48,6 +48,10 @@ pub(crate) struct RawCluster {
     /// Peer addresses of existing members, as a list or a comma-separated string. A member does not
     /// join again; it only uses these addresses to find peers that have moved.
     pub(super) join: Names,
+    /// Number of empty nodes that must reach each other through `cluster.join` before they create a
+    /// cluster together. Give all nodes the same value. With 0, a node with `cluster.join` only joins
+    /// an existing cluster.
+    pub(super) bootstrap_expect: u32,
     /// Name of the node. The default is derived from the node's id.
     pub(super) name: OptionalText,
     /// Failure domain of the node, such as a rack or a building.
@@ -180,6 +184,7 @@ impl Default for RawCluster {
             peer_listen: OptionalText::default(),
             peer_advertise: OptionalText::default(),
             join: Names::default(),
+            bootstrap_expect: 0,
             name: OptionalText::default(),
             zone: OptionalText::default(),
             weight: 100,

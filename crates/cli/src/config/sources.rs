@@ -84,6 +84,11 @@ pub(crate) struct ClusterFlags {
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) join: Option<String>,
 
+    /// Create a cluster once this many empty nodes with the same --join list reach each other. If
+    /// the cluster already exists, the node joins it.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) bootstrap_expect: Option<u32>,
+
     /// Name of the node.
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<String>,
@@ -155,6 +160,7 @@ impl Sources {
             peer_listen,
             peer_advertise,
             join,
+            bootstrap_expect,
             name,
             zone,
             weight,
@@ -169,6 +175,10 @@ impl Sources {
             ),
             ("cluster.peer_advertise", text(peer_advertise)),
             ("cluster.join", text(join)),
+            (
+                "cluster.bootstrap_expect",
+                bootstrap_expect.map(Value::from),
+            ),
             ("cluster.name", text(name)),
             ("cluster.zone", text(zone)),
             ("cluster.weight", weight.map(Value::from)),
