@@ -12,7 +12,8 @@ pub enum Encoding {
     /// Base64, for arbitrary bytes.
     #[default]
     Base64,
-    /// The value is UTF-8 text and appears unchanged.
+    /// The value is UTF-8 text and appears unchanged. Requests may also spell it `utf-8`.
+    #[serde(alias = "utf-8", alias = "UTF-8", alias = "UTF8")]
     Utf8,
 }
 
