@@ -6,6 +6,7 @@
 //! - `config`: the server configuration, the client's target, and units such as `512MiB`;
 //! - `ui`: results on stdout, diagnostics on stderr, and terminal layout;
 //! - `client`: a blocking HTTP client with failover;
+//! - `text_input`: decodes the text files that users supply;
 //! - `outcome`, `interrupt`, `memory`: exit codes, signal handling and the allocator hook.
 // `env::Disk` and `env::Clock` are for stored data. The CLI uses the user's files and real time.
 #![allow(clippy::disallowed_methods)]
@@ -20,6 +21,7 @@ mod memory;
 mod outcome;
 #[cfg(test)]
 mod reference;
+mod text_input;
 mod ui;
 
 use std::process::ExitCode;
