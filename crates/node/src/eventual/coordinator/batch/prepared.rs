@@ -94,6 +94,7 @@ impl PreparedBatch {
             return Ok(None);
         };
         plan.record_statistics(shared);
+        shared.counters.keys_read.add(plan.reads.len() as u64);
         let mut groups = BTreeMap::<PartitionId, Vec<usize>>::new();
         for (index, write) in plan.writes.iter().enumerate() {
             groups.entry(write.partition).or_default().push(index);
@@ -162,6 +163,12 @@ impl PreparedBatch {
             });
             results.push(match part {
                 Ok(part) => {
+                    let counter = match one {
+                        BatchItem::Get { .. } => &shared.counters.keys_read,
+                        BatchItem::Put(_) => &shared.counters.keys_put,
+                        BatchItem::Delete { .. } => &shared.counters.keys_deleted,
+                    };
+                    counter.add(1);
                     waiting.push_back(part);
                     None
                 }
@@ -232,8 +239,14 @@ impl PreparedBatch {
         };
         match self.budget.charge(len) {
             true => reply,
-            false => Err(NodeError::Unprocessed),
+            false => self.unprocessed(),
         }
+    }
+
+    /// Counts an item as unprocessed and returns its result.
+    fn unprocessed(&self) -> ItemResult {
+        self.node.shared.counters.items_unprocessed.add(1);
+        Err(NodeError::Unprocessed)
     }
 
     pub(super) fn record_write_results(
@@ -263,7 +276,7 @@ impl PreparedBatch {
             }
         }
         let results = std::mem::take(&mut self.results).into_iter();
-        let complete = |result: Option<_>| result.unwrap_or(Err(NodeError::Unprocessed));
+        let complete = |result: Option<_>| result.unwrap_or_else(|| self.unprocessed());
         results.map(complete).collect()
     }
 
