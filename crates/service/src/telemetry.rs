@@ -2,13 +2,15 @@
 //!
 //! `docs/reference/metrics.md` is generated from the HELP texts of the metrics.
 
+mod clock_metrics;
 pub mod engine_metrics;
 mod health;
 mod histogram;
 mod log_limiter;
 mod page;
+pub mod process_metrics;
 
 pub use health::Health;
 pub use histogram::Histogram;
 pub use log_limiter::LogLimiter;
-pub use page::Page;
+pub use page::{Page, label};

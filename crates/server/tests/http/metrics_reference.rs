@@ -72,6 +72,22 @@ async fn reference_page_lists_every_metric() {
         assert!(on_member[old].help.starts_with("Deprecated"));
         assert!(on_member[old].help.contains(new));
     }
+    for (name, family) in &on_member {
+        if let Some(stem) = name.strip_suffix("_milliseconds") {
+            let new = format!("{stem}_seconds");
+            assert!(
+                on_member.contains_key(&new) && family.help.contains(&new),
+                "{name}"
+            );
+        }
+    }
+    for name in [
+        "ringwood_build_info",
+        "process_resident_memory_bytes",
+        "process_open_fds",
+    ] {
+        assert_ne!(on_standalone[name].value.as_deref().unwrap(), "0");
+    }
 
     let page = render(&on_member, &on_standalone);
     let path = crates.join("../docs/reference/metrics.md");
@@ -84,7 +100,8 @@ async fn reference_page_lists_every_metric() {
     );
 }
 
-/// Adds every string literal of the form `"ringwood_…"` outside the unit tests under `directory`.
+/// Adds every string literal of the form `"ringwood_…"` or `"process_…"` outside the unit tests
+/// under `directory`.
 fn collect_metric_names(directory: &Path, names: &mut BTreeSet<String>) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
@@ -97,7 +114,7 @@ fn collect_metric_names(directory: &Path, names: &mut BTreeSet<String>) {
             let source = fs::read_to_string(&path).unwrap();
             let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
             let is_name = |text: &&str| {
-                text.starts_with("ringwood_")
+                (text.starts_with("ringwood_") || text.starts_with("process_"))
                     && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
             };
             names.extend(code.split('"').filter(is_name).map(str::to_owned));

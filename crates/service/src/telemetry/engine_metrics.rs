@@ -3,9 +3,10 @@
 use ringwood_lsm::{KeyspaceStatistics, LATENCY_BOUNDS_US, Latency, Statistics};
 use ringwood_node::{Node, NodeStatistics};
 
+use super::clock_metrics;
 use super::page::{Page, seconds};
 
-/// Writes the metrics of the node and its engine.
+/// Writes the metrics of the node, its engine and its clock.
 pub fn render(node: &Node, page: &mut Page) {
     render_node(&node.statistics(), page);
     page.family(
@@ -29,12 +30,7 @@ pub fn render(node: &Node, page: &mut Page) {
         "1 if the node rejects all writes after a disk error, otherwise 0.",
         failed,
     );
-    page.single(
-        "ringwood_clock_silence_milliseconds",
-        "gauge",
-        "Wall-clock gap between the last write and the start of the node if it exceeds 30 days, otherwise 0. A large gap may indicate a wrong clock.",
-        node.engine().open_report().silence.as_millis(),
-    );
+    clock_metrics::render(node, &engine, page);
 }
 
 fn render_node(counts: &NodeStatistics, page: &mut Page) {
@@ -157,7 +153,7 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
     );
 }
 
-/// Writes the memory, cache, disk and clock metrics.
+/// Writes the memory, cache and disk metrics.
 fn render_resources(engine: &Statistics, page: &mut Page) {
     page.family(
         "ringwood_memory_bytes",
@@ -211,18 +207,6 @@ fn render_resources(engine: &Statistics, page: &mut Page) {
         "gauge",
         "Open SSTable files.",
         engine.open_tables,
-    );
-    page.single(
-        "ringwood_clock_held_back_milliseconds",
-        "gauge",
-        "Size of a forward jump of the system clock that the storage engine is not following, otherwise 0.",
-        engine.clock_held_back_ms,
-    );
-    page.single(
-        "ringwood_clock_behind_milliseconds",
-        "gauge",
-        "How far the system clock is behind the time of the storage engine, which pauses until the clock catches up.",
-        engine.clock_behind_ms,
     );
     page.single(
         "ringwood_snapshots",

@@ -7,6 +7,16 @@ pub(crate) fn seconds(us: u64) -> String {
     format!("{}.{:06}", us / 1_000_000, us % 1_000_000)
 }
 
+/// Formats a label whose value may be any text, such as a node name.
+#[must_use]
+pub fn label(name: &str, value: &str) -> String {
+    let value = value
+        .replace('\\', r"\\")
+        .replace('"', r#"\""#)
+        .replace('\n', r"\n");
+    format!("{name}=\"{value}\"")
+}
+
 /// The body of a `/metrics` response.
 #[derive(Debug, Default)]
 pub struct Page {
@@ -44,5 +54,16 @@ impl Page {
 
     fn line(&mut self, line: std::fmt::Arguments<'_>) {
         writeln!(self.text, "{line}").expect("writing to a string cannot fail");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn label_values_use_only_the_three_escapes_of_the_format() {
+        let expected = "peer=\"a\\\"b\\\\c\\nd\te\u{301}\"";
+        assert_eq!(label("peer", "a\"b\\c\nd\te\u{301}"), expected);
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use hyper::Response;
 use hyper::header::{self, HeaderValue};
 use ringwood_api::json::NodeState;
-use ringwood_service::telemetry::Page;
+use ringwood_service::telemetry::{Page, process_metrics};
 
 use super::call::Call;
 use crate::http::openapi;
@@ -59,6 +59,7 @@ pub(super) async fn metrics(call: Call<'_>) -> Result<FullResponse> {
         "Memory held by large request bodies.",
         app.bodies.held(),
     );
+    process_metrics::render(&mut page);
     let status = app.service.status();
     status.render_metrics(&call.context, &mut page).await;
     Ok(text(
