@@ -86,8 +86,10 @@ impl fmt::Display for ProblemBody {
             false => &self.detail,
         };
         write!(out, "{cause} ({}", self.code)?;
-        if let Some(outcome) = &self.outcome {
-            write!(out, ", {}", outcome.replace('_', " "))?;
+        match self.outcome.as_deref() {
+            None => {}
+            Some("unknown") => out.write_str(", outcome unknown")?,
+            Some(outcome) => write!(out, ", {}", outcome.replace('_', " "))?,
         }
         out.write_str(")")
     }
@@ -103,5 +105,7 @@ mod tests {
         let problem = |detail| ProblemBody::new(Code::DiskFull, detail, outcome, "1").to_string();
         assert_eq!(problem("no space"), "no space (DISK_FULL, not applied)");
         assert_eq!(problem(""), "The disk is full (DISK_FULL, not applied)");
+        let unknown = ProblemBody::new(Code::IoError, "no disk", Some(Outcome::Unknown), "1");
+        assert_eq!(unknown.to_string(), "no disk (IO_ERROR, outcome unknown)");
     }
 }

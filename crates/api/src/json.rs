@@ -10,6 +10,7 @@
 mod batch;
 mod cluster;
 mod cluster_change;
+mod compat;
 mod crdt;
 mod encoding;
 mod kv;
@@ -26,6 +27,7 @@ pub use cluster_change::{
     ApplyBody, ChangeReply, LoadRow, NodeBody, PlanReply, PlannedMove, RepairReply, ReplaceBody,
     Seconds, SettingsBody, SettingsReply,
 };
+pub use compat::{BatchEntry, CompatBatchBody, CompatDeleteReply, CompatNotFound, CompatPageReply};
 pub use crdt::{CountBody, CounterReply, SetBody, SetReply};
 pub use encoding::{Encoding, KeyText, base64_decode};
 pub use kv::{EntryReply, PageReply, PutBody, WriteReply, WriteStatus};

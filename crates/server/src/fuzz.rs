@@ -4,8 +4,11 @@
 use std::sync::Arc;
 
 use hyper::Method;
+use hyper::header::HeaderValue;
 use ringwood_api::error::Code;
-use ringwood_api::json::{BatchBody, CreateBody, Encoding, PutBody, base64_decode};
+use ringwood_api::json::{
+    BatchBody, CompatBatchBody, CreateBody, Encoding, PutBody, base64_decode,
+};
 use ringwood_node::Node;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Runtime;
@@ -16,7 +19,7 @@ use crate::http::handlers::batch;
 use crate::http::limits::Limits;
 use crate::http::request::allowed_hosts::AllowedHosts;
 use crate::http::request::query::{Query, percent_decode};
-use crate::http::request::{json, params};
+use crate::http::request::{json, params, ranges};
 use crate::http::router::Router;
 use crate::http::routes;
 use crate::http::transport::connection::{self, Stage};
@@ -25,11 +28,14 @@ use crate::http::transport::response_budget::ResponseBudget;
 /// The buffer size, in bytes, of each direction of a connection.
 const PIPE_LEN: usize = 64 << 10;
 
-/// Parses arbitrary text as the path and query of a request, once for each method.
+/// Parses arbitrary text as the path and query of a request, once for each method, and as a range.
 ///
 /// # Panics
 /// Panics if a decoded key does not survive a round trip through percent-encoding.
 pub fn target(text: &str) {
+    if let Ok(range) = HeaderValue::from_str(text) {
+        let _ = ranges::selected(&range, 10);
+    }
     let (path, query) = match text.split_once('?') {
         Some((path, query)) => (path, Some(query)),
         None => (text, None),
@@ -70,6 +76,7 @@ pub fn body(bytes: &[u8]) {
             assert_eq!(shown(item), shown(again));
         }
     }
+    let _ = json::parse::<CompatBatchBody>(bytes).map(CompatBatchBody::into_batch);
     let _ = json::parse::<CreateBody<ringwood_node::Policy>>(bytes);
     let _ = json::parse::<ringwood_node::PolicyChange>(bytes);
     let _ = std::str::from_utf8(bytes).map(base64_decode);

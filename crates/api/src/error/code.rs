@@ -53,7 +53,7 @@ codes! {
     KeyEmpty 400 "KEY_EMPTY" false "The key is empty"
         "A key must have at least one byte.";
     ParameterInvalid 400 "PARAMETER_INVALID" false "Invalid parameter"
-        "A query parameter or a field of a batch item is unknown, repeated or has an invalid value.";
+        "A query parameter or a field of a batch item or an increment is unknown, repeated or has an invalid value.";
     HeaderInvalid 400 "HEADER_INVALID" false "Invalid header"
         "A header such as `Ringwood-Consistency` or `Content-Type` has an invalid value.";
     JsonInvalid 400 "JSON_INVALID" false "Invalid JSON body"
@@ -72,10 +72,12 @@ codes! {
         "The cursor is malformed or was not issued for this range.";
     BodyIncomplete 400 "BODY_INCOMPLETE" false "Incomplete body"
         "The request body ended before its announced length or its last chunk.";
+    PartialWrite 400 "CONTENT_RANGE_UNSUPPORTED" false "Partial writes not supported"
+        "`Content-Range` marks the body as a part of a value; send the whole value.";
     Unauthorized 401 "UNAUTHORIZED" false "Authentication required"
         "The request does not carry one of the server's bearer tokens.";
     HostForbidden 403 "HOST_FORBIDDEN" false "Host not allowed"
-        "The request names a host that is not in `http.allowed_hosts`.";
+        "The request uses a host name that is not in `http.allowed_hosts`.";
     OriginForbidden 403 "ORIGIN_FORBIDDEN" false "Origin not allowed"
         "The request comes from a web page of another origin.";
     RouteNotFound 404 "ROUTE_NOT_FOUND" false "Route not found"
@@ -132,6 +134,8 @@ codes! {
         "Another request changed the same namespace or settings first.";
     ClusterRefused 409 "CLUSTER_REFUSED" false "The cluster rejected the change"
         "The change is not allowed in the current state of the cluster; the detail gives the reason.";
+    PreconditionFailed 412 "PRECONDITION_FAILED" false "Precondition failed"
+        "The `If-Match` header of a read does not list the current version.";
     KeyTooLarge 413 "KEY_TOO_LARGE" false "The key is too large"
         "The key, or a set's key together with one element, exceeds the key size limit.";
     ValueTooLarge 413 "VALUE_TOO_LARGE" false "The value is too large"
@@ -153,7 +157,7 @@ codes! {
     ValueNotUtf8 422 "VALUE_NOT_UTF8" false "The value is not UTF-8"
         "The request asked for the encoding `utf8`, and the value is not UTF-8 text.";
     ConditionUnsupported 422 "CONDITION_UNSUPPORTED" false "Conditional writes not supported"
-        "Conditional writes need a strong namespace, and all namespaces are eventually consistent.";
+        "A write has a precondition such as `If-Match`, which only reads support.";
     RateLimited 429 "RATE_LIMITED" true "Rate limit exceeded"
         "The namespace exceeded its `requests_per_second`.";
     CorruptData 500 "CORRUPT_DATA" false "Stored data is corrupt"

@@ -1,12 +1,12 @@
 //! Bodies of `/v1/batch`: several gets, puts and deletes, each with its own result.
 
 use serde::{Deserialize, Serialize};
-use utoipa::openapi::schema::{AllOfBuilder, OneOfBuilder, Schema, Type};
+use utoipa::openapi::schema::{Discriminator, OneOfBuilder, Schema, Type};
 use utoipa::openapi::{ObjectBuilder, Ref, RefOr};
 use utoipa::{PartialSchema, ToSchema};
 
 use super::encoding::{Encoding, KeyText};
-use super::kv::{EntryReply, WriteReply};
+use super::kv::{EntryReply, Ttl, WriteReply};
 use super::strict_json::objects;
 use crate::error::Outcome;
 
@@ -52,7 +52,7 @@ pub struct Item {
     pub encoding: Option<Encoding>,
     /// For `put`: the time to live in seconds, or `"never"`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
+    #[schema(value_type = Option<Ttl>)]
     pub ttl: Option<serde_json::Value>,
     /// For `put`: the media type of the value.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -92,29 +92,51 @@ pub enum ItemReply<T = String> {
     Written(WriteReply<T>),
 }
 
-// The derive macro cannot describe an enum that has both tagged and untagged variants.
+/// The name of the schema for each `status` of an [`ItemReply`].
+const ITEM_SCHEMAS: [(&str, &str); 5] = [
+    ("found", "FoundItem"),
+    ("missing", "MissingItem"),
+    ("failed", "FailedItem"),
+    ("stored", "WriteReply"),
+    ("deleted", "WriteReply"),
+];
+
+// The derive macro cannot describe an enum that has both tagged and untagged variants. Each branch
+// restricts `status`, because a value must match exactly one branch of a `oneOf`.
 impl PartialSchema for ItemReply {
     fn schema() -> RefOr<Schema> {
-        let tagged = |status: &str, fields: RefOr<Schema>| {
-            let status = ObjectBuilder::new()
-                .schema_type(Type::String)
-                .enum_values(Some([status]));
-            let tag = ObjectBuilder::new()
-                .property("status", status)
-                .required("status");
-            Schema::AllOf(AllOfBuilder::new().item(tag).item(fields).build())
-        };
-        OneOfBuilder::new()
+        let mapping =
+            ITEM_SCHEMAS.map(|(status, name)| (status, Ref::from_schema_name(name).ref_location));
+        let mut names = ITEM_SCHEMAS.map(|(_, name)| name).to_vec();
+        names.dedup();
+        let branches = names.into_iter().map(Ref::from_schema_name);
+        branches
+            .fold(OneOfBuilder::new(), |all, branch| all.item(branch))
             .description(Some("The result of one batch item."))
-            .item(tagged("found", Ref::from_schema_name("EntryReply").into()))
-            .item(tagged("missing", KeyText::schema()))
-            .item(tagged("failed", ItemFailure::schema()))
-            .item(Ref::from_schema_name("WriteReply"))
+            .discriminator(Some(Discriminator::with_mapping("status", mapping)))
             .into()
     }
 }
 
-impl ToSchema for ItemReply {}
+impl ToSchema for ItemReply {
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        let tagged = [
+            <EntryReply>::schema(),
+            KeyText::schema(),
+            ItemFailure::schema(),
+        ];
+        for ((status, name), mut schema) in ITEM_SCHEMAS.into_iter().zip(tagged) {
+            if let RefOr::T(Schema::Object(object)) = &mut schema {
+                let tag = ObjectBuilder::new()
+                    .schema_type(Type::String)
+                    .enum_values(Some([status]));
+                object.properties.insert("status".to_owned(), tag.into());
+                object.required.push("status".to_owned());
+            }
+            schemas.push((name.to_owned(), schema));
+        }
+    }
+}
 
 /// The error of one batch item.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]

@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
+use serde::de::value::{self, StrDeserializer};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -15,6 +16,14 @@ pub enum Encoding {
     /// The value is UTF-8 text and appears unchanged. Requests may also spell it `utf-8`.
     #[serde(alias = "utf-8", alias = "UTF-8", alias = "UTF8")]
     Utf8,
+}
+
+impl Encoding {
+    /// Looks up an encoding by any name that JSON bodies accept.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::deserialize(StrDeserializer::<value::Error>::new(name)).ok()
+    }
 }
 
 /// The two JSON fields that can hold a key. Exactly one of them is set.

@@ -7,7 +7,9 @@
 use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::openapi::schema::{OneOfBuilder, Schema, Type};
+use utoipa::openapi::{ObjectBuilder, RefOr};
+use utoipa::{PartialSchema, ToSchema};
 
 use super::encoding::{Encoding, KeyText, base64_decode};
 
@@ -22,7 +24,7 @@ pub struct PutBody {
     pub encoding: Option<Encoding>,
     /// The time to live in seconds, or `"never"`. Defaults to the namespace's `default_ttl`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
+    #[schema(value_type = Option<Ttl>)]
     pub ttl: Option<serde_json::Value>,
     /// The media type of the value.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -32,8 +34,30 @@ pub struct PutBody {
     pub context: Option<String>,
 }
 
+/// The schema of a `ttl` field. The fields hold any JSON value, so that the server can reject a bad
+/// one with `TTL_INVALID`, and for one batch item only.
+pub(super) struct Ttl;
+
+impl PartialSchema for Ttl {
+    fn schema() -> RefOr<Schema> {
+        let seconds = ObjectBuilder::new()
+            .schema_type(Type::Integer)
+            .minimum(Some(1));
+        let never = ObjectBuilder::new()
+            .schema_type(Type::String)
+            .enum_values(Some(["never"]));
+        OneOfBuilder::new()
+            .description(Some("A time to live: a number of seconds, or `never`."))
+            .item(seconds)
+            .item(never)
+            .into()
+    }
+}
+
+impl ToSchema for Ttl {}
+
 /// The kind of a completed write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum WriteStatus {
     /// A value was stored.
@@ -53,7 +77,6 @@ pub struct WriteReply<T = String> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key64: Option<String>,
     /// `stored` or `deleted`.
-    #[schema(value_type = String)]
     pub status: WriteStatus,
     /// The version that identifies this write.
     #[schema(value_type = String)]

@@ -1,24 +1,22 @@
 //! Generates the OpenAPI document from the route table and the body types of `ringwood-api`.
 
+mod messages;
 mod operations;
+mod parameters;
 mod schemas;
 
 use std::sync::OnceLock;
 
 use bytes::Bytes;
 use hyper::Method;
-use utoipa::openapi::path::{OperationBuilder, Parameter, ParameterBuilder, ParameterIn};
-use utoipa::openapi::request_body::{RequestBody, RequestBodyBuilder};
-use utoipa::openapi::schema::{KnownFormat, Schema, SchemaFormat, Type};
+use utoipa::openapi::path::{OperationBuilder, ParameterIn};
 use utoipa::openapi::security::SecurityRequirement;
-use utoipa::openapi::{
-    ContentBuilder, HttpMethod, InfoBuilder, ObjectBuilder, OpenApiBuilder, Paths, Ref, RefOr,
-    Required, Response, ResponseBuilder,
-};
+use utoipa::openapi::{HttpMethod, InfoBuilder, OpenApiBuilder, Paths};
 
-use self::operations::{Shape, describe};
+use self::operations::describe;
+use self::parameters::parameter;
 use self::schemas::{TOKEN, components};
-use super::routes::{Action, RESOURCES};
+use super::routes::{Action, Dialect, RESOURCES};
 
 /// Returns the document as JSON. It is built on first use.
 pub(crate) fn document() -> Bytes {
@@ -64,13 +62,14 @@ fn build() -> utoipa::openapi::OpenApi {
 }
 
 fn add(paths: &mut Paths, path: &str, method: &Method, action: Action) {
-    let described = describe(action);
+    let described = describe(action, Dialect::of(path));
     let mut operation = OperationBuilder::new()
         .operation_id(Some(operation_id(path, method, action)))
         .summary(Some(described.summary))
-        .request_body(request_body(described.body))
-        .response(described.status, reply(described.reply))
-        .response("default", problem());
+        .request_body(messages::request_body(&described));
+    for (status, response) in messages::responses(&described, method) {
+        operation = operation.response(status, response);
+    }
     for name in ["ns", "key"] {
         if path.contains(&format!("{{{name}}}")) {
             operation = operation.parameter(parameter(name, ParameterIn::Path));
@@ -82,8 +81,8 @@ fn add(paths: &mut Paths, path: &str, method: &Method, action: Action) {
     if action.is_health_check() {
         operation = operation.security(SecurityRequirement::default());
     }
-    if described.query.contains(&"r") {
-        operation = operation.parameter(parameter("Ringwood-Consistency", ParameterIn::Header));
+    for name in described.request_headers(method) {
+        operation = operation.parameter(parameter(name, ParameterIn::Header));
     }
     let method = match *method {
         Method::GET => HttpMethod::Get,
@@ -102,117 +101,6 @@ fn operation_id(path: &str, method: &Method, action: Action) -> String {
         .map(|c| if c.is_ascii_alphanumeric() { c } else { '_' })
         .collect();
     format!("{}_{method}{place}", action.name())
-}
-
-fn parameter(name: &str, place: ParameterIn) -> Parameter {
-    let required = match place {
-        ParameterIn::Path => Required::True,
-        _ => Required::False,
-    };
-    let (kind, about) = match name {
-        "ns" => (Type::String, "The namespace"),
-        "key" if place == ParameterIn::Query => (Type::String, "The key"),
-        "key" => (
-            Type::String,
-            "The key: the rest of the path, percent-encoded",
-        ),
-        "key64" => (
-            Type::String,
-            "The key in base64url, instead of the plain key",
-        ),
-        "r" => (
-            Type::Integer,
-            "The number of replicas that must respond to a read",
-        ),
-        "w" => (
-            Type::Integer,
-            "The number of replicas that must acknowledge a write",
-        ),
-        "sloppy" => (
-            Type::Boolean,
-            "Whether hints count towards the write quorum (sloppy quorum)",
-        ),
-        "Ringwood-Consistency" => (Type::String, "The consistency level: one, quorum or all"),
-        "ttl" => (Type::String, "The time to live in seconds, or never"),
-        "durability" => (
-            Type::String,
-            "When the write is acknowledged: synced or buffered",
-        ),
-        "encoding" => (
-            Type::String,
-            "The encoding of values in JSON: base64 or utf8",
-        ),
-        "start" => (Type::String, "The first key of the range (inclusive)"),
-        "end" => (Type::String, "The end of the range (exclusive)"),
-        "prefix" => (Type::String, "Return only keys with this prefix"),
-        "limit" => (Type::Integer, "The maximum number of items in the page"),
-        "cursor" => (Type::String, "The cursor from the previous page"),
-        "reverse" => (Type::Boolean, "Scan in descending key order"),
-        "namespace" => (Type::String, "The namespace, if not the default one"),
-        "versions" => (Type::Boolean, "Read the stored version from each replica"),
-        "keys_only" => (Type::Boolean, "Omit the values"),
-        _ => unreachable!("every parameter of the table is described"),
-    };
-    ParameterBuilder::new()
-        .name(name)
-        .parameter_in(place)
-        .required(required)
-        .description(Some(about))
-        .schema(Some(ObjectBuilder::new().schema_type(kind)))
-        .build()
-}
-
-fn request_body(shape: Shape) -> Option<RequestBody> {
-    let (kind, schema) = content(shape)?;
-    let content = ContentBuilder::new().schema(Some(schema)).build();
-    Some(
-        RequestBodyBuilder::new()
-            .content(kind, content)
-            .required(Some(Required::True))
-            .build(),
-    )
-}
-
-fn reply(shape: Shape) -> Response {
-    let response = ResponseBuilder::new().description("Success");
-    match content(shape) {
-        None => response.build(),
-        Some((kind, schema)) => {
-            let content = ContentBuilder::new().schema(Some(schema)).build();
-            response.content(kind, content).build()
-        }
-    }
-}
-
-fn problem() -> Response {
-    let schema = RefOr::<Schema>::Ref(Ref::from_schema_name("Problem"));
-    ResponseBuilder::new()
-        .description("An error; see the field `code`")
-        .content(
-            "application/problem+json",
-            ContentBuilder::new().schema(Some(schema)).build(),
-        )
-        .build()
-}
-
-fn content(shape: Shape) -> Option<(&'static str, RefOr<Schema>)> {
-    let string = ObjectBuilder::new().schema_type(Type::String);
-    match shape {
-        Shape::Nothing => None,
-        Shape::Text => Some(("text/plain", string.into())),
-        Shape::Bytes => {
-            let format = SchemaFormat::KnownFormat(KnownFormat::Binary);
-            Some((
-                "application/octet-stream",
-                string.format(Some(format)).into(),
-            ))
-        }
-        Shape::Json("OpenApi") => {
-            let object = ObjectBuilder::new().schema_type(Type::Object);
-            Some(("application/json", object.into()))
-        }
-        Shape::Json(name) => Some(("application/json", RefOr::Ref(Ref::from_schema_name(name)))),
-    }
 }
 
 #[cfg(test)]
@@ -259,6 +147,37 @@ mod tests {
             .values()
             .map(|path| path.as_object().unwrap().len());
         assert_eq!(operations.sum::<usize>(), routes);
+    }
+
+    #[test]
+    fn each_item_status_belongs_to_exactly_one_branch() {
+        let document = parsed();
+        let item = &document["components"]["schemas"]["ItemReply"];
+        for status in ["found", "missing", "failed", "stored", "deleted"] {
+            let accepts = |branch: &&Value| {
+                let tag = &resolve(&document, branch)["properties"]["status"];
+                let allowed = resolve(&document, tag)["enum"].as_array().unwrap();
+                allowed.contains(&status.into())
+            };
+            let branches = item["oneOf"].as_array().unwrap().iter().filter(accepts);
+            let targets: Vec<_> = branches.map(|branch| &branch["$ref"]).collect();
+            assert_eq!(targets, [&item["discriminator"]["mapping"][status]]);
+        }
+    }
+
+    #[test]
+    fn raw_reads_describe_their_statuses_and_headers() {
+        let document = parsed();
+        let raw = &document["paths"]["/kv/{key}"];
+        let (get, head) = (&raw["get"]["responses"], &raw["head"]["responses"]);
+        assert!(get["206"]["headers"]["Content-Range"].is_object());
+        assert!(get["304"]["headers"]["ETag"].is_object());
+        assert!(head.get("206").is_none() && head["200"].get("content").is_none());
+    }
+
+    fn resolve<'a>(document: &'a Value, schema: &'a Value) -> &'a Value {
+        let target = schema["$ref"].as_str();
+        target.map_or(schema, |target| document.pointer(&target[1..]).unwrap())
     }
 
     #[test]

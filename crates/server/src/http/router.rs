@@ -14,7 +14,7 @@ use hyper::body::{Body, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::service::Service;
-use hyper::{Method, Request, Version};
+use hyper::{Method, Request, StatusCode, Version};
 use ringwood_api::error::Code;
 use ringwood_node::Node;
 use ringwood_service::admission::{Deadline, RequestPermit};
@@ -31,11 +31,12 @@ use super::limits::Limits;
 use super::request::allowed_hosts::AllowedHosts;
 use super::request::body::RequestBody;
 use super::request::headers::KnownHeaders;
+use super::request::preconditions::{self, Verdict};
 use super::request::query::Query;
 use super::request::request_id::{REQUEST_ID, RequestId};
 use super::request::tokens::{self, Tokens};
-use super::response::FullResponse;
 use super::response::problem::{Problem, Result};
+use super::response::{FullResponse, empty};
 use super::routes::{self, Action, NoRoute, Route};
 use super::transport::connection::Application;
 use super::transport::response_body::ResponseBody;
@@ -43,6 +44,9 @@ use super::transport::response_budget::ResponseBudget;
 
 /// Stops a browser from rendering a stored text value as a web page.
 const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");
+/// Makes a cache ask the server before it reuses a response. Without this, a cache may guess a
+/// lifetime, and serve an overwritten or deleted value, or an old 404.
+const NO_CACHE: HeaderValue = HeaderValue::from_static("no-cache");
 
 /// Returns the request handler for a caller that accepts its own connections and passes them to
 /// [`connection::serve`](crate::connection::serve).
@@ -74,7 +78,7 @@ impl Service<Request<Incoming>> for Router {
 
     fn call(&self, mut request: Request<Incoming>) -> ResponseFuture {
         let app = &self.0;
-        if !matches!(*request.method(), Method::GET | Method::HEAD) {
+        if !is_read(request.method()) {
             return ResponseFuture::general(app, request, None);
         }
         let headers = KnownHeaders::of(request.headers());
@@ -94,7 +98,7 @@ impl Service<Request<Incoming>> for Router {
         };
         let context = exchange.context(app, principal);
         let query = Query::new(request.uri().query());
-        let found = match raw::begin(app, &context, &headers, route, query) {
+        let found = match raw::begin(app, &context, request.method(), &headers, route, query) {
             Ok(raw::Read::Ready(found)) => Ok(found),
             Ok(raw::Read::Pending(read)) => {
                 let (app, (parts, _)) = (Arc::clone(app), request.into_parts());
@@ -153,7 +157,8 @@ async fn finish_read(
     let result = match app.service.admit() {
         Ok(_permit) => {
             let headers = KnownHeaders::of(&parts.headers);
-            raw::finish(app, &exchange.context(app, principal), &headers, read).await
+            let context = exchange.context(app, principal);
+            raw::finish(app, &context, &parts.method, &headers, read).await
         }
         Err(error) => Err(error.into()),
     };
@@ -178,12 +183,19 @@ async fn respond(
             let call = Call {
                 app,
                 context: exchange.context(app, principal),
+                method: &parts.method,
                 headers,
                 route,
                 query: Query::new(parts.uri.query()),
                 body: &mut body,
             };
-            handlers::dispatch(call).await
+            let checks_itself = route.action.reads_a_version();
+            match handlers::dispatch(call).await {
+                Ok(response) if !checks_itself && preconditions::are_present(&headers) => {
+                    apply_preconditions(&headers, response)
+                }
+                result => result,
+            }
         }
         Err(problem) => Err(problem),
     };
@@ -194,25 +206,41 @@ async fn respond(
     exchange.finish(app, &parts.method, parts.uri.path(), result)
 }
 
-/// Checks the host, origin, token, transfer coding, route and server load, in that order.
+fn is_read(method: &Method) -> bool {
+    matches!(*method, Method::GET | Method::HEAD)
+}
+
+/// Applies the preconditions of a read to a resource that has no entity tag.
+fn apply_preconditions(headers: &KnownHeaders<'_>, response: FullResponse) -> Result<FullResponse> {
+    match preconditions::evaluate(headers, None)? {
+        Verdict::Proceed => Ok(response),
+        Verdict::NotModified => Ok(empty(StatusCode::NOT_MODIFIED)),
+    }
+}
+
+/// Checks the host, origin, token, transfer coding, route, preconditions of a write and server load,
+/// in that order.
 fn admit<'a>(
     app: &'a App,
     parts: &'a Parts,
     headers: &KnownHeaders<'a>,
     route: RouteMatch<'a>,
 ) -> Result<(Route<'a>, Principal, Option<RequestPermit<'a>>)> {
-    let host = app.hosts.check(parts.version, &parts.uri, headers)?;
-    check_origin(headers, host)?;
-    // INVARIANT token-1
     let principal = match &route {
         Ok(route) if route.action.is_health_check() => Principal::Anonymous,
-        _ => app
-            .service
-            .authenticate(tokens::credentials(headers))
-            .map_err(|error| tokens::challenge(&error))?,
+        _ => {
+            let host = app.hosts.check(parts.version, &parts.uri, headers)?;
+            check_origin(headers, host)?;
+            // INVARIANT token-1
+            let principal = app.service.authenticate(tokens::credentials(headers));
+            principal.map_err(|error| tokens::challenge(&error))?
+        }
     };
     check_transfer_encoding(headers)?;
     let route = route.map_err(no_route)?;
+    if !is_read(&parts.method) {
+        preconditions::reject_on_write(headers)?;
+    }
     let permit = match route.action.needs_permit() {
         false => None,
         true if app.responses.is_full() => return Err(response_memory_exhausted()),
@@ -240,7 +268,8 @@ fn check_origin(headers: &KnownHeaders<'_>, host: &[u8]) -> Result<()> {
 /// them, so the encoded bytes would be stored as the value.
 fn check_transfer_encoding(headers: &KnownHeaders<'_>) -> Result<()> {
     let is_chunked = |coding: &HeaderValue| {
-        coding.as_bytes().eq_ignore_ascii_case(b"chunked") && !headers.coding_repeated
+        coding.as_bytes().eq_ignore_ascii_case(b"chunked")
+            && !headers.is_repeated(&header::TRANSFER_ENCODING)
     };
     if headers.transfer_encoding.is_none_or(is_chunked) {
         return Ok(());
@@ -330,7 +359,11 @@ impl Exchange {
         let headers = response.headers_mut();
         headers.insert(REQUEST_ID, self.id.into_header());
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, NOSNIFF);
-        if *method == Method::HEAD {
+        if is_read(method) {
+            headers.insert(header::CACHE_CONTROL, NO_CACHE);
+        }
+        // On a 304, `Content-Length` would have to be the length of the value.
+        if *method == Method::HEAD && response.status() != StatusCode::NOT_MODIFIED {
             strip_body(&mut response);
         }
         response

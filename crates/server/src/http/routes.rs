@@ -1,206 +1,14 @@
 //! The route table. The router matches requests against it, and the OpenAPI document is generated
 //! from it.
+//!
+//! A new operation needs a row in `action` and a [`Resource`] here. The compiler then asks for its
+//! handler in `handlers::dispatch` and its description in `openapi::operations`.
+
+mod action;
 
 use hyper::Method;
 
-/// The operation that a route performs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Action {
-    RawPut,
-    RawGet,
-    RawDelete,
-    JsonPut,
-    JsonGet,
-    JsonDelete,
-    Scan,
-    Batch,
-    CounterGet,
-    CounterIncrement,
-    CounterDelete,
-    SetGet,
-    SetChange,
-    NamespaceList,
-    NamespaceCreate,
-    NamespaceGet,
-    NamespaceSet,
-    NamespaceDrop,
-    ClusterGet,
-    ClusterNodes,
-    ClusterPartitions,
-    ClusterMoves,
-    ClusterWhere,
-    ClusterPlan,
-    ClusterApply,
-    ClusterLeave,
-    ClusterRemove,
-    ClusterReplace,
-    ClusterAcceptLoss,
-    ClusterRebalance,
-    ClusterCancel,
-    ClusterRepair,
-    ClusterStay,
-    ClusterSettings,
-    ClusterSet,
-    NodeGet,
-    NodeCheckpoint,
-    NodeVerify,
-    Live,
-    Ready,
-    Metrics,
-    OpenApi,
-    Welcome,
-}
-
-impl Action {
-    /// Every action, in order of declaration.
-    pub(crate) const ALL: [Self; 43] = [
-        Self::RawPut,
-        Self::RawGet,
-        Self::RawDelete,
-        Self::JsonPut,
-        Self::JsonGet,
-        Self::JsonDelete,
-        Self::Scan,
-        Self::Batch,
-        Self::CounterGet,
-        Self::CounterIncrement,
-        Self::CounterDelete,
-        Self::SetGet,
-        Self::SetChange,
-        Self::NamespaceList,
-        Self::NamespaceCreate,
-        Self::NamespaceGet,
-        Self::NamespaceSet,
-        Self::NamespaceDrop,
-        Self::ClusterGet,
-        Self::ClusterNodes,
-        Self::ClusterPartitions,
-        Self::ClusterMoves,
-        Self::ClusterWhere,
-        Self::ClusterPlan,
-        Self::ClusterApply,
-        Self::ClusterLeave,
-        Self::ClusterRemove,
-        Self::ClusterReplace,
-        Self::ClusterAcceptLoss,
-        Self::ClusterRebalance,
-        Self::ClusterCancel,
-        Self::ClusterRepair,
-        Self::ClusterStay,
-        Self::ClusterSettings,
-        Self::ClusterSet,
-        Self::NodeGet,
-        Self::NodeCheckpoint,
-        Self::NodeVerify,
-        Self::Live,
-        Self::Ready,
-        Self::Metrics,
-        Self::OpenApi,
-        Self::Welcome,
-    ];
-
-    /// Returns the name used in metrics and in the OpenAPI document.
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::RawPut => "raw_put",
-            Self::RawGet => "raw_get",
-            Self::RawDelete => "raw_delete",
-            Self::JsonPut => "put",
-            Self::JsonGet => "get",
-            Self::JsonDelete => "delete",
-            Self::Scan => "scan",
-            Self::Batch => "batch",
-            Self::CounterGet => "counter_get",
-            Self::CounterIncrement => "counter_count",
-            Self::CounterDelete => "counter_delete",
-            Self::SetGet => "set_get",
-            Self::SetChange => "set_change",
-            Self::NamespaceList => "namespace_list",
-            Self::NamespaceCreate => "namespace_create",
-            Self::NamespaceGet => "namespace_get",
-            Self::NamespaceSet => "namespace_set",
-            Self::NamespaceDrop => "namespace_drop",
-            Self::ClusterGet => "cluster_get",
-            Self::ClusterNodes => "cluster_nodes",
-            Self::ClusterPartitions => "cluster_partitions",
-            Self::ClusterMoves => "cluster_moves",
-            Self::ClusterWhere => "cluster_where",
-            Self::ClusterPlan => "cluster_plan",
-            Self::ClusterApply => "cluster_apply",
-            Self::ClusterLeave => "cluster_leave",
-            Self::ClusterRemove => "cluster_remove",
-            Self::ClusterReplace => "cluster_replace",
-            Self::ClusterAcceptLoss => "cluster_accept_loss",
-            Self::ClusterRebalance => "cluster_rebalance",
-            Self::ClusterCancel => "cluster_cancel",
-            Self::ClusterRepair => "cluster_repair",
-            Self::ClusterStay => "cluster_stay",
-            Self::ClusterSettings => "cluster_settings",
-            Self::ClusterSet => "cluster_set",
-            Self::NodeGet => "node_get",
-            Self::NodeCheckpoint => "node_checkpoint",
-            Self::NodeVerify => "node_verify",
-            Self::Live => "livez",
-            Self::Ready => "readyz",
-            Self::Metrics => "metrics",
-            Self::OpenApi => "openapi",
-            Self::Welcome => "welcome",
-        }
-    }
-
-    /// Returns whether the action changes state, in which case its errors report an outcome.
-    pub(crate) const fn is_write(self) -> bool {
-        matches!(
-            self,
-            Self::RawPut
-                | Self::RawDelete
-                | Self::JsonPut
-                | Self::JsonDelete
-                | Self::Batch
-                | Self::CounterIncrement
-                | Self::CounterDelete
-                | Self::SetChange
-                | Self::NamespaceCreate
-                | Self::NamespaceSet
-                | Self::NamespaceDrop
-                | Self::NodeCheckpoint
-                | Self::ClusterApply
-                | Self::ClusterLeave
-                | Self::ClusterRemove
-                | Self::ClusterReplace
-                | Self::ClusterAcceptLoss
-                | Self::ClusterRebalance
-                | Self::ClusterCancel
-                | Self::ClusterStay
-                | Self::ClusterSet
-        )
-    }
-
-    /// Returns whether the action is a health check. These need no token, because load balancers
-    /// and supervisors have none.
-    pub(crate) const fn is_health_check(self) -> bool {
-        matches!(self, Self::Live | Self::Ready)
-    }
-
-    /// Returns whether the action counts against the limit on requests in flight. Monitoring is
-    /// exempt, so that it works under overload.
-    pub(crate) const fn needs_permit(self) -> bool {
-        !matches!(
-            self,
-            Self::ClusterGet
-                | Self::ClusterNodes
-                | Self::ClusterPartitions
-                | Self::ClusterMoves
-                | Self::ClusterSettings
-                | Self::NodeGet
-                | Self::Live
-                | Self::Ready
-                | Self::Metrics
-                | Self::OpenApi
-                | Self::Welcome
-        )
-    }
-}
+pub(crate) use self::action::Action;
 
 /// A group of paths that support the same methods.
 ///
@@ -397,10 +205,29 @@ pub(crate) const RESOURCES: &[Resource] = &[
     },
 ];
 
+/// The family of JSON bodies that a path uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    Native,
+    /// The `/api/v1` routes, whose bodies have additional fields.
+    Compat,
+}
+
+impl Dialect {
+    /// Returns the dialect of a request path or of a path pattern.
+    pub(crate) fn of(path: &str) -> Self {
+        match path.starts_with("/api/v1/") {
+            true => Self::Compat,
+            false => Self::Native,
+        }
+    }
+}
+
 /// A matched route. The path segments are still percent-encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Route<'a> {
     pub(crate) action: Action,
+    pub(crate) dialect: Dialect,
     pub(crate) namespace: Option<&'a str>,
     pub(crate) key: &'a str,
 }
@@ -437,6 +264,7 @@ pub(crate) fn find<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, NoRo
         .ok_or_else(|| NoRoute::Method(allowed(resource)))?;
     Ok(Route {
         action,
+        dialect: Dialect::of(path),
         namespace: captured.namespace,
         key: captured.key,
     })
@@ -508,6 +336,7 @@ mod tests {
         let route = find(&Method::PUT, "/v1/namespaces/pets/kv/cat").unwrap();
         let expected = Route {
             action: Action::JsonPut,
+            dialect: Dialect::Native,
             namespace: Some("pets"),
             key: "cat",
         };
@@ -558,9 +387,6 @@ mod tests {
                     );
                 }
             }
-        }
-        for (number, action) in Action::ALL.into_iter().enumerate() {
-            assert_eq!(action as usize, number);
         }
     }
 }

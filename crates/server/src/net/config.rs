@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use crate::http::limits::Limits;
+use crate::http::request::allowed_hosts::is_name;
 use crate::http::request::tokens::Tokens;
 
 /// The configuration of a server.
@@ -12,9 +13,8 @@ pub struct ServerConfig {
     /// The address for HTTP. Port 0 chooses a free port. An address other than loopback requires
     /// [`ServerConfig::tokens`] or [`ServerConfig::insecure`].
     pub listen: SocketAddr,
-    /// Host names and addresses, without ports, that requests may name in addition to loopback
-    /// addresses, `localhost` and [`ServerConfig::listen`]. A request for any other host is
-    /// rejected, even a health check.
+    /// Host names, without ports, that requests may use in addition to `localhost` and any IP
+    /// address. A request for another name is rejected, unless it is a health check.
     pub allowed_hosts: Vec<String>,
     /// Every request except a health check must carry one of these tokens. `None` disables
     /// authentication.
@@ -25,6 +25,17 @@ pub struct ServerConfig {
     pub limits: Limits,
     /// How long requests in flight may continue after shutdown begins.
     pub grace: Duration,
+}
+
+impl ServerConfig {
+    /// Allows the host of `address`, a `HOST:PORT` under which this node advertises itself. The
+    /// cluster gives that host to clients, so they must be able to use it.
+    pub fn allow_advertised(&mut self, address: &str) {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        if is_name(host) {
+            self.allowed_hosts.push(host.to_owned());
+        }
+    }
 }
 
 impl Default for ServerConfig {

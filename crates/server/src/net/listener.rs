@@ -63,9 +63,9 @@ impl BoundListener {
         let mut hosts = validate(&config)?;
         ExposedPort::Clients(listen).warn(config.tokens.is_some());
         if listen.ip().is_unspecified() && config.allowed_hosts.is_empty() {
-            tracing::warn!(
-                "requests from other machines will be refused: add this machine's names and addresses to \
-                 http.allowed_hosts"
+            tracing::info!(
+                "clients on other machines must use an IP address; to let them use a host name, add it \
+                 to http.allowed_hosts"
             );
         }
         config.limits.connections = connection_limit(config.limits.connections);
@@ -115,7 +115,7 @@ pub(super) fn validate(config: &ServerConfig) -> Result<AllowedHosts, BindError>
         }
     }
     ExposedPort::Clients(config.listen).check(config.tokens.is_some(), config.insecure)?;
-    AllowedHosts::new(config.listen.ip(), &config.allowed_hosts).map_err(BindError::InvalidHost)
+    AllowedHosts::new(&config.allowed_hosts).map_err(BindError::InvalidHost)
 }
 
 fn bind(address: SocketAddr) -> io::Result<TcpSocket> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use ringwood_server::{Limits, ServerConfig};
 use serde_json::{Value, json};
 
+use crate::Running;
 use crate::client::Client;
 use crate::cluster::cluster;
 
@@ -115,4 +116,35 @@ async fn a_batch_says_of_every_item_how_many_replicas_it_lacked() {
     )
     .await;
     assert_eq!(one["succeeded"], 3, "{one}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn coordinated_batches_count_their_keys() {
+    let members = cluster(3, ServerConfig::default()).await;
+    let standalone = Running::start().await;
+    let mut client = Client::connect(standalone.address).await;
+    let siblings = json!({"name": "carts", "policy": {"conflicts": "siblings"}});
+    client.json("POST", "/v1/namespaces", &siblings).await;
+    let items = [
+        put(1, "a"),
+        put(2, "b"),
+        json!({"op": "delete", "key": "key-3"}),
+        get(4),
+        get(5),
+        get(6),
+    ];
+    for (server, path) in [
+        (&members[0].running, "/v1/batch"),
+        (&standalone, "/v1/namespaces/carts/batch"),
+    ] {
+        let before = server.node.statistics();
+        batch(&mut Client::connect(server.address).await, path, &items).await;
+        let after = server.node.statistics();
+        let counted = (
+            after.keys_put - before.keys_put,
+            after.keys_deleted - before.keys_deleted,
+            after.keys_read - before.keys_read,
+        );
+        assert_eq!(counted, (2, 1, 3), "{path}");
+    }
 }

@@ -35,7 +35,6 @@ async fn a_host_that_is_not_ours_reaches_no_route() {
             ("POST", "/v1/batch"),
             ("POST", "/v1/namespaces"),
             ("POST", "/v1/cluster/nodes/self/checkpoint"),
-            ("GET", "/livez"),
             ("GET", "/metrics"),
             ("GET", "/nowhere"),
         ] {
@@ -61,7 +60,7 @@ async fn a_request_that_does_not_name_one_host_is_refused() {
         "Host: localhost\r\nHost: localhost\r\n",
         "Host: localhost\r\nhost: evil.example\r\n",
     ] {
-        for (method, path) in [("GET", "/kv/a"), ("PUT", "/kv/a"), ("GET", "/livez")] {
+        for (method, path) in [("GET", "/kv/a"), ("PUT", "/kv/a"), ("GET", "/metrics")] {
             let refused = answered(&mut client, method, path, head).await;
             assert_eq!(
                 (refused.status, &*refused.code()),
@@ -98,7 +97,7 @@ async fn hosts_that_are_listed_are_served_and_bad_lists_are_not() {
         204
     );
     assert_eq!(
-        answered(&mut client, "GET", "/livez", "Host: [::1]\r\n")
+        answered(&mut client, "GET", "/kv/a", "Host: [::1]\r\n")
             .await
             .status,
         200
@@ -110,6 +109,36 @@ async fn hosts_that_are_listed_are_served_and_bad_lists_are_not() {
     wrong.listen.set_port(0);
     let refused = Server::bind(wrong, server.node.clone()).unwrap_err();
     assert!(matches!(refused, BindError::InvalidHost(_)), "{refused}");
+}
+
+#[tokio::test]
+async fn health_checks_accept_any_host_or_none() {
+    let server = Running::start().await;
+    let mut client = Client::connect(server.address).await;
+    for head in ["", "Host: 10.1.2.3:7400\r\n", "Host: balancer.example\r\n"] {
+        for path in ["/livez", "/readyz"] {
+            let answer = answered(&mut client, "GET", path, head).await;
+            assert_eq!(answer.status, 200, "{path} {head:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn ip_addresses_and_the_advertised_name_need_no_listing() {
+    let mut config = ServerConfig::default();
+    config.allow_advertised("n1.ring.example:7410");
+    config.allow_advertised("[2001:db8::1]:7410");
+    let server = Running::with(config).await;
+    let mut client = Client::connect(server.address).await;
+    for (host, status) in [
+        ("10.1.2.3:7400", 204),
+        ("[2001:db8::2]:7400", 204),
+        ("n1.ring.example:7400", 204),
+        ("n2.ring.example:7400", 403),
+    ] {
+        let answer = answered(&mut client, "PUT", "/kv/a", &format!("Host: {host}\r\n")).await;
+        assert_eq!(answer.status, status, "{host}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

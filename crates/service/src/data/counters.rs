@@ -100,7 +100,7 @@ impl<'a> Counters<'a> {
         if id.as_ref().is_some_and(Bytes::is_empty) {
             let detail =
                 "the id of the increment is empty; omit it, or give each increment a unique id";
-            return Err(ServiceError::new(Code::JsonInvalid, detail));
+            return Err(ServiceError::new(Code::ParameterInvalid, detail));
         }
         let namespace = self.namespace_for_write(context, namespace).await?;
         let next_actor = self.backend.node.placement().actor(&namespace, &key);

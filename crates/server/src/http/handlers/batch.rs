@@ -6,8 +6,8 @@
 use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_api::json::{
-    BatchBody, BatchReply, Encoding, Item, ItemFailure, ItemReply, KeyText, Operation,
-    base64_decode,
+    BatchBody, BatchReply, CompatBatchBody, Encoding, Item, ItemFailure, ItemReply, KeyText,
+    Operation, base64_decode,
 };
 use ringwood_env::UnixMillis;
 use ringwood_node::{BatchItem, Put};
@@ -17,11 +17,12 @@ use tokio::time::Instant;
 
 use super::call::Call;
 use crate::http::app::{App, response_memory_exhausted};
-use crate::http::request::json::{decode_value, parse};
+use crate::http::request::json::{decode_value, invalid, parse};
 use crate::http::request::params;
 use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, entries};
+use crate::http::routes::Dialect;
 use crate::http::transport::response_budget::SMALL_LEN_MAX;
 
 pub(super) async fn run(mut call: Call<'_>) -> Result<FullResponse> {
@@ -30,7 +31,12 @@ pub(super) async fn run(mut call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let namespace = call.namespace()?;
     let received = call.read_json().await?;
-    let mut body: BatchBody = parse(&received.bytes)?;
+    let mut body = match call.route.dialect {
+        Dialect::Native => parse(&received.bytes)?,
+        Dialect::Compat => parse::<CompatBatchBody>(&received.bytes)?
+            .into_batch()
+            .ok_or_else(|| invalid("it needs exactly one of `items` and `entries`"))?,
+    };
     apply_encoding(&mut body, encoding);
     let decoded: Vec<Result<BatchItem>> = body.items.iter().map(decode).collect();
     let reservation = reserve_response(call.app, &body, received.bytes.len()).await?;

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hyper::Method;
 use ringwood_api::error::Code;
 use ringwood_node::{Consistency, Namespace};
 use ringwood_service::RequestContext;
@@ -14,6 +15,7 @@ use crate::http::request::body::{Received, RequestBody};
 use crate::http::request::headers::KnownHeaders;
 use crate::http::request::params::{self, DEFAULT_PAGE_LEN};
 use crate::http::request::query::Query;
+use crate::http::request::ranges;
 use crate::http::response::problem::Result;
 use crate::http::routes::Route;
 
@@ -21,6 +23,7 @@ use crate::http::routes::Route;
 pub(crate) struct Call<'a> {
     pub(crate) app: &'a App,
     pub(crate) context: RequestContext<'a>,
+    pub(crate) method: &'a Method,
     pub(crate) headers: KnownHeaders<'a>,
     pub(crate) route: Route<'a>,
     pub(crate) query: Query<'a>,
@@ -88,10 +91,14 @@ impl<'a> Call<'a> {
 
     async fn read_body(&mut self, limit: usize, too_large: Code) -> Result<Received> {
         let app = self.app;
+        let whole_len = ranges::whole_body_len(&self.headers)?;
         let received = self
             .body
             .read(limit, too_large, &app.limits, &app.bodies)
             .await?;
+        if whole_len.is_some_and(|len| len != received.bytes.len()) {
+            return Err(ranges::partial_write());
+        }
         // The request timeout starts when the whole request has arrived.
         if received.was_awaited {
             self.context.deadline = self.context.deadline.restarted();

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::call::Call;
-use crate::http::request::json::parse;
+use crate::http::request::json::parse_optional;
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, json};
 
@@ -141,9 +141,5 @@ pub(super) async fn locate(mut call: Call<'_>) -> Result<FullResponse> {
 /// Reads the JSON body of a route that has no query parameters. An empty body means `{}`.
 async fn arguments<T: DeserializeOwned>(call: &mut Call<'_>) -> Result<T> {
     call.query.finish()?;
-    let received = call.read_json().await?;
-    match received.bytes.is_empty() {
-        true => parse(b"{}"),
-        false => parse(&received.bytes),
-    }
+    parse_optional(&call.read_json().await?.bytes)
 }

@@ -8,7 +8,7 @@ use ringwood_service::data::{Counter, Increment};
 use ringwood_types::Incarnation;
 
 use super::call::Call;
-use crate::http::request::json::parse;
+use crate::http::request::json::parse_optional;
 use crate::http::response::headers::replica_headers;
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, entries, json};
@@ -32,14 +32,11 @@ pub(super) async fn increment(mut call: Call<'_>) -> Result<FullResponse> {
     let options = call.write_options()?;
     call.query.finish()?;
     let received = call.read_json().await?;
-    let body = match received.bytes.is_empty() {
-        true => CountBody::default(),
-        false => parse(&received.bytes)?,
-    };
+    let body: CountBody = parse_optional(&received.bytes)?;
     let actor = body.actor.map(|actor| actor.parse().map(Incarnation::new));
     let actor = actor.transpose().map_err(|_| {
         let detail = "the field `actor` must be the value of a Ringwood-Actor response header";
-        Problem::new(Code::JsonInvalid, detail)
+        Problem::new(Code::ParameterInvalid, detail)
     })?;
     let increment = Increment {
         by: body.by,

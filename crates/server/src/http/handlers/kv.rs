@@ -5,19 +5,25 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use hyper::StatusCode;
 use ringwood_api::error::Code;
-use ringwood_api::json::{Encoding, PageReply, PutBody};
+use ringwood_api::json::{
+    CompatDeleteReply, CompatNotFound, CompatPageReply, Encoding, PageReply, PutBody,
+};
 use ringwood_node::{PageEntry, Put, Scan};
 use ringwood_service::admission::Reservation;
-use ringwood_service::data::{Lookup, ScanPage, Written};
+use ringwood_service::data::{Lookup, Missing, ScanPage, Written};
+use serde::Deserialize;
 
 use super::call::Call;
 use crate::http::app::App;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::request::json::{decode_value, parse};
 use crate::http::request::params;
+use crate::http::request::preconditions::{self, Etag, Verdict};
 use crate::http::response::entries::{self, ENTRY_OVERHEAD};
+use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
-use crate::http::response::{FullResponse, json};
+use crate::http::response::{FullResponse, empty};
+use crate::http::routes::Dialect;
 use crate::http::transport::response_budget::SMALL_LEN_MAX;
 
 /// A page may have this many bytes for each requested entry, but at least [`PAGE_LEN_MIN`].
@@ -34,22 +40,38 @@ pub(super) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let namespace = call.namespace_name()?;
     let (kv, now) = (call.app.service.kv(), call.app.service.now());
-    let reply = match kv
+    let (etag, reply) = match kv
         .get(&call.context, namespace.as_deref(), &key, consistency)
         .await?
     {
-        Lookup::Missing(missing) => return Err(Problem::key_not_found(&missing)),
-        Lookup::Siblings(siblings) => entries::all(&key, siblings, encoding, now),
+        Lookup::Missing(missing) => return Err(not_found(&key, &missing, call.route.dialect)),
+        Lookup::Siblings(siblings) => (None, entries::all(&key, siblings, encoding, now)),
         Lookup::Found(entry) => {
             if encoding == Encoding::Utf8 && std::str::from_utf8(entry.value()).is_err() {
                 let detail =
                     "the value is not UTF-8 text; omit encoding=utf8, or read it raw from /kv/";
                 return Err(Problem::new(Code::ValueNotUtf8, detail));
             }
-            entries::single(&key, entry, encoding, now)
+            let etag = Etag::of(entry.version());
+            (Some(etag), entries::single(&key, entry, encoding, now))
         }
     };
-    Ok(json::ok(&reply))
+    // The response has no `ETag`. With one, a cache would revalidate it and serve an old `ttl`.
+    match preconditions::evaluate(&call.headers, etag.as_ref())? {
+        Verdict::Proceed => Ok(json::ok(&reply)),
+        Verdict::NotModified => Ok(empty(StatusCode::NOT_MODIFIED)),
+    }
+}
+
+fn not_found(key: &[u8], missing: &Missing, dialect: Dialect) -> Box<Problem> {
+    let problem = Problem::key_not_found(missing);
+    match dialect {
+        Dialect::Native => problem,
+        Dialect::Compat => problem.with_fields(&CompatNotFound {
+            error: Code::KeyNotFound.title().to_owned(),
+            key: key.into(),
+        }),
+    }
 }
 
 pub(super) async fn put(mut call: Call<'_>) -> Result<FullResponse> {
@@ -80,8 +102,18 @@ pub(super) async fn put(mut call: Call<'_>) -> Result<FullResponse> {
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Result<FullResponse> {
+    let dialect = call.route.dialect;
     let (key, written) = delete_key(call).await?;
-    Ok(json::ok(&entries::written(&key, written)))
+    let tombstone_version = LazyText::Version(written.version);
+    let write = entries::written(&key, written);
+    Ok(match dialect {
+        Dialect::Native => json::ok(&write),
+        Dialect::Compat => json::ok(&CompatDeleteReply {
+            write,
+            deleted: true,
+            tombstone_version,
+        }),
+    })
 }
 
 /// Decodes and runs a delete. The raw and JSON routes differ only in their responses.
@@ -118,7 +150,8 @@ fn apply_body(put: &mut Put, body: PutBody, default_encoding: Encoding) -> Resul
 /// Parses the body of a put as JSON. Returns `None` if the body is the value itself.
 ///
 /// A body declared as JSON must be a valid [`PutBody`]. A body without a content type, or with the
-/// form type that `curl` sends by default, is the value itself unless it is a valid [`PutBody`].
+/// form type that `curl` sends by default, is the value itself unless it is a valid [`PutBody`] or
+/// has the fields of an [`Envelope`].
 fn as_json(headers: &KnownHeaders<'_>, body: &[u8]) -> Result<Option<PutBody>> {
     let given = headers
         .content_type
@@ -131,8 +164,25 @@ fn as_json(headers: &KnownHeaders<'_>, body: &[u8]) -> Result<Option<PutBody>> {
     if kind.eq_ignore_ascii_case(b"application/json") {
         return parse(body).map(Some);
     }
-    let is_untyped = kind.is_empty() || kind == b"application/x-www-form-urlencoded";
-    Ok(is_untyped.then(|| parse(body).ok()).flatten())
+    let is_untyped =
+        kind.is_empty() || kind.eq_ignore_ascii_case(b"application/x-www-form-urlencoded");
+    if !is_untyped {
+        return Ok(None);
+    }
+    match parse(body) {
+        Ok(put) => Ok(Some(put)),
+        Err(problem) if parse::<Envelope>(body).is_ok() => Err(problem),
+        Err(_) => Ok(None),
+    }
+}
+
+/// The fields that show that a body is meant as a [`PutBody`], even if its other fields are wrong.
+#[derive(Deserialize)]
+struct Envelope {
+    #[serde(rename = "value")]
+    _value: String,
+    #[serde(rename = "encoding")]
+    _encoding: Encoding,
 }
 
 pub(super) async fn scan(mut call: Call<'_>) -> Result<FullResponse> {
@@ -170,7 +220,10 @@ pub(super) async fn scan(mut call: Call<'_>) -> Result<FullResponse> {
         cursor: page.cursor,
     };
     let len = ENTRY_OVERHEAD + reply.items.iter().map(entries::json_len).sum::<usize>();
-    let mut response = json::respond(StatusCode::OK, &reply, len);
+    let mut response = match call.route.dialect {
+        Dialect::Native => json::respond(StatusCode::OK, &reply, len),
+        Dialect::Compat => json::respond(StatusCode::OK, &CompatPageReply::new(reply, limit), len),
+    };
     if let Some(reservation) = reservation {
         response.body_mut().hold(reservation);
     }

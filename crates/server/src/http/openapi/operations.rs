@@ -1,12 +1,19 @@
-//! The table that gives each action its OpenAPI summary, query parameters and bodies.
+//! The table that gives each action its OpenAPI summary, parameters, headers and bodies.
 
-use crate::http::routes::Action;
+use hyper::Method;
+
+use crate::http::routes::{Action, Dialect};
 
 /// The type of a request or response body.
 #[derive(Clone, Copy)]
 pub(super) enum Shape {
     /// JSON with the named schema.
     Json(&'static str),
+    /// Like `Json`, for a request body that may be omitted.
+    OptionalJson(&'static str),
+    /// A JSON object without a schema.
+    AnyJson,
+    Problem,
     Bytes,
     Text,
     Nothing,
@@ -17,9 +24,11 @@ pub(super) enum Shape {
 pub(super) struct Operation {
     pub(super) summary: &'static str,
     pub(super) query: &'static [&'static str],
+    headers: &'static [&'static str],
     pub(super) body: Shape,
     pub(super) status: &'static str,
     pub(super) reply: Shape,
+    pub(super) reply_headers: &'static [&'static str],
 }
 
 const READ: &[&str] = &["key64", "r", "w", "sloppy"];
@@ -45,37 +54,102 @@ const SET_GET: &[&str] = &["key64", "r", "w", "sloppy", "limit", "cursor"];
 const PAGE: &[&str] = &["limit", "cursor"];
 const WHERE: &[&str] = &["key", "key64", "namespace", "versions"];
 
-pub(super) const fn describe(action: Action) -> Operation {
-    use Shape::{Bytes, Json, Nothing, Text};
+const CONTEXT: &[&str] = &["Ringwood-Context"];
+const CONDITIONS: &[&str] = &["If-Match", "If-None-Match"];
+const CONDITIONS_AND_RANGE: &[&str] = &["If-Match", "If-None-Match", "Range", "If-Range"];
+
+const RAW_GET_REPLY: &[&str] = &[
+    "ETag",
+    "Ringwood-Context",
+    "Ringwood-Expires-At",
+    "Ringwood-Replicas",
+    "Ringwood-Replica-Nodes",
+    "Accept-Ranges",
+];
+const RAW_PUT_REPLY: &[&str] = &[
+    "ETag",
+    "Ringwood-Context",
+    "Ringwood-Expires-At",
+    "Ringwood-Replicas",
+    "Ringwood-Replica-Nodes",
+    "Ringwood-Hints",
+];
+const RAW_DELETE_REPLY: &[&str] = &[
+    "Ringwood-Context",
+    "Ringwood-Replicas",
+    "Ringwood-Replica-Nodes",
+    "Ringwood-Hints",
+];
+const COUNTER_REPLY: &[&str] = &[
+    "Ringwood-Actor",
+    "Ringwood-Replicas",
+    "Ringwood-Replica-Nodes",
+    "Ringwood-Hints",
+];
+
+/// Describes an action with the bodies of `dialect`.
+pub(super) const fn describe(action: Action, dialect: Dialect) -> Operation {
+    let native = native(action);
+    match (dialect, action) {
+        (Dialect::Compat, Action::Batch) => native.body(Shape::Json("CompatBatchBody")),
+        (Dialect::Compat, Action::Scan) => native.reply(Shape::Json("CompatPageReply")),
+        (Dialect::Compat, Action::JsonDelete) => native.reply(Shape::Json("CompatDeleteReply")),
+        _ => native,
+    }
+}
+
+const fn native(action: Action) -> Operation {
+    use Shape::{AnyJson, Bytes, Json, Nothing, OptionalJson, Text};
     match action {
-        Action::RawGet => op("Read a value as raw bytes", Bytes).query(READ),
+        Action::RawGet => op("Read a value as raw bytes", Bytes)
+            .query(READ)
+            .headers(CONDITIONS_AND_RANGE)
+            .reply_headers(RAW_GET_REPLY),
         Action::RawPut => op("Store the request body as a value", Nothing)
             .query(RAW_PUT)
+            .headers(CONTEXT)
+            .reply_headers(RAW_PUT_REPLY)
             .body(Bytes)
             .status("204"),
-        Action::RawDelete => op("Delete a key", Nothing).query(WRITE).status("204"),
-        Action::JsonGet => op("Read a key", Json("EntryReply")).query(JSON_GET),
+        Action::RawDelete => op("Delete a key", Nothing)
+            .query(WRITE)
+            .headers(CONTEXT)
+            .reply_headers(RAW_DELETE_REPLY)
+            .status("204"),
+        Action::JsonGet => op("Read a key", Json("EntryReply"))
+            .query(JSON_GET)
+            .headers(CONDITIONS),
         Action::JsonPut => op("Store a value", Json("WriteReply"))
             .query(JSON_PUT)
+            .headers(CONTEXT)
             .body(Json("PutBody")),
-        Action::JsonDelete => op("Delete a key", Json("WriteReply")).query(WRITE),
+        Action::JsonDelete => op("Delete a key", Json("WriteReply"))
+            .query(WRITE)
+            .headers(CONTEXT),
         Action::Scan => op("Scan one page of a key range", Json("PageReply")).query(SCAN),
         Action::Batch => op("Run several gets, puts and deletes", Json("BatchReply"))
             .query(BATCH)
             .body(Json("BatchBody")),
-        Action::CounterGet => op("Read a counter", Json("CounterReply")).query(READ),
+        Action::CounterGet => op("Read a counter", Json("CounterReply"))
+            .query(READ)
+            .reply_headers(COUNTER_REPLY),
         Action::CounterIncrement => op("Increment or decrement a counter", Json("CounterReply"))
             .query(WRITE)
-            .body(Json("CountBody")),
-        Action::CounterDelete => op("Delete a counter", Json("WriteReply")).query(WRITE),
+            .body(OptionalJson("CountBody"))
+            .reply_headers(COUNTER_REPLY),
+        Action::CounterDelete => op("Delete a counter", Json("WriteReply"))
+            .query(WRITE)
+            .headers(CONTEXT),
         Action::SetGet => op("List the elements of a set", Json("SetReply")).query(SET_GET),
         Action::SetChange => op("Add and remove set elements", Json("SetReply"))
             .query(WRITE)
+            .headers(CONTEXT)
             .body(Json("SetBody")),
         Action::NamespaceList => op("List namespaces", Json("NamespaceList")).query(PAGE),
         Action::NamespaceCreate => op("Create a namespace", Json("NamespaceReply"))
             .body(Json("CreateBody"))
-            .status("201"),
+            .status("201")
+            .reply_headers(&["Location"]),
         Action::NamespaceGet => op("Read the policy of a namespace", Json("NamespaceReply")),
         Action::NamespaceSet => op("Change the policy of a namespace", Json("NamespaceReply"))
             .body(Json("PolicyChange")),
@@ -89,9 +163,8 @@ pub(super) const fn describe(action: Action) -> Operation {
         Action::ClusterMoves => op("List running and planned moves", Json("MovesReply")),
         Action::ClusterWhere => op("Find the replicas of a key", Json("WhereReply")).query(WHERE),
         Action::ClusterPlan => op("Compute a rebalancing plan", Json("PlanReply")),
-        Action::ClusterApply => {
-            op("Apply a plan if the ring is unchanged", Json("ChangeReply")).body(Json("ApplyBody"))
-        }
+        Action::ClusterApply => op("Apply a plan if the ring is unchanged", Json("ChangeReply"))
+            .body(OptionalJson("ApplyBody")),
         Action::ClusterLeave => {
             op("Decommission a running node", Json("ChangeReply")).body(Json("NodeBody"))
         }
@@ -121,23 +194,61 @@ pub(super) const fn describe(action: Action) -> Operation {
         Action::Live => op("Liveness probe", Text),
         Action::Ready => op("Readiness probe", Text),
         Action::Metrics => op("Metrics in Prometheus text format", Text),
-        Action::OpenApi => op("This OpenAPI document", Json("OpenApi")),
+        Action::OpenApi => op("This OpenAPI document", AnyJson),
         Action::Welcome => op("A start page with examples", Text),
     }
 }
 
-/// Returns an operation with status 200, no query parameters and no request body.
+/// Returns an operation with status 200, no parameters and no request body.
 const fn op(summary: &'static str, reply: Shape) -> Operation {
     Operation {
         summary,
         query: &[],
+        headers: &[],
         body: Shape::Nothing,
         status: "200",
         reply,
+        reply_headers: &[],
     }
 }
 
 impl Operation {
+    /// Returns the request headers that the operation accepts with `method`.
+    pub(super) fn request_headers(&self, method: &Method) -> Vec<&'static str> {
+        let mut names = self.headers.to_vec();
+        if !self.has_ranges(method) {
+            names.retain(|name| !matches!(*name, "Range" | "If-Range"));
+        }
+        if self.query.contains(&"r") {
+            names.insert(0, "Ringwood-Consistency");
+        }
+        names.push("X-Request-Id");
+        names
+    }
+
+    pub(super) fn is_conditional(&self) -> bool {
+        self.headers.contains(&"If-Match")
+    }
+
+    pub(super) fn has_ranges(&self, method: &Method) -> bool {
+        *method == Method::GET && self.headers.contains(&"Range")
+    }
+
+    const fn headers(self, headers: &'static [&'static str]) -> Self {
+        Self { headers, ..self }
+    }
+
+    const fn reply(self, reply: Shape) -> Self {
+        Self { reply, ..self }
+    }
+
+    const fn reply_headers(self, reply_headers: &'static [&'static str]) -> Self {
+        Self {
+            reply_headers,
+            ..self
+        }
+    }
+
     const fn query(self, query: &'static [&'static str]) -> Self {
         Self { query, ..self }
     }

@@ -6,9 +6,9 @@ use ringwood_api::error::{Code, ProblemBody};
 use ringwood_api::json;
 use serde::Serialize;
 use utoipa::ToSchema;
-use utoipa::openapi::RefOr;
-use utoipa::openapi::schema::{Components, ComponentsBuilder, Schema};
+use utoipa::openapi::schema::{AdditionalProperties, Components, ComponentsBuilder, Schema, Type};
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
+use utoipa::openapi::{ArrayBuilder, Object, ObjectBuilder, Ref, RefOr};
 
 /// The name of the bearer token scheme in the document.
 pub(super) const TOKEN: &str = "token";
@@ -22,6 +22,9 @@ pub(super) fn components() -> Components {
     schemas.add::<json::PageReply>();
     schemas.add::<json::BatchBody>();
     schemas.add::<json::BatchReply>();
+    schemas.add::<json::CompatBatchBody>();
+    schemas.add::<json::CompatPageReply>();
+    schemas.add::<json::CompatDeleteReply>();
     schemas.add::<json::CountBody>();
     schemas.add::<json::CounterReply>();
     schemas.add::<json::SetBody>();
@@ -49,6 +52,7 @@ pub(super) fn components() -> Components {
     schemas.add::<json::SettingsBody>();
     schemas.add::<json::Policy>();
     schemas.add::<json::PolicyChange>();
+    schemas.add_requested_policy();
     schemas.require_fields::<json::NodeReply>();
     schemas.require_fields::<json::LimitsReply>();
     schemas.require_fields::<json::CheckpointState>();
@@ -56,7 +60,7 @@ pub(super) fn components() -> Components {
     schemas.require_fields::<json::NodeRow>();
     schemas.require_fields::<json::Progress>();
     schemas.require_fields::<json::Policy>();
-    schemas.list_error_codes();
+    schemas.complete_problem();
     let scheme = HttpBuilder::new()
         .scheme(HttpAuthScheme::Bearer)
         .description(Some(
@@ -83,26 +87,63 @@ impl Schemas {
     /// only so that clients can read older servers; this server always sends these fields.
     fn require_fields<T: ToSchema + Serialize + Default>(&mut self) {
         let sample = serde_json::to_value(T::default()).expect("response types always serialize");
-        if let Some(RefOr::T(Schema::Object(object))) = self.0.get_mut(&*T::name()) {
-            for property in object.properties.values_mut() {
-                if let RefOr::T(Schema::Object(property)) = property {
-                    property.default = None;
-                }
-            }
-            let names = object.properties.keys();
-            object.required = names
-                .filter(|name| !sample[name].is_null())
-                .cloned()
-                .collect();
+        let object = self.object(&T::name());
+        remove_defaults(object);
+        let names = object.properties.keys();
+        object.required = names
+            .filter(|name| !sample[name].is_null())
+            .cloned()
+            .collect();
+    }
+
+    /// Gives the policy in a request its own schema, in which every field is optional.
+    fn add_requested_policy(&mut self) {
+        const NAME: &str = "RequestedPolicy";
+        let mut policy = self.object("Policy").clone();
+        remove_defaults(&mut policy);
+        policy.description = Some("The policy. Omitted fields get their defaults.".to_owned());
+        policy.additional_properties = Some(Box::new(AdditionalProperties::FreeForm(false)));
+        self.0.insert(NAME.to_owned(), policy.into());
+        let fields = &mut self.object("CreateBody").properties;
+        fields.insert("policy".to_owned(), Ref::from_schema_name(NAME).into());
+    }
+
+    /// Adds the codes, and the extension members that only some problems have.
+    fn complete_problem(&mut self) {
+        let fields = &mut self.object("Problem").properties;
+        // The codes are examples, because an `enum` would make each new code a breaking change.
+        if let Some(RefOr::T(Schema::Object(code))) = fields.get_mut("code") {
+            code.examples = Code::ALL.iter().map(|code| code.as_str().into()).collect();
+        }
+        let values = ArrayBuilder::new()
+            .items(Ref::from_schema_name("EntryReply"))
+            .description(Some("For `SIBLINGS`: all values of the key."));
+        fields.insert("values".to_owned(), values.into());
+        for (name, about) in [
+            ("error", "the same as `title`"),
+            ("key", "the key, if it is UTF-8"),
+            ("key64", "the key in base64url, if it is not UTF-8"),
+        ] {
+            let field = ObjectBuilder::new()
+                .schema_type(Type::String)
+                .description(Some(format!("For a missing key under `/api/v1`: {about}.")));
+            fields.insert(name.to_owned(), field.into());
         }
     }
 
-    /// Lists the codes as examples. An `enum` would make each new code a breaking change.
-    fn list_error_codes(&mut self) {
-        if let Some(RefOr::T(Schema::Object(problem))) = self.0.get_mut("Problem")
-            && let Some(RefOr::T(Schema::Object(code))) = problem.properties.get_mut("code")
-        {
-            code.examples = Code::ALL.iter().map(|code| code.as_str().into()).collect();
+    fn object(&mut self, name: &str) -> &mut Object {
+        match self.0.get_mut(name) {
+            Some(RefOr::T(Schema::Object(object))) => object,
+            _ => unreachable!("{name} was added as an object"),
+        }
+    }
+}
+
+fn remove_defaults(object: &mut Object) {
+    object.default = None;
+    for property in object.properties.values_mut() {
+        if let RefOr::T(Schema::Object(property)) = property {
+            property.default = None;
         }
     }
 }

@@ -2,15 +2,16 @@
 //!
 //! The owner of a web page can make its domain resolve to this machine. The browser then treats the
 //! server as the page's own origin, and only the host in the request reveals the attack. A request
-//! for any other host is therefore rejected before it is processed.
+//! for an unknown name is therefore rejected before it is processed. An IP address needs no check,
+//! because no DNS answer can redirect it.
 //!
 //! # Invariants
-//! - `host-1`: no handler sees a request unless it names exactly one host, and that host is a
-//!   loopback address, `localhost`, the listen address, or a configured name.
+//! - `host-1`: apart from the health checks, no handler sees a request unless it names exactly one
+//!   host, and that host is an IP address, `localhost` or a configured name.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use hyper::header::HeaderValue;
+use hyper::header::{self, HeaderValue};
 use hyper::{Uri, Version};
 
 use crate::http::request::headers::KnownHeaders;
@@ -24,33 +25,27 @@ const LOCALHOST: &[u8] = b"localhost";
 /// The hosts that a server accepts, on any port.
 #[derive(Debug, Default)]
 pub(crate) struct AllowedHosts {
-    addresses: Vec<IpAddr>,
     names: Vec<String>,
     /// The listen address as text, which nearly all requests name exactly.
     usual: Option<String>,
 }
 
 impl AllowedHosts {
-    /// Allows loopback addresses, the listen address, and the `allowed` names and addresses.
+    /// Allows IP addresses, `localhost` and the `allowed` names.
     ///
     /// # Errors
     /// Returns the first entry that is not a plain name or address, such as `host:port` or a URL.
-    pub(crate) fn new(listen: IpAddr, allowed: &[String]) -> std::result::Result<Self, String> {
-        let mut hosts = Self {
-            addresses: vec![listen],
-            ..Self::default()
+    pub(crate) fn new(allowed: &[String]) -> std::result::Result<Self, String> {
+        let is_valid = |host: &str| {
+            is_name(host) || is_address(host.as_bytes()) || host.parse::<IpAddr>().is_ok()
         };
-        for host in allowed {
-            let plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
-            match address(host.as_bytes()).or_else(|| host.parse().ok()) {
-                Some(address) => hosts.addresses.push(address),
-                None if !host.is_empty() && host.bytes().all(plain) => {
-                    hosts.names.push(host.clone());
-                }
-                None => return Err(host.clone()),
-            }
+        match allowed.iter().find(|host| !is_valid(host)) {
+            Some(host) => Err(host.clone()),
+            None => Ok(Self {
+                names: allowed.to_vec(),
+                usual: None,
+            }),
         }
-        Ok(hosts)
     }
 
     /// Enables the fast path for requests that name the listen address.
@@ -86,7 +81,7 @@ impl AllowedHosts {
             return false;
         };
         host.eq_ignore_ascii_case(LOCALHOST)
-            || address(host).is_some_and(|ip| ip.is_loopback() || self.addresses.contains(&ip))
+            || is_address(host)
             || self
                 .names
                 .iter()
@@ -102,8 +97,8 @@ fn forbidden(named: &[u8]) -> Box<Problem> {
     Problem::new(
         Code::HostForbidden,
         format!(
-            "the host {shown:?} is not allowed (this check prevents DNS rebinding); use localhost or \
-             127.0.0.1, or add the name to http.allowed_hosts, also for load balancer health checks"
+            "the host {shown:?} is not allowed (this check prevents DNS rebinding); use an IP \
+             address or localhost, or add the name to http.allowed_hosts"
         ),
     )
 }
@@ -115,7 +110,7 @@ fn named<'a>(
     uri: &'a Uri,
     headers: &KnownHeaders<'a>,
 ) -> std::result::Result<&'a [u8], &'static str> {
-    if headers.host_repeated {
+    if headers.is_repeated(&header::HOST) {
         return Err("the request has more than one Host header");
     }
     let host = headers.host.map(HeaderValue::as_bytes);
@@ -149,28 +144,35 @@ fn without_port(authority: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Parses an IP address in URL form, with IPv6 in brackets.
-fn address(host: &[u8]) -> Option<IpAddr> {
-    let text = std::str::from_utf8(host).ok()?;
-    match text.strip_prefix('[') {
-        Some(rest) => {
-            let ip: Ipv6Addr = rest.strip_suffix(']')?.parse().ok()?;
-            Some(ip.to_canonical())
-        }
-        None => text.parse::<Ipv4Addr>().ok().map(IpAddr::V4),
+/// Returns whether `host` has only the characters of a host name.
+pub(crate) fn is_name(host: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+    !host.is_empty() && host.bytes().all(is_plain)
+}
+
+/// Returns whether `host` is an IP address in URL form, with IPv6 in brackets.
+fn is_address(host: &[u8]) -> bool {
+    let Ok(text) = std::str::from_utf8(host) else {
+        return false;
+    };
+    match text
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'))
+    {
+        Some(inner) => inner.parse::<Ipv6Addr>().is_ok(),
+        None => text.parse::<Ipv4Addr>().is_ok(),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hyper::header::{self, HeaderMap};
+    use hyper::header::HeaderMap;
 
     fn hosts() -> AllowedHosts {
         let allowed = ["ring.example", "192.0.2.7", "[2001:db8::7]", "2001:db8::8"];
-        let listen = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
-        let mut hosts = AllowedHosts::new(listen, &allowed.map(str::to_owned)).unwrap();
-        hosts.set_listen_address(SocketAddr::new(listen, 7400));
+        let mut hosts = AllowedHosts::new(&allowed.map(str::to_owned)).unwrap();
+        hosts.set_listen_address(([192, 0, 2, 1], 7400).into());
         hosts
     }
 
@@ -188,7 +190,9 @@ mod tests {
             "ring.example:65535",
             "Ring.Example",
             "192.0.2.1:7400",
-            "192.0.2.7",
+            "0.0.0.0:7400",
+            "192.0.2.8",
+            "[fe80::1]",
             "[2001:db8::7]",
             "[2001:db8:0::8]:80",
         ] {
@@ -207,14 +211,11 @@ mod tests {
             "localhost@evil.example",
             "127.0.0.1.evil.example",
             "0127.0.0.1",
-            "0.0.0.0:7400",
             "2130706433",
             "127.1",
-            "192.0.2.8",
             "::1",
             "[::1",
             "[::1]evil",
-            "[fe80::1]",
             "ring.example.evil.example",
             "localhost evil",
             "\u{7f}",
@@ -227,7 +228,7 @@ mod tests {
     fn allowed_hosts_must_be_names_or_addresses() {
         for bad in ["", "a:80", "http://a", "a/b", "*", "a b", "[::1]:80", "ä"] {
             let given = [bad.to_owned()];
-            let refused = AllowedHosts::new(IpAddr::V4(Ipv4Addr::LOCALHOST), &given);
+            let refused = AllowedHosts::new(&given);
             assert_eq!(refused.unwrap_err(), bad);
         }
     }

@@ -1,9 +1,10 @@
 //! Extracts the request headers that the server understands, in one pass.
 //!
 //! A typical request has two headers, and looking up a dozen names would hash each of them. If a
-//! header is repeated, the first value counts, as it does in a `HeaderMap` lookup.
+//! header is repeated, its field has the first value, as in a `HeaderMap` lookup, and
+//! [`KnownHeaders::further_lines`] returns the others.
 
-use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 
 macro_rules! head {
     ($($(#[$doc:meta])* $field:ident $name:literal,)*) => {
@@ -11,13 +12,8 @@ macro_rules! head {
         #[derive(Clone, Copy, Default)]
         pub(crate) struct KnownHeaders<'a> {
             $($(#[$doc])* pub(crate) $field: Option<&'a HeaderValue>,)*
-            /// Whether `Host` is repeated.
-            pub(crate) host_repeated: bool,
-            /// Whether `Authorization` is repeated.
-            pub(crate) authorization_repeated: bool,
-            /// Whether `Content-Encoding` or `Transfer-Encoding` is repeated, so that the first
-            /// value does not name all codings.
-            pub(crate) coding_repeated: bool,
+            /// All headers, if one of the known ones is repeated.
+            pub(crate) with_repeats: Option<&'a HeaderMap>,
         }
 
         impl<'a> KnownHeaders<'a> {
@@ -30,14 +26,7 @@ macro_rules! head {
                     };
                     match place {
                         None => *place = Some(value),
-                        Some(_) if name == header::HOST => head.host_repeated = true,
-                        Some(_) if name == header::AUTHORIZATION => {
-                            head.authorization_repeated = true;
-                        }
-                        Some(_) => {
-                            head.coding_repeated |= name == header::CONTENT_ENCODING
-                                || name == header::TRANSFER_ENCODING;
-                        }
+                        Some(_) => head.with_repeats = Some(headers),
                     }
                 }
                 head
@@ -58,6 +47,7 @@ head! {
     context "ringwood-context",
     content_type "content-type",
     content_encoding "content-encoding",
+    content_range "content-range",
     transfer_encoding "transfer-encoding",
     expect "expect",
     range "range",
@@ -67,9 +57,28 @@ head! {
     if_unmodified_since "if-unmodified-since",
 }
 
+impl<'a> KnownHeaders<'a> {
+    /// Returns the values of a known header after the first one.
+    pub(crate) fn further_lines(
+        &self,
+        name: HeaderName,
+    ) -> impl Iterator<Item = &'a HeaderValue> + use<'a> {
+        let lines = self.with_repeats.map(|all| all.get_all(name));
+        lines.into_iter().flatten().skip(1)
+    }
+
+    /// Returns whether a known header occurs more than once.
+    #[inline]
+    pub(crate) fn is_repeated(&self, name: &HeaderName) -> bool {
+        self.with_repeats
+            .is_some_and(|all| all.get_all(name).iter().nth(1).is_some())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use hyper::header;
 
     #[test]
     fn the_first_of_several_counts_and_the_unknown_is_passed_over() {
@@ -85,16 +94,8 @@ mod tests {
         let head = KnownHeaders::of(&headers);
         assert_eq!(head.range.unwrap(), "bytes=0-1");
         assert_eq!(head.host.unwrap(), "here");
-        assert!(head.origin.is_none() && head.if_range.is_none() && !head.host_repeated);
-        headers.append(header::HOST, HeaderValue::from_static("here"));
-        let head = KnownHeaders::of(&headers);
-        assert!(head.host_repeated && !head.coding_repeated);
-        for name in [header::CONTENT_ENCODING, header::TRANSFER_ENCODING] {
-            let mut headers = HeaderMap::new();
-            headers.append(&name, HeaderValue::from_static("gzip"));
-            assert!(!KnownHeaders::of(&headers).coding_repeated);
-            headers.append(&name, HeaderValue::from_static("chunked"));
-            assert!(KnownHeaders::of(&headers).coding_repeated, "{name}");
-        }
+        assert!(head.origin.is_none() && head.if_range.is_none());
+        assert!(head.is_repeated(&header::RANGE) && !head.is_repeated(&header::HOST));
+        assert!(head.further_lines(header::RANGE).eq(["bytes=2-3"]));
     }
 }

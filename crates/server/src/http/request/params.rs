@@ -66,7 +66,7 @@ pub(crate) fn consistency(
     ] {
         if let Some(given) = given {
             let level = level(given).ok_or_else(|| {
-                let detail = format!("{name} must be one, quorum or all");
+                let detail = format!("{name} must be one (or eventual), quorum (or strong) or all");
                 Problem::new(Code::HeaderInvalid, detail)
             })?;
             (wanted.read, wanted.write) = (level, level);
@@ -87,8 +87,8 @@ pub(crate) fn consistency(
 fn level(given: &HeaderValue) -> Option<Level> {
     let is = |name: &[u8]| given.as_bytes().eq_ignore_ascii_case(name);
     match () {
-        () if is(b"quorum") => Some(Level::Quorum),
-        () if is(b"one") => Some(Level::One),
+        () if is(b"quorum") || is(b"strong") => Some(Level::Quorum),
+        () if is(b"one") || is(b"eventual") => Some(Level::One),
         () if is(b"all") => Some(Level::All),
         () => None,
     }
@@ -100,7 +100,6 @@ pub(crate) fn write_options(
     query: &mut Query<'_>,
 ) -> Result<WriteOptions> {
     let consistency = consistency(headers, query)?;
-    reject_conditions(headers)?;
     reject_content_encoding(headers)?;
     Ok(WriteOptions {
         consistency,
@@ -108,34 +107,21 @@ pub(crate) fn write_options(
     })
 }
 
-/// Rejects a conditional write. An eventually consistent namespace does not serialize writes, so it
-/// cannot guarantee the condition.
-fn reject_conditions(headers: &KnownHeaders<'_>) -> Result<()> {
-    let conditions = [
-        (header::IF_MATCH, headers.if_match),
-        (header::IF_NONE_MATCH, headers.if_none_match),
-        (header::IF_UNMODIFIED_SINCE, headers.if_unmodified_since),
-    ];
-    match conditions.iter().find(|(_, given)| given.is_some()) {
-        None => Ok(()),
-        Some((name, _)) => {
-            let detail = format!(
-                "{name} is not supported on writes, because the namespace is eventually consistent"
-            );
-            Err(Problem::new(Code::ConditionUnsupported, detail))
-        }
-    }
-}
-
 /// Rejects a compressed body, which would otherwise be stored and served as if it were plain.
 pub(crate) fn reject_content_encoding(headers: &KnownHeaders<'_>) -> Result<()> {
     let is_plain = |encoding: &HeaderValue| encoding.as_bytes().eq_ignore_ascii_case(b"identity");
-    if headers.content_encoding.is_none_or(is_plain) && !headers.coding_repeated {
+    if headers.content_encoding.is_none_or(|first| {
+        is_plain(first)
+            && headers
+                .further_lines(header::CONTENT_ENCODING)
+                .all(is_plain)
+    }) {
         return Ok(());
     }
     let detail = "Content-Encoding is not supported; send the body uncompressed, or store the \
                   compressed bytes with their own Content-Type";
-    Err(Problem::new(Code::EncodingUnsupported, detail))
+    let accepted = HeaderValue::from_static("identity");
+    Err(Problem::new(Code::EncodingUnsupported, detail).header(header::ACCEPT_ENCODING, accepted))
 }
 
 /// Returns the causal context in the headers of a write.
@@ -189,9 +175,9 @@ pub(crate) fn content_type(headers: &KnownHeaders<'_>) -> Result<Option<String>>
 /// Decodes the parameter `encoding`, which selects the form of values in JSON.
 pub(crate) fn encoding(query: &mut Query<'_>) -> Result<Encoding> {
     match query.take("encoding")?.as_deref() {
-        None | Some("base64") => Ok(Encoding::Base64),
-        Some("utf8") => Ok(Encoding::Utf8),
-        Some(_) => Err(invalid_parameter("encoding", "must be base64 or utf8")),
+        None => Ok(Encoding::default()),
+        Some(name) => Encoding::from_name(name)
+            .ok_or_else(|| invalid_parameter("encoding", "must be base64 or utf8")),
     }
 }
 
@@ -286,6 +272,14 @@ mod tests {
         assert_eq!(take(Some("ALL"), None, None).unwrap(), both(Level::All));
         assert_eq!(
             take(Some("one"), Some("all"), None).unwrap(),
+            both(Level::One)
+        );
+        assert_eq!(
+            take(Some("strong"), None, None).unwrap(),
+            both(Level::Quorum)
+        );
+        assert_eq!(
+            take(None, Some("Eventual"), None).unwrap(),
             both(Level::One)
         );
         let numbers = take(None, Some("all"), Some("w=2&sloppy=true")).unwrap();

@@ -66,7 +66,7 @@ pub(crate) fn credentials<'a>(headers: &KnownHeaders<'a>) -> Credentials<'a> {
     let Some(authorization) = headers.authorization else {
         return Credentials::Missing;
     };
-    if headers.authorization_repeated {
+    if headers.is_repeated(&header::AUTHORIZATION) {
         return Credentials::Malformed("the request has more than one Authorization header");
     }
     match authorization.as_bytes().split_at_checked(SCHEME.len()) {

@@ -1,7 +1,7 @@
 //! Error responses in the format of RFC 9457 (`application/problem+json`).
 //!
 //! A [`Problem`] is a service error together with the parts that only HTTP has: extra headers, and
-//! the siblings that a raw read cannot return as its body.
+//! extension members of the body, such as the siblings that a raw read cannot return.
 
 use std::borrow::Cow;
 
@@ -11,6 +11,7 @@ use hyper::{Response, StatusCode};
 use ringwood_api::error::{Code, ProblemBody};
 use ringwood_service::ServiceError;
 use ringwood_service::data::Missing;
+use serde::Serialize;
 
 use super::headers::{CONTEXT, replica_headers};
 use crate::http::transport::response_body::ResponseBody;
@@ -23,8 +24,8 @@ pub(crate) type Result<T, E = Box<Problem>> = std::result::Result<T, E>;
 pub(crate) struct Problem {
     pub(crate) error: ServiceError,
     headers: Vec<(HeaderName, HeaderValue)>,
-    /// The siblings of the key as a JSON array, or empty.
-    values: Vec<u8>,
+    /// A JSON object with the extension members of the body, or empty.
+    extensions: Vec<u8>,
 }
 
 impl From<ServiceError> for Box<Problem> {
@@ -32,7 +33,7 @@ impl From<ServiceError> for Box<Problem> {
         Self::new(Problem {
             error,
             headers: Vec::new(),
-            values: Vec::new(),
+            extensions: Vec::new(),
         })
     }
 }
@@ -55,9 +56,9 @@ impl Problem {
         problem
     }
 
-    /// Adds the field `values`, which must be valid JSON, to the body.
-    pub(crate) fn with_values(mut self: Box<Self>, values: Vec<u8>) -> Box<Self> {
-        self.values = values;
+    /// Adds the fields of `object`, which must have at least one, to the body.
+    pub(crate) fn with_fields(mut self: Box<Self>, object: &impl Serialize) -> Box<Self> {
+        self.extensions = super::json::to_vec(object, 0);
         self
     }
 
@@ -75,11 +76,10 @@ impl Problem {
         let outcome = is_write.then(|| self.error.outcome());
         let body = ProblemBody::new(self.code(), self.error.detail(), outcome, request_id);
         let mut json = serde_json::to_vec(&body).expect("strings and numbers serialize");
-        if !self.values.is_empty() {
+        if let Some(fields) = self.extensions.strip_prefix(b"{") {
             json.pop();
-            json.extend_from_slice(b",\"values\":");
-            json.extend_from_slice(&self.values);
-            json.push(b'}');
+            json.push(b',');
+            json.extend_from_slice(fields);
         }
         json
     }

@@ -1,0 +1,93 @@
+//! Builds the request body and the responses of an operation in the OpenAPI document.
+
+use hyper::Method;
+use utoipa::openapi::request_body::{RequestBody, RequestBodyBuilder};
+use utoipa::openapi::schema::{KnownFormat, Schema, SchemaFormat, Type};
+use utoipa::openapi::{Content, ObjectBuilder, Ref, RefOr, Required, Response, ResponseBuilder};
+
+use super::operations::{Operation, Shape};
+use super::parameters::response_header;
+
+/// The headers that only some errors have. A 404 for a key reports its replicas and context.
+const PROBLEM_HEADERS: &[&str] = &[
+    "Retry-After",
+    "WWW-Authenticate",
+    "Content-Range",
+    "Ringwood-Context",
+    "Ringwood-Replicas",
+    "Ringwood-Replica-Nodes",
+];
+
+pub(super) fn request_body(operation: &Operation) -> Option<RequestBody> {
+    let (kind, content) = content(operation.body)?;
+    let required = match operation.body {
+        Shape::OptionalJson(_) => Required::False,
+        _ => Required::True,
+    };
+    let body = RequestBodyBuilder::new().content(kind, content);
+    Some(body.required(Some(required)).build())
+}
+
+/// Returns every response of an operation, with its status.
+pub(super) fn responses(operation: &Operation, method: &Method) -> Vec<(&'static str, Response)> {
+    let (reply, headers) = (operation.reply, operation.reply_headers);
+    let error = |about| response(method, about, Shape::Problem, PROBLEM_HEADERS);
+    let mut all = vec![
+        (
+            operation.status,
+            response(method, "Success", reply, headers),
+        ),
+        ("default", error("An error; see the field `code`")),
+    ];
+    if operation.is_conditional() {
+        let about = "`If-None-Match` lists the current version";
+        all.push(("304", response(method, about, Shape::Nothing, headers)));
+        all.push(("412", error("`If-Match` does not list the current version")));
+    }
+    if operation.has_ranges(method) {
+        let headers = [headers, &["Content-Range"]].concat();
+        let about = "The requested byte range";
+        all.push(("206", response(method, about, reply, &headers)));
+        all.push(("416", error("The byte range is outside the value")));
+    }
+    all
+}
+
+fn response(method: &Method, about: &str, body: Shape, headers: &[&str]) -> Response {
+    let common: &[&str] = match *method {
+        Method::GET | Method::HEAD => &["X-Request-Id", "Cache-Control"],
+        _ => &["X-Request-Id"],
+    };
+    let mut response = ResponseBuilder::new().description(about);
+    for name in headers.iter().chain(common) {
+        response = response.header(*name, response_header(name));
+    }
+    // A generated client would try to parse the empty body of a response to `HEAD`.
+    match content(body).filter(|_| *method != Method::HEAD) {
+        Some((kind, content)) => response.content(kind, content).build(),
+        None => response.build(),
+    }
+}
+
+/// Returns the media type and the schema of a body.
+fn content(shape: Shape) -> Option<(&'static str, Content)> {
+    let of_type = |kind: Type| ObjectBuilder::new().schema_type(kind);
+    let (kind, schema): (_, RefOr<Schema>) = match shape {
+        Shape::Nothing => return None,
+        Shape::Text => ("text/plain", of_type(Type::String).into()),
+        Shape::Bytes => {
+            let format = SchemaFormat::KnownFormat(KnownFormat::Binary);
+            let bytes = of_type(Type::String).format(Some(format));
+            ("application/octet-stream", bytes.into())
+        }
+        Shape::AnyJson => ("application/json", of_type(Type::Object).into()),
+        Shape::Json(name) | Shape::OptionalJson(name) => {
+            ("application/json", Ref::from_schema_name(name).into())
+        }
+        Shape::Problem => {
+            let problem = Ref::from_schema_name("Problem");
+            ("application/problem+json", problem.into())
+        }
+    };
+    Some((kind, Content::new(Some(schema))))
+}

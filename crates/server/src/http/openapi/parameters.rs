@@ -1,0 +1,103 @@
+//! The table that describes each parameter and header of the OpenAPI document.
+
+use utoipa::openapi::header::{Header, HeaderBuilder};
+use utoipa::openapi::path::{Parameter, ParameterBuilder, ParameterIn};
+use utoipa::openapi::schema::Type;
+use utoipa::openapi::{ObjectBuilder, Required};
+
+/// Describes a part of a request: a path segment, a query parameter or a header.
+pub(super) fn parameter(name: &str, place: ParameterIn) -> Parameter {
+    let (required, (kind, about)) = match place {
+        ParameterIn::Path => (Required::True, path_segment(name)),
+        ParameterIn::Header => (Required::False, (Type::String, request_header(name))),
+        _ => (Required::False, query_parameter(name)),
+    };
+    ParameterBuilder::new()
+        .name(name)
+        .parameter_in(place)
+        .required(required)
+        .description(Some(about))
+        .schema(Some(ObjectBuilder::new().schema_type(kind)))
+        .build()
+}
+
+fn path_segment(name: &str) -> (Type, &'static str) {
+    let about = match name {
+        "ns" => "The namespace",
+        "key" => "The key: the rest of the path, percent-encoded",
+        _ => unreachable!("the path segment {name} has no description"),
+    };
+    (Type::String, about)
+}
+
+fn query_parameter(name: &str) -> (Type, &'static str) {
+    use Type::{Boolean, Integer, String};
+    match name {
+        "key" => (String, "The key"),
+        "key64" => (String, "The key in base64url, instead of the plain key"),
+        "r" => (
+            Integer,
+            "The number of replicas that must respond to a read",
+        ),
+        "w" => (
+            Integer,
+            "The number of replicas that must acknowledge a write",
+        ),
+        "sloppy" => (Boolean, "Whether hints count towards the write quorum"),
+        "ttl" => (String, "The time to live in seconds, or never"),
+        "durability" => (String, "When the write is acknowledged: synced or buffered"),
+        "encoding" => (String, "The encoding of values in JSON: base64 or utf8"),
+        "start" => (String, "The first key of the range (inclusive)"),
+        "end" => (String, "The end of the range (exclusive)"),
+        "prefix" => (String, "Return only keys with this prefix"),
+        "limit" => (Integer, "The maximum number of items in the page"),
+        "cursor" => (String, "The cursor from the previous page"),
+        "reverse" => (Boolean, "Scan in descending key order"),
+        "namespace" => (String, "The namespace, if not the default one"),
+        "versions" => (Boolean, "Read the stored version from each replica"),
+        "keys_only" => (Boolean, "Omit the values"),
+        _ => unreachable!("the query parameter {name} has no description"),
+    }
+}
+
+fn request_header(name: &str) -> &'static str {
+    match name {
+        "Ringwood-Consistency" => {
+            "The consistency level: one, quorum or all. `eventual` means one, and `strong` means \
+             quorum."
+        }
+        "Ringwood-Context" => "The causal context of the versions that the write replaces",
+        "If-Match" => "Fail with 412 unless one of these quoted versions is current",
+        "If-None-Match" => "Return 304 if one of these quoted versions is current",
+        "Range" => "One byte range of the value, such as `bytes=0-99`",
+        "If-Range" => "Return the whole value unless this quoted version is current",
+        "X-Request-Id" => "An id that the response and the log repeat",
+        _ => unreachable!("the request header {name} has no description"),
+    }
+}
+
+/// Describes a response header.
+pub(super) fn response_header(name: &str) -> Header {
+    use Type::{Integer, String};
+    let (kind, about) = match name {
+        "ETag" => (String, "The version of the value, in quotes"),
+        "Ringwood-Context" => (String, "The causal context for the next write of the key"),
+        "Ringwood-Expires-At" => (Integer, "The expiry time in Unix milliseconds"),
+        "Ringwood-Replicas" => (String, "The replicas that responded, such as `2/3`"),
+        "Ringwood-Replica-Nodes" => (String, "The names of the replicas that responded"),
+        "Ringwood-Hints" => (Integer, "The hints that counted towards a sloppy quorum"),
+        "Ringwood-Actor" => (String, "The `actor` for the next increment"),
+        "Accept-Ranges" => (String, "`bytes`, for a value larger than 16 KiB"),
+        "Content-Range" => (String, "The returned byte range and the value's length"),
+        "Cache-Control" => (String, "`no-cache`: a cache must revalidate the response"),
+        "Location" => (String, "The path of the new resource"),
+        "Retry-After" => (Integer, "The seconds to wait before a retry"),
+        "WWW-Authenticate" => (String, "`Bearer`, if the request needs a token"),
+        "X-Request-Id" => (String, "The id of the request"),
+        _ => unreachable!("the response header {name} has no description"),
+    };
+    HeaderBuilder::new()
+        .schema(ObjectBuilder::new().schema_type(kind))
+        .description(Some(about))
+        .build()
+}

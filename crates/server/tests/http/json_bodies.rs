@@ -1,0 +1,101 @@
+//! JSON request bodies as editors and shells save them, and their difference from raw values.
+
+use serde_json::json;
+
+use crate::Running;
+use crate::client::Client;
+
+const JSON: &[(&str, &str)] = &[("Content-Type", "application/json")];
+
+/// Returns `text` in UTF-8 with a byte order mark, and in UTF-16 with and without one.
+fn saved_forms(text: &str) -> Vec<Vec<u8>> {
+    let marked = format!("\u{feff}{text}");
+    let mut forms = vec![marked.clone().into_bytes()];
+    for text in [text, &marked] {
+        forms.push(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
+        forms.push(text.encode_utf16().flat_map(u16::to_be_bytes).collect());
+    }
+    forms
+}
+
+async fn started() -> (Running, Client) {
+    let server = Running::start().await;
+    let client = Client::connect(server.address).await;
+    (server, client)
+}
+
+#[tokio::test]
+async fn byte_order_mark_and_utf16_are_accepted() {
+    let (_server, mut client) = started().await;
+    for body in saved_forms("{\"value\":\"grüße 🌲\",\"encoding\":\"utf-8\"}\r\n") {
+        for headers in [JSON, &[]] {
+            client.delete("/kv/a").await;
+            client.call("PUT", "/v1/kv/a", headers, &body).await;
+            let stored = client.get("/v1/kv/a?encoding=utf-8").await.json();
+            assert_eq!(stored["value"], "grüße 🌲");
+        }
+    }
+    for (path, text) in [("/v1/batch", r#"{"items":[]}"#), ("/v1/counters/c", "\r\n")] {
+        for body in saved_forms(text) {
+            assert_eq!(client.call("POST", path, &[], &body).await.status, 200);
+        }
+    }
+}
+
+#[tokio::test]
+async fn raw_values_are_stored_byte_for_byte() {
+    let (_server, mut client) = started().await;
+    for (path, headers, text) in [
+        ("/kv/a", JSON, r#"{"value":"aGk="}"#),
+        (
+            "/v1/kv/a",
+            &[("Content-Type", "text/plain")],
+            r#"{"value":"aGk="}"#,
+        ),
+        ("/v1/kv/a", &[], r#"{"value":"5","unit":"kg"}"#),
+        ("/v1/kv/a", &[], r#"{"value":"5","encoding":"latin1"}"#),
+        ("/v1/kv/a", &[], r#"{"value":5,"encoding":"utf8"}"#),
+    ] {
+        for body in saved_forms(text).into_iter().chain([text.into()]) {
+            client.call("PUT", path, headers, &body).await;
+            assert_eq!(client.get("/kv/a").await.body, body, "{path} {text}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn envelope_with_a_misspelled_field_is_rejected_by_name() {
+    let (_server, mut client) = started().await;
+    let text = r#"{"value":"hello","encoding":"utf8","tll":60}"#;
+    for body in saved_forms(text).into_iter().chain([text.into()]) {
+        let answer = client.put("/v1/kv/a", &body).await;
+        assert_eq!(answer.code(), "JSON_INVALID");
+        assert!(answer.json()["detail"].to_string().contains("`tll`"));
+    }
+    assert_eq!(client.get("/kv/a").await.status, 404);
+}
+
+#[tokio::test]
+async fn unreadable_text_is_rejected_with_its_cause() {
+    let (_server, mut client) = started().await;
+    for (body, cause) in [
+        (&b"{\"value\":\"gr\xfc\xdfe\"}"[..], "save it as UTF-8"),
+        (b"\xff\xfe{\0\0\xd8}\0", "save it as UTF-8"),
+        (b"\xff\xfe{\0}", "save it as UTF-8"),
+        (b"\xff\xfe\0\0{\0\0\0}\0\0\0", "save it as UTF-8"),
+        (b"", "it is empty"),
+    ] {
+        let answer = client.call("PUT", "/v1/kv/a", JSON, body).await;
+        let detail = answer.json()["detail"].to_string();
+        assert!(detail.contains(cause), "{detail}");
+    }
+}
+
+#[tokio::test]
+async fn invalid_fields_of_an_increment_are_not_called_invalid_json() {
+    let (_server, mut client) = started().await;
+    for body in [json!({"id": ""}), json!({"actor": "me"})] {
+        let answer = client.json("POST", "/v1/counters/c", &body).await;
+        assert_eq!(answer.code(), "PARAMETER_INVALID", "{body}");
+    }
+}
