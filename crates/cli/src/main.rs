@@ -82,8 +82,13 @@ enum Command {
     Demo(commands::demo::Demo),
     Put(commands::kv::Put),
     Get(commands::kv::Get),
+    #[command(visible_alias = "del")]
     Delete(commands::kv::Delete),
+    #[command(visible_alias = "ls")]
     Scan(commands::kv::Scan),
+    Keys(commands::kv::Keys),
+    Count(commands::kv::Count),
+    Ttl(commands::kv::TimeToLive),
     Batch(commands::kv::Batch),
     #[command(subcommand)]
     Counter(commands::counters::Counter),
@@ -122,6 +127,7 @@ fn main() -> ExitCode {
     let arguments = match parsed {
         Ok(arguments) => arguments,
         Err(error) => {
+            let error = help::with_tips(error);
             output::usage(&error);
             // Clap reports `--help` and `--version` as error values.
             return if error.use_stderr() {
@@ -158,6 +164,9 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Get(get) => get.run(&target.client()?, output),
         Command::Delete(delete) => delete.run(&target.client()?, output),
         Command::Scan(scan) => scan.run(&target.client()?, output),
+        Command::Keys(keys) => keys.run(&target.client()?, output),
+        Command::Count(count) => count.run(&target.client()?, output),
+        Command::Ttl(ttl) => ttl.run(&target.client()?, output),
         Command::Batch(batch) => batch.run(&target.client()?, output),
         Command::Counter(counter) => counter.run(&target.client()?, output),
         Command::Set(set) => set.run(&target.client()?, output),

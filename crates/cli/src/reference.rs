@@ -82,6 +82,9 @@ fn write_command(page: &mut String, parent: &Command, command: &Command, level: 
         usage.trim_start_matches("Usage: ")
     )
     .unwrap();
+    for alias in command.get_visible_aliases() {
+        writeln!(page, "\nAlias: `{alias}`.").unwrap();
+    }
     // A global option is documented only where it is defined. `serve` redefines `--token-file`.
     let is_inherited = |argument: &Arg| {
         let mut outer = parent.get_arguments();

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use ringwood_api::json::{EntryReply, KeyText, LimitsReply};
 
 use serde_json::{Value, json};
+use ureq::http::Method;
 
 use super::{Client, ClientError, PutOptions, Result};
 
@@ -65,7 +66,13 @@ impl Client {
         {
             return report;
         }
-        self.post(&self.json_path("batch"), &json!({ "items": items }))
+        let path = self.for_write(self.json_path("batch"));
+        let response = self.send_body(Method::POST, &path, &json!({ "items": items }))?;
+        let report = response.json()?;
+        match covers(&report, items.len()) {
+            true => Ok(report),
+            false => Err(response.unexpected("JSON that lacks a result for each item")),
+        }
     }
 
     /// Sends one item through the raw API. Returns `None` unless it is a well-formed put; the
@@ -113,6 +120,19 @@ impl Client {
     }
 }
 
+/// Returns whether a report has one result for each of `count` items, and totals that agree.
+fn covers(report: &Value, count: usize) -> bool {
+    let Some(results) = report["results"].as_array() else {
+        return false;
+    };
+    let failed = results.iter().filter(|one| one["status"] == "failed");
+    let failed = failed.count();
+    results.len() == count
+        && results.iter().all(|one| one["status"].is_string())
+        && report["failed"] == failed
+        && report["succeeded"] == count - failed
+}
+
 /// Returns whether a status rejects a whole batch and not just one item: failed authentication or a
 /// missing namespace.
 const fn rejects_whole_batch(status: u16) -> bool {
@@ -122,6 +142,17 @@ const fn rejects_whole_batch(status: u16) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn report_must_account_for_every_item() {
+        let results = json!([{ "status": "stored" }, { "status": "failed" }]);
+        let report = json!({ "results": results, "succeeded": 1, "failed": 1 });
+        assert!(covers(&report, 2));
+        assert!(!covers(&report, 3));
+        let miscounted = json!({ "results": results, "succeeded": 2, "failed": 0 });
+        assert!(!covers(&miscounted, 2));
+        assert!(!covers(&json!({ "ok": true }), 2));
+    }
 
     #[test]
     fn lengths_in_a_batch_are_those_that_are_sent() {

@@ -1,8 +1,26 @@
 //! Client errors, with their retry classification, exit code and help text.
 
 use ringwood_api::error::{Code, Outcome as WriteOutcome, ProblemBody};
+use ureq::http::StatusCode;
 
 use crate::outcome::Outcome;
+
+/// Whether a request can change anything.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    Read,
+    Write,
+}
+
+impl Access {
+    /// Returns the end of a message about a request that got no valid response.
+    const fn consequence(self) -> &'static str {
+        match self {
+            Self::Read => "",
+            Self::Write => "; the request may or may not have been applied",
+        }
+    }
+}
 
 /// The reason why a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -11,17 +29,37 @@ pub(crate) enum ClientError {
     #[error("cannot reach {url}: {why}")]
     Unreachable { url: String, why: String },
     /// The connection broke or timed out. The outcome of a write is unknown.
-    #[error("lost the connection to {url}: {why}; the request may or may not have been applied")]
-    Lost { url: String, why: String },
+    #[error("lost the connection to {url}: {why}{}", .access.consequence())]
+    Lost {
+        url: String,
+        why: String,
+        access: Access,
+    },
     /// The server returned an error response.
     #[error("{0}")]
     Rejected(Box<ProblemBody>),
-    /// The response did not come from a Ringwood server.
-    #[error("{url} does not seem to be a Ringwood server: it returned {response}")]
+    /// A proxy or another server redirected the request instead of passing it to Ringwood.
+    #[error(
+        "{url} redirects to {location:?} ({status}); redirects are not followed, so the request \
+         had no effect"
+    )]
+    Redirected {
+        url: String,
+        status: StatusCode,
+        location: String,
+    },
+    /// The response did not come from Ringwood. A proxy may have forwarded the request, so the
+    /// outcome of a write is unknown.
+    #[error(
+        "the response from {url} is not Ringwood's: {status} with {content}{}",
+        .access.consequence()
+    )]
     UnexpectedResponse {
         url: String,
-        /// A description of the response.
-        response: String,
+        status: StatusCode,
+        /// A description of the body.
+        content: String,
+        access: Access,
     },
     /// The value of `--url` is invalid.
     #[error("--url {url:?} {why}; use an address such as localhost:7400 or http://127.0.0.1:7400")]
@@ -38,6 +76,20 @@ impl ClientError {
         Self::Rejected(Box::new(ProblemBody::new(code, detail, outcome, "")))
     }
 
+    /// Converts the result of a batch item that failed.
+    pub(crate) fn of_item(result: &serde_json::Value) -> Self {
+        let text = |field: &str| result[field].as_str().map(str::to_owned);
+        let code = text("code").unwrap_or_default();
+        Self::Rejected(Box::new(ProblemBody {
+            status: Code::from_name(&code).map_or(500, Code::status),
+            code,
+            detail: text("detail").unwrap_or_default(),
+            retryable: result["retryable"] == true,
+            outcome: text("outcome"),
+            ..ProblemBody::default()
+        }))
+    }
+
     /// Returns whether the server rejected the request with `code`.
     pub(crate) fn is(&self, code: Code) -> bool {
         self.code() == Some(code.as_str())
@@ -50,7 +102,8 @@ impl ClientError {
             Self::Unreachable { .. } | Self::Lost { .. } => true,
             Self::Rejected(_) if self.is(Code::QuotaExceeded) => false,
             Self::Rejected(problem) => problem.retryable || problem.status >= 500,
-            Self::UnexpectedResponse { .. } | Self::BadUrl { .. } | Self::BadToken(_) => false,
+            Self::UnexpectedResponse { status, .. } => is_gateway_error(*status),
+            Self::Redirected { .. } | Self::BadUrl { .. } | Self::BadToken(_) => false,
         }
     }
 
@@ -59,14 +112,18 @@ impl ClientError {
         match self {
             Self::Unreachable { .. } | Self::Lost { .. } => true,
             Self::Rejected(_) => self.is(Code::Unavailable),
-            Self::UnexpectedResponse { .. } | Self::BadUrl { .. } | Self::BadToken(_) => false,
+            Self::UnexpectedResponse { status, .. } => is_gateway_error(*status),
+            Self::Redirected { .. } | Self::BadUrl { .. } | Self::BadToken(_) => false,
         }
     }
 
     /// Returns whether the request certainly had no effect and never will.
-    pub(super) fn had_no_effect(&self) -> bool {
+    pub(crate) fn had_no_effect(&self) -> bool {
         match self {
-            Self::Unreachable { .. } | Self::BadUrl { .. } | Self::BadToken(_) => true,
+            Self::Unreachable { .. }
+            | Self::Redirected { .. }
+            | Self::BadUrl { .. }
+            | Self::BadToken(_) => true,
             Self::Rejected(problem) => {
                 let outcome = problem.outcome.as_deref();
                 outcome.is_none_or(|outcome| outcome == WriteOutcome::NotApplied.as_str())
@@ -87,7 +144,10 @@ impl ClientError {
     pub(crate) fn outcome(&self) -> Outcome {
         match self {
             Self::Unreachable { .. } | Self::Lost { .. } => Outcome::Unavailable,
-            Self::UnexpectedResponse { .. } => Outcome::Error,
+            Self::UnexpectedResponse { status, .. } if is_gateway_error(*status) => {
+                Outcome::Unavailable
+            }
+            Self::UnexpectedResponse { .. } | Self::Redirected { .. } => Outcome::Error,
             Self::BadUrl { .. } | Self::BadToken(_) => Outcome::Usage,
             Self::Rejected(problem) => match problem.status {
                 404 if !self.is(Code::RouteNotFound) => Outcome::NotFound,
@@ -107,8 +167,16 @@ impl ClientError {
             Self::Unreachable { .. } => {
                 Some("start a server with `ringwood dev`, or select another one with --url")
             }
-            Self::UnexpectedResponse { .. } => Some("check the address given with --url"),
-            Self::Lost { .. } => Some("read the key to check its state before you repeat a write"),
+            Self::Redirected { .. } => {
+                Some("set --url to a Ringwood node, or to a proxy that does not redirect")
+            }
+            Self::UnexpectedResponse { .. } => {
+                Some("check the address given with --url, and any proxy in front of the server")
+            }
+            Self::Lost { access, .. } => Some(match access {
+                Access::Read => "check that the server is running, and try again",
+                Access::Write => "read the key to check its state before you repeat a write",
+            }),
             Self::BadUrl { .. } | Self::BadToken(_) => None,
             Self::Rejected(problem) => match Code::from_name(&problem.code)? {
                 Code::NamespaceNotFound => Some("`ringwood namespace list` lists the namespaces"),
@@ -119,6 +187,10 @@ impl ClientError {
                 Code::TooManySiblings => {
                     Some("read the key, then write it with the returned context")
                 }
+                Code::InsufficientReplicas => Some(
+                    "`ringwood status` shows which nodes are down; `--consistency one` needs only \
+                     one replica, but its reads can miss recent writes",
+                ),
                 Code::DiskFull => {
                     Some("free space on the server's disk; writes resume without a restart")
                 }
@@ -150,6 +222,11 @@ impl ClientError {
             },
         }
     }
+}
+
+/// Returns whether a status is a proxy's report that the server behind it is down or slow.
+fn is_gateway_error(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 502..=504)
 }
 
 #[cfg(test)]

@@ -138,15 +138,17 @@ impl Bench {
             let whole = serde_json::json!({ "load": load, "run": run, "removed": removed.removed });
             output::json(&mut std::io::stdout(), &whole)?;
         }
+        let errors: u64 = load.iter().chain(&run).map(Report::errors).sum();
         if self.keep && made.end > made.start {
+            // `made` includes the inserts that failed.
+            let bound = if errors > 0 { "at most " } else { "" };
             let made = human::count(made.end - made.start);
-            let what = format!("kept {made} records under {:?}", self.prefix);
+            let what = format!("kept {bound}{made} records under {:?}", self.prefix);
             output::info(
                 format,
                 format!("{what}; `ringwood bench --clean` removes them"),
             );
         }
-        let errors = run.as_ref().map_or(0, Report::errors);
         let whole = run.is_some() && signals.load(Ordering::Relaxed) == 0;
         Ok(if whole && errors == 0 && removed.left == 0 {
             Outcome::Done
@@ -205,7 +207,7 @@ impl Bench {
             .map_or(Stop::At(Duration::from(self.duration)), Stop::After);
         let run = drive(self.workload, stop, self.rate.map(|Rate(rate)| rate))?;
         if format == Format::Table {
-            output::text(&run)?;
+            output::text(output::sanitize(&run.to_string()))?;
         }
         if interrupted() {
             output::info(

@@ -5,11 +5,10 @@ use std::io;
 
 use anyhow::Result;
 use clap::Subcommand;
-use ringwood_api::json::{CountBody, CounterReply, SetBody, SetReply};
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use ringwood_api::json::{CountBody, CounterReply, SetBody, SetReply, WriteReply};
+use serde_json::json;
 
-use crate::client::{Client, ClientError};
+use crate::client::{Client, Reply};
 use crate::outcome::Outcome;
 use crate::ui::output::{self, Format};
 
@@ -33,6 +32,7 @@ pub(crate) enum Counter {
         by: i64,
     },
     /// Delete a counter.
+    #[command(visible_alias = "del")]
     Delete {
         /// Key of the counter.
         key: String,
@@ -74,45 +74,34 @@ impl Counter {
     /// Runs the subcommand.
     ///
     /// # Errors
-    /// [`ClientError`]. After `Lost`, an increment may have been
-    /// applied.
+    /// If the request fails. After a lost connection, an increment may have been applied.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let (Self::Get { key } | Self::Add { key, .. } | Self::Delete { key }) = &self;
         let path = client.path_of("counters", key.as_bytes());
-        match (&self, format) {
-            (Self::Delete { .. }, _) => {
-                client.delete_path(&path)?;
-                if format == Format::Json {
-                    output::json(
-                        &mut io::stdout(),
-                        &json!({ "key": key, "status": "deleted" }),
-                    )?;
-                }
-                output::note(format, "deleted the counter");
-            }
-            (_, Format::Json) => {
-                output::json(&mut io::stdout(), &self.send::<Value>(client, &path)?)?
-            }
-            (_, Format::Table) => {
-                let CounterReply { value } = self.send(client, &path)?;
-                output::text(format_args!("{value}\n"))?;
-            }
-        }
-        Ok(Outcome::Done)
-    }
-
-    /// Increments the counter for `add`, and reads it otherwise.
-    fn send<T: DeserializeOwned>(&self, client: &Client, path: &str) -> Result<T, ClientError> {
-        match *self {
-            Self::Add { by, .. } => client.post(
-                path,
-                &CountBody {
+        let counter: CounterReply = match self {
+            Self::Get { .. } => client.get_json(&path)?,
+            Self::Add { by, .. } => {
+                let body = CountBody {
                     by,
                     ..CountBody::default()
-                },
-            ),
-            _ => client.get_json(path),
+                };
+                client.post(&client.for_write(path), &body)?
+            }
+            Self::Delete { key } => {
+                client.delete_json::<WriteReply>(&client.for_write(path))?;
+                if format == Format::Json {
+                    let deleted = json!({ "key": key, "status": "deleted" });
+                    output::json(&mut io::stdout(), &deleted)?;
+                }
+                output::note(format, "deleted the counter");
+                return Ok(Outcome::Done);
+            }
+        };
+        match format {
+            Format::Json => output::json(&mut io::stdout(), &counter)?,
+            Format::Table => output::text(format_args!("{}\n", counter.value))?,
         }
+        Ok(Outcome::Done)
     }
 }
 
@@ -120,7 +109,7 @@ impl Set {
     /// Runs the subcommand.
     ///
     /// # Errors
-    /// [`ClientError`]. A failed change is safe to repeat.
+    /// If the request fails. A failed change is safe to repeat.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let path = |key: &String| client.path_of("sets", key.as_bytes());
         let (key, change) = match self {
@@ -145,7 +134,7 @@ impl Set {
                 },
             ),
         };
-        let reply: Value = client.post(&path(&key), &change)?;
+        let reply: Reply<SetReply> = client.post(&client.for_write(path(&key)), &change)?;
         match format {
             Format::Json => output::json(&mut io::stdout(), &reply)?,
             Format::Table => output::note(format, "updated the set"),
@@ -164,7 +153,7 @@ fn show(client: &Client, path: &str, format: Format) -> Result<Outcome> {
             Format::Json => output::json(&mut io::stdout(), &part)?,
             Format::Table => {
                 let lines = part.elements.iter();
-                let lines: String = lines.map(|one| output::sanitize(one) + "\n").collect();
+                let lines: String = lines.map(|one| output::single_line(one) + "\n").collect();
                 output::text(lines)?;
             }
         }

@@ -29,7 +29,7 @@ use crate::ui::output::{self, Format};
 use crate::ui::terminal::{self, Line, Screen};
 
 use cluster::Cluster;
-use control::{Control, Reply};
+use control::{Connection, Control, Reply};
 
 /// Maximum number of nodes. The port ranges are 100 apart.
 const NODES_MAX: u16 = 99;
@@ -39,7 +39,7 @@ const TICK: Duration = Duration::from_millis(500);
 /// Run a local cluster and inject failures into it.
 ///
 /// Without a subcommand, runs the cluster in the foreground and shows a table of its nodes until
-/// Ctrl-C. Run the subcommands in another terminal.
+/// Ctrl-C or `demo stop`. Run the subcommands in another terminal.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -47,7 +47,8 @@ Examples:
   ringwood demo kill n3
   ringwood demo partition \"n1,n2 | n3,n4,n5\"
   ringwood demo partition \"n1 > n2\"        drop only the traffic from n1 to n2
-  ringwood demo heal")]
+  ringwood demo heal
+  ringwood demo stop")]
 pub(crate) struct Demo {
     /// Number of nodes.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
@@ -59,13 +60,26 @@ pub(crate) struct Demo {
     #[arg(long, global = true, default_value_t = 7500, value_parser = clap::value_parser!(u16).range(1024..=65000))]
     base_port: u16,
     #[command(subcommand)]
-    action: Option<Action>,
+    request: Option<Request>,
 }
 
-/// An action on a running demo cluster.
+/// A request to a running demo cluster.
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Action {
+enum Request {
+    /// Show the nodes and their states.
+    Status,
+    /// Stop all nodes and end the demo. Its data is deleted unless it was started with --dir.
+    Stop,
+    #[command(flatten)]
+    #[serde(untagged)]
+    Action(Action),
+}
+
+/// An action on the nodes or the network of a demo cluster.
+#[derive(Subcommand, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Action {
     /// Kill nodes immediately (SIGKILL).
     Kill {
         /// Nodes to kill.
@@ -118,7 +132,7 @@ pub(crate) enum Action {
 }
 
 impl Demo {
-    /// Runs a cluster until a shutdown signal arrives, or sends an action to a running one.
+    /// Runs a cluster until a shutdown signal arrives, or sends a request to a running one.
     ///
     /// # Errors
     /// [`UsageError`] for an invalid action. If a node fails to start, the error includes the end
@@ -128,8 +142,8 @@ impl Demo {
             .worker_threads(2)
             .enable_all()
             .build()?;
-        let outcome = match &self.action {
-            Some(action) => runtime.block_on(send_action(self.base_port, action, format)),
+        let outcome = match &self.request {
+            Some(request) => runtime.block_on(send(self.base_port, request, format)),
             None => runtime.block_on(self.show(format)),
         };
         runtime.shutdown_timeout(Duration::from_secs(1));
@@ -147,7 +161,7 @@ impl Demo {
             () = &mut stop => None,
         };
         let watched = match started {
-            None => Ok(()),
+            None => Ok(None),
             Some(Err(error)) => Err(error),
             Some(Ok(())) => {
                 let took = begun.elapsed();
@@ -159,18 +173,28 @@ impl Demo {
             }
         };
         let ended = cluster.end().await;
-        watched.and(ended)?;
+        // Free the socket before the reply, so that another demo can start right after `demo stop`.
+        drop(control);
+        if let Some(connection) = watched? {
+            let reply = match &ended {
+                Ok(()) => Reply::Done("stopped the demo cluster".to_owned()),
+                Err(error) => Reply::Failed(format!("{error:#}")),
+            };
+            connection.answer(&reply).await;
+        }
+        ended?;
         Ok(Outcome::Done)
     }
 }
 
-/// Refreshes the table and executes actions until `stop` completes.
+/// Refreshes the table and serves requests until `stop` completes or `demo stop` arrives. Returns
+/// the connection of `demo stop`, which waits for the end of the shutdown.
 async fn watch(
     cluster: &mut Cluster,
     control: &Control,
     mut stop: std::pin::Pin<&mut impl Future<Output = ()>>,
     format: Format,
-) -> Result<()> {
+) -> Result<Option<Connection>> {
     let screen = (format == Format::Table && terminal::is_capable())
         .then(Screen::open)
         .transpose()?;
@@ -179,23 +203,23 @@ async fn watch(
     let mut shown = Vec::new();
     loop {
         tokio::select! {
-            () = &mut stop => return Ok(()),
+            () = &mut stop => return Ok(None),
             _ = tick.tick() => {}
             connection = control.next() => {
                 let mut connection = connection?;
-                if let Some(action) = connection.action().await {
-                    let done = cluster.execute(&action).await;
-                    connection.answer(&Reply::of(done)).await;
-                }
+                let reply = match connection.request().await {
+                    None => continue,
+                    Some(Request::Stop) => return Ok(Some(connection)),
+                    Some(Request::Status) => Reply::Status(cluster.report().await),
+                    Some(Request::Action(action)) => Reply::of(cluster.execute(&action).await),
+                };
+                connection.answer(&reply).await;
             }
         }
         let report = cluster.report().await;
-        draw(
-            screen.as_ref(),
-            &table::lines(&report, terminal::width()),
-            &mut shown,
-            format,
-        )?;
+        let mut lines = table::lines(&report, terminal::width());
+        lines.extend(table::instructions(terminal::width()));
+        draw(screen.as_ref(), &lines, &mut shown, format)?;
     }
 }
 
@@ -218,8 +242,20 @@ fn draw(
     Ok(())
 }
 
-async fn send_action(base_port: u16, action: &Action, format: Format) -> Result<Outcome> {
-    match control::ask(base_port, action).await? {
+async fn send(base_port: u16, request: &Request, format: Format) -> Result<Outcome> {
+    match control::ask(base_port, request).await? {
+        Reply::Status(report) => {
+            let mut out = io::stdout();
+            match format {
+                Format::Json => output::json(&mut out, &report)?,
+                Format::Table => {
+                    let lines = table::lines(&report, terminal::width());
+                    let colours = terminal::has_colours(&out);
+                    terminal::print(&mut out, &lines, colours)?;
+                }
+            }
+            Ok(Outcome::Done)
+        }
         Reply::Done(done) => {
             output::info(format, done);
             Ok(Outcome::Done)

@@ -1,10 +1,13 @@
-//! The key-value commands: `put`, `get`, `delete`, `scan` and `batch`.
+//! The key-value commands: `put`, `get` and `ttl` in this file, and the commands for several keys
+//! in `delete`, `scan` and `batch`.
 
 mod batch;
+mod delete;
 mod display;
+mod scan;
 
 use std::fs::File;
-use std::io::{self, BufWriter, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -13,19 +16,20 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use ringwood_api::error::Code;
+use ringwood_api::json::EntryReply;
 use serde_json::json;
 
-use crate::client::{Client, ClientError, PutOptions, Range, split_siblings};
+use crate::client::{Client, ClientError, PutOptions, split_siblings};
 use crate::config::units::Seconds;
 use crate::outcome::{Outcome, UsageError, unreadable};
 use crate::ui::human;
 use crate::ui::output::{self, Format};
 
 pub(crate) use batch::Batch;
-use display::ValueDisplay;
+pub(crate) use delete::Delete;
+use display::{ValueDisplay, namespace_label, quoted};
+pub(crate) use scan::{Count, Keys, Scan};
 
-/// Page size of a scan. It balances round trips against memory; the server may allow less.
-const PAGE: usize = 1000;
 /// Bytes of a value that are read before the server's size limit is fetched.
 const UNCHECKED_LEN: usize = 256 << 10;
 
@@ -83,45 +87,13 @@ pub(crate) struct Get {
     raw: bool,
 }
 
-/// Delete keys.
+/// Print the seconds until a key expires, or `never`.
+///
+/// A key with siblings expires with the last of them.
 #[derive(Args, Debug)]
-pub(crate) struct Delete {
-    /// Keys to delete. A missing key is not an error.
-    #[arg(required = true)]
-    keys: Vec<String>,
-    /// Causal context from a read of the key. Values written after that read are kept.
-    #[arg(long)]
-    context: Option<String>,
-}
-
-/// List a range of keys in order.
-#[derive(Args, Debug)]
-#[command(after_help = "\
-Examples:
-  ringwood scan user/                            keys with the prefix user/, and their values
-  ringwood scan --start 2026-01 --end 2026-02 --keys-only
-  ringwood scan log/ --reverse --limit 1         the last key")]
-pub(crate) struct Scan {
-    /// List only keys with this prefix.
-    #[arg(default_value = "")]
-    prefix: String,
-    /// First key of the range (inclusive).
-    #[arg(long)]
-    start: Option<String>,
-    /// End of the range (exclusive).
-    #[arg(long)]
-    end: Option<String>,
-    /// Maximum number of keys to list.
-    #[arg(long)]
-    limit: Option<usize>,
-    /// List in descending order.
-    #[arg(long)]
-    reverse: bool,
-    /// Omit the values.
-    #[arg(long)]
-    keys_only: bool,
-    #[command(flatten)]
-    display: ValueDisplay,
+pub(crate) struct TimeToLive {
+    /// Key to look up.
+    key: String,
 }
 
 impl FromStr for Ttl {
@@ -242,15 +214,6 @@ fn no_value(key: &str, missing: &str) -> UsageError {
     ))
 }
 
-/// Quotes and escapes a key for a message.
-fn quoted(key: &[u8]) -> String {
-    format!("\"{}\"", output::printable(key))
-}
-
-fn namespace_label(client: &Client) -> String {
-    format!("namespace {}", client.namespace())
-}
-
 impl Get {
     /// Prints the value or writes it to a file.
     ///
@@ -305,9 +268,7 @@ impl Get {
         out.flush()?;
         Ok(Outcome::Done)
     }
-}
 
-impl Get {
     /// Reports a key with siblings. JSON output lists them and succeeds. Text output lists them on
     /// stderr and fails, so that a script cannot mistake the list for a value.
     fn show_siblings(self, client: &Client, format: Format, error: ClientError) -> Result<Outcome> {
@@ -333,64 +294,23 @@ impl Get {
     }
 }
 
-impl Delete {
-    /// Deletes the keys in order.
+impl TimeToLive {
+    /// Prints the remaining time by the server's clock.
     ///
     /// # Errors
-    /// [`ClientError`]. The keys before the failed one are deleted.
+    /// [`ClientError`]. A missing key yields the code `KEY_NOT_FOUND`.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        for key in &self.keys {
-            client.delete(key.as_bytes(), self.context.as_deref())?;
-            output::note(
-                format,
-                format_args!(
-                    "deleted {} in {}",
-                    quoted(key.as_bytes()),
-                    namespace_label(client)
-                ),
-            );
-            if format == Format::Json {
-                output::json(
-                    &mut io::stdout(),
-                    &json!({ "key": key, "status": "deleted" }),
-                )?;
+        let entry: EntryReply = client.get_json(&client.path_of("kv", self.key.as_bytes()))?;
+        let values = split_siblings(entry).into_iter();
+        let last = values.max_by_key(|value| value.expires_at.unwrap_or(u64::MAX));
+        let (ttl, expires_at) = last.map_or((None, None), |last| (last.ttl, last.expires_at));
+        match (format, ttl) {
+            (Format::Json, _) => {
+                let reply = json!({ "key": self.key, "ttl": ttl, "expires_at": expires_at });
+                output::json(&mut io::stdout(), &reply)?;
             }
-        }
-        Ok(Outcome::Done)
-    }
-}
-
-impl Scan {
-    /// Prints the range page by page.
-    ///
-    /// # Errors
-    /// [`ClientError`]. The output printed so far is a complete prefix of the range.
-    pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let bytes = |text: Option<String>| text.map(String::into_bytes);
-        let mut range = Range {
-            start: bytes(self.start),
-            end: bytes(self.end),
-            prefix: Some(self.prefix.into_bytes()).filter(|prefix| !prefix.is_empty()),
-            reverse: self.reverse,
-            keys_only: self.keys_only,
-            text: !self.display.base64,
-            page: PAGE,
-        };
-        let mut left = self.limit.unwrap_or(usize::MAX);
-        let mut out = BufWriter::new(io::stdout().lock());
-        let mut cursor = None;
-        while left > 0 {
-            range.page = left.min(PAGE);
-            let page = client.page(&range, cursor.as_deref())?;
-            left -= page.items.len().min(left);
-            for item in &page.items {
-                self.display.item(&mut out, format, item)?;
-            }
-            out.flush()?;
-            cursor = page.cursor;
-            if cursor.is_none() {
-                break;
-            }
+            (Format::Table, Some(seconds)) => output::text(format_args!("{seconds}\n"))?,
+            (Format::Table, None) => output::text("never\n")?,
         }
         Ok(Outcome::Done)
     }

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use ringwood_api::json::{NamespaceReply, PolicyChange};
+use ringwood_api::json::{DropReply, NamespaceReply, PolicyChange};
 use serde::Serialize;
 use serde_json::json;
 
@@ -22,6 +22,7 @@ use crate::ui::output::{self, Format};
 #[derive(Subcommand, Debug)]
 pub(crate) enum Namespace {
     /// List all namespaces with their policies.
+    #[command(visible_alias = "ls")]
     List,
     /// Create a namespace.
     Create(New),
@@ -173,7 +174,7 @@ impl Namespace {
                     output::info(format, "nothing was dropped");
                     return Ok(Outcome::Error);
                 }
-                client.delete_path(&path(&name))?;
+                client.delete_json::<DropReply>(&path(&name))?;
                 match format {
                     Format::Json => {
                         let dropped = json!({ "name": name, "status": "dropped" });

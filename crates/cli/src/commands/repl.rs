@@ -20,12 +20,11 @@ use anyhow::{Context, Result};
 use clap::{Arg, ArgMatches, Args, Command};
 
 use crate::client::Client;
-use crate::config::target::{TOKEN_FILE, Target};
+use crate::config::target::{SLOPPY, TOKEN_FILE, Target};
 use crate::interrupt;
 use crate::outcome::Outcome;
+use crate::ui::help;
 use crate::ui::output::{self, Format};
-
-use words::Unclosed;
 
 /// Commands that are not available at the prompt.
 const EXCLUDED: [&str; 4] = ["dev", "serve", "repl", "completions"];
@@ -124,7 +123,7 @@ impl Session {
     }
 
     fn client(&self) -> Result<Client> {
-        Ok(self.target.client()?)
+        self.target.client()
     }
 
     /// Runs one line.
@@ -135,8 +134,8 @@ impl Session {
         let ran = |end, keep| Ok(Ran { end, keep });
         let words = match words::split(line) {
             Ok(words) => words,
-            Err(Unclosed(quote)) => {
-                output::diagnostic(format_args!("error: the quote {quote} is not closed"));
+            Err(unclosed) => {
+                output::diagnostic(format_args!("error: {unclosed}"));
                 return ran(End::Ran(Outcome::Usage), None);
             }
         };
@@ -148,7 +147,7 @@ impl Session {
             Err(error) => {
                 // Clap reports `--help` as an error value.
                 let usage = error.use_stderr();
-                output::usage(&error);
+                output::usage(&help::with_tips(error));
                 let outcome = if usage { Outcome::Usage } else { Outcome::Done };
                 let keep = (!usage).then(|| line.to_owned());
                 return ran(End::Ran(outcome), keep);
@@ -211,6 +210,12 @@ impl Session {
         if let Some(file) = &self.target.token_file {
             command.env(TOKEN_FILE, file);
         }
+        if let Some(level) = self.target.consistency {
+            command.env("RINGWOOD_CONSISTENCY", level.as_str());
+        }
+        if let Some(sloppy) = self.target.sloppy {
+            command.env(SLOPPY, sloppy.to_string());
+        }
         if output::is_quiet() {
             command.env("RINGWOOD_QUIET", "true");
         }
@@ -252,7 +257,7 @@ fn prompt_parser(command: &Command) -> Command {
         .help_template("{subcommands}{after-help}")
         .after_help(
             "Type `help COMMAND` for details. Quote words that contain spaces. Every command \
-             accepts -n NAMESPACE, -o json and --url.",
+             accepts -n NAMESPACE, -o json, --consistency and --url.",
         )
 }
 
@@ -265,7 +270,7 @@ fn wants_stdin(name: &str, matches: &ArgMatches) -> bool {
     match (name, matches.subcommand()) {
         ("put", _) => !matches.contains_id("value") && no_file(matches),
         ("batch", _) => no_file(matches),
-        ("import", Some(("ndjson", matches))) => no_file(matches),
+        ("import", Some(("ndjson" | "csv", matches))) => no_file(matches),
         _ => false,
     }
 }

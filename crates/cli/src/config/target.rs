@@ -1,4 +1,5 @@
-//! The global options that select the servers, namespace and token for client commands.
+//! The global options that select the servers, namespace, token and consistency for client
+//! commands.
 
 use std::path::PathBuf;
 
@@ -7,15 +8,18 @@ use clap::builder::NonEmptyStringValueParser;
 use ringwood_server::Tokens;
 use ureq::http::uri::Authority;
 
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, Consistency, Level};
 use crate::config::token_file;
+use crate::outcome::UsageError;
 
 /// The default port of the HTTP API.
 const PORT: u16 = 7400;
 /// The variable that names a client's token file. Servers use `RINGWOOD_HTTP_TOKEN_FILE` instead.
 pub(crate) const TOKEN_FILE: &str = "RINGWOOD_TOKEN_FILE";
+/// The variable that sets the default of `--sloppy`.
+pub(crate) const SLOPPY: &str = "RINGWOOD_SLOPPY";
 
-/// The servers, namespace and credentials of a client command.
+/// The servers, namespace, credentials and consistency options of a client command.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = crate::ui::help::GLOBAL)]
 pub(crate) struct Target {
@@ -46,14 +50,59 @@ pub(crate) struct Target {
     // Clap does not read the variable, because it would also apply to the server's `--token-file`.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
+
+    /// Replicas that each read and write needs; a quorum by default. `eventual` is an alias of
+    /// `one`, and `strong` of `quorum`.
+    #[arg(
+        long,
+        global = true,
+        env = "RINGWOOD_CONSISTENCY",
+        value_name = "LEVEL",
+        value_enum,
+        ignore_case = true
+    )]
+    pub(crate) consistency: Option<Level>,
+
+    /// Count a hint for an unavailable replica towards a write. The namespace's policy is the
+    /// default. [env: RINGWOOD_SLOPPY]
+    // Clap does not read the variable, because it would also apply to `namespace set --sloppy`.
+    #[arg(
+        long,
+        global = true,
+        value_name = "true|false",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub(crate) sloppy: Option<bool>,
 }
 
 impl Target {
     /// Creates a client. It connects on first use.
-    pub(crate) fn client(&self) -> Result<Client, ClientError> {
+    pub(crate) fn client(&self) -> anyhow::Result<Client> {
         let authorization = self.tokens()?.map(|tokens| tokens.authorization());
         let namespace = self.namespace.clone();
-        Ok(Client::new(self.bases()?, authorization, namespace))
+        let consistency = Consistency {
+            level: self.consistency,
+            sloppy: self.sloppy()?,
+        };
+        Ok(Client::new(self.bases()?, authorization, namespace).with_consistency(consistency))
+    }
+
+    /// Returns the value of `--sloppy`, or else that of its variable.
+    fn sloppy(&self) -> Result<Option<bool>, UsageError> {
+        if self.sloppy.is_some() {
+            return Ok(self.sloppy);
+        }
+        let text = std::env::var_os(SLOPPY).unwrap_or_default();
+        match text.to_string_lossy().to_ascii_lowercase().as_str() {
+            "" => Ok(None),
+            "true" | "1" | "yes" | "on" => Ok(Some(true)),
+            "false" | "0" | "no" | "off" => Ok(Some(false)),
+            _ => Err(UsageError::new(format!(
+                "{SLOPPY} is {text:?}, but must be true or false"
+            ))),
+        }
     }
 
     /// Returns the server URLs, normalized to `http://host:port`.

@@ -7,14 +7,23 @@ use anyhow::Result;
 use crate::outcome::UsageError;
 use crate::ui::output;
 
+/// Returns whether an operator can answer a question: stdin and stderr are terminals.
+pub(crate) fn is_possible() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+/// Returns the error for an action that needs a confirmation and cannot get one.
+pub(crate) fn missing(refused: &str) -> UsageError {
+    UsageError::new(refused).with_help("pass --yes to confirm")
+}
+
 /// Prompts with `question` and returns whether the operator answered yes.
 ///
 /// # Errors
 /// A [`UsageError`] with the message `refused` if stdin or stderr is not a terminal.
 pub(crate) fn ask(question: &str, refused: &str) -> Result<bool> {
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        let refused = UsageError::new(refused.to_owned());
-        return Err(refused.with_help("pass --yes to confirm").into());
+    if !is_possible() {
+        return Err(missing(refused).into());
     }
     let mut stderr = io::stderr().lock();
     stderr.write_all(output::sanitize(&format!("{question} [y/N] ")).as_bytes())?;

@@ -1,6 +1,8 @@
 //! The layout of `ringwood --help`: commands grouped by task, then global options and examples.
+//! Also the tips that usage errors give.
 
 use clap::Command;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 /// Heading of the global options.
 pub(crate) const GLOBAL: &str = "Global options";
@@ -10,7 +12,9 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Run a server", &["dev", "serve", "demo"]),
     (
         "Keys",
-        &["put", "get", "delete", "scan", "batch", "counter", "set"],
+        &[
+            "put", "get", "delete", "scan", "keys", "count", "ttl", "batch", "counter", "set",
+        ],
     ),
     ("Monitor and explore", &["status", "repl", "bench"]),
     ("Cluster", &["cluster"]),
@@ -61,7 +65,11 @@ pub(crate) fn lay_out(command: Command) -> Command {
         text += &format!("{title}:\n");
         for one in commands {
             let about = one.get_about().map(ToString::to_string);
-            text += &format!("  {:<12} {}\n", one.get_name(), about.unwrap_or_default());
+            let names: Vec<_> = [one.get_name()]
+                .into_iter()
+                .chain(one.get_visible_aliases())
+                .collect();
+            text += &format!("  {:<12} {}\n", names.join(", "), about.unwrap_or_default());
         }
         text += "\n";
     }
@@ -69,6 +77,18 @@ pub(crate) fn lay_out(command: Command) -> Command {
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{text}{GLOBAL}:\n{{options}}\n\n{EXAMPLES}\n"
     );
     command.help_template(template)
+}
+
+/// Adds a pointer to `put` to the error for `set KEY VALUE`, which stores a value in other stores.
+pub(crate) fn with_tips(mut error: clap::Error) -> clap::Error {
+    let usage = error.get(ContextKind::Usage).map(ToString::to_string);
+    let is_set = usage.is_some_and(|usage| usage.split_whitespace().any(|word| word == "set"));
+    if is_set && error.kind() == ErrorKind::InvalidSubcommand {
+        let tip = "to store a value, use `put KEY VALUE`; `set` manages sets of elements";
+        let tips = ContextValue::StyledStrs(vec![tip.into()]);
+        error.insert(ContextKind::Suggested, tips);
+    }
+    error
 }
 
 #[cfg(test)]

@@ -91,7 +91,7 @@ fn table(rows: Vec<Vec<String>>) -> String {
         .load_preset(presets::NOTHING)
         .set_content_arrangement(ContentArrangement::Disabled);
     for row in rows {
-        table.add_row(row.iter().map(|cell| sanitize(cell)));
+        table.add_row(row.iter().map(|cell| single_line(cell)));
     }
     table.trim_fmt()
 }
@@ -210,6 +210,12 @@ pub(crate) fn sanitize(text: &str) -> String {
         }
     }
     escaped
+}
+
+/// Like [`sanitize`], and also escapes newlines and tabs, so that the text stays in its line and
+/// column.
+pub(crate) fn single_line(text: &str) -> String {
+    sanitize(text).replace('\n', "\\n").replace('\t', "\\t")
 }
 
 /// Like [`sanitize`], and also escapes invalid UTF-8.

@@ -7,6 +7,8 @@ use std::io::{self, IsTerminal, Write};
 
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
+use super::output;
+
 /// Width assumed when there is no terminal.
 const WIDTH: usize = 80;
 
@@ -69,9 +71,9 @@ impl Line {
         Self::default()
     }
 
-    /// Appends a span.
+    /// Appends a span. Control characters in it are escaped.
     pub(crate) fn with(mut self, style: Style, text: impl Into<String>) -> Self {
-        self.0.push((style, text.into()));
+        self.0.push((style, output::single_line(&text.into())));
         self
     }
 
@@ -237,6 +239,12 @@ impl Drop for Screen {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn spans_escape_control_characters() {
+        let line = Line::new().with(Style::Plain, "a\x1b[2J\nb");
+        assert_eq!(line.render(true), "a\\u{1b}[2J\\nb");
+    }
 
     #[test]
     fn lines_are_cut_and_wrapped_to_columns() {

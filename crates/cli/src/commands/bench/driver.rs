@@ -8,13 +8,13 @@ use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::AUTHORIZATION;
+use hyper::http::uri::Authority;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::client::Client;
+use crate::client::{Client, ClientError, Expected, PutOptions};
 
 use super::keys::{self, Distribution, Rng};
 use super::mix::{Mix, Operation};
@@ -124,12 +124,19 @@ impl Connection {
 }
 
 async fn connect(host: &str) -> Result<SendRequest<Full<Bytes>>> {
-    let about = || format!("cannot reach {host}");
-    let stream = TcpStream::connect(host).await.with_context(about)?;
+    let authority: Authority = host.parse()?;
+    let address = format!(
+        "{}:{}",
+        authority.host(),
+        authority.port_u16().unwrap_or(80)
+    );
+    let connected = TcpStream::connect(address).await;
+    let stream = connected.map_err(|error| ClientError::Unreachable {
+        url: format!("http://{host}"),
+        why: error.to_string(),
+    })?;
     stream.set_nodelay(true)?;
-    let (sender, connection) = http1::handshake(TokioIo::new(stream))
-        .await
-        .with_context(about)?;
+    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     // The task ends when the sender is dropped or the server closes the connection. The sender
     // reports any error.
     tokio::spawn(connection);
@@ -227,48 +234,59 @@ impl Worker {
 
     async fn read(&mut self, name: &str) -> Result<()> {
         let path = self.plan.client.raw_path(name.as_bytes());
-        self.send(Method::GET, &path, Bytes::new()).await
+        self.send(&path, Expected::Value).await
     }
 
     async fn write(&mut self, name: &str) -> Result<()> {
-        let mut path = self.plan.client.raw_path(name.as_bytes());
-        if self.plan.buffered {
-            path.push_str("?durability=buffered");
-        }
-        let value = self.value.clone();
-        self.send(Method::PUT, &path, value).await
+        let options = PutOptions {
+            buffered: self.plan.buffered,
+            ..PutOptions::default()
+        };
+        let path = self.plan.client.put_path(name.as_bytes(), &options);
+        self.send(&path, Expected::Acknowledgement).await
     }
 
     async fn scan(&mut self, name: &str) -> Result<()> {
         let limit = 1 + self.draw.below(SCAN_LEN_MAX.min(self.plan.page_items));
         let path = self.plan.client.range_path(name.as_bytes(), limit);
-        self.send(Method::GET, &path, Bytes::new()).await
+        self.send(&path, Expected::Json).await
     }
 
-    async fn send(&mut self, method: Method, path: &str, body: Bytes) -> Result<()> {
-        let reading = method == Method::GET;
+    /// Sends a put of the worker's value if an acknowledgement is expected, and a read otherwise.
+    async fn send(&mut self, path: &str, expected: Expected) -> Result<()> {
+        let (method, body) = match expected {
+            Expected::Acknowledgement => (Method::PUT, self.value.clone()),
+            _ => (Method::GET, Bytes::new()),
+        };
         let Connection { hosts, at, sender } = &mut self.connection;
         let mut request = Request::builder()
             .method(method)
             .uri(path)
             .header("Host", &hosts[*at])
             .body(Full::new(body))?;
-        if let Some(value) = self.plan.client.authorization() {
-            request.headers_mut().insert(AUTHORIZATION, value.clone());
-        }
+        self.plan.client.add_headers(request.headers_mut());
         sender.ready().await?;
         let response = sender.send_request(request).await?;
         let status = response.status();
+        let is_expected = expected.matches(status, response.headers());
+        let is_problem = Expected::Problem.matches(status, response.headers());
         // The latency includes reading the whole body.
         let mut body = response.into_body();
         while let Some(frame) = body.frame().await {
             frame?;
         }
         // A read may pick a record whose insert is still in flight on another connection.
-        if status.is_success() || (reading && status == StatusCode::NOT_FOUND) {
+        let is_missing = expected == Expected::Value && status == StatusCode::NOT_FOUND;
+        if is_expected || (is_problem && is_missing) {
             return Ok(());
         }
-        bail!("the server returned {status}")
+        if is_problem {
+            bail!("the server returned {status}");
+        }
+        bail!(
+            "the response from {} is not Ringwood's: {status}",
+            hosts[*at]
+        )
     }
 
     /// Reconnects if the connection is closed. Gives up on a signal, or when the phase is long

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow};
 use ringwood_api::json::{NodeRow, NodesReply};
 use ringwood_service::peer::{BlockedRoutes, FaultProxy};
-
+use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
 use super::process::{Node, Process};
@@ -62,20 +62,22 @@ pub(super) struct Cluster {
 }
 
 /// A snapshot of the cluster for display.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Report {
-    pub(super) dir: PathBuf,
+    pub(super) dir: String,
     pub(super) partition: Option<String>,
+    #[serde(rename = "nodes")]
     pub(super) rows: Vec<Row>,
     /// The node that reported the states.
     pub(super) reported_by: Option<String>,
 }
 
 /// The status of one node.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Row {
     pub(super) name: String,
     pub(super) url: String,
+    #[serde(flatten)]
     pub(super) process: ProcessState,
     /// The node's state according to the reporting node.
     pub(super) state: Option<String>,
@@ -83,7 +85,8 @@ pub(super) struct Row {
 }
 
 /// The state of a node's process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "process", content = "pid", rename_all = "snake_case")]
 pub(super) enum ProcessState {
     /// Running, with this process id.
     Running(u32),
@@ -198,7 +201,7 @@ impl Cluster {
         });
         Report {
             rows: rows.collect(),
-            dir: self.dir.clone(),
+            dir: self.dir.display().to_string(),
             partition: self.partition.clone(),
             reported_by,
         }

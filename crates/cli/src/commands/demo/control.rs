@@ -13,7 +13,8 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
-use super::Action;
+use super::Request;
+use super::cluster::Report;
 use crate::outcome::UsageError;
 
 /// Maximum length of a request or reply, in bytes.
@@ -23,12 +24,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a client waits for the reply. Removing a node includes moving its data.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The result of an action.
+/// The result of a request.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Reply {
     /// The action succeeded.
     Done(String),
+    /// The state of the cluster.
+    Status(Report),
     /// The action is invalid and had no effect.
     Refused {
         /// The error message.
@@ -104,8 +107,8 @@ impl Drop for Control {
 }
 
 impl Connection {
-    /// Reads the requested action. Returns `None` on a timeout or an invalid request.
-    pub(super) async fn action(&mut self) -> Option<Action> {
+    /// Reads the request. Returns `None` on a timeout or an invalid request.
+    pub(super) async fn request(&mut self) -> Option<Request> {
         let line = timeout(REQUEST_TIMEOUT, line(&mut self.0))
             .await
             .ok()?
@@ -119,23 +122,24 @@ impl Connection {
     }
 }
 
-/// Sends an action to the demo cluster on `base_port` and waits for the reply.
+/// Sends a request to the demo cluster on `base_port` and waits for the reply.
 ///
 /// # Errors
 /// [`UsageError`] if no such cluster is running.
-pub(super) async fn ask(base_port: u16, action: &Action) -> Result<Reply> {
+pub(super) async fn ask(base_port: u16, request: &Request) -> Result<Reply> {
     let Ok(mut stream) = UnixStream::connect(path(base_port)?).await else {
         let what = format!("you have no demo cluster running on base port {base_port}");
         return Err(UsageError::new(what)
             .with_help("start one with `ringwood demo`, or select its port with --base-port")
             .into());
     };
-    write_line(&mut stream, action).await?;
+    write_line(&mut stream, request).await?;
     let line = timeout(REPLY_TIMEOUT, line(&mut stream))
         .await
         .context("the demo cluster did not respond")?
         .context("the demo cluster has stopped")?;
-    serde_json::from_str(&line).context("the demo cluster has stopped")
+    let reply = serde_json::from_str(&line).ok();
+    reply.context("the demo cluster has stopped, or runs a release that lacks this command")
 }
 
 async fn write_line(stream: &mut UnixStream, what: &impl Serialize) -> io::Result<()> {

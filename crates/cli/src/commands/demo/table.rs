@@ -1,7 +1,7 @@
 //! Lays out the node table of a demo cluster.
 
 use super::cluster::{ProcessState, Report, Row};
-use crate::ui::terminal::{Line, Style};
+use crate::ui::terminal::{Line, Style, wrap};
 
 /// Spaces between two columns.
 const GAP: usize = 3;
@@ -25,13 +25,23 @@ pub(super) fn lines(report: &Report, width: usize) -> Vec<Line> {
     lines.extend(rows.into_iter().map(|cells| row(cells, &widths)));
     lines.push(Line::new());
     for text in footer(report) {
-        lines.extend(
-            crate::ui::terminal::wrap(&text, width)
-                .into_iter()
-                .map(|line| Line::new().with(Style::Plain, line)),
-        );
+        lines.extend(paragraph(&text, width));
     }
     lines
+}
+
+/// Lays out the instructions that the foreground command shows below the table.
+pub(super) fn instructions(width: usize) -> Vec<Line> {
+    let text = "In another terminal: ringwood demo kill n3, restart n3, pause n2, resume n2, \
+                partition \"n1,n2 | n3\", heal, add, remove n3. Press Ctrl-C to stop.";
+    paragraph(text, width)
+}
+
+fn paragraph(text: &str, width: usize) -> Vec<Line> {
+    let lines = wrap(text, width).into_iter();
+    lines
+        .map(|line| Line::new().with(Style::Plain, line))
+        .collect()
 }
 
 fn row(cells: impl IntoIterator<Item = (Style, String)>, widths: &[usize]) -> Line {
@@ -86,12 +96,7 @@ fn footer(report: &Report) -> Vec<String> {
             "Partitioned: {partition} (`ringwood demo heal` reconnects the nodes)"
         ));
     }
-    lines.push(format!("Data and logs are in {}.", report.dir.display()));
-    lines.push(
-        "In another terminal: ringwood demo kill n3, restart n3, pause n2, resume n2, \
-         partition \"n1,n2 | n3\", heal, add, remove n3. Press Ctrl-C to stop."
-            .to_owned(),
-    );
+    lines.push(format!("Data and logs are in {}.", report.dir));
     lines
 }
 

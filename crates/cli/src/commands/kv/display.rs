@@ -1,4 +1,4 @@
-//! Prints keys and values in the same way for `scan` and `batch`.
+//! Prints keys and values in the same way for all key-value commands.
 
 use std::io::Write;
 
@@ -9,7 +9,7 @@ use clap::Args;
 use ringwood_api::json::EntryReply;
 use serde_json::Value;
 
-use crate::client::split_siblings;
+use crate::client::{Client, split_siblings};
 use crate::ui::output::{self, Format};
 
 /// Bytes of a value that are printed without `--full`.
@@ -59,6 +59,9 @@ impl ValueDisplay {
         let item = serde_json::from_value::<EntryReply>(result.clone()).unwrap_or_default();
         let key = item.key_bytes().unwrap_or_default();
         let summary = match text("status") {
+            "failed" if text("outcome") == "unknown" => {
+                format!("{}: {} (outcome unknown)", text("code"), text("detail"))
+            }
             "failed" => format!("{}: {}", text("code"), text("detail")),
             _ => {
                 let values = split_siblings(item).into_iter();
@@ -69,9 +72,9 @@ impl ValueDisplay {
         writeln!(
             out,
             "{}\t{}\t{}",
-            output::sanitize(text("status")),
+            output::single_line(text("status")),
             output::printable(&key),
-            output::sanitize(&summary)
+            output::single_line(&summary)
         )?;
         Ok(())
     }
@@ -98,10 +101,39 @@ impl ValueDisplay {
     }
 }
 
+/// Quotes and escapes a key for a message.
+pub(super) fn quoted(key: &[u8]) -> String {
+    format!("\"{}\"", output::printable(key))
+}
+
+/// Names the client's namespace for a message.
+pub(super) fn namespace_label(client: &Client) -> String {
+    format!("namespace {}", output::single_line(client.namespace()))
+}
+
+/// Explains an empty result if the prefix looks like a pattern, as in `keys 'user:*'`.
+pub(super) fn warn_of_pattern(format: Format, prefix: &str) {
+    if prefix.contains('*') {
+        let prefix = quoted(prefix.as_bytes());
+        let warning = format!("no keys found: {prefix} is a prefix, and * is not a wildcard");
+        output::warn(format, &warning);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn failed_item_shows_an_unknown_outcome_on_one_line() {
+        let failed = json!({
+            "status": "failed", "key": "k", "code": "TIMEOUT", "detail": "a\nb", "outcome": "unknown",
+        });
+        let (display, mut line) = (ValueDisplay::default(), Vec::new());
+        display.result(&mut line, Format::Table, &failed).unwrap();
+        assert_eq!(line, b"failed\tk\tTIMEOUT: a\\nb (outcome unknown)\n");
+    }
 
     #[test]
     fn scan_and_batch_print_values_alike() {

@@ -67,8 +67,9 @@ impl<'a> ParseState<'a> {
             self.only_positionals = true;
         } else if !self.only_positionals && word.starts_with('-') && word.len() > 1 {
             let found = self.option_called(word);
-            self.option =
-                found.filter(|arg| arg.get_action().takes_values() && !word.contains('='));
+            let takes_word =
+                |arg: &&Arg| arg.get_action().takes_values() && !arg.is_require_equals_set();
+            self.option = found.filter(takes_word).filter(|_| !word.contains('='));
         } else if self.path.is_empty() && word == "help" {
             // `help` takes command names, so stay at the root.
         } else if let Some(command) = self.command.find_subcommand(word) {
@@ -108,7 +109,10 @@ impl<'a> ParseState<'a> {
             return beginning(longs.map(|long| format!("--{long}")).collect());
         }
         if self.command.has_subcommands() {
-            let commands = self.command.get_subcommands().map(Command::get_name);
+            let commands = self.command.get_subcommands().flat_map(|command| {
+                let name = std::iter::once(command.get_name());
+                name.chain(command.get_visible_aliases())
+            });
             let mut names: Vec<_> = commands.map(str::to_owned).collect();
             if self.path.is_empty() {
                 names.push("help".to_owned());
@@ -137,7 +141,7 @@ impl<'a> ParseState<'a> {
         }
         let of_data = matches!(
             self.path.first(),
-            Some(&("get" | "put" | "delete" | "scan" | "export"))
+            Some(&("get" | "put" | "delete" | "scan" | "keys" | "count" | "ttl" | "export"))
         );
         match (self.path.as_slice(), arg.get_id().as_str()) {
             (_, "namespace") | (["namespace", "set" | "drop"], "name") => Expected::Namespace,
@@ -226,6 +230,30 @@ mod tests {
             let (before, partial) = line.split_once('|').unwrap();
             let before: Vec<_> = before.split_whitespace().map(str::to_owned).collect();
             assert_eq!(wanted(&command(), &before, partial), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn aliases_and_their_arguments_are_completed() {
+        let root = <crate::Arguments as clap::CommandFactory>::command();
+        let one_of =
+            |names: &[&str]| Expected::OneOf(names.iter().map(|name| (*name).to_owned()).collect());
+        for (line, expected) in [
+            ("|del", one_of(&["delete", "del"])),
+            ("|l", one_of(&["ls"])),
+            ("del a |", Expected::Key),
+            ("del --prefix |", Expected::Key),
+            ("ls |", Expected::Key),
+            ("keys |", Expected::Key),
+            ("count |", Expected::Key),
+            ("ttl |", Expected::Key),
+            ("put --sloppy |", Expected::Key),
+            ("get --consistency |", one_of(&["one", "quorum", "all"])),
+            ("demo |st", one_of(&["status", "stop"])),
+        ] {
+            let (before, partial) = line.split_once('|').unwrap();
+            let before: Vec<_> = before.split_whitespace().map(str::to_owned).collect();
+            assert_eq!(wanted(&root, &before, partial), expected, "{line}");
         }
     }
 

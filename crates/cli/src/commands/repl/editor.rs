@@ -119,7 +119,7 @@ impl Prompt {
     fn text(&self) -> String {
         match self.session.target.namespace.as_str() {
             "default" => "ringwood> ".to_owned(),
-            name => format!("ringwood {name}> "),
+            name => format!("ringwood {}> ", output::single_line(name)),
         }
     }
 
@@ -175,7 +175,7 @@ fn candidate(name: &str) -> Pair {
         // A name that ends in a slash is a prefix, so add no space after it.
         replacement: words::escape(name) + if name.ends_with('/') { "" } else { " " },
         display: Line::new()
-            .with(Style::Plain, output::sanitize(name))
+            .with(Style::Plain, name)
             .fitted(SHOWN)
             .render(false),
     }

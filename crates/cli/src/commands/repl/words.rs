@@ -1,9 +1,19 @@
 //! Splits a line into words with shell quoting. Single quotes are literal; a backslash escapes in
 //! double quotes and in bare words.
+//!
+//! Shell quoting would turn `{"a":1}` into `{a:1}`, so a word that starts with `{` or `[` keeps its
+//! quotes. If the word starts a valid JSON value, the whole value is one word, exactly as typed.
 
-/// The error for an unterminated quote.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Unclosed(pub(super) char);
+use serde::de::IgnoredAny;
+
+/// The error for a line that ends inside a word.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Unclosed {
+    #[error("the quote {0} is not closed")]
+    Quote(char),
+    #[error("the JSON value is not closed; put it in single quotes to use it as it is")]
+    Json,
+}
 
 /// A word and its byte offset in the line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,12 +40,14 @@ pub(super) fn split(line: &str) -> Result<Vec<String>, Unclosed> {
     }
     let (words, open) = read(line);
     match open {
-        Open::Quote(quote) => Err(Unclosed(quote)),
+        Open::Quote(quote) => Err(Unclosed::Quote(quote)),
+        Open::Json => Err(Unclosed::Json),
         Open::Word | Open::Nothing => Ok(words.into_iter().map(|word| word.text).collect()),
     }
 }
 
-/// Splits pasted input into commands, one per line. A quoted string may span lines.
+/// Splits pasted input into commands, one per line. A quoted string or a JSON value may span
+/// lines.
 pub(super) fn commands(entered: &str) -> Vec<String> {
     let mut commands = Vec::new();
     let mut begun = String::new();
@@ -59,7 +71,7 @@ pub(super) fn typed(line: &str) -> Typed {
     let (mut words, open) = read(line);
     let last = match open {
         Open::Nothing => None,
-        Open::Word | Open::Quote(_) => words.pop(),
+        Open::Word | Open::Quote(_) | Open::Json => words.pop(),
     };
     let (start, partial) = last.map_or((line.len(), String::new()), |word| (word.start, word.text));
     Typed {
@@ -73,7 +85,10 @@ pub(super) fn typed(line: &str) -> Typed {
 pub(super) fn escape(word: &str) -> String {
     let mut text = String::with_capacity(word.len());
     for (at, one) in word.chars().enumerate() {
-        if one.is_whitespace() || matches!(one, '\\' | '\'' | '"') || (at == 0 && one == '#') {
+        if one.is_whitespace()
+            || matches!(one, '\\' | '\'' | '"')
+            || (at == 0 && matches!(one, '#' | '{' | '['))
+        {
             text.push('\\');
         }
         text.push(one);
@@ -90,22 +105,31 @@ enum Open {
     Nothing,
     Word,
     Quote(char),
+    Json,
 }
 
 fn read(line: &str) -> (Vec<Word>, Open) {
     let mut words: Vec<Word> = Vec::new();
     let mut open = Open::Nothing;
-    let mut chars = line.char_indices();
+    let mut keeps_quotes = false;
+    let mut chars = line.char_indices().peekable();
     while let Some((at, one)) = chars.next() {
         if open == Open::Nothing {
             if one.is_whitespace() {
                 continue;
             }
+            keeps_quotes = matches!(one, '{' | '[');
+            let json = keeps_quotes.then(|| json_word(&line[at..])).flatten();
+            let (text, state) = json.unwrap_or(("", Open::Word));
             words.push(Word {
                 start: at,
-                text: String::new(),
+                text: text.to_owned(),
             });
-            open = Open::Word;
+            open = state;
+            if json.is_some() {
+                while chars.next_if(|(next, _)| *next < at + text.len()).is_some() {}
+                continue;
+            }
         }
         let text = &mut words.last_mut().expect("a word was pushed above").text;
         match (open, one) {
@@ -116,13 +140,27 @@ fn read(line: &str) -> (Vec<Word>, Open) {
                 None => text.push('\\'),
             },
             (Open::Quote(_), one) => text.push(one),
-            (_, '\'' | '"') => open = Open::Quote(one),
+            (_, '\'' | '"') if !keeps_quotes => open = Open::Quote(one),
             (_, '\\') => text.extend(chars.next().map(|(_, one)| one)),
             (_, one) if one.is_whitespace() => open = Open::Nothing,
             (_, one) => text.push(one),
         }
     }
     (words, open)
+}
+
+/// Returns the JSON value at the start of `text`, and the state after it. Returns `None` if the
+/// first word is not JSON.
+fn json_word(text: &str) -> Option<(&str, Open)> {
+    let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+    match values.next()? {
+        Ok(_) => {
+            let (value, rest) = text.split_at(values.byte_offset());
+            let ends_word = rest.chars().next().is_none_or(char::is_whitespace);
+            ends_word.then_some((value, Open::Word))
+        }
+        Err(error) => error.is_eof().then_some((text, Open::Json)),
+    }
 }
 
 #[cfg(test)]
@@ -150,8 +188,30 @@ mod tests {
         ] {
             assert_eq!(split(line).unwrap(), words, "{line}");
         }
-        assert_eq!(split("put 'a"), Err(Unclosed('\'')));
-        assert_eq!(split("put \"a\\\""), Err(Unclosed('"')));
+        assert_eq!(split("put 'a"), Err(Unclosed::Quote('\'')));
+        assert_eq!(split("put \"a\\\""), Err(Unclosed::Quote('"')));
+    }
+
+    #[test]
+    fn json_keeps_its_quotes() {
+        for value in [
+            r#"{"a":1}"#,
+            r#"{"a": "it's \"x\" \\ \n", "ü": [1, {}]}"#,
+            r#"["a b", "]"]"#,
+            "{'a':1}",
+            r#"{a:"b"}"#,
+            "{user}:1",
+            "[1]x",
+        ] {
+            let words = split(&format!("put j {value} --ttl 1")).unwrap();
+            assert_eq!(words, ["put", "j", value, "--ttl", "1"]);
+        }
+        for quoted in [r#"'{"a":1}'"#, r#"{\"a\":1}"#] {
+            assert_eq!(split(quoted).unwrap(), [r#"{"a":1}"#]);
+        }
+        assert_eq!(split(r#"put j {"a": 1"#), Err(Unclosed::Json));
+        let pasted = "put j {\n  \"a\": 1\n}";
+        assert_eq!(commands(&format!("{pasted}\nget j")), [pasted, "get j"]);
     }
 
     #[test]
@@ -169,7 +229,17 @@ mod tests {
 
     #[test]
     fn escape_round_trips_through_split() {
-        for word in ["a", "", "a b", "#x", "it's \"\\", "ü 漢"] {
+        for word in [
+            "a",
+            "",
+            "a b",
+            "#x",
+            "it's \"\\",
+            "ü 漢",
+            "{",
+            "[1, 2]",
+            "{\"a\":1}",
+        ] {
             assert_eq!(
                 split(&format!("get {}", escape(word))).unwrap(),
                 ["get", word]

@@ -1,0 +1,269 @@
+//! The `delete` command, for named keys and for all keys with a prefix.
+//!
+//! A delete by prefix scans the keys page by page and deletes each page in batches. It is not
+//! atomic, so it reports how many deletes the server acknowledged, also if it stops early.
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use clap::{ArgGroup, Args};
+use ringwood_api::json::KeyText;
+use serde_json::{Value, json};
+
+use super::display::{namespace_label, quoted, warn_of_pattern};
+use super::scan;
+use crate::client::{Client, ClientError, batch_capacity, len_in_batch};
+use crate::interrupt::Interrupts;
+use crate::outcome::{Outcome, UsageError};
+use crate::ui::output::{self, Format};
+use crate::ui::{confirm, human};
+
+/// Batches in a row that may delete nothing because the server is busy, and the pause after each.
+const ATTEMPTS: u32 = 15;
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Delete keys.
+///
+/// With --prefix or --all, the command asks for confirmation on a terminal and requires --yes
+/// otherwise. It reports the number of keys that it deleted. Keys that are written meanwhile may
+/// remain.
+#[derive(Args, Debug)]
+#[command(
+    group = ArgGroup::new("selection").required(true).args(["keys", "prefix", "all"]),
+    after_help = "\
+Examples:
+  ringwood delete greeting photos/1
+  ringwood delete --prefix session/ --yes"
+)]
+pub(crate) struct Delete {
+    /// Keys to delete. A missing key is not an error.
+    keys: Vec<String>,
+    /// Delete all keys with this prefix, which must not be empty.
+    #[arg(long)]
+    prefix: Option<String>,
+    /// Delete all keys of the namespace.
+    #[arg(long)]
+    all: bool,
+    /// Skip the confirmation prompt.
+    #[arg(short, long)]
+    yes: bool,
+    /// Causal context from a read of the key. Values written after that read are kept.
+    #[arg(long, conflicts_with_all = ["prefix", "all"])]
+    context: Option<String>,
+}
+
+impl Delete {
+    /// Deletes the selected keys in order.
+    ///
+    /// # Errors
+    /// If a request fails. The named keys before the failed one are deleted.
+    pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        match self.prefix.as_deref() {
+            // An unset variable in a script must not select the whole namespace.
+            Some("") => Err(UsageError::new("the prefix is empty; nothing was deleted")
+                .with_help("use --all to delete all keys of the namespace")
+                .into()),
+            Some(prefix) => self.delete_prefix(client, prefix, format),
+            None if self.all => self.delete_prefix(client, "", format),
+            None => self.delete_keys(client, format),
+        }
+    }
+
+    fn delete_keys(&self, client: &Client, format: Format) -> Result<Outcome> {
+        for key in &self.keys {
+            client.delete(key.as_bytes(), self.context.as_deref())?;
+            let (name, namespace) = (quoted(key.as_bytes()), namespace_label(client));
+            output::note(format, format_args!("deleted {name} in {namespace}"));
+            if format == Format::Json {
+                let deleted = json!({ "key": key, "status": "deleted" });
+                output::json(&mut io::stdout(), &deleted)?;
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn delete_prefix(&self, client: &Client, prefix: &str, format: Format) -> Result<Outcome> {
+        let namespace = namespace_label(client);
+        let scope = match prefix {
+            "" => format!("in {namespace}"),
+            _ => format!(
+                "with the prefix {} in {namespace}",
+                quoted(prefix.as_bytes())
+            ),
+        };
+        if !self.yes {
+            let refused = format!("this would delete all keys {scope}; nothing was deleted");
+            if !confirm::is_possible() {
+                return Err(confirm::missing(&refused).into());
+            }
+            let count = scan::count(client, &scan::keys_under(prefix))?;
+            if count == 0 {
+                Tally::default().report(prefix, &scope, format)?;
+                warn_of_pattern(format, prefix);
+                return Ok(Outcome::Done);
+            }
+            if !confirm::ask(&format!("delete {} {scope}?", keys(count)), &refused)? {
+                output::info(format, "nothing was deleted");
+                return Ok(Outcome::Error);
+            }
+        }
+        let mut deletion = Deletion {
+            client,
+            interrupts: Interrupts::listen()?,
+            tally: Tally::default(),
+        };
+        match (deletion.run(prefix), deletion.tally) {
+            (Ok(()), tally) => {
+                tally.report(prefix, &scope, format)?;
+                if tally.deleted == 0 {
+                    warn_of_pattern(format, prefix);
+                }
+                Ok(Outcome::Done)
+            }
+            (Err(error), tally) if tally == Tally::default() => {
+                Err(error.context("nothing was deleted"))
+            }
+            (Err(error), tally) => {
+                tally.report(prefix, &scope, format)?;
+                let error = error.context("keys may remain, so repeat the command");
+                if tally.deleted == 0 {
+                    return Err(error);
+                }
+                output::error(format, &error);
+                Ok(Outcome::Partial)
+            }
+        }
+    }
+}
+
+/// The results of a delete by prefix.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Tally {
+    /// Deletes that the server acknowledged.
+    deleted: u64,
+    /// Deletes that failed and may still have been applied.
+    unknown: u64,
+}
+
+impl Tally {
+    fn report(self, prefix: &str, scope: &str, format: Format) -> io::Result<()> {
+        let Self { deleted, unknown } = self;
+        if format == Format::Json {
+            let tally = json!({ "prefix": prefix, "deleted": deleted, "unknown": unknown });
+            return output::json(&mut io::stdout(), &tally);
+        }
+        let unknown = match unknown {
+            0 => String::new(),
+            _ => format!("; the outcome is unknown for {}", keys(unknown)),
+        };
+        output::text(format_args!("deleted {} {scope}{unknown}\n", keys(deleted)))
+    }
+}
+
+/// A delete by prefix in progress.
+struct Deletion<'a> {
+    client: &'a Client,
+    /// Ctrl-C stops the deletion between two batches, so that the tally stays exact.
+    interrupts: Interrupts,
+    tally: Tally,
+}
+
+impl Deletion<'_> {
+    fn run(&mut self, prefix: &str) -> Result<()> {
+        let range = scan::keys_under(prefix);
+        let mut cursor = None;
+        loop {
+            let page = self.client.page(&range, cursor.as_deref())?;
+            let items = page.items.into_iter().map(|entry| {
+                let (key, key64) = (entry.key, entry.key64);
+                let mut item = json!(KeyText { key, key64 });
+                item["op"] = "delete".into();
+                item
+            });
+            self.delete_page(items.collect())?;
+            cursor = page.cursor;
+            if cursor.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Sends the items in batches. Items that a busy server did not apply are sent again.
+    fn delete_page(&mut self, mut pending: VecDeque<Value>) -> Result<()> {
+        let limits = self.client.limits()?;
+        let (mut pause, mut attempts) = (Duration::ZERO, 0);
+        while !pending.is_empty() {
+            if self.interrupts.wait(pause) {
+                bail!("interrupted");
+            }
+            let mut len = 0;
+            let fitting = pending.iter().take(limits.batch_items).take_while(|item| {
+                len += len_in_batch(item);
+                len <= batch_capacity(&limits)
+            });
+            let count = fitting.count().max(1);
+            let before = self.tally.deleted;
+            let busy = self.delete_batch(pending.drain(..count).collect(), &mut pending)?;
+            attempts = match self.tally.deleted > before {
+                true => 0,
+                false => attempts + 1,
+            };
+            pause = match busy {
+                Some(error) if attempts >= ATTEMPTS => return Err(error),
+                Some(_) => PAUSE,
+                None => Duration::ZERO,
+            };
+        }
+        Ok(())
+    }
+
+    /// Sends one batch and counts its results. If items can be retried, appends them to `pending`
+    /// and returns their error.
+    fn delete_batch(
+        &mut self,
+        batch: Vec<Value>,
+        pending: &mut VecDeque<Value>,
+    ) -> Result<Option<anyhow::Error>> {
+        let report = match self.client.batch(&batch.iter().collect::<Vec<_>>()) {
+            Ok(report) => report,
+            Err(error) if !error.had_no_effect() => {
+                self.tally.unknown += batch.len() as u64;
+                return Err(error.into());
+            }
+            Err(error) if error.is_transient() => {
+                pending.extend(batch);
+                return Ok(Some(error.into()));
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let (mut busy, mut fatal) = (None, None);
+        let results = report["results"].as_array().into_iter().flatten();
+        for (item, result) in batch.into_iter().zip(results) {
+            if result["status"] == "deleted" {
+                self.tally.deleted += 1;
+                continue;
+            }
+            let error = ClientError::of_item(result);
+            if !error.had_no_effect() {
+                self.tally.unknown += 1;
+                fatal = Some(error);
+            } else if error.is_transient() {
+                pending.push_back(item);
+                busy = Some(error.into());
+            } else {
+                fatal = Some(error);
+            }
+        }
+        fatal.map_or(Ok(busy), |error| Err(error.into()))
+    }
+}
+
+/// Formats a number of keys.
+fn keys(count: u64) -> String {
+    match count {
+        1 => "1 key".to_owned(),
+        _ => format!("{} keys", human::count(count)),
+    }
+}
