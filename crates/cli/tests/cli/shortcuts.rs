@@ -1,1 +1,211 @@
-//! Tests: shortcuts.
+//! The convenience commands: deleting by prefix, `count`, `ttl`, aliases, and `demo status` and
+//! `demo stop`.
+
+use std::net::TcpListener;
+use std::process::{Child, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
+
+use crate::client::proxy::{JSON, Proxy, response};
+use crate::cluster::wait_until;
+use crate::support::{Server, at_terminal, ringwood, run};
+
+/// Limits that make a few keys span several pages and batches.
+const SMALL_PAGES: &[&str] = &[
+    "--set",
+    "limits.page_items=10",
+    "--set",
+    "limits.batch_items=4",
+];
+
+/// Stores `count` keys under `a/`, the last of which is not UTF-8, and the key `b`.
+fn fill(server: &Server, namespace: &str, count: usize) {
+    let put = |field: &str, key: &str| json!({ "op": "put", field: key, "value": "" }).to_string();
+    let mut items: String = (1..count).map(|n| put("key", &format!("a/{n}"))).collect();
+    items += &(put("key64", "YS__") + &put("key", "b"));
+    let ran = server.run_with(&["-n", namespace, "batch"], items.as_bytes());
+    assert_eq!(ran.code, 0, "{ran:?}");
+}
+
+#[test]
+fn delete_by_prefix_needs_confirmation_and_reports_the_count() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start_with(directory.path(), SMALL_PAGES);
+    fill(&server, "default", 25);
+    for refused in [
+        &["delete"][..],
+        &["delete", "--prefix", "a/"],
+        &["delete", "--all"],
+        &["delete", "--prefix", "", "--yes"],
+        &["delete", "b", "--prefix", "a/", "--yes"],
+    ] {
+        assert_eq!(server.run(refused).code, 2, "{refused:?}");
+    }
+    let delete = |answer| at_terminal(server.command(&["delete", "--prefix", "a/"]), answer);
+    let (code, screen) = delete("n\n");
+    assert_eq!(code, 1, "{screen}");
+    assert!(screen.contains("delete 25 keys with the"), "{screen}");
+    assert_eq!(server.run(&["count"]).out, "26\n");
+    let (code, screen) = delete("y\n");
+    assert_eq!(code, 0, "{screen}");
+    assert!(screen.contains("deleted 25 keys"), "{screen}");
+    assert_eq!(server.run(&["keys"]).out, "b\n");
+    let all = server.run(&["delete", "--all", "--yes", "-o", "json"]);
+    assert_eq!(all.json()["deleted"], 1);
+    assert_eq!(server.run(&["count", "-o", "json"]).json()["count"], 0);
+}
+
+#[test]
+fn delete_by_prefix_separates_acknowledged_from_unknown_deletes() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start_with(directory.path(), SMALL_PAGES);
+    fill(&server, "default", 25);
+    let (url, mut batches) = (server.url.clone(), 0);
+    let proxy = Proxy::start(move |request| {
+        batches += u32::from(!request.is_read());
+        match batches {
+            ..=2 => request.forward(&url),
+            _ => Vec::new(),
+        }
+    });
+    let delete = ["delete", "--prefix", "a/", "--yes", "-o", "json"];
+    let ran = run(server.command(&delete).args(["--url", &proxy.url]));
+    assert_eq!(ran.code, 6, "{ran:?}");
+    let expected = json!({ "prefix": "a/", "deleted": 8, "unknown": 2 });
+    assert_eq!(ran.json(), expected);
+    assert_eq!(server.run(&delete).json()["deleted"], 17);
+}
+
+#[test]
+fn delete_by_prefix_retries_deletes_that_a_busy_server_did_not_apply() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path());
+    fill(&server, "default", 1);
+    let failed = json!({
+        "status": "failed", "code": "UNPROCESSED", "retryable": true, "outcome": "not_applied",
+    });
+    let report = json!({ "results": [failed, failed], "succeeded": 0, "failed": 2 });
+    let mut busy = Some(response(200, JSON, &report.to_string()));
+    let url = server.url.clone();
+    let proxy = Proxy::start(move |request| {
+        let busy = busy.take_if(|_| !request.is_read());
+        busy.unwrap_or_else(|| request.forward(&url))
+    });
+    let ran = server.run(&["delete", "--all", "--yes", "--url", &proxy.url]);
+    assert_eq!(ran.out, "deleted 2 keys in namespace default\n", "{ran:?}");
+    assert_eq!(server.run(&["count"]).out, "0\n");
+}
+
+#[test]
+fn key_with_siblings_counts_once_and_lives_as_long_as_its_last_value() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path());
+    let lines = b"namespace create carts --conflicts siblings
+use carts
+put k one
+put k two --ttl 1h
+count
+ttl k
+delete --prefix k --yes
+count";
+    let ran = server.run_with(&["repl"], lines);
+    let deleted = "deleted 1 key with the prefix \"k\" in namespace carts";
+    assert_eq!(ran.out, format!("1\nnever\n{deleted}\n0\n"), "{ran:?}");
+}
+
+#[test]
+fn ttl_prints_the_remaining_seconds() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path());
+    assert_eq!(server.run(&["put", "k", "v", "--ttl", "1h"]).code, 0);
+    let seconds: u64 = server.run(&["ttl", "k"]).out.trim().parse().unwrap();
+    assert!((3000..=3600).contains(&seconds), "{seconds}");
+    assert!(server.run(&["ttl", "k", "-o", "json"]).json()["expires_at"].is_u64());
+    assert_eq!(server.run(&["ttl", "missing"]).code, 3);
+}
+
+#[test]
+fn aliases_and_json_work_at_the_prompt() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path());
+    let lines = br#"put j {"a":1}
+put k ["b c", 2] --ttl 1h
+ls
+del j
+keys
+count --start l
+keys k*"#;
+    let ran = server.run_with(&["repl"], lines);
+    let expected = "j\t{\"a\":1}\nk\t[\"b c\", 2]\nk\n0\n";
+    assert_eq!((ran.code, &*ran.out), (0, expected), "{ran:?}");
+    assert!(ran.err.contains("* is not a wildcard"), "{ran:?}");
+}
+
+#[test]
+fn set_with_a_key_and_a_value_points_to_put() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path());
+    let shell = server.run(&["set", "foo", "bar"]);
+    for ran in [shell, server.run_with(&["repl"], b"set foo bar")] {
+        assert_eq!(ran.code, 2, "{ran:?}");
+        assert!(ran.err.contains("`put KEY VALUE`"), "{ran:?}");
+    }
+    assert!(!server.run(&["counter", "foo"]).err.contains("`put"));
+}
+
+#[test]
+fn set_element_stays_on_its_line() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path());
+    assert_eq!(server.run(&["set", "add", "s", "a\nb", "c"]).code, 0);
+    assert_eq!(server.run(&["set", "get", "s"]).out, "a\\nb\nc\n");
+}
+
+/// A foreground `demo` process. On drop it gets SIGTERM, so that it stops its nodes.
+struct Demo(Child);
+
+impl Drop for Demo {
+    fn drop(&mut self) {
+        if matches!(self.0.try_wait(), Ok(None)) {
+            let _ = kill_process(Pid::from_child(&self.0), Signal::TERM);
+            let _ = self.0.wait();
+        }
+    }
+}
+
+/// Returns a base port at which the three ports of a demo's first node are free. The candidates are
+/// below the range from which other tests get their ports.
+fn free_base_port() -> String {
+    let is_free = |port: u32| TcpListener::bind(format!("127.0.0.1:{port}")).is_ok();
+    let mut candidates = 20_000 + std::process::id() % 10_000..32_000;
+    let base = candidates.find(|base| [1, 101, 201].iter().all(|offset| is_free(base + offset)));
+    base.unwrap().to_string()
+}
+
+#[test]
+fn demo_reports_its_status_and_stops_on_request() {
+    let directory = tempfile::tempdir().unwrap();
+    let port = free_base_port();
+    let demo = |arguments: &[&str]| {
+        let mut command = ringwood(&["demo", "--base-port", &port]);
+        command.args(arguments).env("TMPDIR", directory.path());
+        command
+    };
+    let mut start = demo(&["--nodes", "1"]);
+    let start = start.stdout(Stdio::null()).stderr(Stdio::null());
+    let mut foreground = Demo(start.spawn().unwrap());
+    wait_until("the demo shows its node", || {
+        run(&mut demo(&["status"])).out.contains("n1 ")
+    });
+    let status = run(&mut demo(&["status", "-o", "json"])).json();
+    assert_eq!(status["nodes"][0]["process"], "running", "{status}");
+    assert_eq!(run(&mut demo(&["heal"])).code, 0);
+
+    let stop = run(&mut demo(&["stop"]));
+    assert_eq!(stop.code, 0, "{stop:?}");
+    let data = std::path::Path::new(status["dir"].as_str().unwrap());
+    assert!(!data.exists(), "the reply follows the cleanup");
+    assert_eq!(run(&mut demo(&["status"])).code, 2);
+    assert!(foreground.0.wait().unwrap().success());
+}

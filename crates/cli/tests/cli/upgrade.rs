@@ -39,7 +39,7 @@ fn a_cluster_of_release_0_2_0_keeps_all_its_data() {
 }
 
 /// Unpacks a fixture, and starts its nodes on new addresses.
-fn start_fixture(name: &str, directory: &Path) -> Vec<Server> {
+pub(crate) fn start_fixture(name: &str, directory: &Path) -> Vec<Server> {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(fixtures.join(name));
