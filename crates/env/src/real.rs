@@ -6,12 +6,13 @@
 
 #![allow(clippy::disallowed_methods)] // the one place that touches the file system
 
+mod file_identity;
+
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
 use rustix::fs::{
     Advice, FallocateFlags, FlockOperation, OFlags, fadvise, fallocate, flock, statvfs,
@@ -283,11 +284,8 @@ impl DiskLock for RealLock {
         }
     }
 
-    /// The file's creation time in nanoseconds. It cannot be set, whereas inode numbers are soon
-    /// reused.
     fn identity(&self) -> Option<u64> {
-        let made = self.file.metadata().ok()?.created().ok()?;
-        u64::try_from(made.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok()
+        file_identity::of(&self.file)
     }
 
     fn note(&self, number: u64) {

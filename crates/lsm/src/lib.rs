@@ -72,6 +72,7 @@ mod db;
 mod error;
 mod feed;
 mod files;
+mod fresh_volume;
 #[cfg(fuzzing)]
 #[doc(hidden)]
 pub mod fuzz;
@@ -108,6 +109,7 @@ pub use db::{Db, Keyspace, Update};
 pub use error::{Corruption, CorruptionKind, Error, Result, TargetProblem};
 pub use feed::{Change, ChangeFeed, FeedPosition, Operation};
 pub use files::is_store_file;
+pub use fresh_volume::is_fresh_volume_entry;
 pub use iter::{Entries, Iter};
 pub use key::{MAX_KEY_LEN, MAX_VALUE_LEN, SeqNo};
 pub use memory::heap::release_memory;

@@ -20,6 +20,7 @@ use ringwood_env::{Disk, LatchedDisk, OpenMode};
 
 use crate::error::{Corruption, CorruptionKind, Error, Result, TargetProblem};
 use crate::files::DataFile;
+use crate::fresh_volume::is_fresh_volume_entry;
 use crate::manifest::{Manifest, State, Version};
 use crate::recovery;
 use crate::statistics::CheckpointProgress;
@@ -108,7 +109,7 @@ impl Target {
             })
         };
         let existed = match disk.read_dir(directory) {
-            Ok(entries) if entries.is_empty() => true,
+            Ok(entries) if entries.iter().all(|one| is_fresh_volume_entry(&one.name)) => true,
             Ok(_) => return refuse(TargetProblem::NotEmpty),
             Err(error) => match error.kind() {
                 io::ErrorKind::NotFound => false,
@@ -289,7 +290,9 @@ impl Target {
     /// Removes the partial copy, on a best-effort basis. Any remains are not a valid store.
     fn remove(&self, disk: &dyn Disk) {
         for entry in disk.read_dir(&self.directory).unwrap_or_default() {
-            let _ = disk.remove_file(&self.directory.join(entry.name));
+            if !is_fresh_volume_entry(&entry.name) {
+                let _ = disk.remove_file(&self.directory.join(entry.name));
+            }
         }
         if !self.existed {
             let _ = disk.remove_dir(&self.directory);

@@ -286,6 +286,29 @@ fn checkpoint_2_and_3_a_copy_that_fails_leaves_nothing_and_the_store_writing() {
 }
 
 #[test]
+fn checkpoint_3_fresh_volume_is_accepted_and_keeps_its_own_entries() {
+    let site = site();
+    site.make_tables(2);
+    let volume = Path::new("volume");
+    site.disk
+        .create_dir_all(&volume.join("lost+found"))
+        .unwrap();
+    let keep = site
+        .disk
+        .open(&volume.join(".keep"), ringwood_env::OpenMode::CreateNew);
+    drop(keep.unwrap());
+    site.fail(Class::Only(Operation::Link), Fault::Io);
+    let made = site.db.checkpoint(volume);
+    assert!(
+        matches!(made, Err(Error::CheckpointNotMade { .. })),
+        "{made:?}"
+    );
+    site.mend();
+    assert_eq!(site.disk.read_dir(volume).unwrap().len(), 2);
+    site.db.checkpoint(volume).unwrap();
+}
+
+#[test]
 fn where_links_cannot_be_tables_are_copied_and_progress_is_told() {
     let site = site();
     site.make_tables(5);
