@@ -1,10 +1,59 @@
-//! A data directory that disappears under a running server, and shutdown during background work.
+//! Data directories that are fresh volumes, are copies, or disappear under a running server, and
+//! shutdown during background work.
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::support::{Server, wait_for};
+use crate::cluster::{free_address, wait_until};
+use crate::support::{Server, ringwood, run, wait_for};
+
+#[test]
+fn fresh_volume_serves_as_a_data_directory_and_as_a_checkpoint_target() {
+    let directory = tempfile::tempdir().unwrap();
+    let [data, backup] = ["data", "backup"].map(|name| {
+        let volume = directory.path().join(name);
+        for folder in ["lost+found", ".snapshot", ".zfs"] {
+            fs::create_dir_all(volume.join(folder)).unwrap();
+        }
+        for file in [".DS_Store", ".keep"] {
+            fs::write(volume.join(file), "").unwrap();
+        }
+        volume
+    });
+    let server = Server::start(&data);
+    assert_eq!(server.run(&["put", "k", "v"]).code, 0);
+    let made = run(server.command(&["checkpoint"]).args([&data, &backup]));
+    assert_eq!(made.code, 0, "{made:?}");
+    for tool in ["verify", "repair"] {
+        assert_eq!(run(ringwood(&[tool]).arg(&backup)).code, 0);
+    }
+    assert_eq!(Server::start(&backup).run(&["get", "k"]).out, "v");
+    assert!(backup.join(".keep").exists());
+}
+
+/// A snapshot of a whole volume does not look like a copy. Here the first directory plays that part.
+#[test]
+fn undetected_copy_of_a_running_node_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let [snapshot, running] = ["snapshot", "running"].map(|name| directory.path().join(name));
+    let peers = ["--peer-listen", &free_address()];
+    assert_eq!(Server::start_with(&snapshot, &peers).stop(), Some(0));
+    let copied = Command::new("cp")
+        .arg("-a")
+        .args([&snapshot, &running])
+        .status();
+    assert!(copied.unwrap().success());
+    assert_eq!(run(ringwood(&["vouch"]).arg(&running)).code, 0);
+    let original = Server::start_with(&running, &peers);
+
+    let copy = Server::begin_at(&snapshot, "127.0.0.1:0", &["--peer-listen=127.0.0.1:0"]);
+    wait_until("the copy is refused", || {
+        copy.log().contains("node running at")
+    });
+    assert_eq!(original.run(&["put", "k", "v"]).code, 0);
+}
 
 /// Applies `how` to a running server's directory, and checks that the server rejects writes.
 fn take_away(how: impl FnOnce(&Path)) {

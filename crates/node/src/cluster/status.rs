@@ -63,14 +63,16 @@ impl Cluster {
         self.cx.addresses()
     }
 
-    /// If the data directory is a copy that runs at a new address, returns the address of the
-    /// original. The original may still be running, and peers would treat it as superseded as soon
-    /// as this process contacts them.
+    /// Returns the address at which another process may still be running as this node. Peers would
+    /// treat that process as superseded as soon as this one contacts them.
+    ///
+    /// A changed address is reason enough, because a copy of a whole volume looks like the original.
+    /// A known copy is checked even if it advertises the original's address.
     #[must_use]
     pub fn original_address(&self) -> Option<String> {
         let registered = &self.cx.member(self.cx.me)?.peer_address;
         let has_moved = *registered != self.cx.info.peer_address;
-        (self.registration.is_copied() && has_moved).then(|| registered.clone())
+        (self.registration.is_copied() || has_moved).then(|| registered.clone())
     }
 
     /// Returns the condition that keeps this node from serving data, other than unreachable peers.

@@ -42,7 +42,7 @@ pub(crate) struct BootIds {
     /// running.
     last_change: Option<u64>,
     /// The id of the directory in which the registered boot ran
-    /// ([`OpenReport::place`](ringwood_lsm::OpenReport::place)).
+    /// ([`OpenReport::place`](ringwood_lsm::OpenReport::place)), if that boot could obtain one.
     directory_id: Option<u64>,
 }
 
@@ -128,8 +128,27 @@ impl BootIds {
 
     /// Returns whether this directory is a copy of the one in which the last registered boot ran. A
     /// copy of the whole volume is not detected.
+    ///
+    /// Without a recorded id, the directory counts as the original. Otherwise the first build that
+    /// obtains an id on this file system would take every directory for a copy.
     pub(crate) fn is_copied(&self, db: &Db) -> bool {
-        self.directory_id != db.open_report().place
+        self.directory_id.is_some() && self.directory_id != db.open_report().place
+    }
+
+    /// Returns a warning if [`Self::is_copied`] cannot recognize a copy.
+    fn copy_detection_warning(&self, directory_id: Option<u64>) -> Option<&'static str> {
+        match (self.directory_id, directory_id) {
+            (_, None) => Some(
+                "cannot detect copies of the data directory, because its file system has neither \
+                 birth times nor stable inode numbers. A stale copy could serve outdated data \
+                 while another member is down; start a restored node with an empty directory",
+            ),
+            (None, Some(_)) if self.registered != 0 => Some(
+                "cannot check whether the data directory is a copy, because its last start \
+                 recorded no directory id; later starts will check",
+            ),
+            _ => None,
+        }
     }
 
     /// Durably marks a copied directory as up to date. A peer can still prove it stale.
@@ -149,6 +168,9 @@ impl BootIds {
         now: UnixMillis,
     ) -> Result<Self, OpenError> {
         let mut ids = Self::load(system)?.unwrap_or_default();
+        if let Some(warning) = ids.copy_detection_warning(db.open_report().place) {
+            tracing::warn!("{warning}");
+        }
         // INVARIANT starts-2: a new or stale disk does not know the node's last generation.
         let seconds = (now / 1000).min(u64::from(u32::MAX));
         ids.generation = seconds.max(ids.generation + 1);
@@ -262,6 +284,30 @@ mod tests {
     use super::*;
     use ringwood_env::SeededRandom;
     use ringwood_lsm::{KeyspaceOptions, Options};
+
+    #[test]
+    fn directory_without_a_recorded_id_opens_with_a_warning_and_records_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let db = Db::open(Options::new(directory.path())).unwrap();
+        let system = db
+            .create_keyspace("system", KeyspaceOptions::default())
+            .unwrap();
+        let earlier = BootIds {
+            registered: 7,
+            ..BootIds::default()
+        };
+        earlier.write_to(&db, &system).unwrap();
+        let mut ids = BootIds::begin(&db, &system, &SeededRandom::new(1), 0).unwrap();
+        let place = db.open_report().place;
+        assert!(!ids.is_copied(&db));
+        assert!(ids.copy_detection_warning(place).is_some());
+        ids.mark_registered(&db, &system, None).unwrap();
+        assert_eq!(ids.directory_id, place);
+        assert_eq!(ids.copy_detection_warning(place), None);
+        assert!(ids.copy_detection_warning(None).is_some());
+        ids.directory_id = place.map(|id| id + 1);
+        assert!(ids.is_copied(&db));
+    }
 
     #[test]
     fn starts_1_and_2_a_boot_knows_all_ids_that_earlier_boots_may_have_registered() {
