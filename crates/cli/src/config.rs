@@ -4,11 +4,23 @@
 //! [`Loaded`], which remembers the origin of each value. [`Loaded::check`] validates it and builds
 //! the options of the node and the server. Every error names the key and its origin.
 //!
-//! `schema` defines the keys and their defaults, `ranges` their valid ranges, `keys` their
-//! spellings, and `error` the error messages. `target` holds the options of client commands.
+//! | Modules | Purpose |
+//! |---|---|
+//! | `schema`, `ranges`, `keys` | The keys: defaults, valid ranges, spellings and types |
+//! | `sources`, `file`, `environment`, `cgroup` | The layers |
+//! | `address`, `cluster`, `log_filter`, `paths`, `token_file`, `units` | Particular values |
+//! | `error` | The error messages |
+//! | `target` | The options of client commands |
 
+mod address;
+mod cgroup;
+mod cluster;
+mod environment;
 mod error;
+mod file;
 mod keys;
+mod log_filter;
+pub(crate) mod paths;
 mod ranges;
 #[cfg(test)]
 mod reference;
@@ -22,21 +34,24 @@ pub(crate) mod units;
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use figment::value::Value;
 use ringwood_lsm::{self as lsm, Compression};
 use ringwood_node::{NodeConfig, OpenError};
-use ringwood_server::{BindError, PeerSecret, Server, ServerConfig};
+use ringwood_server::{BindError, Server, ServerConfig};
 use ringwood_service::runtime::MemberConfig;
 use serde::Serialize;
 use tracing_subscriber::EnvFilter;
 
+use address::{Address, CLIENT_PORT, PEER_PORT};
 pub(crate) use error::ConfigError;
-use keys::{ENVIRONMENT, flatten, origin_of, variable};
+use keys::flatten;
 use ranges::numbers;
 pub(crate) use schema::LogFormat;
+use sources::DEFAULT;
 pub(crate) use sources::{Loaded, Sources};
+use units::Bytes;
 
 /// The default of `limits.connections` for `dev`.
 const DEV_CONNECTIONS: usize = 1000;
@@ -55,7 +70,7 @@ pub(crate) struct Config {
     pub(crate) token_file: Option<PathBuf>,
     /// Secret files that all users of this machine can read.
     pub(crate) world_readable_secrets: Vec<PathBuf>,
-    /// One message for each value that was clamped to its range.
+    /// One message for each value that was corrected or ignored.
     pub(crate) warnings: Vec<String>,
     pub(crate) log_filter: String,
     pub(crate) log_format: LogFormat,
@@ -74,10 +89,10 @@ impl Loaded {
     /// Applies the defaults of `dev` to keys that are not set: a quieter log, and a connection
     /// limit that fits the usual limit on open files.
     pub(crate) fn apply_dev_defaults(&mut self) {
-        if self.origin("log.filter") == "default" {
+        if self.origin("log.filter") == DEFAULT {
             self.raw.log.filter = "warn".into();
         }
-        if self.origin("limits.connections") == "default" {
+        if self.origin("limits.connections") == DEFAULT {
             self.raw.limits.connections = DEV_CONNECTIONS;
         }
     }
@@ -87,13 +102,14 @@ impl Loaded {
     /// # Errors
     /// [`ConfigError::BadValue`].
     pub(crate) fn require_loopback(&self) -> Result<(), ConfigError> {
-        let peers = self.raw.cluster.peer_listen.0.as_deref();
-        let peers = peers.and_then(|text| text.parse::<SocketAddr>().ok());
-        for (key, address) in [
-            ("listen", Some(self.raw.listen)),
-            ("cluster.peer_listen", peers),
+        let peers = self.raw.cluster.peer_listen.0.as_ref();
+        for (key, text, port) in [
+            ("listen", Some(&self.raw.listen), CLIENT_PORT),
+            ("cluster.peer_listen", peers, PEER_PORT),
         ] {
-            if address.is_some_and(|address| !address.ip().is_loopback()) {
+            if let Some(text) = text
+                && !self.listen_address(key, text, port)?.ip().is_loopback()
+            {
                 let why = "`dev` accepts only loopback addresses (127.0.0.1, [::1]); use \
                     `ringwood serve` to listen on others";
                 return Err(self.invalid(key, why.into()));
@@ -102,11 +118,53 @@ impl Loaded {
         Ok(())
     }
 
-    /// Clamps the values that [`ranges`] tolerates, and records a warning for each.
-    fn clamp(&mut self) {
+    fn listen_address(
+        &self,
+        key: &str,
+        text: &str,
+        usual_port: u16,
+    ) -> Result<SocketAddr, ConfigError> {
+        let address = Address::parse(text, usual_port).and_then(|address| address.resolve());
+        address.map_err(|why| self.invalid(key, why))
+    }
+
+    fn expand_paths(&mut self) -> Result<(), ConfigError> {
+        let expanded = paths::data_dir(&self.raw.data_dir);
+        let (data_dir, warning) = expanded.map_err(|why| self.invalid("data_dir", why))?;
+        self.raw.data_dir = data_dir;
+        self.warn("data_dir", warning);
+        let files = [
+            &mut self.raw.http.token_file.0,
+            &mut self.raw.cluster.peer_secret_file.0,
+        ];
+        for file in files.into_iter().flatten() {
+            *file = paths::expand(Path::new(file)).display().to_string();
+        }
+        Ok(())
+    }
+
+    /// Corrects the values that [`ranges`] and [`log_filter`] tolerate, and records warnings.
+    fn correct(&mut self, memory_limit: Option<Bytes>) {
         for (key, change) in ranges::clamp(&mut self.raw) {
-            let origin = self.origin(key);
-            self.warnings.push(format!("{key} in {origin}: {change}"));
+            self.warn(key, [change]);
+        }
+        let (filter, warnings) = log_filter::correct(&self.raw.log.filter);
+        self.raw.log.filter = filter;
+        self.warn("log.filter", warnings);
+        let budget = self.raw.storage.memory_budget;
+        let exceeded = memory_limit.filter(|limit| budget.0 >= limit.0);
+        let warning = exceeded.map(|limit| {
+            format!(
+                "{budget} does not fit in the cgroup memory limit of {limit}, so the kernel may \
+                 kill the process; lower the budget or raise the limit"
+            )
+        });
+        self.warn("storage.memory_budget", warning);
+    }
+
+    fn warn(&mut self, key: &str, warnings: impl IntoIterator<Item = String>) {
+        for warning in warnings {
+            self.warnings.push(self.invalid(key, warning).to_string());
         }
     }
 
@@ -119,11 +177,8 @@ impl Loaded {
     }
 
     fn origin(&self, key: &str) -> String {
-        match self.figment.find_metadata(key).map(origin_of) {
-            Some(origin) if origin == ENVIRONMENT => format!("environment {}", variable(key)),
-            Some(origin) => origin,
-            None => "default".into(),
-        }
+        let source = self.figment.find_metadata(key);
+        source.map_or(DEFAULT, |source| &source.name).to_owned()
     }
 
     /// Returns every key with its effective value and, optionally, its origin.
@@ -157,8 +212,18 @@ impl Loaded {
     /// rejects a configuration that passed here.
     ///
     /// # Errors
-    /// [`ConfigError::BadValue`].
+    /// [`ConfigError::BadValue`], or [`ConfigError::WithIgnored`] around it.
     pub(crate) fn check(&self) -> Result<Config, ConfigError> {
+        self.validate().map_err(|error| match &self.ignored[..] {
+            [] => error,
+            ignored => ConfigError::WithIgnored {
+                error: Box::new(error),
+                ignored: ignored.to_vec(),
+            },
+        })
+    }
+
+    fn validate(&self) -> Result<Config, ConfigError> {
         let config = self.convert()?;
         let invalid = |key: &str, why: String| self.invalid(key, why);
         match config.node.validate() {
@@ -181,6 +246,12 @@ impl Loaded {
         }
         if let Some(Err(error)) = config.member.as_ref().map(MemberConfig::check) {
             return Err(invalid("cluster.peer_listen", error.to_string()));
+        }
+        let clients = config.server.listen;
+        let is_shared = |member: &MemberConfig| member.listen == clients && clients.port() != 0;
+        if config.member.as_ref().is_some_and(is_shared) {
+            let why = format!("{clients} is also the address of the HTTP API; use another port");
+            return Err(invalid("cluster.peer_listen", why));
         }
         if let Some(number) = numbers(&mut self.raw.clone())
             .iter()
@@ -235,13 +306,16 @@ impl Loaded {
         let token_file = self.raw.http.token_file.0.as_ref().map(PathBuf::from);
         let tokens = token_file.as_deref().map(token_file::read).transpose();
         let mut server = ServerConfig {
-            listen: self.raw.listen,
+            listen: self.listen_address("listen", &self.raw.listen, CLIENT_PORT)?,
             tokens: tokens.map_err(|why| self.invalid("http.token_file", why))?,
             insecure: self.raw.insecure,
             allowed_hosts: self.raw.http.allowed_hosts.0.clone(),
             grace: self.raw.grace.into(),
             ..ServerConfig::default()
         };
+        if let Ok(Address::Name(host, _)) = Address::parse(&self.raw.listen, CLIENT_PORT) {
+            server.allowed_hosts.push(host.to_owned());
+        }
         server.limits.value_len = limits.value_len.len();
         server.limits.batch_len = limits.batch_len.len();
         server.limits.connections = limits.connections;
@@ -250,13 +324,14 @@ impl Loaded {
         server.limits.answer_bytes = limits.answer_bytes.len();
         server.limits.request_timeout = limits.request_timeout.into();
         server.limits.idle_timeout = limits.idle_timeout.into();
+        let mut warnings = [&self.ignored[..], &self.warnings[..]].concat();
         Ok(Config {
             node,
             server,
-            member: self.member()?,
+            member: self.member(&mut warnings)?,
             bootstrap_expect: NonZeroU32::new(self.raw.cluster.bootstrap_expect),
             world_readable_secrets: self.world_readable_secrets(),
-            warnings: self.warnings.clone(),
+            warnings,
             token_file,
             log_filter: self.raw.log.filter.clone(),
             log_format: self.raw.log.format,
@@ -273,46 +348,6 @@ impl Loaded {
             .map(PathBuf::from)
             .filter(|file| token_file::is_world_readable(file))
             .collect()
-    }
-
-    /// Builds the cluster options. Returns `None` if no peer address is set.
-    fn member(&self) -> Result<Option<MemberConfig>, ConfigError> {
-        let cluster = &self.raw.cluster;
-        let invalid = |key: &str, why: String| self.invalid(key, why);
-        if cluster.bootstrap_expect > 0 && cluster.join.0.is_empty() {
-            let why = "the nodes need each other's addresses; list the peer addresses of all of \
-                them in cluster.join (--join)";
-            return Err(invalid("cluster.bootstrap_expect", why.into()));
-        }
-        let Some(listen) = &cluster.peer_listen.0 else {
-            if cluster.join.0.is_empty() {
-                return Ok(None);
-            }
-            let why = "joining a cluster requires a peer address; set cluster.peer_listen \
-                (--peer-listen), for example to 127.0.0.1:7410";
-            return Err(invalid("cluster.join", why.into()));
-        };
-        let listen = listen.parse().map_err(|_| {
-            let why =
-                format!("{listen:?} is not a socket address; use a form such as 127.0.0.1:7410");
-            invalid("cluster.peer_listen", why)
-        })?;
-        let secret = cluster.peer_secret_file.0.as_ref().map(|path| {
-            let secret = std::fs::read(path).map_err(|error| format!("{path}: {error}"))?;
-            PeerSecret::new(secret.trim_ascii()).map_err(|error| format!("{path}: {error}"))
-        });
-        Ok(Some(MemberConfig {
-            listen,
-            advertise: cluster.peer_advertise.0.clone(),
-            join: cluster.join.0.clone(),
-            name: cluster.name.0.clone(),
-            zone: cluster.zone.or_empty(),
-            weight: cluster.weight,
-            secret: secret
-                .transpose()
-                .map_err(|why| invalid("cluster.peer_secret_file", why))?,
-            insecure: self.raw.insecure,
-        }))
     }
 }
 

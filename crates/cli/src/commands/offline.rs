@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use indicatif::{ProgressBar, ProgressStyle};
 use ringwood_api::json::{EntryReply, KeyText, NodeReply};
 use ringwood_lsm::{Db, Error, KeyRange, Loss, Options, RepairReport};
@@ -20,6 +21,7 @@ use ringwood_service::admin::verify_reply;
 use serde_json::{Value, json};
 
 use crate::client::Client;
+use crate::config::paths;
 use crate::config::target::Target;
 use crate::outcome::{Outcome, unreadable};
 use crate::ui::confirm;
@@ -33,6 +35,7 @@ use crate::ui::output::{self, Format, printable};
 #[derive(Args, Debug)]
 pub(crate) struct Verify {
     /// Data directory to verify.
+    #[arg(value_parser = path())]
     data_dir: PathBuf,
 }
 
@@ -43,6 +46,7 @@ pub(crate) struct Verify {
 #[derive(Args, Debug)]
 pub(crate) struct Repair {
     /// Data directory to repair.
+    #[arg(value_parser = path())]
     data_dir: PathBuf,
 }
 
@@ -58,6 +62,7 @@ pub(crate) struct Repair {
 #[derive(Args, Debug)]
 pub(crate) struct ResetClock {
     /// Data directory of the stopped node.
+    #[arg(value_parser = path())]
     data_dir: PathBuf,
 }
 
@@ -72,7 +77,7 @@ pub(crate) struct ResetClock {
 #[derive(Args, Debug)]
 pub(crate) struct Recover {
     /// Data directory of the surviving node. If several survive, choose the one with the most data.
-    #[arg(long)]
+    #[arg(long, value_parser = path())]
     data_dir: PathBuf,
     /// Skip the confirmation prompt.
     #[arg(short, long)]
@@ -90,6 +95,7 @@ pub(crate) struct Recover {
 #[derive(Args, Debug)]
 pub(crate) struct Vouch {
     /// The copied data directory.
+    #[arg(value_parser = path())]
     data_dir: PathBuf,
 }
 
@@ -98,12 +104,21 @@ pub(crate) struct Vouch {
 /// The copy is an independent store. On the same file system its tables are hard links, so it takes
 /// almost no time or space. On another file system they are copied. If a server has the directory
 /// open, that server creates the copy while it keeps serving, and --url must point to it.
+///
+/// In a cluster of more than three nodes, one node's checkpoint holds only part of the data.
 #[derive(Args, Debug)]
 pub(crate) struct Checkpoint {
     /// Data directory to copy.
+    #[arg(value_parser = path())]
     data_dir: PathBuf,
     /// Destination directory. It must be empty or not exist.
+    #[arg(value_parser = path())]
     to: PathBuf,
+}
+
+/// Parses a path, and expands `~` as the server does.
+fn path() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().map(|path| paths::expand(&path))
 }
 
 fn options(data_dir: &Path) -> Options {

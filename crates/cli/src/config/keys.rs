@@ -1,19 +1,82 @@
-//! Lists the configuration keys, maps them to environment variables, and names the origin of a
-//! value.
+//! Lists the configuration keys, maps them to environment variables, and interprets text as the
+//! type of its key.
 
 use figment::value::Value;
-use figment::{Metadata, Source};
 
 use super::schema::Raw;
+use super::units::{ByteRate, Span};
 
 pub(super) const PREFIX: &str = "RINGWOOD_";
-pub(super) const ENVIRONMENT: &str = "the environment";
+/// Minimum similarity, from 0 to 1, for a key to be suggested.
+const SIMILARITY_MIN: f64 = 0.75;
+const LISTS: [&str; 2] = ["cluster.join", "http.allowed_hosts"];
+
+/// The type of a key. The key decides how a value is read, so that the name `007` stays text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Text,
+    /// A list of texts.
+    List,
+    /// On or off.
+    Switch,
+    /// An integer.
+    Count,
+    /// A size, rate or duration.
+    Quantity,
+    /// A section, or a key that does not exist.
+    Other,
+}
+
+impl Kind {
+    /// Derives the type of a key from its default.
+    pub(super) fn of(key: &str) -> Self {
+        let is_quantity =
+            |text: &str| text.parse::<ByteRate>().is_ok() || text.parse::<Span>().is_ok();
+        match defaults().find_ref(key) {
+            _ if LISTS.contains(&key) => Self::List,
+            Some(Value::Bool(..)) => Self::Switch,
+            Some(Value::Num(..)) => Self::Count,
+            Some(Value::String(_, text)) if is_quantity(text) => Self::Quantity,
+            Some(Value::String(..)) => Self::Text,
+            _ => Self::Other,
+        }
+    }
+
+    /// Interprets the text of a variable or of `--set`. Text that does not fit the type is returned
+    /// as it is, and is reported when the configuration is deserialized.
+    pub(super) fn interpret(self, text: &str) -> Value {
+        let text = text.trim();
+        let Ok(guessed) = text.parse::<Value>();
+        let text = match &guessed {
+            Value::String(_, unquoted) if text.starts_with('"') => unquoted.as_str(),
+            _ => text,
+        };
+        match self {
+            Self::Switch => match text.to_ascii_lowercase().as_str() {
+                "true" | "1" | "yes" | "on" => true.into(),
+                "false" | "0" | "no" | "off" | "" => false.into(),
+                _ => text.into(),
+            },
+            Self::Count => {
+                let number = text.replace('_', "").parse::<i64>();
+                number.map_or_else(|_| text.into(), Value::from)
+            }
+            Self::List if guessed.as_array().is_some() => guessed.clone(),
+            Self::Other => guessed.clone(),
+            Self::Text | Self::List | Self::Quantity => text.into(),
+        }
+    }
+}
+
+/// Returns the default configuration as a tree of values.
+pub(super) fn defaults() -> Value {
+    Value::serialize(Raw::default()).expect("the configuration is serializable")
+}
 
 /// Returns all keys in dotted form, such as `limits.value_len`.
 pub(super) fn keys() -> Vec<String> {
-    let defaults = Value::serialize(Raw::default()).expect("the configuration is serializable");
     let mut keys = Vec::new();
-    flatten("", &defaults, &mut |key, _| keys.push(key.to_owned()));
+    flatten("", &defaults(), &mut |key, _| keys.push(key.to_owned()));
     keys
 }
 
@@ -33,13 +96,18 @@ pub(super) fn flatten(prefix: &str, value: &Value, visit: &mut impl FnMut(&str, 
     }
 }
 
-pub(super) fn origin_of(metadata: &Metadata) -> String {
-    match &metadata.source {
-        Some(Source::File(path)) => format!("file {}", path.display()),
-        _ if metadata.name.contains("environment") => ENVIRONMENT.to_owned(),
-        _ if metadata.name.starts_with("flag") => metadata.name.to_string(),
-        _ => "default".to_owned(),
-    }
+/// Returns the key closest to `wrong`, which may lack its section. `spell` writes a key in the
+/// notation of `wrong`.
+pub(super) fn closest(wrong: &str, spell: fn(&str) -> String) -> Option<String> {
+    let similarity = |key: &str| {
+        let bare = key.rsplit('.').next().unwrap_or(key);
+        let wrong_bare = wrong.rsplit('.').next().unwrap_or(wrong);
+        strsim::normalized_damerau_levenshtein(&spell(key), wrong)
+            .max(strsim::normalized_damerau_levenshtein(bare, wrong_bare))
+    };
+    let all = keys().into_iter().map(|key| (similarity(&key), key));
+    let (similarity, key) = all.max_by(|a, b| a.0.total_cmp(&b.0))?;
+    (similarity >= SIMILARITY_MIN).then_some(key)
 }
 
 pub(super) fn variable(key: &str) -> String {

@@ -3,20 +3,17 @@
 
 use std::fmt::Write as _;
 
+use super::Sources;
+use super::environment::Environment;
 use super::ranges::numbers;
 use super::schema::Raw;
-use super::{Loaded, Sources};
 use crate::reference::check_page;
 
 #[test]
 fn configuration_reference_is_up_to_date() {
-    let defaults = Raw::default();
-    let loaded = Loaded {
-        raw: defaults.clone(),
-        ..Sources::default().load().unwrap()
-    };
-    let settings = loaded.settings(false);
-    let mut raw = defaults;
+    let loaded = Sources::default().load_in(&Environment::default(), None);
+    let settings = loaded.unwrap().settings(false);
+    let mut raw = Raw::default();
     let numbers = numbers(&mut raw);
     let descriptions = descriptions();
     let mut documented: Vec<_> = descriptions.iter().map(|(key, _)| key).collect();

@@ -2,7 +2,6 @@
 //!
 //! The doc comment of each field is also its description in `docs/reference/configuration.md`.
 
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use ringwood_api::json::object;
@@ -16,9 +15,9 @@ use crate::config::units::{ByteRate, Bytes, Names, OptionalText, Span};
 pub(crate) struct Raw {
     /// Directory that holds the node's data. Only one server can use it at a time.
     pub(super) data_dir: PathBuf,
-    /// Address of the HTTP API. An address beyond loopback requires `http.token_file` or
-    /// `insecure`.
-    pub(super) listen: SocketAddr,
+    /// Address (`host:port`) of the HTTP API. An address beyond loopback requires
+    /// `http.token_file` or `insecure`.
+    pub(super) listen: String,
     /// Allows the HTTP and peer ports to listen beyond loopback without authentication. The node
     /// logs a warning at every start.
     pub(super) insecure: bool,
@@ -52,9 +51,10 @@ pub(crate) struct RawCluster {
     /// cluster together. Give all nodes the same value. With 0, a node with `cluster.join` only joins
     /// an existing cluster.
     pub(super) bootstrap_expect: u32,
-    /// Name of the node. The default is derived from the node's id.
+    /// Name of the node: up to 63 lower-case letters, digits, `.`, `_` and `-`, starting with a
+    /// letter or a digit. The default is derived from the node's id.
     pub(super) name: OptionalText,
-    /// Failure domain of the node, such as a rack or a building.
+    /// Failure domain of the node, such as a rack or a building. At most 255 bytes.
     pub(super) zone: OptionalText,
     /// Share of the data that the node stores, relative to other nodes.
     pub(super) weight: u32,
@@ -78,6 +78,7 @@ pub(crate) struct RawHttp {
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct RawStorage {
     /// Total memory of the storage engine: memtables, block cache, open tables and compactions.
+    /// The default is at most 3/8 of the cgroup memory limit.
     pub(super) memory_budget: Bytes,
     /// Number of threads for flushes and compactions.
     pub(super) background_threads: usize,
@@ -129,10 +130,12 @@ pub(crate) struct RawLimits {
     pub(super) connections: usize,
     /// Maximum number of requests in flight.
     pub(super) requests: usize,
-    /// Memory for request bodies, over all connections. A body is charged as it arrives.
+    /// Memory for request bodies, over all connections. A body is charged as it arrives. The
+    /// default is at most 1/8 of the cgroup memory limit.
     pub(super) body_bytes: Bytes,
     /// Memory for responses that have not been sent yet, over all connections. A quarter is
-    /// reserved for responses of up to 16 KiB.
+    /// reserved for responses of up to 16 KiB. The default is at most 1/8 of the cgroup memory
+    /// limit.
     pub(super) answer_bytes: Bytes,
     /// Time from receiving a complete request to its response. In a cluster, a read that takes more
     /// than 20 s may miss a delete made in the meantime.
@@ -144,8 +147,8 @@ pub(crate) struct RawLimits {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct RawLog {
-    /// Log filter in `tracing` syntax, such as `warn` or `info,ringwood_lsm=debug`. The default for
-    /// `dev` is `warn`.
+    /// Log filter in `tracing` syntax, such as `warn` or `info,ringwood_lsm=debug`. Targets that
+    /// it does not cover log at `warn`. The default for `dev` is `warn`.
     pub(super) filter: String,
     /// Log format: `text`, or `json` for one object per line.
     pub(super) format: LogFormat,
@@ -166,7 +169,7 @@ impl Default for Raw {
     fn default() -> Self {
         Self {
             data_dir: "ringwood-data".into(),
-            listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 7400)),
+            listen: "127.0.0.1:7400".into(),
             insecure: false,
             grace: Span(10_000),
             cluster: RawCluster::default(),

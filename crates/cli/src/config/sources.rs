@@ -1,30 +1,21 @@
 //! Loads the configuration by layering defaults, the file, environment variables and flags. Later
 //! layers override earlier ones.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use figment::providers::{Env, Format as _, Serialized, Toml};
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
 
+use super::environment::Environment;
 use super::error::{ConfigError, explain};
-use super::keys::{PREFIX, keys};
+use super::keys::{Kind, defaults, variable};
 use super::schema::Raw;
-use crate::config::units::Bytes;
+use super::units::Bytes;
+use super::{cgroup, file, paths};
 
-/// `RINGWOOD_*` variables that are not configuration keys: client options, the file's own path, and
-/// the switch with which the tests regenerate the reference pages.
-const NON_KEY_VARIABLES: &[&str] = &[
-    "url",
-    "namespace",
-    "output",
-    "quiet",
-    "config",
-    "token_file",
-    "update_docs",
-];
+/// The origin of a value that nothing has set.
+pub(super) const DEFAULT: &str = "default";
 
 /// The flags that select and override the server configuration.
 #[derive(Args, Clone, Debug, Default)]
@@ -37,9 +28,9 @@ pub(crate) struct Sources {
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
 
-    /// Address of the HTTP API. Port 0 selects a free port.
+    /// Address (host:port) of the HTTP API. Port 0 selects a free port.
     #[arg(long, value_name = "ADDRESS")]
-    pub(crate) listen: Option<SocketAddr>,
+    pub(crate) listen: Option<String>,
 
     /// Host name or address that clients may use, besides loopback and localhost. Can be repeated.
     #[arg(long, value_name = "HOST")]
@@ -73,16 +64,16 @@ pub(crate) struct Sources {
 pub(crate) struct ClusterFlags {
     /// Address for connections from other nodes. With it, the node creates or joins a cluster.
     #[arg(long, value_name = "ADDRESS")]
-    pub(crate) peer_listen: Option<SocketAddr>,
+    pub(crate) peer_listen: Option<String>,
 
     /// Address (host:port) at which other nodes reach this one, if it differs from --peer-listen.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) peer_advertise: Option<String>,
 
-    /// Comma-separated peer addresses of existing members, used to join their cluster. A member
-    /// does not join again.
+    /// Peer addresses (host:port) of existing members, used to join their cluster. Separate them
+    /// with commas or repeat the flag. A member does not join again.
     #[arg(long, value_name = "ADDRESS")]
-    pub(crate) join: Option<String>,
+    pub(crate) join: Vec<String>,
 
     /// Create a cluster once this many empty nodes with the same --join list reach each other. If
     /// the cluster already exists, the node joins it.
@@ -112,50 +103,99 @@ pub(crate) struct Loaded {
     pub(super) raw: Raw,
     pub(super) figment: Figment,
     pub(super) warnings: Vec<String>,
+    /// The warnings about environment variables that have no effect.
+    pub(super) ignored: Vec<String>,
 }
 
-/// A figment provider for the value of one flag.
-struct Flag {
-    name: String,
-    key: String,
-    value: Value,
+/// The values of one source, as a figment provider.
+struct Layer {
+    /// The source as messages name it, such as `flag --listen`.
+    origin: String,
+    values: Value,
 }
 
-impl Provider for Flag {
+impl Layer {
+    fn of_key(origin: String, key: &str, value: Value) -> Self {
+        let values = figment::util::nest(key, value);
+        Self { origin, values }
+    }
+}
+
+impl Provider for Layer {
     fn metadata(&self) -> Metadata {
-        Metadata::named(self.name.clone())
+        Metadata::named(self.origin.clone())
     }
 
     fn data(&self) -> figment::error::Result<Map<Profile, Dict>> {
-        let nested = figment::util::nest(&self.key, self.value.clone());
-        Ok(Profile::Default.collect(nested.into_dict().unwrap_or_default()))
+        Ok(Profile::Default.collect(self.values.clone().into_dict().unwrap_or_default()))
     }
 }
 
 impl Sources {
-    /// Merges all sources, and clamps the out-of-range values that earlier releases accepted.
+    /// Merges all sources, expands paths, and corrects the values that earlier releases accepted.
     ///
     /// # Errors
     /// If the file is unreadable, a key is unknown, or a value cannot be parsed.
     pub(crate) fn load(&self) -> Result<Loaded, ConfigError> {
-        let mut figment = Figment::from(Serialized::defaults(Raw::default()));
-        if let Some(path) = &self.config {
-            figment = figment.merge(file(path)?);
-        }
-        figment = figment.merge(environment());
-        for flag in self.flags()? {
-            figment = figment.merge(flag);
-        }
+        self.load_in(
+            &Environment::current(),
+            cgroup::memory_limit(Path::new("/")),
+        )
+    }
+
+    /// Like [`Self::load`], with the given variables and cgroup memory limit.
+    pub(super) fn load_in(
+        &self,
+        environment: &Environment,
+        memory_limit: Option<Bytes>,
+    ) -> Result<Loaded, ConfigError> {
+        let layers = self.layers(environment, memory_limit)?;
+        let figment = layers.into_iter().fold(Figment::new(), Figment::merge);
         let mut loaded = Loaded {
             raw: figment.extract().map_err(|error| explain(&error))?,
             figment,
             warnings: Vec::new(),
+            ignored: environment.unknown.clone(),
         };
-        loaded.clamp();
+        if loaded.raw.http.token_file.0.is_none() {
+            loaded.ignored.extend(environment.token_file_warning());
+        }
+        loaded.expand_paths()?;
+        loaded.correct(memory_limit);
         Ok(loaded)
     }
 
-    fn flags(&self) -> Result<Vec<Flag>, ConfigError> {
+    /// Returns all sources in rising order of precedence.
+    fn layers(
+        &self,
+        environment: &Environment,
+        memory_limit: Option<Bytes>,
+    ) -> Result<Vec<Layer>, ConfigError> {
+        let mut layers = vec![Layer {
+            origin: DEFAULT.to_owned(),
+            values: defaults(),
+        }];
+        if let Some(limit) = memory_limit {
+            layers.extend(cgroup::smaller_defaults(limit).map(|(key, size)| {
+                let origin = format!("{DEFAULT} for the cgroup memory limit of {limit}");
+                Layer::of_key(origin, key, size.to_string().into())
+            }));
+        }
+        if let Some(path) = self.config.as_deref().map(paths::expand) {
+            layers.push(Layer {
+                origin: format!("file {}", path.display()),
+                values: file::read(&path)?.into(),
+            });
+        }
+        layers.extend(environment.settings.iter().map(|(key, text)| {
+            let origin = format!("environment {}", variable(key));
+            Layer::of_key(origin, key, Kind::of(key).interpret(text))
+        }));
+        layers.extend(self.flags()?);
+        Ok(layers)
+    }
+
+    fn flags(&self) -> Result<Vec<Layer>, ConfigError> {
         let ClusterFlags {
             peer_listen,
             peer_advertise,
@@ -168,13 +208,11 @@ impl Sources {
         } = self.cluster.clone();
         let text = |text: Option<String>| text.map(Value::from);
         let path = |path: Option<&PathBuf>| text(path.map(|path| path.display().to_string()));
+        let list = |items: &[String]| text((!items.is_empty()).then(|| items.join(",")));
         let given = [
-            (
-                "cluster.peer_listen",
-                text(peer_listen.map(|address| address.to_string())),
-            ),
+            ("cluster.peer_listen", text(peer_listen)),
             ("cluster.peer_advertise", text(peer_advertise)),
-            ("cluster.join", text(join)),
+            ("cluster.join", list(&join)),
             (
                 "cluster.bootstrap_expect",
                 bootstrap_expect.map(Value::from),
@@ -186,14 +224,8 @@ impl Sources {
             ("data_dir", path(self.data_dir.as_ref())),
             ("http.token_file", path(self.token_file.as_ref())),
             ("insecure", self.insecure.then(|| Value::from(true))),
-            (
-                "listen",
-                text(self.listen.map(|address| address.to_string())),
-            ),
-            (
-                "http.allowed_hosts",
-                text((!self.allowed_host.is_empty()).then(|| self.allowed_host.join(","))),
-            ),
+            ("listen", text(self.listen.clone())),
+            ("http.allowed_hosts", list(&self.allowed_host)),
             (
                 "storage.memory_budget",
                 text(self.memory_budget.map(|size| size.to_string())),
@@ -207,45 +239,16 @@ impl Sources {
                 _ => last,
             };
             let name = format!("flag --{}", last.replace('_', "-"));
-            Some(Flag {
-                name,
-                key: key.to_owned(),
-                value: value?,
-            })
+            Some(Layer::of_key(name, key, value?))
         };
         let mut flags: Vec<_> = given.into_iter().filter_map(flag).collect();
         for setting in &self.set {
             let malformed = || ConfigError::MalformedSet(setting.clone());
             let (key, value) = setting.split_once('=').ok_or_else(malformed)?;
-            let value = value.parse().unwrap_or_else(|_| Value::from(value));
-            flags.push(Flag {
-                name: "flag --set".into(),
-                key: key.trim().to_owned(),
-                value,
-            });
+            let key = key.trim();
+            let value = Kind::of(key).interpret(value);
+            flags.push(Layer::of_key("flag --set".into(), key, value));
         }
         Ok(flags)
     }
-}
-
-fn file(path: &Path) -> Result<figment::providers::Data<Toml>, ConfigError> {
-    // Check that the file exists, because figment would skip a missing one.
-    std::fs::metadata(path).map_err(|error| ConfigError::File {
-        path: path.to_owned(),
-        why: error.to_string(),
-    })?;
-    Ok(Toml::file_exact(path))
-}
-
-/// Maps variables to keys: `RINGWOOD_LIMITS_VALUE_LEN` sets `limits.value_len`.
-fn environment() -> Env {
-    let known = keys();
-    Env::prefixed(PREFIX)
-        .filter(|name| !NON_KEY_VARIABLES.iter().any(|other| name == *other))
-        .map(move |name| {
-            let known = known
-                .iter()
-                .find(|key| name == key.replace('.', "_").as_str());
-            known.map_or_else(|| name.into(), |key| key.clone().into())
-        })
 }

@@ -1,15 +1,42 @@
 //! Tests of loading and validating the configuration.
 
 use super::*;
-use crate::config::units::{ByteRate, Bytes, Span};
+use crate::config::environment::Environment;
+use crate::config::units::{ByteRate, Span};
 
 fn set(settings: &[&str]) -> Result<Loaded, ConfigError> {
+    set_within(settings, None)
+}
+
+fn set_within(settings: &[&str], memory_limit: Option<Bytes>) -> Result<Loaded, ConfigError> {
     let set = settings.iter().map(|one| (*one).to_owned()).collect();
     Sources {
         set,
         ..Sources::default()
     }
-    .load()
+    .load_in(&Environment::default(), memory_limit)
+}
+
+#[test]
+fn default_budgets_shrink_to_the_cgroup_limit() {
+    let within = |mib: u64, settings: &[&str]| {
+        let loaded = set_within(settings, Some(Bytes(mib << 20))).unwrap();
+        let config = loaded.check().unwrap();
+        let limits = config.server.limits;
+        let budgets = [
+            config.node.engine.memory_budget,
+            limits.body_bytes,
+            limits.answer_bytes,
+        ];
+        (budgets.map(|bytes| bytes >> 20), config.warnings.len())
+    };
+    assert_eq!(within(32, &[]), ([12, 8, 8], 0));
+    assert_eq!(within(256, &[]), ([96, 32, 32], 0));
+    assert_eq!(within(4096, &[]), ([512, 128, 128], 0));
+    assert_eq!(
+        within(256, &["storage.memory_budget=1GiB"]),
+        ([1024, 32, 32], 1)
+    );
 }
 
 #[test]
@@ -69,7 +96,6 @@ fn unknown_keys_are_refused_with_a_suggestion() {
 fn values_that_do_not_fit_name_their_key() {
     for bad in [
         "storage.memory_budget=lots",
-        "listen=here",
         "limits.connections=-1",
         "log.format=xml",
         "http=[none]",
@@ -107,6 +133,7 @@ fn node_and_server_validation_errors_name_the_key() {
         "limits.batch_items=0",
         "limits.page_items=0",
         "limits.namespaces=0",
+        "listen=here",
         "listen=0.0.0.0:7400",
         "http.allowed_hosts=a.example:80",
         "log.filter=ringwood=loud",

@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use ringwood_server::Tokens;
 
+use super::paths;
+use crate::text_input;
+
 /// Interval between two reloads.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -18,8 +21,9 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// A message that names the file and the problem. It never includes the contents.
 pub(crate) fn read(path: &Path) -> Result<Tokens, String> {
     let invalid = |why: String| format!("{}: {why}", path.display());
-    let text = fs::read(path).map_err(|error| invalid(error.to_string()))?;
-    Tokens::parse(&text).map_err(|error| invalid(error.to_string()))
+    let text = text_input::read_to_string(&paths::expand(path));
+    let text = text.map_err(|error| invalid(error.to_string()))?;
+    Tokens::parse(text.as_bytes()).map_err(|error| invalid(error.to_string()))
 }
 
 /// Returns whether all users of this machine can read the file.

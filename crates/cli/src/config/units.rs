@@ -358,17 +358,7 @@ impl Serialize for OptionalText {
 
 impl<'de> Deserialize<'de> for OptionalText {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // Figment parses a name such as `1` as a number, so convert it back.
-        let value = <figment::value::Value as Deserialize>::deserialize(deserializer)?;
-        let text = match &value {
-            figment::value::Value::String(_, text) => text.clone(),
-            other => match other.to_num() {
-                Some(number) => number
-                    .to_u128()
-                    .map_or_else(|| format!("{number:?}"), |number| number.to_string()),
-                None => return Err(de::Error::custom("expected a string or \"none\"")),
-            },
-        };
+        let text = String::deserialize(deserializer)?;
         Ok(Self((text != NO_NAMES && !text.is_empty()).then_some(text)))
     }
 }

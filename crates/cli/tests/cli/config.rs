@@ -97,8 +97,8 @@ fn invalid_configuration_is_explained_and_starts_nothing() {
         ("[storag]\nmemory_budget = 1", &[], "unknown key \"storag"),
         (
             "",
-            &[("RINGWOOD_STORAGE_MEMORY_BUGET", "1")],
-            "did you mean \"RINGWOOD_STORAGE_MEMORY_BUDGET\"?",
+            &[("RINGWOOD_STORAGE_MEMORY_BUDGET", "much")],
+            "in environment RINGWOOD_STORAGE_MEMORY_BUDGET",
         ),
         (
             "[storage]\nmemory_budget = \"much\"",

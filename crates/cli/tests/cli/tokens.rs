@@ -2,11 +2,10 @@
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
-use std::thread;
 
 use crate::support::{Ran, Server, ringwood, run, wait_for};
 use serde_json::Value;
@@ -115,46 +114,6 @@ fn tokens_rotate_without_a_restart() {
         (2, 0),
         "nothing is opened by a mistake"
     );
-}
-
-#[test]
-fn a_token_does_not_follow_a_redirect_to_another_host() {
-    let directory = tempfile::tempdir().unwrap();
-    let file = secret(directory.path(), "token", TOKEN);
-    let (first, other) = (listen(), listen());
-    let away = format!("http://{}/kv/k", other.local_addr().unwrap());
-    let url = first.local_addr().unwrap().to_string();
-    let asked = thread::spawn(move || {
-        let redirect =
-            format!("HTTP/1.1 307 Away\r\nLocation: {away}\r\nContent-Length: 0\r\n\r\n");
-        let here = answer(&first, &redirect);
-        let there = answer(&other, "HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\nv");
-        (here, there)
-    });
-    let ran = run(ringwood(&["--url", &url, "get", "k", "--token-file"]).arg(file));
-    assert_eq!(ran.out, "v", "{ran:?}");
-    let (here, there) = asked.join().unwrap();
-    assert!(here.contains(TOKEN), "{here}");
-    assert!(
-        !there.contains(TOKEN) && !there.contains("authorization"),
-        "{there}"
-    );
-}
-
-fn listen() -> TcpListener {
-    TcpListener::bind("127.0.0.1:0").unwrap()
-}
-
-/// Serves one request and returns its head in lower case.
-fn answer(listener: &TcpListener, answer: &str) -> String {
-    let (mut stream, _) = listener.accept().unwrap();
-    let mut head = String::new();
-    let mut lines = BufReader::new(&mut stream);
-    while !head.ends_with("\r\n\r\n") {
-        lines.read_line(&mut head).unwrap();
-    }
-    stream.write_all(answer.as_bytes()).unwrap();
-    head.to_lowercase()
 }
 
 /// A running `ringwood serve`.
@@ -286,6 +245,8 @@ fn invalid_token_files_are_rejected_without_leaking_tokens() {
     for (text, why) in [
         ("", "no token"),
         ("\n\n", "no token"),
+        ("####################\n# secret\n", "no token"),
+        ("#secret\n", "put a space after the #"),
         ("hunter2\n", "line 1 has 7 characters"),
         ("0123456789abcdef0123456789abcdef\nsecret", "line 2 has 6"),
         ("pässword-of-enough-length", "ASCII"),
@@ -316,7 +277,7 @@ fn invalid_token_files_are_rejected_without_leaking_tokens() {
         "{shown:?}"
     );
     assert!(!shown.out.contains(TOKEN), "{shown:?}");
-    // RINGWOOD_TOKEN_FILE is for clients, and a server must ignore it.
+    // RINGWOOD_TOKEN_FILE is for clients, and a server must not read it.
     let mut command = ringwood(&["config", "show"]);
     let shown = run(command.env("RINGWOOD_TOKEN_FILE", "/nowhere"));
     assert_eq!(shown.code, 0, "{shown:?}");

@@ -1,0 +1,127 @@
+//! Validates the `cluster` section and builds the options of a cluster member.
+//!
+//! A node that already has a store does not depend on its configured name or on its seed nodes, and
+//! must start again after an upgrade. A mistake in those settings is therefore an error for a new
+//! node, and a warning for an existing one.
+
+use std::path::Path;
+
+use ringwood_server::PeerSecret;
+use ringwood_service::runtime::MemberConfig;
+
+use super::address::{self, PEER_PORT};
+use super::error::ConfigError;
+use super::paths;
+use super::sources::Loaded;
+
+/// The limits of the topology, in bytes.
+const NAME_LEN_MAX: usize = 63;
+const ZONE_LEN_MAX: usize = 255;
+/// The longest name that the peer handshake can carry.
+const HANDSHAKE_NAME_LEN_MAX: usize = 64;
+
+impl Loaded {
+    /// Builds the cluster options. Returns `None` if no peer address is set.
+    pub(super) fn member(
+        &self,
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<MemberConfig>, ConfigError> {
+        let cluster = &self.raw.cluster;
+        self.check_names_and_peers(warnings)?;
+        if cluster.bootstrap_expect > 0 && cluster.join.0.is_empty() {
+            let why = "the nodes need each other's addresses; list the peer addresses of all of \
+                them in cluster.join (--join)";
+            return Err(self.invalid("cluster.bootstrap_expect", why.into()));
+        }
+        let Some(listen) = &cluster.peer_listen.0 else {
+            if cluster.join.0.is_empty() {
+                return Ok(None);
+            }
+            let why = "joining a cluster requires a peer address; set cluster.peer_listen \
+                (--peer-listen), for example to 127.0.0.1:7410";
+            return Err(self.invalid("cluster.join", why.into()));
+        };
+        let secret = cluster.peer_secret_file.0.as_deref();
+        let secret = secret.map(|path| read_secret(Path::new(path), warnings));
+        Ok(Some(MemberConfig {
+            listen: self.listen_address("cluster.peer_listen", listen, PEER_PORT)?,
+            advertise: cluster.peer_advertise.0.clone(),
+            join: cluster.join.0.clone(),
+            name: cluster.name.0.clone(),
+            zone: cluster.zone.or_empty(),
+            weight: cluster.weight,
+            secret: secret
+                .transpose()
+                .map_err(|why| self.invalid("cluster.peer_secret_file", why))?,
+            insecure: self.raw.insecure,
+        }))
+    }
+
+    fn check_names_and_peers(&self, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
+        let cluster = &self.raw.cluster;
+        let has_store = paths::holds_store(&self.raw.data_dir);
+        let mut report = |key: &str, checked: Result<(), String>, is_tolerable: bool| {
+            match checked.map_err(|why| self.invalid(key, why)) {
+                Err(error) if is_tolerable && has_store => warnings.push(error.to_string()),
+                other => other?,
+            }
+            Ok::<(), ConfigError>(())
+        };
+        if let Some(name) = &cluster.name.0 {
+            let fits = name.len() <= HANDSHAKE_NAME_LEN_MAX;
+            report("cluster.name", check_name(name), fits)?;
+        }
+        if let Some(zone) = &cluster.zone.0 {
+            report("cluster.zone", check_zone(zone), zone.len() <= ZONE_LEN_MAX)?;
+        }
+        if let Some(own) = &cluster.peer_advertise.0 {
+            report("cluster.peer_advertise", address::check_peer(own), false)?;
+        }
+        let mut seeds = cluster.join.0.iter();
+        seeds.try_for_each(|seed| report("cluster.join", address::check_peer(seed), true))
+    }
+}
+
+fn check_name(name: &str) -> Result<(), String> {
+    let may_begin = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let wrong = name.chars().find(|&c| !may_begin(c) && !"._-".contains(c));
+    let problem = match wrong {
+        Some(wrong) => format!("contains {wrong:?}"),
+        None if !name.starts_with(may_begin) => "starts with punctuation".to_owned(),
+        None if name.len() > NAME_LEN_MAX => format!("has {} characters", name.len()),
+        None => return Ok(()),
+    };
+    Err(format!(
+        "{name:?} {problem}; use at most {NAME_LEN_MAX} lower-case letters, digits, `.`, `_` and \
+         `-`, and start with a letter or a digit"
+    ))
+}
+
+fn check_zone(zone: &str) -> Result<(), String> {
+    if zone.len() > ZONE_LEN_MAX {
+        let len = zone.len();
+        return Err(format!("has {len} bytes; use at most {ZONE_LEN_MAX}"));
+    }
+    // Zones that differ invisibly would count as separate failure domains.
+    if zone.contains(char::is_control) || zone != zone.trim() {
+        return Err(format!(
+            "{zone:?} has a control character, or a space at its start or end; remove it"
+        ));
+    }
+    Ok(())
+}
+
+/// Reads the shared secret. It is not decoded as text, because all nodes, of any release, must
+/// derive the same bytes from the same file.
+fn read_secret(path: &Path, warnings: &mut Vec<String>) -> Result<PeerSecret, String> {
+    let shown = path.display();
+    let secret = std::fs::read(path).map_err(|error| format!("{shown}: {error}"))?;
+    if let [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = secret[..] {
+        warnings.push(format!(
+            "{shown} starts with a byte order mark, and its encoding is part of the peer secret. \
+             Nodes with the same text in another encoding cannot connect; give all nodes \
+             identical files"
+        ));
+    }
+    PeerSecret::new(secret.trim_ascii()).map_err(|error| format!("{shown}: {error}"))
+}

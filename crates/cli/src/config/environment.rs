@@ -1,0 +1,100 @@
+//! Sorts the `RINGWOOD_*` environment variables into configuration keys and others.
+//!
+//! An unknown variable gives a warning rather than an error, because other programs use the prefix
+//! too. Kubernetes, for example, describes each Service named `ringwood` or `ringwood-…` with
+//! several variables in every pod. Those are ignored without a warning.
+
+use super::keys::{PREFIX, closest, keys, variable};
+use super::target::TOKEN_FILE;
+
+/// Variables that are not configuration keys, without the prefix: client options and the path of
+/// the configuration file.
+const NON_KEY_VARIABLES: &[&str] = &[
+    "URL",
+    "NAMESPACE",
+    "OUTPUT",
+    "QUIET",
+    "CONSISTENCY",
+    "SLOPPY",
+    "TOKEN_FILE",
+    "CONFIG",
+];
+
+/// The `RINGWOOD_*` variables of a process.
+#[derive(Debug, Default)]
+pub(super) struct Environment {
+    /// The keys that are set, with their text. A key may also be a whole section.
+    pub(super) settings: Vec<(String, String)>,
+    /// One warning for each unknown variable.
+    pub(super) unknown: Vec<String>,
+    has_client_token_file: bool,
+}
+
+impl Environment {
+    pub(super) fn current() -> Self {
+        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+        Self::of(std::env::vars_os().map(|(name, value)| (text(name), text(value))))
+    }
+
+    /// Maps variables to keys: `RINGWOOD_LIMITS_VALUE_LEN` sets `limits.value_len`.
+    pub(super) fn of(variables: impl Iterator<Item = (String, String)>) -> Self {
+        let keys = keys();
+        let sections = keys.iter().filter_map(|key| Some(key.split_once('.')?.0));
+        let known: Vec<_> = keys.iter().map(String::as_str).chain(sections).collect();
+        let mut found = Self::default();
+        for (given, value) in variables {
+            let name = given.to_ascii_uppercase().replace('.', "_");
+            let Some(bare) = name.strip_prefix(PREFIX) else {
+                continue;
+            };
+            found.has_client_token_file |= name == TOKEN_FILE && !value.is_empty();
+            if let Some(key) = known.iter().find(|key| variable(key) == name) {
+                found.settings.push(((*key).to_owned(), value));
+            } else if !NON_KEY_VARIABLES.contains(&bare) && !describes_service(&name, &value) {
+                found.unknown.push(warn_of(&given, bare));
+            }
+        }
+        found.settings.sort();
+        found.unknown.sort();
+        found
+    }
+
+    /// Returns the warning for a server that has no token file of its own, if the variable for
+    /// clients is set.
+    pub(super) fn token_file_warning(&self) -> Option<String> {
+        self.has_client_token_file.then(|| {
+            format!(
+                "{TOKEN_FILE} applies only to client commands, so this server requires no token; \
+                 to require one, set {} or --token-file",
+                variable("http.token_file")
+            )
+        })
+    }
+}
+
+fn warn_of(name: &str, bare: &str) -> String {
+    let key = match bare {
+        "PORT" | "HOST" | "ADDRESS" => Some("listen".to_owned()),
+        _ => closest(&bare.to_lowercase(), |key| key.replace('.', "_")),
+    };
+    let hint = match key {
+        Some(key) => format!("did you mean {:?}?", variable(&key)),
+        None => "`ringwood config show` lists all keys".to_owned(),
+    };
+    format!("ignoring the unknown environment variable {name:?}; {hint}")
+}
+
+/// Recognizes `X_SERVICE_HOST`, `X_SERVICE_PORT[_NAME]`, `X_PORT=tcp://…` and `X_PORT_7400_TCP[_…]`,
+/// which Kubernetes and Docker links define.
+fn describes_service(name: &str, value: &str) -> bool {
+    const PROTOCOLS: [&str; 3] = ["TCP", "UDP", "SCTP"];
+    let words: Vec<_> = name.split('_').collect();
+    let scheme = value.split_once("://").map(|(scheme, _)| scheme);
+    let is_protocol = |word: &str| PROTOCOLS.iter().any(|one| one.eq_ignore_ascii_case(word));
+    (1..words.len()).any(|at| match words[at..] {
+        ["SERVICE", "HOST"] | ["SERVICE", "PORT", ..] => true,
+        ["PORT"] => scheme.is_some_and(is_protocol),
+        ["PORT", number, protocol, ..] => number.parse::<u16>().is_ok() && is_protocol(protocol),
+        _ => false,
+    })
+}
