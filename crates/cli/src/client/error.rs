@@ -215,8 +215,8 @@ impl ClientError {
                     Some("provide a valid token with --token-file or RINGWOOD_TOKEN_FILE")
                 }
                 Code::HostForbidden => Some(
-                    "use 127.0.0.1 or localhost, or start the server with --allowed-host for this \
-                     host name",
+                    "use an IP address or localhost, or start the server with --allowed-host for \
+                     this host name",
                 ),
                 _ => None,
             },
