@@ -612,8 +612,8 @@ impl fmt::Display for Refused {
             }
             Self::InvalidSettings => write!(
                 f,
-                "the gossip interval and the suspicion, down and permanent failure thresholds must be in ascending order, replicas must be 1 to \
-                 {REPLICAS_MAX}, the streaming throughput must be at least {} MB/s, and the other settings must be above 0",
+                "replicas must be 1 to {REPLICAS_MAX}, the streaming throughput must be at least {} MB/s, failures_at_once must be above 0, \
+                 and the gossip interval and the failure thresholds must be consistent",
                 Settings::STREAMING_THROUGHPUT_MIN / 1_000_000
             ),
         }

@@ -6,8 +6,11 @@
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId};
+
+use crate::swim::Tuning;
 
 /// The maximum replication factor. A move may add one joining replica.
 pub const REPLICAS_MAX: u8 = 7;
@@ -280,16 +283,20 @@ impl Settings {
     /// finish.
     pub const STREAMING_THROUGHPUT_MIN: u64 = 1_000_000;
 
+    /// Returns the timing of the failure detector. It is valid for the settings of any topology.
+    #[must_use]
+    pub const fn tuning(&self) -> Tuning {
+        Tuning {
+            gossip_interval: Duration::from_millis(self.gossip_interval_ms),
+            suspicion_threshold: Duration::from_millis(self.suspicion_threshold_ms),
+            down_threshold: Duration::from_millis(self.down_threshold_ms),
+            permanent_failure_threshold: Duration::from_millis(self.permanent_failure_threshold_ms),
+        }
+    }
+
     /// Returns whether the settings are in range and consistent.
     pub(super) fn are_valid(&self) -> bool {
-        let thresholds = [
-            0,
-            self.gossip_interval_ms,
-            self.suspicion_threshold_ms,
-            self.down_threshold_ms,
-            self.permanent_failure_threshold_ms,
-        ];
-        thresholds.is_sorted_by(|one, next| one < next)
+        self.tuning().checked().is_ok()
             && (1..=REPLICAS_MAX).contains(&self.replicas)
             && self.streaming_throughput >= Self::STREAMING_THROUGHPUT_MIN
             && self.failures_at_once_max > 0

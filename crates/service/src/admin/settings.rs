@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use ringwood_api::error::Code;
 use ringwood_api::json::{Seconds, SettingsBody, SettingsReply};
-use ringwood_protocol::swim::Tuning;
 use ringwood_protocol::topology::Settings;
 
 use crate::error::{Result, ServiceError};
@@ -50,13 +49,7 @@ pub(super) fn with_changes(before: Settings, changes: &SettingsBody) -> Result<S
             .failures_at_once
             .unwrap_or(before.failures_at_once_max),
     };
-    let tuning = Tuning {
-        gossip_interval: Duration::from_millis(after.gossip_interval_ms),
-        suspicion_threshold: Duration::from_millis(after.suspicion_threshold_ms),
-        down_threshold: Duration::from_millis(after.down_threshold_ms),
-        permanent_failure_threshold: Duration::from_millis(after.permanent_failure_threshold_ms),
-    };
-    match tuning.checked() {
+    match after.tuning().checked() {
         Ok(_) => Ok(after),
         Err(why) => Err(ServiceError::new(Code::SettingsInvalid, why.to_string())),
     }

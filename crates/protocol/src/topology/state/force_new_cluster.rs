@@ -1,13 +1,27 @@
 //! Disaster recovery: derives a one-node cluster from the topology on a surviving node, after the
 //! metadata group has lost its quorum.
+//!
+//! The survivor may lag behind the lost cluster, or its disk may be an old copy. The lost cluster
+//! may therefore have issued incarnations, dots and namespace ids that the survivor does not know.
+//! Clients still hold them in causal contexts and cursors, which remain valid in the new cluster.
+//! If a number were issued again, an old context would cover writes that its client never read.
+//!
+//! INVARIANT topology-26: the new cluster skips incarnations and namespace ids ahead, and the
+//! survivor assigns its dots under new incarnations. Epochs and namespace revisions may repeat,
+//! because only peers of the same cluster compare them.
 
 use alloc::vec::Vec;
 
-use ringwood_types::{ClusterId, NodeId, PartitionId};
+use ringwood_types::{ClusterId, NamespaceId, NodeId, PartitionId};
 
 use super::super::command::Refused;
 use super::super::model::{NodeState, Partition, Replica};
 use super::Topology;
+
+/// An upper bound on the incarnations that a cluster issues without the survivor's knowledge.
+const INCARNATION_GAP: u64 = 1 << 32;
+/// An upper bound on the namespaces that a cluster creates without the survivor's knowledge.
+const NAMESPACE_GAP: u32 = 1 << 14;
 
 impl Topology {
     /// Returns a new cluster in which `survivor` is the only member and hosts all partitions.
@@ -25,10 +39,11 @@ impl Topology {
     ) -> Result<Self, Refused> {
         self.member(survivor)?;
         self.cluster = cluster;
+        self.skip_unknown_numbers();
         for id in self.partition_ids() {
             self.assign_to(id, survivor);
         }
-        let since = self.next_epoch();
+        let (since, guest) = (self.next_epoch(), self.issue());
         for node in self.nodes.values_mut() {
             let state = match node.id == survivor {
                 true => NodeState::Joined,
@@ -38,36 +53,35 @@ impl Topology {
                 (node.state, node.since) = (state, since);
             }
             if node.id == survivor {
-                node.start = start;
+                (node.start, node.guest) = (start, guest);
             }
         }
         (self.epoch, self.layout) = (since, since);
         Ok(self)
     }
 
+    /// Skips a number of gaps that depends on the random cluster id, so that two recoveries from
+    /// the same old disk are unlikely to continue with the same numbers.
+    fn skip_unknown_numbers(&mut self) {
+        let gaps = 1 + u32::from(self.cluster.get().to_le_bytes()[0]);
+        self.next_incarnation += u64::from(gaps) * INCARNATION_GAP;
+        let next = (self.next_namespace).and_then(|id| id.get().checked_add(gaps * NAMESPACE_GAP));
+        self.next_namespace = next.map(NamespaceId::new);
+    }
+
+    /// Makes `survivor` the only replica of a partition, and retires all earlier incarnations.
     fn assign_to(&mut self, id: PartitionId, survivor: NodeId) {
         let since = self.next_epoch();
-        let partition = &self.partitions[id.index()];
-        let left = partition.transition.as_ref().and_then(|moves| moves.left);
-        let (own, others): (Vec<Replica>, Vec<Replica>) = partition
-            .members()
-            .chain(&left)
-            .copied()
-            .partition(|one| one.node == survivor && Some(*one) != left);
-        let replica = match own.first() {
-            Some(own) => Replica {
-                rebuilding: false,
-                ..*own
-            },
-            None => Replica {
-                node: survivor,
-                incarnation: self.issue(),
-                since,
-                rebuilding: false,
-            },
+        let replica = Replica {
+            node: survivor,
+            incarnation: self.issue(),
+            since,
+            rebuilding: false,
         };
         let partition = &mut self.partitions[id.index()];
-        for gone in others {
+        let left = partition.transition.as_ref().and_then(|moves| moves.left);
+        let earlier: Vec<Replica> = partition.members().copied().chain(left).collect();
+        for gone in earlier {
             partition.retire(gone.incarnation, None, since);
         }
         *partition = Partition {

@@ -303,8 +303,8 @@ fn a_forced_new_cluster_keeps_its_data_and_admits_nodes() {
             let own = members.find(|one| one.node == node(survivor));
             own.unwrap().incarnation
         };
-        assert_eq!(stint(after.p0()), stint(cluster.p0()));
-        assert_eq!(after.p0().gone.len(), 3, "all others mint no more");
+        assert_ne!(stint(after.p0()), stint(cluster.p0()));
+        assert_eq!(after.p0().gone.len(), 4, "all old incarnations are retired");
         let living = after.topology.nodes().filter(|one| one.state.is_active());
         assert_eq!(living.count(), 1);
         after.must(Command::Start {
@@ -326,6 +326,42 @@ fn a_forced_new_cluster_keeps_its_data_and_admits_nodes() {
         stranger.unwrap_err(),
         Refused::UnknownNode { node: node(99) }
     );
+}
+
+/// The survivor has missed the last commands of the lost cluster.
+#[test]
+fn topology_26_a_forced_new_cluster_reissues_no_incarnation_or_namespace_id() {
+    let grow = |cluster: &mut Cluster, replicas: &[u64]| {
+        cluster.must(Command::AddNode { node: new_node(4) });
+        cluster.want(replicas);
+        cluster.must(Command::Begin { partition: P0 });
+        let create = Command::CreateNamespace {
+            name: "late".into(),
+            policy: (*b"{}").into(),
+        };
+        cluster.must(create).namespace.unwrap()
+    };
+    let incarnations = |cluster: &Cluster| -> Vec<_> {
+        let active = cluster.topology.nodes().filter(|one| one.state.is_active());
+        let replicas = cluster.p0().members().map(|one| one.incarnation);
+        replicas.chain(active.map(|one| one.guest)).collect()
+    };
+    let mut lost = Cluster::of(3);
+    let (stale, number) = (lost.topology.clone(), lost.number);
+    let mut namespaces = vec![grow(&mut lost, &[1, 2, 4])];
+    let mut issued = incarnations(&lost);
+    for id in [77, 78] {
+        let topology = stale.clone().survived_by(node(1), ClusterId::new(id), 5);
+        let topology = topology.unwrap();
+        let mut recovered = Cluster { topology, number };
+        let namespace = grow(&mut recovered, &[1, 4]);
+        assert!(!namespaces.contains(&namespace), "{namespace} is reused");
+        namespaces.push(namespace);
+        for incarnation in incarnations(&recovered) {
+            assert!(!issued.contains(&incarnation), "{incarnation} is reused");
+            issued.push(incarnation);
+        }
+    }
 }
 
 #[test]
@@ -455,6 +491,19 @@ fn settings_change_by_compare_and_swap() {
         },
         Settings {
             gossip_interval_ms: 0,
+            ..after
+        },
+        // These are in ascending order, but the failure detector cannot run with them.
+        Settings {
+            gossip_interval_ms: 5,
+            ..after
+        },
+        Settings {
+            gossip_interval_ms: after.suspicion_threshold_ms - 1,
+            ..after
+        },
+        Settings {
+            permanent_failure_threshold_ms: after.down_threshold_ms + 1,
             ..after
         },
         Settings {
