@@ -3,7 +3,8 @@
 //! The same mechanism fills a joining replica, rebuilds a lost one and runs anti-entropy repair. A
 //! [`Task`] lists the sources and how many of them are needed. A [`Transfer`] executes it by
 //! requesting one page from one source whenever the node's [`Throttle`] gives it a turn. It retries
-//! after failures and switches to another source if they persist.
+//! after failures and switches to another source if they persist, or as soon as the failure detector
+//! suspects the source.
 //!
 //! The caller stores the position of a session with the data, so a new transfer resumes after the
 //! last page when either side restarts. [`causality::exchange`](crate::causality::exchange) defines
@@ -246,6 +247,23 @@ impl Transfer {
         (self.at, self.needed, self.is_over) = (at.unwrap_or(0), task.needed, false);
         self.advance();
         true
+    }
+
+    /// Switches to another source if the current one is on an `unhealthy` node and the healthy
+    /// sources suffice for the task. An outstanding request is cancelled.
+    pub fn avoid(&mut self, now: Time, unhealthy: &[NodeId]) {
+        if self.is_over || !unhealthy.contains(&self.source()) {
+            return;
+        }
+        let counts = |one: &SourceState| {
+            one.witness.is_some() || !(one.is_abandoned || unhealthy.contains(&one.source.node))
+        };
+        let usable = self.sources.iter().filter(|one| counts(one));
+        let is_enough = usable.map(|one| one.weight).sum::<usize>() >= self.needed;
+        let next = (self.sources.iter()).position(|one| one.witness.is_none() && counts(one));
+        if let Some(at) = next.filter(|_| is_enough) {
+            (self.at, self.in_flight, self.wait_until) = (at, None, now);
+        }
     }
 
     /// Handles one input.

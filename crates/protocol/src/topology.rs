@@ -16,7 +16,7 @@
 //!   an earlier incarnation of the joining replica, has no effect.
 //! - `topology-6`: the replicas of a partition are on distinct nodes. A shortage of replicas or
 //!   zones is reported.
-//! - `topology-14`: a leaving node is removed only once it stores no hints.
+//! - `topology-14`: a leaving node is removed only once it stores no hints, unless it has failed.
 //! - `topology-20`: node states change only along the legal transitions, and only through committed
 //!   commands.
 //! - `topology-21`: no command removes the last in-sync replica of a partition. Only a disk failure

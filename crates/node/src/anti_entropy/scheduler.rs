@@ -106,6 +106,7 @@ impl Scheduler {
                     self.repairs.cancel(partition);
                 }
             }
+            Input::Unhealthy(nodes) => self.inbound.avoid(now, nodes),
             Input::PeerRecovered(node) => self.repairs.expedite(cx, Some(node)),
             Input::Chunk {
                 partition,

@@ -4,7 +4,6 @@
 //! replicas first.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use ringwood_protocol::quorum::Health;
 use ringwood_protocol::swim::{self, CommittedMember, Detector, State};
@@ -31,6 +30,11 @@ impl PeerHealth {
 
     pub(super) fn is_unhealthy(&self, node: NodeId) -> bool {
         self.unhealthy.contains_key(&node)
+    }
+
+    /// Returns the peers that are suspicious, down or permanently failed.
+    pub(super) fn unhealthy(&self) -> Vec<NodeId> {
+        self.unhealthy.keys().copied().collect()
     }
 
     /// Records the new state of a peer, and publishes the set of unhealthy peers if it changed.
@@ -63,10 +67,5 @@ pub(super) fn members(topology: &Topology) -> swim::Input {
 
 /// Extracts the timing of the failure detector from the cluster settings.
 pub(super) const fn tuning(settings: &Settings) -> swim::Tuning {
-    swim::Tuning {
-        gossip_interval: Duration::from_millis(settings.gossip_interval_ms),
-        suspicion_threshold: Duration::from_millis(settings.suspicion_threshold_ms),
-        down_threshold: Duration::from_millis(settings.down_threshold_ms),
-        permanent_failure_threshold: Duration::from_millis(settings.permanent_failure_threshold_ms),
-    }
+    settings.tuning()
 }

@@ -1,15 +1,17 @@
 //! The reconciliation loop of the metadata leader.
 //!
 //! On each tick the leader adjusts the Raft voters (`voters`), places missing replicas, aborts
-//! moves that cannot finish, starts planned moves, and runs incarnation GC. Every step follows from
-//! the committed topology, so a new leader continues where the previous one stopped.
+//! moves that cannot finish, starts planned moves, removes leaving nodes that have died, and runs
+//! incarnation GC. Every step follows from the committed topology and the health of the members, so
+//! a new leader continues where the previous one stopped.
 
 use std::time::Duration;
 
 use ringwood_protocol::Time;
+use ringwood_protocol::raft::Status;
 use ringwood_protocol::swim::State;
 use ringwood_protocol::topology::placement::Goal;
-use ringwood_protocol::topology::{Command, Partition, Plan, Stage, Topology};
+use ringwood_protocol::topology::{Command, Node, NodeState, Partition, Plan, Stage, Topology};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::context::Context;
@@ -65,10 +67,11 @@ impl Reconciler {
         };
         let (me, detector) = (cx.me, &cx.health.detector);
         let is_healthy = |node| node == me || detector.state(node) == Some(State::Healthy);
+        let status = cx.metadata.status();
         // A member that is being readmitted is removed from Raft, and must not be added back yet.
         let change = match is_readmitting {
             true => None,
-            false => voters::next_change(topology, &cx.metadata.status(), is_healthy),
+            false => voters::next_change(topology, &status, is_healthy),
         };
         let mut commands: Vec<Command> = Vec::new();
         let layout = topology.layout();
@@ -81,6 +84,7 @@ impl Reconciler {
             }
         }
         commands.extend(abort_stuck_moves(topology));
+        commands.extend(remove_dead_leavers(topology, &status, is_healthy));
         let due = topology.due(STREAMS_MAX).into_iter();
         commands.extend(due.map(|partition| Command::Begin { partition }));
         if let Some(change) = change {
@@ -114,4 +118,37 @@ fn abort_stuck_moves(topology: &Topology) -> impl Iterator<Item = Command> + '_ 
     };
     let ids = topology.ring().partitions().iter();
     ids.zip(topology.partitions()).filter_map(abort)
+}
+
+/// Removes the leaving nodes that do not respond, if the cluster does not depend on them.
+///
+/// A leaving node normally deletes its data and delivers its hints before it is removed. A dead one
+/// would block the cleanup of its moves until the permanent failure threshold. Marking it as failed
+/// ends those moves and removes it in one commit. This is safe under three conditions:
+///
+/// - The node is a replica of no partition. Its moves have passed the barrier that allows the
+///   deletion of its copies (invariants 5 and 21), and the new replicas fence its epochs (3 and 11).
+/// - Its demotion from voter is committed, so the metadata group does not need its vote.
+/// - All staying nodes are healthy, so anti-entropy repair can replace the hints that it holds.
+fn remove_dead_leavers(
+    topology: &Topology,
+    status: &Status,
+    is_healthy: impl Fn(NodeId) -> bool,
+) -> Vec<Command> {
+    let in_state = |state| topology.nodes().filter(move |node| node.state == state);
+    if !status.members_are_settled || !in_state(NodeState::Joined).all(|node| is_healthy(node.id)) {
+        return Vec::new();
+    }
+    let is_needed = |node: &Node| {
+        let mut replicas = topology.partitions().iter().flat_map(Partition::members);
+        status.members.has_voter(node.id) || replicas.any(|one| one.node == node.id)
+    };
+    in_state(NodeState::Leaving)
+        .filter(|node| !is_healthy(node.id) && !is_needed(node))
+        .map(|node| Command::MarkPermanentlyFailed {
+            node: node.id,
+            // An operator has asked for the departure, and no replica is lost.
+            by_operator: true,
+        })
+        .collect()
 }

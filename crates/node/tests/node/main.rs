@@ -15,6 +15,7 @@ mod namespaces;
 mod quotas;
 mod ranges;
 mod readmission;
+mod replacement;
 mod replicas;
 mod replicated;
 mod replicated_batches;

@@ -15,7 +15,7 @@ use ringwood_types::{Epoch, NodeId};
 
 use super::commit::commit;
 use super::plan::{self, LatestPlan};
-use super::snapshot::ClusterSnapshot;
+use super::snapshot::{ClusterSnapshot, is_departing};
 use super::{repair, settings};
 use crate::backend::Backend;
 use crate::context::RequestContext;
@@ -161,10 +161,8 @@ impl<'a> ClusterControl<'a> {
             node: node.id,
             fewer: allow_under_replication,
         };
-        let commands = mark_failed_if_down(&snapshot, node)
-            .into_iter()
-            .chain([remove]);
-        self.execute(context, &snapshot, commands.collect()).await
+        let commands = departure(&snapshot, node, remove);
+        self.execute(context, &snapshot, commands).await
     }
 
     /// Gives the partitions of `old` to `new`, which must have joined already.
@@ -183,10 +181,8 @@ impl<'a> ClusterControl<'a> {
             old: old.id,
             new: new.id,
         };
-        let commands = mark_failed_if_down(&snapshot, old)
-            .into_iter()
-            .chain([replace]);
-        self.execute(context, &snapshot, commands.collect()).await
+        let commands = departure(&snapshot, old, replace);
+        self.execute(context, &snapshot, commands).await
     }
 
     /// Lets all stuck partitions continue with their remaining data, which may lose writes.
@@ -262,14 +258,23 @@ impl<'a> ClusterControl<'a> {
     }
 }
 
-/// Returns the command that must precede the removal or replacement of a node that is down but
-/// has not been declared permanently failed.
-fn mark_failed_if_down(snapshot: &ClusterSnapshot, node: &topology::Node) -> Option<Command> {
-    let is_down = snapshot.state(node) == State::Down;
-    is_down.then_some(Command::MarkPermanentlyFailed {
+/// Returns the commands for the removal or replacement of a node. A node that is down must first
+/// be declared permanently failed.
+fn departure(snapshot: &ClusterSnapshot, node: &topology::Node, command: Command) -> Vec<Command> {
+    if snapshot.state(node) != State::Down {
+        return vec![command];
+    }
+    let mark_failed = Command::MarkPermanentlyFailed {
         node: node.id,
         by_operator: true,
-    })
+    };
+    let partitions = snapshot.topology.partitions().iter();
+    let mut replicas = partitions.flat_map(topology::Partition::members);
+    // The failure alone removes a leaving node without replicas, so `command` would be refused.
+    match is_departing(node) && replicas.all(|replica| replica.node != node.id) {
+        true => vec![mark_failed],
+        false => vec![mark_failed, command],
+    }
 }
 
 /// Applies `commands` to a copy of the topology. Returns whether they changed it, or the first

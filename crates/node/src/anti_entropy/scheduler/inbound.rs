@@ -118,6 +118,13 @@ impl InboundStreams {
         true
     }
 
+    /// Moves the streams away from sources on `unhealthy` nodes, where other sources suffice.
+    pub(super) fn avoid(&mut self, now: Time, unhealthy: &[NodeId]) {
+        for stream in self.streams.values_mut() {
+            stream.transfer.avoid(now, unhealthy);
+        }
+    }
+
     /// Counts a chunk of `len` bytes, unless it belongs to a repair.
     pub(super) fn count_chunk(&mut self, now: Time, partition: PartitionId, len: u64) {
         if self.is_streaming(partition) {

@@ -1,0 +1,54 @@
+//! Replacement and removal of nodes that have died. All durations are in simulated time.
+
+use ringwood_protocol::topology::{Command, NodeState};
+use ringwood_types::NodeId;
+
+use crate::cluster_world::World;
+use crate::control_plane::put;
+
+/// Twenty seconds, which is less than the down threshold and the timeout of a streaming source.
+const SOON: usize = 4000;
+
+/// Returns three replicas with one key, and a fourth node without partitions.
+fn with_a_spare() -> World {
+    let mut world = World::of(31, 3);
+    world.steps(8000, World::at_rest);
+    world.write(0, "key", put());
+    world.grow(4);
+    world
+}
+
+fn state(world: &World, node: NodeId) -> NodeState {
+    world.topology(0).unwrap().node(node).unwrap().state
+}
+
+#[test]
+fn replacement_of_a_node_that_has_just_died_ends_soon() {
+    let mut world = with_a_spare();
+    let (old, new) = (world.id(2), world.id(3));
+    world.machines[2].up = None;
+    let replace = Command::Replace { old, new };
+    world.propose(0, replace).unwrap().unwrap();
+    world.steps(SOON, |world| {
+        state(world, old) == NodeState::Removed && world.is_complete()
+    });
+    (0..20).for_each(|_| world.step());
+    assert!(world.found(3, "key").is_some());
+}
+
+/// With a second replica down, the old node's copy is needed to fill the new one.
+#[test]
+fn topology_21_unresponsive_leaving_node_stays_while_its_copy_is_needed() {
+    let mut world = with_a_spare();
+    let (old, new) = (world.id(2), world.id(3));
+    world.machines[2].up = None;
+    let replace = Command::Replace { old, new };
+    world.propose(0, replace).unwrap().unwrap();
+    // The vote moves to the new node, so that the metadata group outlasts the second failure.
+    (0..200).for_each(|_| world.step());
+    world.machines[1].up = None;
+    (0..SOON).for_each(|_| world.step());
+    assert_eq!(state(&world, old), NodeState::Leaving);
+    world.start(1, None);
+    world.steps(4 * SOON, |world| state(world, old) == NodeState::Removed);
+}
