@@ -173,6 +173,27 @@ impl ReplicaSet {
         nodes.iter().filter_map(|&node| self.index(node)).collect()
     }
 
+    /// Returns the number of replicas that serve reads, including rebuilding ones. During a move,
+    /// this is the size of either the old or the new set.
+    #[must_use]
+    pub fn read_set_len(&self) -> usize {
+        self.read_set().len()
+    }
+
+    /// Returns how many replicas of one set are among `nodes`, and the size of that set. A write
+    /// during a move needs a quorum of both the old and the new set, so this describes the set with
+    /// more replicas missing.
+    #[must_use]
+    pub fn coverage(&self, nodes: &[NodeId]) -> (usize, usize) {
+        let members = self.members(nodes);
+        let (old, new) = (self.old(), self.new_set());
+        let set = match new.without(members).len() > old.without(members).len() {
+            true => new,
+            false => old,
+        };
+        (set.and(members).len(), set.len())
+    }
+
     pub(crate) fn index(&self, node: NodeId) -> Option<usize> {
         self.nodes().iter().position(|&one| one == node)
     }

@@ -255,9 +255,9 @@ impl HintedHandoff<'_> {
                     deferred.run(now)
                 }
                 ReplicaExecution::Blocking(deferred) => deferred.run(now),
-                ReplicaExecution::Early(_) => {
-                    return (None, PeerReply::Failed(Failure::Overloaded));
-                }
+                // This node has applied the holder's epoch. A namespace that it does not know was
+                // therefore created and dropped while it was away.
+                ReplicaExecution::Early(_) => return (None, PeerReply::Failed(Failure::Refused)),
             };
         }
     }

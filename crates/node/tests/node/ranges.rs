@@ -167,7 +167,7 @@ fn partitions_of_another_epoch_are_left_out() {
 fn malformed_range_requests_are_rejected() {
     let world = replica();
     let nowhere = RangeRequest {
-        namespace: ringwood_types::NamespaceId::new(9),
+        namespace: ringwood_types::NamespaceId::new(0),
         ..everything(&world)
     };
     assert_eq!(ask(&world, &nowhere), PeerReply::Failed(Failure::Refused));

@@ -360,6 +360,37 @@ fn a_read_of_a_later_epoch_waits_until_that_is_known() {
     assert!(found.is_some());
 }
 
+#[test]
+fn request_for_a_new_namespace_waits_for_it_and_is_refused_after_its_drop() {
+    // A change of the catalog waits for the engine's threads.
+    let world = World::with(|config| config.engine.threads = 1);
+    let (node, admin) = (world.node(), world.node().namespace_admin());
+    let view = Arc::new(View::new(&topology(&world)));
+    node.placement().set_view(Arc::clone(&view)).unwrap();
+    let read = || {
+        let request = PeerRequest::Key(KeyRequest {
+            epoch: view.route(b"a", Routing::WholeKey).1.epoch(),
+            namespace: NamespaceId::new(2),
+            key: "a".into(),
+            request: ReplicaRequest::Read,
+        });
+        match node.replica().serve(node.now(), request) {
+            ReplicaExecution::Blocking(deferred) => deferred.run(node.now()),
+            other => other,
+        }
+    };
+    let ReplicaExecution::Early(deferred) = read() else {
+        panic!("the request does not wait");
+    };
+    admin
+        .create("new", ringwood_node::Policy::default())
+        .unwrap();
+    let reply = settle(&world, deferred.run(node.now()));
+    assert_eq!(reply, PeerReply::Found(None));
+    admin.remove("new").unwrap();
+    assert_eq!(settle(&world, read()), PeerReply::Failed(Failure::Refused));
+}
+
 /// topology-3: a member of the metadata group may deliver an old view late.
 #[test]
 fn older_view_is_ignored() {

@@ -421,6 +421,20 @@ mod tests {
     }
 
     #[test]
+    fn counts_during_a_move_describe_one_replica_set() {
+        let (leaves, joins) = (
+            replica(3, Part::Leaves, false),
+            replica(4, Part::Joins, false),
+        );
+        let table = [stays(1), stays(2), leaves, joins];
+        let set = ReplicaSet::new(Epoch::new(1), Stage::WriteBoth, &table).unwrap();
+        assert_eq!(set.read_set_len(), 3);
+        assert_eq!(set.coverage(&[]), (0, 3));
+        assert_eq!(set.coverage(&[1, 3].map(NodeId::new)), (1, 3));
+        assert_eq!(set.coverage(&[1, 4].map(NodeId::new)), (1, 3));
+    }
+
+    #[test]
     fn impossible_levels_report_the_replica_counts() {
         let table = [stays(1), stays(2), replica(3, Part::Stays, true)];
         let set = ReplicaSet::new(Epoch::new(1), Stage::Settled, &table).unwrap();

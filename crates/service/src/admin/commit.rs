@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use ringwood_api::error::{Code, Outcome};
-use ringwood_protocol::topology::{self, Command};
+use ringwood_protocol::topology::{self, Command, Topology};
 use ringwood_types::Epoch;
 use tokio::time::{Instant, sleep};
 
@@ -63,15 +63,39 @@ pub(super) async fn commit(
 
 /// Waits until all healthy nodes have applied `epoch`, or for [`PROPAGATION_TIMEOUT`].
 pub(super) async fn wait_for_peers(backend: &Backend, epoch: Epoch) {
-    let Ok(snapshot) = ClusterSnapshot::take(backend).await else {
-        return;
-    };
+    wait_until_applied(backend, |_| Some(epoch)).await;
+}
+
+/// Waits until all healthy nodes know a namespace that another request has created, or for
+/// [`PROPAGATION_TIMEOUT`].
+pub(super) async fn wait_for_namespace(backend: &Backend, name: &str) {
+    wait_until_applied(backend, |topology| {
+        let mut namespaces = topology.namespaces();
+        (namespaces.any(|one| one.name == name)).then(|| topology.epoch())
+    })
+    .await;
+}
+
+/// Waits until `epoch_of` finds the change in this node's topology, and then until all healthy nodes
+/// have applied the epoch that it returned.
+async fn wait_until_applied(backend: &Backend, epoch_of: impl Fn(&Topology) -> Option<Epoch>) {
     let until = Instant::now() + PROPAGATION_TIMEOUT;
+    let mut goal = None;
     while Instant::now() < until {
-        let reports = snapshot.reports(backend).await;
-        let mut epochs = reports.values().filter_map(|report| report.epoch);
-        if epochs.all(|applied| applied >= epoch) {
+        let Ok(snapshot) = ClusterSnapshot::take(backend).await else {
             return;
+        };
+        goal = goal.or_else(|| epoch_of(&snapshot.topology));
+        if let Some(goal) = goal {
+            let reports = snapshot.reports(backend).await;
+            // A node without a report may be slow. A node without an epoch serves no requests.
+            let has_applied = |node| {
+                let report = reports.get(&node);
+                report.is_some_and(|report| report.epoch.is_none_or(|epoch| epoch >= goal))
+            };
+            if snapshot.healthy_nodes().all(has_applied) {
+                return;
+            }
         }
         sleep(PEER_POLL_INTERVAL).await;
     }

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringwood_api::error::Code;
+use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{NamespaceList, NamespaceReply};
 use ringwood_node::{
     Cluster, ConflictPolicy, DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange,
@@ -16,7 +16,7 @@ use ringwood_node::{
 use ringwood_protocol::topology::{Command, Settings};
 use tokio::time::{Instant, sleep};
 
-use super::commit::{commit, wait_for_peers};
+use super::commit::{commit, wait_for_namespace, wait_for_peers};
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -107,8 +107,14 @@ impl<'a> Namespaces<'a> {
             // The replication factor is a cluster setting and is not stored in the policy.
             policy.replicas = Policy::default().replicas;
         }
-        let namespace = self.add(context, name, policy).await?;
-        Ok(reply(&namespace, replicas))
+        let created = self.add(context, name.clone(), policy).await;
+        // A client that loses a race to create the namespace uses it next, possibly on another node.
+        if self.backend.member().is_some()
+            && matches!(&created, Err(error) if error.code() == Code::NamespaceExists)
+        {
+            wait_for_namespace(self.backend, &name).await;
+        }
+        Ok(reply(&*created?, replicas))
     }
 
     /// Changes the policy of a namespace.
@@ -133,7 +139,7 @@ impl<'a> Namespaces<'a> {
                 let command =
                     move |cluster: &Cluster| cluster.update_namespace(&owned_name, &change);
                 self.change_in_cluster(context, member, command).await?;
-                node.namespace(name)?
+                self.find_committed(name)?
             }
         };
         Ok(self.describe(context, &namespace).await)
@@ -247,7 +253,18 @@ impl<'a> Namespaces<'a> {
         let new_name = name.clone();
         let command = move |cluster: &Cluster| cluster.create_namespace(&new_name, &policy);
         self.change_in_cluster(context, member, command).await?;
-        Ok(node.namespace(&name)?)
+        self.find_committed(&name)
+    }
+
+    /// Looks up a namespace whose creation or change this request has committed.
+    fn find_committed(self, name: &str) -> Result<Arc<Namespace>> {
+        self.backend.node.namespace(name).map_err(|_| {
+            let detail = format!(
+                "the change of namespace {name:?} is committed, but this node has not applied it \
+                 yet, or the namespace was dropped since; list the namespaces before you retry"
+            );
+            ServiceError::new(Code::Unavailable, detail).with_outcome(Outcome::Applied)
+        })
     }
 
     /// Changes the catalog of a standalone node, which blocks on the disk.

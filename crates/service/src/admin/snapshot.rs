@@ -134,12 +134,14 @@ impl ClusterSnapshot {
         let Some(member) = backend.member() else {
             return BTreeMap::new();
         };
-        let healthy = self
-            .liveness
-            .iter()
-            .filter(|(_, liveness)| liveness.state == State::Healthy);
-        let healthy: Vec<NodeId> = healthy.map(|(&node, _)| node).collect();
+        let healthy: Vec<NodeId> = self.healthy_nodes().collect();
         member.reports(&healthy).await
+    }
+
+    /// Returns the members that the failure detector considers healthy, including this node.
+    pub(super) fn healthy_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let members = self.liveness.iter();
+        members.filter_map(|(&node, liveness)| (liveness.state == State::Healthy).then_some(node))
     }
 
     /// Returns the state of a node. The committed state takes precedence over the failure detector.

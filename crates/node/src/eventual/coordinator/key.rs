@@ -88,7 +88,7 @@ impl PreparedKeyOp {
             op,
         } = self;
         let cx = Context {
-            replica_count: targets.replicas().nodes().len(),
+            replicas: *targets.replicas(),
             node,
             namespace,
             partition,
@@ -154,8 +154,8 @@ struct Context {
     partition: PartitionId,
     consistency: Consistency,
     deadline: Time,
-    /// The size of the replica set.
-    replica_count: usize,
+    /// The replicas of the latest attempt.
+    replicas: ReplicaSet,
 }
 
 /// A write to a multi-value key that has not started yet.
@@ -293,7 +293,7 @@ impl Coordinator for KeyCoordinator {
     }
 
     fn on_renewed(&mut self, now: Time, partition: PartitionId, targets: ReplicaTargets) {
-        self.cx.replica_count = targets.replicas().nodes().len();
+        self.cx.replicas = *targets.replicas();
         match &mut self.phase {
             Phase::Read(read) => read.on_renewed(now, partition, targets),
             Phase::Write(write) => write.on_renewed(now, partition, targets),

@@ -219,6 +219,10 @@ impl ScanCoordinator {
     }
 
     fn error(&self, gap: CoverageGap) -> NodeError {
+        // Replicas refuse the requests that are in flight when their namespace is dropped.
+        if let Err(dropped) = self.namespace.check_alive() {
+            return dropped;
+        }
         let CoverageGap {
             partition,
             why,
@@ -233,7 +237,7 @@ impl ScanCoordinator {
             why,
             outcome: Outcome::NotApplied,
             answered,
-            of: replicas.map_or(0, |targets| targets.replicas().nodes().len()),
+            of: replicas.map_or(0, |targets| targets.replicas().read_set_len()),
             failures: failures
                 .map(|(node, failure)| (self.node.placement().name_of(node), failure))
                 .collect(),

@@ -3,17 +3,20 @@
 //! A coordinator may act on an outdated topology, and a peer may be faulty. Each request is
 //! therefore fenced by its epoch, checked against this node's role in the partition, and validated.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use ringwood_lsm::Error;
+use ringwood_lsm::{Error, ReadTier};
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::View;
-use ringwood_types::{Epoch, Kind, NodeId, PartitionId, Version};
+use ringwood_types::{Epoch, Kind, NamespaceId, NodeId, PartitionId, Version};
 
 use super::message::{Payload, ReplicaRequest};
 use crate::coverage::sometimes;
 use crate::error::{NodeError, Outcome};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
+use crate::node::NodeInner;
 use crate::request::limits::Limits;
 use crate::storage::{Rejection, group_versions};
 use crate::validate::{check_content_type, is_valid_record, is_version};
@@ -71,6 +74,25 @@ pub(super) fn fence(
         Ok(())
     } else {
         Err(Rejection::WrongRole)
+    }
+}
+
+/// Looks up the namespace of a request.
+///
+/// The coordinator may have applied the creation of a namespace before this node. The epoch of the
+/// partition does not show that, so a request with an id that is new to the catalog counts as early.
+pub(super) fn find_namespace(
+    shared: &NodeInner,
+    id: NamespaceId,
+    tier: ReadTier,
+) -> Result<Arc<Namespace>, Rejection> {
+    match shared.catalog.find_id(id) {
+        Ok(namespace) => Ok(namespace),
+        // `was_issued` waits for a change of the catalog, which syncs the log.
+        Err(_) if tier == ReadTier::Memory => Err(Error::WouldBlock.into()),
+        Err(_) if !shared.catalog.was_issued(id) => Err(Rejection::UnknownEpoch),
+        // The namespace was dropped, or it was added since the first lookup.
+        Err(_) => Ok(shared.catalog.find_id(id)?),
     }
 }
 

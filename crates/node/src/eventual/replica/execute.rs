@@ -15,7 +15,7 @@ use ringwood_protocol::topology::{NodeState, View};
 use ringwood_types::{Epoch, Hlc, PartitionId};
 
 use super::admission::{
-    Role, check_payload, check_value_len, fence, group_records, is_well_formed,
+    Role, check_payload, check_value_len, fence, find_namespace, group_records, is_well_formed,
 };
 use super::message::{
     GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, ReplicaRecord, ReplicaRequest,
@@ -124,7 +124,7 @@ impl Executor<'_> {
         if let ReplicaRequest::MintSibling(draft) = &request.request {
             check_value_len(&self.shared.limits, draft.sibling.value.len())?;
         }
-        let namespace = self.shared.catalog.find_id(request.namespace)?;
+        let namespace = find_namespace(self.shared, request.namespace, self.tier)?;
         if !is_well_formed(&namespace, &request.request) {
             tracing::warn!(namespace = %request.namespace, "rejected a malformed write from another node");
             return Ok(refused());
@@ -167,7 +167,7 @@ impl Executor<'_> {
             ref writes,
             ..
         } = *request;
-        let namespace = self.shared.catalog.find_id(request.namespace)?;
+        let namespace = find_namespace(self.shared, request.namespace, self.tier)?;
         if writes.is_empty() || namespace.policy().conflicts.keeps_siblings() {
             return Ok(refused());
         }

@@ -6,12 +6,12 @@
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_lsm::MAX_VALUE_LEN;
+use ringwood_lsm::{MAX_VALUE_LEN, ReadTier};
 use ringwood_protocol::topology::View;
 use ringwood_types::{Epoch, PartitionId};
 use ringwood_wire::frame::Frame;
 
-use super::admission::{Role, fence, rejection_failure};
+use super::admission::{Role, fence, find_namespace, rejection_failure};
 use super::message::{RangePart, RangeRequest, ReplicaRecord};
 use crate::error::NodeError;
 use crate::node::NodeInner;
@@ -32,7 +32,7 @@ pub(super) fn read(
     now: UnixMillis,
     request: &RangeRequest,
 ) -> Result<RangePart, Rejection> {
-    let namespace = shared.catalog.find_id(request.namespace)?;
+    let namespace = find_namespace(shared, request.namespace, ReadTier::Disk)?;
     namespace.check_alive()?;
     let mut part = RangePart::default();
     let mut partitions = Vec::with_capacity(request.partitions.len());

@@ -107,8 +107,8 @@ pub enum ReplicaExecution {
     Behind(Ticket, Deferred),
     /// Run the request on a thread that may wait for the disk.
     Blocking(Deferred),
-    /// The coordinator knows a later epoch, which this node should learn shortly. Run the request
-    /// again after [`ReplicaExecution::EARLY`].
+    /// The coordinator knows a later epoch or a new namespace, which this node should learn
+    /// shortly. Run the request again after [`ReplicaExecution::EARLY`].
     Early(Deferred),
 }
 

@@ -38,7 +38,8 @@ impl Context {
             }
             read::Outcome::Refused { why, answered, .. } => {
                 let why = QuorumFailure::Read(why);
-                Err(self.error(why, Outcome::NotApplied, answered, read.failures()))
+                let counts = (answered, self.replicas.read_set_len());
+                Err(self.error(why, Outcome::NotApplied, counts, read.failures()))
             }
         }
     }
@@ -165,13 +166,12 @@ impl Context {
                         }
                     });
                 }
-                write::Outcome::NotApplied { why } => (why, Outcome::NotApplied, 0),
-                write::Outcome::Unknown { why, copies } => {
-                    (why, Outcome::Unknown, copies.nodes.len())
-                }
+                write::Outcome::NotApplied { why } => (why, Outcome::NotApplied, Nodes::default()),
+                write::Outcome::Unknown { why, copies } => (why, Outcome::Unknown, copies.nodes),
             };
         self.node.shared.counters.writes_failed.add(1);
-        Err(self.error(QuorumFailure::Write(why), outcome, copies, write.failures()))
+        let counts = self.replicas.coverage(copies.as_slice());
+        Err(self.error(QuorumFailure::Write(why), outcome, counts, write.failures()))
     }
 
     /// Warns about a key that approaches the sibling limit. The warnings back off exponentially.
@@ -194,16 +194,22 @@ impl Context {
             .as_slice()
             .iter()
             .map(|&id| self.node.placement().name_of(id));
-        ReplicaAcks::new(names.collect(), self.replica_count)
+        ReplicaAcks::new(names.collect(), self.replicas.nodes().len())
     }
 
     fn error(
         &self,
         why: QuorumFailure,
         outcome: Outcome,
-        answered: usize,
+        (answered, of): (usize, usize),
         failures: impl Iterator<Item = (NodeId, Failure)>,
     ) -> NodeError {
+        // Replicas refuse the requests that are in flight when their namespace is dropped.
+        if outcome == Outcome::NotApplied
+            && let Err(dropped) = self.namespace.check_alive()
+        {
+            return dropped;
+        }
         let failures: Vec<_> = failures.collect();
         let is_sibling_limit =
             |(_, failure): &(NodeId, Failure)| *failure == Failure::TooManyVersions;
@@ -228,7 +234,7 @@ impl Context {
             why,
             outcome,
             answered,
-            of: self.replica_count,
+            of,
             failures: failures.collect(),
         }))
     }
