@@ -24,6 +24,8 @@ pub struct ClusterReply {
     /// Partitions with too few in-sync replicas to rebuild from. They stay in this state until
     /// nodes return with their disks or an operator accepts the loss.
     pub partitions_stuck: usize,
+    /// Partitions without a quorum of in-sync replicas on nodes that responded within 0.5 s.
+    pub partitions_unavailable: usize,
     /// Partitions that are moving or waiting to move.
     pub moves: usize,
     /// Replicas that lost data and are being rebuilt.

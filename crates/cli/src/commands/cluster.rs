@@ -1,5 +1,5 @@
-//! The `cluster` commands: rebalancing, decommissioning and replacing nodes, anti-entropy repair,
-//! and key lookup.
+//! The `cluster` commands: listing, rebalancing, decommissioning and replacing nodes, anti-entropy
+//! repair, and key lookup.
 //!
 //! Each command calls the cluster API. With `--wait` it then polls until the partition moves have
 //! finished. `settings` implements `cluster settings`, and `rows` formats responses as text.
@@ -11,7 +11,7 @@ use std::io;
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use clap::{Args, Subcommand};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ringwood_api::json::{
@@ -21,6 +21,7 @@ use ringwood_api::json::{
 use serde::Serialize;
 use serde_json::json;
 
+use super::status::Status;
 use crate::client::{Client, Reply};
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::confirm;
@@ -31,9 +32,16 @@ use settings::Settings;
 /// Polling interval of `--wait`.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+const NOTHING_STUCK: &str = "no partition is stuck, so nothing was changed. If nodes are lost, run \
+    `ringwood cluster remove` for each of them first";
+
 /// Inspect and change a cluster.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Cluster {
+    /// Show the health of the cluster. This is the same as `ringwood status`.
+    Status(Status),
+    /// List the nodes with their state, zone, partitions and addresses.
+    Nodes,
     /// Show the partition moves that would balance the cluster.
     Plan,
     /// Start the moves of the last `plan`. Fails if the ring has changed since then.
@@ -67,7 +75,7 @@ pub(crate) enum Cluster {
     ///
     /// Data that only the lost disks held is lost for good, including acknowledged writes. First
     /// start every node whose disk still exists. The command asks for confirmation on a terminal
-    /// and requires --yes otherwise.
+    /// and requires --yes otherwise. It exits with 4 if no partition is stuck.
     AcceptLoss {
         /// Skip the confirmation prompt.
         #[arg(short, long)]
@@ -115,6 +123,11 @@ impl Cluster {
         };
         let empty = json!({});
         match self {
+            Self::Status(status) => return status.run(client, format),
+            Self::Nodes => {
+                let nodes: Reply<NodesReply> = client.get_json("/v1/cluster/nodes")?;
+                output::show(format, &nodes, |reply| rows::nodes(&reply.nodes))?;
+            }
             Self::Plan => plan(client, format)?,
             Self::Apply(Wait { wait }) => change("apply", wait).run(client, &empty, format)?,
             Self::Rebalance(Wait { wait }) => {
@@ -136,7 +149,12 @@ impl Cluster {
                 change.run(client, &ReplaceBody { old, new }, format)?;
             }
             Self::AcceptLoss { yes, wait } => {
-                if !confirm_loss(client, yes)? {
+                let cluster: ClusterReply = client.get_json("/v1/cluster")?;
+                if cluster.partitions_stuck == 0 {
+                    output::error(format, &anyhow!(NOTHING_STUCK));
+                    return Ok(Outcome::Precondition);
+                }
+                if !yes && !confirm_loss(cluster.partitions_stuck)? {
                     output::info(format, "nothing was changed");
                     return Ok(Outcome::Error);
                 }
@@ -180,16 +198,12 @@ fn locate(client: &Client, key: &str, format: Format) -> Result<()> {
     Ok(output::show(format, &found, |found| rows::holders(found))?)
 }
 
-/// Returns whether `accept-loss` may proceed. Prompts only if a partition would lose data.
-fn confirm_loss(client: &Client, yes: bool) -> Result<bool> {
-    let cluster: ClusterReply = client.get_json("/v1/cluster")?;
-    if yes || cluster.partitions_stuck == 0 {
-        return Ok(true);
-    }
+/// Asks whether `accept-loss` may proceed with this number of stuck partitions.
+fn confirm_loss(stuck: usize) -> Result<bool> {
     let lost = format!(
         "{} lost too many replicas to be rebuilt safely; accepting the loss discards any \
          acknowledged writes that only the lost disks held",
-        rows::partitions(cluster.partitions_stuck)
+        rows::partitions(stuck)
     );
     let question = format!("{lost}. Continue with the remaining data?");
     confirm::ask(&question, &format!("{lost}; nothing was changed"))
@@ -228,6 +242,9 @@ impl Change {
         reply.json["moves"] = moves.into();
         match (format, moves) {
             (Format::Json, _) => output::json(&mut io::stdout(), &reply)?,
+            (Format::Table, _) if reply.status == "unchanged" && !self.wait => {
+                output::note(format, "nothing needed to change");
+            }
             (Format::Table, 0) => output::note(format, "done; no partitions are left to move"),
             (Format::Table, moves) => output::note(
                 format,
@@ -290,7 +307,8 @@ fn wait_until_gone(client: &Client, name: &str, format: Format) -> Result<()> {
     }
 }
 
-/// Waits until the number of pending moves differs from `moves`, and returns it.
+/// Waits until the number of pending moves differs from `moves`, and returns it. Fails if only
+/// stuck partitions remain, because their moves wait for an operator.
 fn wait_for_progress(client: &Client, moves: usize) -> Result<usize> {
     loop {
         thread::sleep(POLL_INTERVAL);
@@ -298,6 +316,12 @@ fn wait_for_progress(client: &Client, moves: usize) -> Result<usize> {
         if cluster.moves != moves {
             return Ok(cluster.moves);
         }
+        ensure!(
+            cluster.partitions_stuck < moves,
+            "the change is committed, but it cannot finish: {} lost too many replicas to be \
+             rebuilt safely. Run `ringwood status` for the next step",
+            rows::partitions(cluster.partitions_stuck)
+        );
     }
 }
 

@@ -2,13 +2,15 @@
 //!
 //! `reading` fetches a snapshot of the server's state and metrics. `figures` derives rates and
 //! latencies from two readings, and `warnings` detects conditions that need an operator. `page`,
-//! `cluster` and `items` are pure layout functions. Only this module sleeps or uses the terminal.
+//! `cluster`, `items` and `text` are pure layout functions. Only this module sleeps or uses the
+//! terminal.
 
 mod cluster;
 mod figures;
 mod items;
 mod page;
 mod reading;
+mod text;
 mod warnings;
 
 use std::io::{self, Write};

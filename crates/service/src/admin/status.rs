@@ -96,18 +96,6 @@ impl<'a> Status<'a> {
         );
         backend.replication.render(page);
         page.single(
-            "ringwood_cluster_clock_ahead_milliseconds",
-            "gauge",
-            "How far this node's clock is ahead of most other nodes. Above 500, other replicas assign the versions of writes.",
-            backend.node.clock_lead().as_millis(),
-        );
-        page.single(
-            "ringwood_cluster_clock_behind_milliseconds",
-            "gauge",
-            "How far this node's clock is behind most other nodes.",
-            backend.node.clock_lag().as_millis(),
-        );
-        page.single(
             "ringwood_start_time_seconds",
             "gauge",
             "Start time of the server, in seconds since the Unix epoch.",

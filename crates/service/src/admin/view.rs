@@ -9,7 +9,7 @@ use ringwood_api::json::{
 };
 use ringwood_node::{NodeReport, RepairBacklog};
 use ringwood_protocol::swim::State;
-use ringwood_protocol::topology::{self, Partition};
+use ringwood_protocol::topology::{self, Partition, majority};
 use ringwood_types::{NodeId, PartitionId};
 
 use super::snapshot::{ClusterSnapshot, is_departing};
@@ -44,7 +44,10 @@ impl<'a> ClusterView<'a> {
         let backlog = backlogs
             .reduce(RepairBacklog::and)
             .unwrap_or(snapshot.backlog);
-        Ok(summarize(&snapshot, backlog, reports.len().max(1)))
+        Ok(ClusterReply {
+            partitions_unavailable: count_unavailable(&snapshot, &reports),
+            ..summarize(&snapshot, backlog, reports.len().max(1))
+        })
     }
 
     /// Lists the nodes in name order.
@@ -99,7 +102,8 @@ impl<'a> ClusterView<'a> {
     }
 }
 
-/// Builds the summary from a `backlog` that covers `nodes_reporting` nodes.
+/// Builds the summary from a `backlog` that covers `nodes_reporting` nodes. The number of
+/// unavailable partitions needs the nodes' reports, and is left at 0.
 pub(super) fn summarize(
     snapshot: &ClusterSnapshot,
     backlog: RepairBacklog,
@@ -123,6 +127,7 @@ pub(super) fn summarize(
         partitions_stuck: partitions()
             .filter(|partition| topology.is_stuck(partition))
             .count(),
+        partitions_unavailable: 0,
         moves: snapshot.moving_partitions().count(),
         rebuilding: replicas.filter(|replica| replica.rebuilding).count(),
         nodes_heard: nodes_reporting,
@@ -137,6 +142,21 @@ pub(super) fn summarize(
         leader: snapshot.leader.map(|leader| snapshot.name(leader)),
         awaits: blocker.map(|blocker| snapshot.with_names(&blocker.to_string())),
         brake: snapshot.failure_guard.map(|guard| guard.to_string()),
+    }
+}
+
+/// Counts the partitions that lack a read quorum of in-sync replicas on nodes that report serving.
+fn count_unavailable(snapshot: &ClusterSnapshot, reports: &BTreeMap<NodeId, NodeReport>) -> usize {
+    let serves = |node: NodeId| reports.get(&node).is_some_and(|one| one.epoch.is_some());
+    let lacks_quorum = |partition: &&Partition| {
+        let readers = partition.read_set();
+        let in_sync = readers.iter().filter(|one| !one.rebuilding);
+        in_sync.filter(|one| serves(one.node)).count() < majority(readers.len())
+    };
+    let partitions = snapshot.topology.partitions().iter();
+    match snapshot.is_clustered {
+        true => partitions.filter(lacks_quorum).count(),
+        false => 0,
     }
 }
 

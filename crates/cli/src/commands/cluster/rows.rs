@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ringwood_api::json::{NodeRow, PlanReply, StoredVersion, WhereReply};
 
-use crate::ui::human;
+use crate::ui::{human, output};
 
 fn titles(titles: &[&str]) -> Vec<String> {
     titles.iter().map(|title| (*title).to_owned()).collect()
@@ -16,6 +16,43 @@ pub(super) fn partitions(count: usize) -> String {
         1 => "1 partition".to_owned(),
         count => format!("{} partitions", human::count(count as u64)),
     }
+}
+
+/// Builds the table of the current members.
+pub(super) fn nodes(nodes: &[NodeRow]) -> Vec<Vec<String>> {
+    let text = |text: &str| match text {
+        "" => "-".to_owned(),
+        text => output::printable(text.as_bytes()),
+    };
+    let members = nodes.iter().filter(|node| node.state != "removed");
+    let members = members.map(|node| {
+        let notes = [
+            Some(&*node.state),
+            node.leaving.then_some("leaving"),
+            node.trouble.as_ref().map(|_| "degraded"),
+        ];
+        vec![
+            text(&node.name),
+            notes.into_iter().flatten().collect::<Vec<_>>().join(", "),
+            text(&node.zone),
+            node.weight.to_string(),
+            node.partitions.to_string(),
+            if node.votes { "yes" } else { "no" }.to_owned(),
+            text(&node.client_address),
+            text(&node.peer_address),
+        ]
+    });
+    let head = titles(&[
+        "NODE",
+        "STATE",
+        "ZONE",
+        "WEIGHT",
+        "PARTITIONS",
+        "VOTER",
+        "CLIENTS",
+        "PEERS",
+    ]);
+    [head].into_iter().chain(members).collect()
 }
 
 /// Builds the table of each node's load before and after a plan. It is empty if nothing moves.
@@ -140,6 +177,20 @@ mod tests {
     use super::*;
     use ringwood_api::json::KeyReplica;
     use serde_json::{from_value, json};
+
+    #[test]
+    fn node_table_lists_members_with_their_zones_as_text() {
+        let node = |name: &str, state: &str| NodeRow {
+            name: name.to_owned(),
+            state: state.to_owned(),
+            zone: "a\n\x1b[2J".to_owned(),
+            leaving: true,
+            ..NodeRow::default()
+        };
+        let rows = nodes(&[node("n1", "down"), node("n2", "removed")]);
+        assert_eq!(rows.len(), 2);
+        assert_eq!(rows[1][..3], ["n1", "down, leaving", r"a\n\u{1b}[2J"]);
+    }
 
     #[test]
     fn leave_wait_names_the_remaining_work() {

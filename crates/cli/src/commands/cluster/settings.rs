@@ -2,10 +2,10 @@
 
 use anyhow::Result;
 use clap::Args;
-use ringwood_api::json::SettingsBody;
+use ringwood_api::json::{SettingsBody, SettingsReply};
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use crate::client::{Client, Reply};
 use crate::config::units::{ByteRate, Bytes, Span};
 use crate::ui::human;
 use crate::ui::output::{self, Format};
@@ -50,11 +50,11 @@ impl Settings {
     /// Applies the given changes, if any, and prints the settings.
     pub(super) fn run(&self, client: &Client, format: Format) -> Result<()> {
         let changes = self.changes();
-        let now = match json!(changes) == json!({}) {
+        let now: Reply<SettingsReply> = match json!(changes) == json!({}) {
             true => client.get_json("/v1/cluster/settings")?,
             false => client.send_json("PUT", "/v1/cluster/settings", &changes)?,
         };
-        output::show(format, &now, rows)?;
+        output::show(format, &now.json, rows)?;
         Ok(())
     }
 

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use ringwood_api::json::{ClusterReply, NodeRow, Progress};
+use unicode_width::UnicodeWidthStr;
 
 use crate::ui::human;
+use crate::ui::output::printable;
 use crate::ui::terminal::{Line, Style};
 
 use super::items::{LABEL, plural};
 use super::reading::Reading;
+use super::text::hanging;
 
 /// Maximum number of nodes listed. Unhealthy nodes come first.
 const NODES_SHOWN: usize = 16;
@@ -22,22 +25,25 @@ pub(super) fn lines(now: &Reading, width: usize) -> Vec<Line> {
     if members.is_empty() {
         return Vec::new();
     }
-    members.sort_by_key(|member| (is_healthy(member), &member.name));
-    let about = Line::new()
-        .with(Style::Bold, format!("{:<LABEL$}", "cluster"))
-        .then(summary(&now.cluster.summary, &members));
-    let mut lines = vec![Line::new(), about.fitted(width)];
-    lines.extend(work(&now.cluster.summary, members.len()).map(|line| line.fitted(width)));
-    lines.extend(
-        now.cluster
-            .progress
-            .iter()
-            .map(|one| copying(one).fitted(width)),
-    );
+    members.sort_by_key(|member| (is_healthy(now, member), &member.name));
+    let mut lines = vec![Line::new()];
+    lines.extend(summary(now, &members, width));
+    let work = work(&now.cluster.summary, members.len());
+    for text in work
+        .into_iter()
+        .chain(now.cluster.progress.iter().map(copying))
+    {
+        lines.extend(hanging(
+            Line::new().padded(LABEL),
+            &[(Style::Plain, &text)],
+            width,
+        ));
+    }
     let shown = &members[..members.len().min(NODES_SHOWN)];
-    let columns = columns(shown);
-    let rows = shown.iter().map(|member| row(now, member, &columns));
-    lines.extend(rows.map(|line| line.fitted(width)));
+    let columns = columns(now, shown);
+    for member in shown {
+        lines.extend(row(now, member, &columns, width));
+    }
     if shown.len() < members.len() {
         let more = members.len() - shown.len();
         lines.push(Line::new().with(Style::Dim, format!("  and {more} more")));
@@ -45,38 +51,39 @@ pub(super) fn lines(now: &Reading, width: usize) -> Vec<Line> {
     lines
 }
 
-fn is_healthy(member: &NodeRow) -> bool {
-    member.state == HEALTHY && !member.leaving && member.trouble.is_none()
+fn is_healthy(now: &Reading, member: &NodeRow) -> bool {
+    state(now, member) == HEALTHY
 }
 
 /// Summarizes node health and replication.
-fn summary(cluster: &ClusterReply, members: &[&NodeRow]) -> Line {
-    let (all, well) = (
-        members.len(),
-        members.iter().filter(|one| is_healthy(one)).count(),
-    );
+fn summary(now: &Reading, members: &[&NodeRow], width: usize) -> Vec<Line> {
+    let (cluster, all) = (&now.cluster.summary, members.len());
+    let well = members.iter().filter(|one| is_healthy(now, one)).count();
     let nodes = plural(all as u64, "node");
-    let line = match well == all {
-        true => Line::new().with(Style::Good, format!("{all} {nodes}, all healthy")),
-        false => Line::new().with(Style::Bad, format!("{well} of {all} {nodes} are healthy")),
+    let health = match well == all {
+        true => (Style::Good, format!("{all} {nodes}, all healthy")),
+        false => (Style::Bad, format!("{well} of {all} {nodes} are healthy")),
     };
-    let short = match cluster.partitions_under_replicated {
-        0 => Line::new().with(Style::Plain, format!(", {} replicas", cluster.replicas)),
-        short => Line::new().with(
+    let replicas = plural(cluster.replicas.into(), "replica");
+    let replicas = format!("{} {replicas}", cluster.replicas);
+    let replication = match cluster.partitions_under_replicated {
+        0 => (Style::Plain, format!(", {replicas}")),
+        short => (
             Style::Warning,
             format!(
-                ", {} of {} partitions have fewer than {} replicas",
+                ", {} of {} partitions have fewer than {replicas}",
                 human::count(short as u64),
                 human::count(cluster.partitions as u64),
-                cluster.replicas
             ),
         ),
     };
-    line.then(short)
+    let label = Line::new().with(Style::Bold, format!("{:<LABEL$}", "cluster"));
+    let spans = [(health.0, &*health.1), (replication.0, &*replication.1)];
+    hanging(label, &spans, width)
 }
 
 /// Summarizes moves, rebuilds, hints and repair age, if there is anything to report.
-fn work(cluster: &ClusterReply, nodes: usize) -> Option<Line> {
+fn work(cluster: &ClusterReply, nodes: usize) -> Option<String> {
     let span = |seconds| human::duration(Duration::from_secs(seconds));
     let waits = cluster
         .hint_age_seconds
@@ -97,11 +104,10 @@ fn work(cluster: &ClusterReply, nodes: usize) -> Option<Line> {
         .filter(|_| nodes > 1)
         .map(|age| format!("oldest repair {} ago", span(age)));
     let all: Vec<_> = counts.chain(repaired).collect();
-    (!all.is_empty())
-        .then(|| Line::new().with(Style::Plain, format!("{:LABEL$}{}", "", all.join(", "))))
+    (!all.is_empty()).then(|| all.join(", "))
 }
 
-fn copying(progress: &Progress) -> Line {
+fn copying(progress: &Progress) -> String {
     let rate = human::bytes(progress.bytes_per_second);
     let left = progress
         .bytes_left
@@ -110,64 +116,82 @@ fn copying(progress: &Progress) -> Line {
             let time = human::duration(Duration::from_secs(seconds));
             format!(", about {} and {time} left", human::bytes(bytes))
         });
-    let left = left.unwrap_or_default();
-    Line::new().with(
-        Style::Plain,
-        format!("{:LABEL$}streaming {rate}/s{left}", ""),
-    )
+    format!("streaming {rate}/s{}", left.unwrap_or_default())
 }
 
 /// Returns the widths of the name, state and zone columns.
-fn columns(members: &[&NodeRow]) -> [usize; 3] {
-    let widest = |text: fn(&NodeRow) -> String| {
-        let widths = members.iter().map(|member| text(member).chars().count());
+fn columns(now: &Reading, members: &[&NodeRow]) -> [usize; 3] {
+    let widest = |text: &dyn Fn(&NodeRow) -> String| {
+        let widths = members.iter().map(|member| text(member).width());
         widths.max().unwrap_or(0) + 2
     };
-    let name = widest(|member| member.name.clone());
-    let zone = widest(|member| member.zone.clone());
+    let name = widest(&|member| printable(member.name.as_bytes()));
+    let zone = widest(&|member| printable(member.zone.as_bytes()));
     [
         name.max(LABEL - 2),
-        widest(state),
+        widest(&|member| state(now, member)),
         if zone > 2 { zone } else { 0 },
     ]
 }
 
-fn state(member: &NodeRow) -> String {
-    let state = member.state.replace('_', " ");
-    match member.leaving && member.state == HEALTHY {
+fn state(now: &Reading, member: &NodeRow) -> String {
+    match &*member.state {
         _ if member.trouble.is_some() => "degraded".to_owned(),
-        true => "leaving".to_owned(),
-        false => state,
+        HEALTHY if now.is_unresponsive(member) => "no response".to_owned(),
+        HEALTHY if member.leaving => "leaving".to_owned(),
+        "permanently_failed" if member.leaving => "being removed".to_owned(),
+        state => state.replace('_', " "),
     }
 }
 
-fn row(now: &Reading, member: &NodeRow, columns: &[usize; 3]) -> Line {
-    let [name, of_state, zone] = *columns;
-    let style = match &*state(member) {
+/// Lays out one node. The reason for its state goes on further lines if it does not fit.
+fn row(now: &Reading, member: &NodeRow, columns: &[usize; 3], width: usize) -> Vec<Line> {
+    let state = state(now, member);
+    let style = match &*state {
         HEALTHY => Style::Good,
-        "leaving" | "suspicious" => Style::Warning,
+        "leaving" | "suspicious" | "no response" => Style::Warning,
         _ => Style::Bad,
     };
+    let cell = |style, text: &str, width| {
+        let text = printable(text.as_bytes());
+        Line::new().with(style, text).padded(width)
+    };
     let held = format!(
-        "{:>6} {:<12}",
+        "{:>6} {:<12}{:<7}",
         human::count(member.partitions as u64),
-        plural(member.partitions as u64, "partition")
+        plural(member.partitions as u64, "partition"),
+        if member.votes { "voter" } else { "" }
     );
-    let votes = if member.votes { "voter" } else { "" };
-    let since = member.since.map(|since| {
+    let cells = Line::new()
+        .padded(2)
+        .then(cell(Style::Plain, &member.name, columns[0]))
+        .then(cell(style, &state, columns[1]))
+        .then(cell(Style::Plain, &member.zone, columns[2]))
+        .with(Style::Plain, held);
+    let detail = detail(now, member);
+    let whole = cells.clone().with(Style::Dim, printable(detail.as_bytes()));
+    if whole.width() <= width {
+        return vec![whole];
+    }
+    let mut lines = vec![cells.fitted(width)];
+    lines.extend(hanging(
+        Line::new().padded(LABEL),
+        &[(Style::Dim, &detail)],
+        width,
+    ));
+    lines
+}
+
+/// Describes how long the failure detector has reported a node's state, and any problem.
+fn detail(now: &Reading, member: &NodeRow) -> String {
+    let since = member.since.map_or(String::new(), |since| {
         let elapsed = Duration::from_millis(now.unix_ms.saturating_sub(since));
         format!("for {}", human::duration(elapsed))
     });
-    let why = match is_healthy(member) {
-        true => String::new(),
-        false => format!(": {}", member.trouble.as_ref().unwrap_or(&member.why)),
-    };
-    Line::new()
-        .with(Style::Plain, format!("  {:<name$}", member.name))
-        .with(style, format!("{:<of_state$}", state(member)))
-        .with(
-            Style::Plain,
-            format!("{:<zone$}{held}{votes:<7}", member.zone),
-        )
-        .with(Style::Dim, since.unwrap_or_default() + &why)
+    match &member.trouble {
+        Some(trouble) => trouble.clone(),
+        None if member.state != HEALTHY => format!("{since}: {}", member.why),
+        None if is_healthy(now, member) => since,
+        None => String::new(),
+    }
 }

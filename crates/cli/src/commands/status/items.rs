@@ -1,5 +1,7 @@
 //! The resource section of the status page: data, disk, memory, cache, levels, log and clients.
 
+use ringwood_api::json::NodeState;
+
 use crate::ui::human;
 use crate::ui::terminal::{Line, Style, wrap};
 
@@ -112,12 +114,17 @@ fn data(now: &Reading, tables: u64) -> String {
             format!(", in {least}{count} namespaces: {shown}{more}")
         }
     };
+    // The metrics cover one node, which may hold only a part of the cluster's keys, or none.
+    let (none, scope) = match now.members.len() > 1 || now.node.state == NodeState::Waiting {
+        true => ("no keys", " on this node"),
+        false => ("no keys yet", ""),
+    };
     if keys == 0 {
-        return format!("no keys yet{names}");
+        return format!("{none}{scope}{names}");
     }
     // The count is an upper bound: it includes old versions and tombstones until compaction.
     format!(
-        "at most {} {}, {}{names}",
+        "at most {} {}{scope}, {}{names}",
         human::count(keys),
         plural(keys, "key"),
         human::bytes(bytes)

@@ -11,6 +11,7 @@ use super::cluster;
 use super::figures::Figures;
 use super::items::{self, LABEL};
 use super::reading::{Reading, quantile};
+use super::text::hanging;
 use super::warnings::Warning;
 
 /// Width from which the request table also shows p90 and p99.9.
@@ -46,12 +47,9 @@ pub(super) fn lines(
 
 /// Lays out the page for a server that does not respond.
 pub(super) fn unreachable(url: &str, error: &ClientError, width: usize) -> Vec<Line> {
-    let mut lines = vec![
-        Line::new()
-            .with(Style::Bad, "NO RESPONSE")
-            .with(Style::Plain, format!(" from {url}"))
-            .fitted(width),
-    ];
+    let from = format!(" from {url}");
+    let first = [(Style::Bad, "NO RESPONSE"), (Style::Plain, &*from)];
+    let mut lines = hanging(Line::new(), &first, width);
     let action =
         "The server may be starting or stopped. Check its log, or start it with `ringwood serve`.";
     lines.extend(warning_lines(
@@ -134,11 +132,12 @@ fn head(now: &Reading, healthy: bool, width: usize) -> Vec<Line> {
         ),
         NodeState::Unknown => (Style::Plain, "serving", String::new()),
     };
-    let mut first = Line::new().with(style, state).with(Style::Plain, rest);
-    if healthy {
-        first = first
-            .with(Style::Plain, ", ")
-            .with(Style::Good, "nothing needs attention");
+    let mut first = vec![(style, state), (Style::Plain, &*rest)];
+    if healthy && now.node.state == NodeState::Ready {
+        first.extend([
+            (Style::Plain, ", "),
+            (Style::Good, "nothing needs attention"),
+        ]);
     }
     let node = &now.node;
     let about = format!(
@@ -147,12 +146,8 @@ fn head(now: &Reading, healthy: bool, width: usize) -> Vec<Line> {
         now.url,
         node.data_dir.display()
     );
-    let mut lines = vec![first.fitted(width)];
-    lines.extend(
-        wrap(&about, width)
-            .into_iter()
-            .map(|line| Line::new().with(Style::Dim, line)),
-    );
+    let mut lines = hanging(Line::new(), &first, width);
+    lines.extend(hanging(Line::new(), &[(Style::Dim, &about)], width));
     lines
 }
 
@@ -163,16 +158,10 @@ fn warning_lines(warning: &Warning, width: usize) -> Vec<Line> {
         Style::Warning
     };
     let mut lines = vec![Line::new()];
-    for (number, line) in wrap(&warning.message, width.saturating_sub(2))
-        .into_iter()
-        .enumerate()
-    {
-        let mark = if number == 0 { "! " } else { "  " };
-        lines.push(Line::new().with(style, format!("{mark}{line}")));
-    }
-    for line in wrap(&warning.action, width.saturating_sub(2)) {
-        lines.push(Line::new().with(Style::Plain, format!("  {line}")));
-    }
+    let mark = Line::new().with(style, "! ");
+    lines.extend(hanging(mark, &[(style, &warning.message)], width));
+    let action = [(Style::Plain, &*warning.action)];
+    lines.extend(hanging(Line::new().padded(2), &action, width));
     lines
 }
 

@@ -44,6 +44,9 @@ pub(super) struct Cluster {
     pub(super) summary: ClusterReply,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) progress: Option<Progress>,
+    /// The reason why the server did not report on its cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) error: Option<String>,
 }
 
 /// A row of the request table.
@@ -144,6 +147,13 @@ impl Reading {
 
     pub(super) fn is_ready(&self) -> bool {
         self.ready
+    }
+
+    /// Returns whether a member has just stopped responding. The failure detector takes seconds to
+    /// suspect a node, but its report, which includes the number of hints, is missing at once.
+    pub(super) fn is_unresponsive(&self, member: &NodeRow) -> bool {
+        let has_reported = |member: &NodeRow| member.hints_waiting.is_some();
+        member.state == "healthy" && !has_reported(member) && self.members.iter().any(has_reported)
     }
 
     /// Returns whether the server has handled any data request.
@@ -278,7 +288,14 @@ impl Reading {
 fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<NodeRow>), ClientError> {
     let summary = match client.get_json::<ClusterReply>("/v1/cluster") {
         Ok(summary) if summary.cluster.is_some() => summary,
-        Ok(_) | Err(ClientError::Rejected(_)) => return Ok(Default::default()),
+        Ok(_) => return Ok(Default::default()),
+        Err(ClientError::Rejected(problem)) => {
+            let cluster = Cluster {
+                error: (problem.status != 404).then_some(problem.detail),
+                ..Cluster::default()
+            };
+            return Ok((cluster, Vec::new()));
+        }
         Err(error) => return Err(error),
     };
     let progress = match summary.moves + summary.rebuilding {
@@ -286,7 +303,12 @@ fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<NodeRow>), ClientError
         _ => client.get_json::<MovesReply>("/v1/cluster/moves")?.progress,
     };
     let NodesReply { nodes } = client.get_json("/v1/cluster/nodes")?;
-    Ok((Cluster { summary, progress }, nodes))
+    let cluster = Cluster {
+        summary,
+        progress,
+        error: None,
+    };
+    Ok((cluster, nodes))
 }
 
 /// Returns the label string and value of each sample of a metric.

@@ -1,5 +1,7 @@
 //! Tests of the status page in every server state, at 80 and 120 columns.
 
+mod cluster;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,8 @@
 //! Detects conditions that need an operator, and gives the next action for each.
+//!
+//! This file covers the node itself, and `cluster` covers its peers and partitions.
+
+mod cluster;
 
 use std::time::Duration;
 
@@ -29,14 +33,7 @@ pub(super) fn detect(now: &Reading, before: Option<&Reading>) -> Vec<Warning> {
         failed(now),
         full(now),
         damaged(now),
-        waiting_for_peers(now),
-        leaderless(now),
         clock_ahead(now),
-        stuck(now),
-        degraded_peer(now),
-        disputed(now),
-        down(now),
-        empty_member(now),
         long_gap(now),
         clock_jumped(now),
         clock_set_back(now),
@@ -44,9 +41,11 @@ pub(super) fn detect(now: &Reading, before: Option<&Reading>) -> Vec<Warning> {
         nearly_full(now),
     ];
     let mut warnings: Vec<_> = states.into_iter().flatten().collect();
+    warnings.extend(cluster::detect(now));
     if let Some(before) = before.filter(|before| before.node.started_at == now.node.started_at) {
         warnings.extend(counter_increases(now, before));
     }
+    warnings.sort_by_key(|warning| !warning.severe);
     warnings
 }
 
@@ -67,14 +66,10 @@ fn failed(now: &Reading) -> Option<Warning> {
     (now.node.state == NodeState::Failed).then(|| Warning {
         severe: true,
         message: format!("The store failed with a disk error: {why}."),
-        action: match why.contains("removed or replaced") {
-            true => "Save the remaining data with `ringwood export` before you stop the server. \
-                If the directory was only moved, move it back and restart the server."
-                .to_owned(),
-            false => "Check the disk (`dmesg`) and the server's log. Once the disk works, restart \
-                the server to recover from the data on disk."
-                .to_owned(),
-        },
+        action: "Check the disk (`dmesg`) and the server's log. Save the remaining data with \
+            `ringwood export` if the data directory was removed, or move the directory back if it \
+            was moved. Then restart the server, once the disk works."
+            .to_owned(),
     })
 }
 
@@ -102,32 +97,6 @@ fn damaged(now: &Reading) -> Option<Warning> {
              docs/troubleshooting.md.",
             now.node.data_dir.display()
         ),
-    })
-}
-
-fn waiting_for_peers(now: &Reading) -> Option<Warning> {
-    let awaits = now.cluster.summary.awaits.as_ref()?;
-    Some(Warning {
-        severe: true,
-        message: format!("This node is waiting: {awaits}."),
-        action: "The wait ends once the other members are up and connected. If some are lost or \
-            were also copied, see \"Stale or copied data directory\" in docs/troubleshooting.md."
-            .to_owned(),
-    })
-}
-
-fn leaderless(now: &Reading) -> Option<Warning> {
-    let cluster = &now.cluster.summary;
-    (cluster.cluster.is_some() && cluster.leader.is_none()).then(|| Warning {
-        severe: true,
-        message: "This node knows no metadata leader: members, partitions and namespaces cannot \
-            be changed."
-            .to_owned(),
-        action: "Running nodes keep serving while enough replicas respond. A leader is elected \
-            once a majority of the voters can reach each other; the log shows why they cannot. If \
-            a majority lost their disks or were restored from copies, see \"Lost quorum\" in \
-            docs/troubleshooting.md."
-            .to_owned(),
     })
 }
 
@@ -213,87 +182,6 @@ fn clock_behind(now: &Reading) -> Option<Warning> {
     })
 }
 
-fn stuck(now: &Reading) -> Option<Warning> {
-    let stuck = now.cluster.summary.partitions_stuck as u64;
-    (stuck > 0).then(|| Warning {
-        severe: true,
-        message: format!(
-            "{} of {} partitions lost too many replicas to be rebuilt safely. Requests for their \
-             keys are rejected.",
-            human::count(stuck),
-            human::count(now.cluster.summary.partitions as u64)
-        ),
-        action: "Start every node whose disk still exists. If that is not enough, `ringwood \
-            cluster accept-loss` continues without the data of the lost disks."
-            .to_owned(),
-    })
-}
-
-/// Reports a problem on another node. Problems of this node have their own warnings.
-fn degraded_peer(now: &Reading) -> Option<Warning> {
-    let mut others = now.members.iter().filter(|one| one.id != now.node.node);
-    let (member, trouble) = others.find_map(|one| Some((one, one.trouble.as_ref()?)))?;
-    Some(Warning {
-        severe: false,
-        message: format!("{} is reachable, but {trouble}.", member.name),
-        action: format!(
-            "Run `ringwood status --url {}` for details.",
-            member.client_address
-        ),
-    })
-}
-
-fn disputed(now: &Reading) -> Option<Warning> {
-    let keys = now.cluster.summary.keys_disputed;
-    (keys > 0).then(|| Warning {
-        severe: false,
-        message: format!(
-            "Keys whose replicas differ in a way that scrub cannot resolve: {}.",
-            human::count(keys)
-        ),
-        action: "The nodes' logs list these keys, and `ringwood cluster where KEY` shows each \
-            replica's version. Write them again or delete them."
-            .to_owned(),
-    })
-}
-
-fn down(now: &Reading) -> Option<Warning> {
-    let is_down = |state: &str| ["down", "permanently_failed"].contains(&state);
-    let down = now.members.iter().filter(|one| is_down(&one.state));
-    let down: Vec<&str> = down.map(|one| &*one.name).collect();
-    let first = *down.first()?;
-    let brake = now.cluster.summary.brake.as_ref();
-    let brake = brake.map_or(String::new(), |brake| {
-        format!(" Automatic failure declaration is suspended: {brake}.")
-    });
-    Some(Warning {
-        severe: false,
-        message: format!("Down: {}.{brake}", down.join(", ")),
-        action: format!(
-            "Restart the node, and it catches up automatically. If it is lost, run `ringwood \
-             cluster remove {first}` to rebuild its replicas on other nodes, or join a new node \
-             and run `ringwood cluster replace {first} NEW`."
-        ),
-    })
-}
-
-fn empty_member(now: &Reading) -> Option<Warning> {
-    let mut healthy = now
-        .members
-        .iter()
-        .filter(|one| one.state == "healthy" && !one.leaving);
-    let name = &healthy.find(|one| one.partitions == 0)?.name;
-    let is_stable =
-        now.cluster.summary.moves == 0 && now.cluster.summary.partitions_under_replicated == 0;
-    is_stable.then(|| Warning {
-        severe: false,
-        message: format!("{name} has joined but stores no partitions."),
-        action: "Run `ringwood cluster plan` to preview the rebalancing, and `ringwood cluster \
-            apply` to start it."
-            .to_owned(),
-    })
-}
-
 /// Warns well before puts are rejected. A compaction writes its output before it deletes its input,
 /// so the store reserves an eighth of its usable space, up to 4 GiB.
 fn nearly_full(now: &Reading) -> Option<Warning> {
@@ -321,7 +209,12 @@ fn counter_increases(now: &Reading, before: &Reading) -> Vec<Warning> {
         let count = now.errors().get(code).copied().unwrap_or(0.0);
         human::round(count - old.get(code).copied().unwrap_or(0.0))
     };
-    let all: [(u64, &str, &str); 7] = [
+    let all: [(u64, &str, &str); 8] = [
+        (
+            new_error("INSUFFICIENT_REPLICAS") + new_error("CLUSTER_UNDECIDED"),
+            "requests failed because too few nodes responded.",
+            "Check that the other nodes are running and that this node can reach them.",
+        ),
         (
             more("ringwood_write_stalls_total"),
             "writes were stalled because flushes and compactions cannot keep up.",

@@ -1,0 +1,125 @@
+//! Tests of the warnings and the layout for a cluster member.
+
+use ringwood_api::json::{ClusterReply, NodeRow, NodeState};
+
+use super::super::reading::Reading;
+use super::{BUSY, page, reading, text};
+
+const ALL_IS_WELL: &str = "nothing needs attention";
+
+/// Returns a healthy cluster of three nodes, as its first node reports it.
+fn healthy(metrics: &str) -> Reading {
+    let mut now = reading(NodeState::Ready, metrics);
+    now.node.node = "n1".to_owned();
+    now.cluster.summary = ClusterReply {
+        replicas: 3,
+        partitions: 256,
+        ..ClusterReply::default()
+    };
+    let member = |name: &str| NodeRow {
+        name: name.to_owned(),
+        id: name.to_owned(),
+        state: "healthy".to_owned(),
+        hints_waiting: Some(0),
+        partitions: 256,
+        ..NodeRow::default()
+    };
+    now.members = ["n1", "n2", "n3"].map(member).to_vec();
+    now
+}
+
+#[test]
+fn every_unhealthy_condition_needs_attention() {
+    type Change = fn(&mut Reading);
+    assert!(text(&healthy(BUSY), None, 80).contains(ALL_IS_WELL));
+    let changes: [(Change, &str); 8] = [
+        (
+            |now| now.members[1].state = "suspicious".to_owned(),
+            "Not responding: n2.",
+        ),
+        (
+            |now| now.members[2].hints_waiting = None,
+            "Not responding: n3.",
+        ),
+        (
+            |now| now.members[0].trouble = Some("it is stale".to_owned()),
+            "running, but it is stale",
+        ),
+        (
+            |now| now.cluster.summary.partitions_unavailable = 9,
+            "9 of 256 partitions have too few",
+        ),
+        (
+            |now| now.cluster.error = Some("overloaded".to_owned()),
+            "is unknown: overloaded",
+        ),
+        (|now| now.node.state = NodeState::Waiting, "NO OTHER MEMBER"),
+        (
+            |now| {
+                now.members.pop();
+                now.cluster.summary.partitions_under_replicated = 256;
+            },
+            "too few nodes for 3 replicas",
+        ),
+        (
+            |now| now.read_metrics("ringwood_http_errors_total{code=\"INSUFFICIENT_REPLICAS\"} 4"),
+            "4 requests failed",
+        ),
+    ];
+    for (change, expected) in changes {
+        let mut now = healthy(BUSY);
+        change(&mut now);
+        let page = text(&now, Some(&healthy(BUSY)), 120);
+        assert!(page.contains(expected), "{expected}: {page}");
+        assert!(!page.contains(ALL_IS_WELL), "{page}");
+    }
+}
+
+#[test]
+fn advice_for_a_dead_node_follows_its_departure() {
+    let advice = |state: &str, leaving| {
+        let mut now = healthy(BUSY);
+        (now.members[2].state, now.members[2].leaving) = (state.to_owned(), leaving);
+        let page = text(&now, None, 80);
+        ["cluster replace n3", "cluster remove n3"].map(|command| page.contains(command))
+    };
+    // Two nodes cannot hold three replicas, so `remove` would be refused.
+    assert_eq!(advice("down", false), [true, false]);
+    assert_eq!(advice("down", true), [false, true]);
+    assert_eq!(advice("permanently_failed", true), [false, false]);
+}
+
+#[test]
+fn member_without_keys_does_not_call_the_cluster_empty() {
+    let page = text(&healthy(""), None, 80);
+    assert!(page.contains("no keys on this node"), "{page}");
+}
+
+#[test]
+fn narrow_terminal_cuts_off_no_message() {
+    let mut now = healthy(BUSY);
+    now.node.state = NodeState::DiskFull;
+    now.cluster.summary.partitions_under_replicated = 256;
+    now.members[2].state = "down".to_owned();
+    now.members[2].why = "unresponsive for 30.0 s, reported by node n2 and another".to_owned();
+    for width in [60, 80] {
+        let page = text(&now, None, width);
+        for end in [
+            "deletes still work",
+            "fewer than 3 replicas",
+            "n2 and another",
+        ] {
+            assert!(page.contains(end), "{end}: {page}");
+        }
+    }
+}
+
+#[test]
+fn zones_and_reasons_stay_text() {
+    let mut now = healthy(BUSY);
+    now.members[1].zone = "a\n\x1b[2J".to_owned();
+    now.members[1].trouble = Some("\x1b[2J".to_owned());
+    let lines = page(&now, None, 120);
+    assert!(lines.iter().all(|line| !line.contains(char::is_control)));
+    assert!(lines.iter().any(|line| line.contains(r"a\n\u{1b}[2J")));
+}

@@ -1,0 +1,246 @@
+//! Detects the conditions of a cluster that need an operator: lost quorums, unhealthy members and
+//! missing replicas.
+
+use ringwood_api::json::{NodeRow, NodeState};
+
+use crate::ui::human;
+
+use super::super::reading::Reading;
+use super::Warning;
+
+/// Returns the warnings about the cluster. A standalone node has none.
+pub(super) fn detect(now: &Reading) -> Vec<Warning> {
+    let cluster = [
+        unknown(now),
+        waiting_for_peers(now),
+        stuck(now),
+        unavailable(now),
+        leaderless(now),
+        down(now),
+        departing(now),
+        unresponsive(now),
+        disputed(now),
+        too_few_nodes(now),
+        empty_member(now),
+    ];
+    let degraded = now.members.iter().map(|member| degraded(now, member));
+    cluster.into_iter().chain(degraded).flatten().collect()
+}
+
+fn unknown(now: &Reading) -> Option<Warning> {
+    let error = now.cluster.error.as_ref()?;
+    Some(Warning {
+        severe: false,
+        message: format!("The state of the cluster is unknown: {error}."),
+        action: "Run `ringwood status` again, or with the --url of another node.".to_owned(),
+    })
+}
+
+fn waiting_for_peers(now: &Reading) -> Option<Warning> {
+    let awaits = now.cluster.summary.awaits.as_ref()?;
+    Some(Warning {
+        severe: true,
+        message: format!("This node is waiting: {awaits}."),
+        action: "The wait ends once the other members are up and connected. If some are lost or \
+            were also copied, see \"Stale or copied data directory\" in docs/troubleshooting.md."
+            .to_owned(),
+    })
+}
+
+fn leaderless(now: &Reading) -> Option<Warning> {
+    let cluster = &now.cluster.summary;
+    (cluster.cluster.is_some() && cluster.leader.is_none()).then(|| Warning {
+        severe: true,
+        message: "This node knows no metadata leader: members, partitions and namespaces cannot \
+            be changed."
+            .to_owned(),
+        action: "Running nodes keep serving while enough replicas respond. A leader is elected \
+            once a majority of the voters can reach each other; the log shows why they cannot. If \
+            a majority lost their disks or were restored from copies, see \"Lost quorum\" in \
+            docs/troubleshooting.md."
+            .to_owned(),
+    })
+}
+
+fn stuck(now: &Reading) -> Option<Warning> {
+    let stuck = now.cluster.summary.partitions_stuck as u64;
+    (stuck > 0).then(|| Warning {
+        severe: true,
+        message: format!(
+            "{} of {} partitions lost too many replicas to be rebuilt safely. Requests for their \
+             keys are rejected.",
+            human::count(stuck),
+            human::count(now.cluster.summary.partitions as u64)
+        ),
+        action: "Start every node whose disk still exists. If that is not enough, `ringwood \
+            cluster accept-loss` continues without the data of the lost disks."
+            .to_owned(),
+    })
+}
+
+/// Reports the partitions without a quorum, unless another warning already explains them.
+fn unavailable(now: &Reading) -> Option<Warning> {
+    let cluster = &now.cluster.summary;
+    let count = cluster.partitions_unavailable;
+    (count > cluster.partitions_stuck && now.node.state != NodeState::Waiting).then(|| Warning {
+        severe: true,
+        message: format!(
+            "{} of {} partitions have too few responding, in-sync replicas. Quorum requests for \
+             their keys fail.",
+            human::count(count as u64),
+            human::count(cluster.partitions as u64)
+        ),
+        action: "Start the nodes that are down, and wait for any rebuilds. If disks are lost, see \
+            \"Lost quorum\" in docs/troubleshooting.md."
+            .to_owned(),
+    })
+}
+
+/// Reports the members that are down and that no operator has removed or replaced yet.
+fn down(now: &Reading) -> Option<Warning> {
+    let down = names(now, |one| is_down(one) && !one.leaving);
+    let first = *down.first()?;
+    let brake = now.cluster.summary.brake.as_ref();
+    let brake = brake.map_or(String::new(), |brake| {
+        format!(" Automatic failure declaration is suspended: {brake}.")
+    });
+    // `remove` is refused if fewer nodes than replicas would remain.
+    let others = names(now, |one| {
+        one.name != first && !one.leaving && is_active(one)
+    });
+    let remove = match others.len() >= usize::from(now.cluster.summary.replicas) {
+        true => format!("run `ringwood cluster remove {first}`, or "),
+        false => String::new(),
+    };
+    Some(Warning {
+        severe: false,
+        message: format!("Down: {}.{brake}", down.join(", ")),
+        action: format!(
+            "Restart the node, and it catches up automatically. If it is lost, {remove}join a new \
+             node and run `ringwood cluster replace {first} NEW`."
+        ),
+    })
+}
+
+/// Reports the members that are down and already on their way out of the cluster.
+fn departing(now: &Reading) -> Option<Warning> {
+    let is_departing = |one: &NodeRow| is_down(one) && one.leaving;
+    let names = names(now, is_departing);
+    let awaited = (now.members.iter()).find(|one| is_departing(one) && one.state == "down");
+    let action = match awaited {
+        _ if now.cluster.summary.partitions_stuck > 0 => {
+            "The removal cannot finish while partitions are stuck.".to_owned()
+        }
+        Some(NodeRow { name, .. }) => format!(
+            "The partitions move from the other replicas where possible. If the moves stop, \
+             restart {name}, or run `ringwood cluster remove {name}` if it is lost."
+        ),
+        None => "The removal ends when the partitions have moved to other nodes.".to_owned(),
+    };
+    (!names.is_empty()).then(|| Warning {
+        severe: false,
+        message: format!("Down and being removed: {}.", names.join(", ")),
+        action,
+    })
+}
+
+/// Reports the members that do not respond and are not down yet.
+fn unresponsive(now: &Reading) -> Option<Warning> {
+    let names = names(now, |one| {
+        one.state == "suspicious" || now.is_unresponsive(one)
+    });
+    (!names.is_empty()).then(|| Warning {
+        severe: false,
+        message: format!("Not responding: {}.", names.join(", ")),
+        action: "Check that the node is running and that the other nodes can reach it.".to_owned(),
+    })
+}
+
+/// Reports a problem that a member has found in itself. This node's state has its own warnings.
+fn degraded(now: &Reading, member: &NodeRow) -> Option<Warning> {
+    let trouble = member.trouble.as_ref()?;
+    let (message, action) = match member.id == now.node.node {
+        true if now.node.state != NodeState::Ready => return None,
+        true => (
+            format!("This node is running, but {trouble}."),
+            "See the server's log for the cause.".to_owned(),
+        ),
+        false => (
+            format!("{} is reachable, but {trouble}.", member.name),
+            format!(
+                "Run `ringwood status --url {}` for details.",
+                member.client_address
+            ),
+        ),
+    };
+    Some(Warning {
+        severe: false,
+        message,
+        action,
+    })
+}
+
+fn disputed(now: &Reading) -> Option<Warning> {
+    let keys = now.cluster.summary.keys_disputed;
+    (keys > 0).then(|| Warning {
+        severe: false,
+        message: format!(
+            "Keys whose replicas differ in a way that scrub cannot resolve: {}.",
+            human::count(keys)
+        ),
+        action: "The nodes' logs list these keys, and `ringwood cluster where KEY` shows each \
+            replica's version. Write them again or delete them."
+            .to_owned(),
+    })
+}
+
+fn too_few_nodes(now: &Reading) -> Option<Warning> {
+    let (nodes, replicas) = (staying(now), now.cluster.summary.replicas);
+    let is_short = now.cluster.summary.partitions_under_replicated > 0;
+    (is_short && (1..usize::from(replicas)).contains(&nodes)).then(|| Warning {
+        severe: false,
+        message: format!(
+            "The cluster has too few nodes for {replicas} replicas of each partition."
+        ),
+        action: format!(
+            "Join more nodes, or run `ringwood cluster settings --replicas {nodes}` to accept \
+             fewer replicas."
+        ),
+    })
+}
+
+fn empty_member(now: &Reading) -> Option<Warning> {
+    let mut healthy = now
+        .members
+        .iter()
+        .filter(|one| one.state == "healthy" && !one.leaving);
+    let name = &healthy.find(|one| one.partitions == 0)?.name;
+    let is_stable =
+        now.cluster.summary.moves == 0 && now.cluster.summary.partitions_under_replicated == 0;
+    is_stable.then(|| Warning {
+        severe: false,
+        message: format!("{name} has joined but stores no partitions."),
+        action: "Run `ringwood cluster plan` to preview the rebalancing, and `ringwood cluster \
+            apply` to start it."
+            .to_owned(),
+    })
+}
+
+/// Returns the names of the members that satisfy `condition`.
+fn names(now: &Reading, condition: impl Fn(&NodeRow) -> bool) -> Vec<&str> {
+    let members = now.members.iter().filter(|one| condition(one));
+    members.map(|one| &*one.name).collect()
+}
+
+/// Counts the members that are not leaving or being removed.
+fn staying(now: &Reading) -> usize {
+    names(now, |one| one.state != "removed" && !one.leaving).len()
+}
+
+fn is_down(member: &NodeRow) -> bool {
+    matches!(&*member.state, "down" | "permanently_failed")
+}
+
+fn is_active(member: &NodeRow) -> bool {
+    !matches!(&*member.state, "permanently_failed" | "removed")
+}
