@@ -14,13 +14,13 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use indicatif::{ProgressBar, ProgressStyle};
-use ringwood_api::json::{EntryReply, KeyText, NodeReply};
+use ringwood_api::json::{CheckpointReply, EntryReply, KeyText, NodeReply, VerifyReply};
 use ringwood_lsm::{Db, Error, KeyRange, Loss, Options, RepairReport};
 use ringwood_node::{OfflineMember, OpenError, UserKey, UserKeys};
 use ringwood_service::admin::verify_reply;
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use crate::client::{Client, Reply};
 use crate::config::paths;
 use crate::config::target::Target;
 use crate::outcome::{Outcome, unreadable};
@@ -178,8 +178,11 @@ impl Verify {
         require_directory(&self.data_dir)?;
         let report = match ringwood_lsm::verify(&options(&self.data_dir)) {
             Ok(report) => serde_json::to_value(verify_reply(&report))?,
-            Err(Error::Locked { .. }) => server_of(&self.data_dir, target)?
-                .post("/v1/cluster/nodes/self/verify", &json!({}))?,
+            Err(Error::Locked { .. }) => {
+                server_of(&self.data_dir, target)?
+                    .post::<Reply<VerifyReply>>("/v1/cluster/nodes/self/verify", &json!({}))?
+                    .json
+            }
             Err(error) => {
                 return Err(error)
                     .with_context(|| format!("cannot verify {}", self.data_dir.display()));
@@ -565,7 +568,7 @@ fn request_checkpoint(server: &Client, target: &Target, to: &Path) -> Result<()>
         let made = server.post("/v1/cluster/nodes/self/checkpoint", &json!({ "to": to }));
         done.store(true, Ordering::Release);
         watched.thread().unpark();
-        let _: Value = made?;
+        let _: CheckpointReply = made?;
         Ok(())
     })
 }

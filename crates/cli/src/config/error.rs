@@ -72,6 +72,9 @@ pub(super) fn explain(error: &figment::Error) -> ConfigError {
             };
             format!("found {found}, expected {expected}")
         }
+        Kind::UnknownVariant(found, expected) => {
+            format!("found {found:?}, expected {}", expected.join(" or "))
+        }
         kind => kind.to_string(),
     };
     ConfigError::BadValue {

@@ -23,6 +23,8 @@ pub(crate) fn read(path: &Path) -> Result<Tokens, String> {
     let invalid = |why: String| format!("{}: {why}", path.display());
     let text = text_input::read_to_string(&paths::expand(path));
     let text = text.map_err(|error| invalid(error.to_string()))?;
+    // A lone carriage return ends a line too. Otherwise a comment would hide the tokens after it.
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     Tokens::parse(text.as_bytes()).map_err(|error| invalid(error.to_string()))
 }
 

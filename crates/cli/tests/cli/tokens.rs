@@ -247,6 +247,7 @@ fn invalid_token_files_are_rejected_without_leaking_tokens() {
         ("\n\n", "no token"),
         ("####################\n# secret\n", "no token"),
         ("#secret\n", "put a space after the #"),
+        ("# old\rhunter2\r", "line 2 has 7 characters"),
         ("hunter2\n", "line 1 has 7 characters"),
         ("0123456789abcdef0123456789abcdef\nsecret", "line 2 has 6"),
         ("pässword-of-enough-length", "ASCII"),
