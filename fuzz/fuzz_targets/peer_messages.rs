@@ -3,7 +3,7 @@
 #![no_main]
 
 use ringwood_protocol::membership::{Detector, Input, Message, Standing, Tuning};
-use ringwood_protocol::{Time, consensus};
+use ringwood_protocol::{Time, bootstrap, consensus};
 use ringwood_types::NodeId;
 use ringwood_wire::Encoded;
 
@@ -18,6 +18,9 @@ libfuzzer_sys::fuzz_target!(|messages: Vec<(u8, u16, Vec<u8>)>| {
     for (from, later, bytes) in messages {
         if let Ok(message) = consensus::Message::decode(&bytes) {
             assert_eq!(message.to_vec(), bytes);
+        }
+        if let Ok(status) = bootstrap::Status::decode(&bytes) {
+            assert_eq!(status.to_vec(), bytes);
         }
         let Ok(message) = Message::decode(&bytes) else {
             continue;

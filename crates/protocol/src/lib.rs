@@ -2,6 +2,7 @@
 //!
 //! | Module | Subject |
 //! |---|---|
+//! | [`bootstrap`] | The election of the node that founds a cluster |
 //! | [`raft`] | Raft consensus, used by the metadata group |
 //! | [`topology`] | Cluster metadata: nodes, partition placement, moves and namespaces |
 //! | [`replicas`] | The replica set of one partition |
@@ -22,6 +23,7 @@
 
 extern crate alloc;
 
+pub mod bootstrap;
 pub mod causality;
 pub mod handoff;
 mod injection;

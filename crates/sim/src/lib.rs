@@ -13,9 +13,12 @@
 //! - `lifetimes` determines when a value may, and when it must, have expired.
 //! - `promises` determines which writes a read at each consistency level must observe.
 //! - `layout` checks the topologies that the metadata group commits.
+//!
+//! [`bootstrap`] is a separate, smaller simulation of the election that founds a cluster.
 
 #[cfg(feature = "plant")]
 mod aim;
+pub mod bootstrap;
 mod checks;
 mod client;
 mod history;

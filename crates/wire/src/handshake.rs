@@ -87,7 +87,8 @@ pub struct Local {
 /// The authenticated other side of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// The peer's identity. A peer without an id is not a member and may only send a join request.
+    /// The peer's identity. A peer without an id is not a member. It may only send a join request
+    /// or a bootstrap poll.
     pub identity: Identity,
     /// The negotiated protocol version.
     pub version: u16,
@@ -105,13 +106,19 @@ pub enum Progress {
     Established(Peer),
 }
 
+/// The servers that a client accepts.
+#[derive(Clone, Copy, Debug)]
+enum Expected {
+    /// A member of a cluster, with this id if it is known.
+    Member(Option<NodeId>),
+    /// Any node, even one without a cluster.
+    AnyNode,
+}
+
 #[derive(Debug)]
 enum State {
     /// Client: has sent its hello.
-    SentHello {
-        hello: Hello,
-        expected_node: Option<NodeId>,
-    },
+    SentHello { hello: Hello, expected: Expected },
     /// Client: has sent its proof.
     SentProof { transcript: Transcript, peer: Peer },
     /// Server: waits for the client's hello.
@@ -162,12 +169,19 @@ impl Handshake {
         expected_node: Option<NodeId>,
         challenge: Challenge,
     ) -> (Self, Message) {
+        Self::start_client(local, Expected::Member(expected_node), challenge)
+    }
+
+    /// Like [`Self::dial`], but also accepts a server that has no cluster yet.
+    #[must_use]
+    pub fn dial_seed(local: Local, challenge: Challenge) -> (Self, Message) {
+        Self::start_client(local, Expected::AnyNode, challenge)
+    }
+
+    fn start_client(local: Local, expected: Expected, challenge: Challenge) -> (Self, Message) {
         let hello = Hello::of(&local, challenge);
         let message = Message::Hello(hello.clone());
-        let state = State::SentHello {
-            hello,
-            expected_node,
-        };
+        let state = State::SentHello { hello, expected };
         (Self { local, state }, message)
     }
 
@@ -198,13 +212,9 @@ impl Handshake {
             (State::AwaitingHello { challenge }, Message::Hello(theirs)) => {
                 self.on_client_hello(&theirs, challenge)
             }
-            (
-                State::SentHello {
-                    hello,
-                    expected_node,
-                },
-                Message::Hello(theirs),
-            ) => self.on_server_hello(&hello, expected_node, &theirs),
+            (State::SentHello { hello, expected }, Message::Hello(theirs)) => {
+                self.on_server_hello(&hello, expected, &theirs)
+            }
             (State::AwaitingProof { transcript, peer }, Message::Proof(tag)) => {
                 self.verify(&transcript.client(), &tag)?;
                 self.state = State::AwaitingAdmission { transcript };
@@ -254,7 +264,7 @@ impl Handshake {
     fn on_server_hello(
         &mut self,
         ours: &Hello,
-        expected_node: Option<NodeId>,
+        expected: Expected,
         theirs: &Hello,
     ) -> Result<Progress, Failure> {
         let peer = self.check(theirs)?;
@@ -262,11 +272,14 @@ impl Handshake {
         if theirs.challenge == ours.challenge {
             return Err(self.end(Refusal::Echo));
         }
-        if found.is_none() || theirs.identity.cluster.is_none() {
-            return Err(self.end(Refusal::NoCluster));
-        }
-        if let Some(expected) = expected_node.filter(|_| expected_node != found) {
-            return Err(self.end(Refusal::AnotherNode { expected, found }));
+        match expected {
+            Expected::Member(_) if found.is_none() || theirs.identity.cluster.is_none() => {
+                return Err(self.end(Refusal::NoCluster));
+            }
+            Expected::Member(Some(expected)) if found != Some(expected) => {
+                return Err(self.end(Refusal::AnotherNode { expected, found }));
+            }
+            Expected::Member(_) | Expected::AnyNode => {}
         }
         let transcript = Transcript::of(ours, theirs);
         let proof = self.tag(&transcript.client());
@@ -285,12 +298,10 @@ impl Handshake {
                 refused: theirs,
             }));
         };
-        match (cluster, theirs.identity.cluster) {
-            (Some(refuser), Some(refused)) if refuser != refused => {
-                return Err(self.end(Refusal::AnotherCluster { refuser, refused }));
-            }
-            (None, None) => return Err(self.end(Refusal::NoCluster)),
-            _ => {}
+        if let (Some(refuser), Some(refused)) = (cluster, theirs.identity.cluster)
+            && refuser != refused
+        {
+            return Err(self.end(Refusal::AnotherCluster { refuser, refused }));
         }
         if let Some(node) = node.filter(|_| node == theirs.identity.node) {
             return Err(self.end(Refusal::SameNode { node }));

@@ -75,6 +75,8 @@ kinds! {
     49 Pulled, Bulk, since 2: "One page of a partition.";
     50 AskReport => Report, Background, since 2: "A request for a node's report.";
     51 Report, Background, since 2: "A node's problems, inbound streams and quota usage.";
+    52 BootstrapPoll => BootstrapStatus, Requests, since 2: "The bootstrap status of a node without a cluster, sent only to another such node.";
+    53 BootstrapStatus, Requests, since 2: "The bootstrap status of the polled node.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -316,6 +318,8 @@ mod tests {
         49 Pulled Bulk 2
         50 AskReport Background 2
         51 Report Background 2
+        52 BootstrapPoll Requests 2
+        53 BootstrapStatus Requests 2
     ";
 
     #[test]

@@ -15,6 +15,7 @@ use super::model::{Namespace, Node, NodeState, Partition, Replica, Settings, maj
 
 mod check;
 mod force_new_cluster;
+mod founding;
 mod incarnation_gc;
 mod moves;
 mod namespaces;

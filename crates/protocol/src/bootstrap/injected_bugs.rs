@@ -1,0 +1,22 @@
+//! Injected bugs in the bootstrap election. The simulator must detect each of them.
+
+/// A bug in the bootstrap election.
+#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // the module is private without the feature
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Plant {
+    /// The expected number of nodes is a quorum, even without a majority of the seeds.
+    SeedMajorityIgnored,
+    /// A node takes its vote back when it loses sight of its candidate.
+    VoteTakenBack,
+    /// A vote for a candidacy that was withdrawn counts for the next one.
+    AttemptIgnored,
+    /// A node stays in the election although it has reached a member.
+    MemberIgnored,
+    /// A node that has lost its disk is counted under both of its ids.
+    WipedNodeCountedTwice,
+    /// A candidate never withdraws.
+    NoWithdrawal,
+}
+
+/// The bug injected into one instance, if any.
+pub(super) type Planted = crate::injection::Injected<Plant>;

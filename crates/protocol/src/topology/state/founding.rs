@@ -1,0 +1,86 @@
+//! The first topology of a cluster that several empty nodes found together.
+//!
+//! No data exists yet, so every replica is in sync from the first epoch and nothing has to move.
+//! The first write therefore already needs a quorum of the full replica set.
+
+use alloc::vec::Vec;
+
+use super::super::command::{NewNode, Refused};
+use super::super::model::Replica;
+use super::super::placement::Goal;
+use super::super::plan::Plan;
+use super::{Origin, Topology};
+
+impl Topology {
+    /// Creates a cluster whose partitions are balanced over the origin's node and `others`. All of
+    /// these nodes must be empty.
+    ///
+    /// # Errors
+    /// [`Refused`] if a node is invalid, or has the name or address of another.
+    pub fn found(origin: Origin, others: &[NewNode]) -> Result<Self, Refused> {
+        let mut topology = Self::bootstrap(origin);
+        let since = topology.epoch;
+        for node in others {
+            topology.add_node(node)?;
+        }
+        topology
+            .nodes
+            .values_mut()
+            .for_each(|one| one.since = since);
+        for target in Plan::new(&topology, Goal::Balance, &[]).wanted {
+            let replica = |node| Replica {
+                node,
+                incarnation: topology.issue(),
+                since,
+                rebuilding: false,
+            };
+            let replicas: Vec<Replica> = target.nodes.into_iter().map(replica).collect();
+            topology.partitions[target.partition.index()].replicas = replicas;
+        }
+        Ok(topology)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use ringwood_types::{ClusterId, Incarnation, NamespaceId, NodeId, PartitionCount, Ring};
+
+    use super::*;
+
+    fn node(id: u64) -> NewNode {
+        NewNode {
+            id: NodeId::new(id),
+            name: format!("n{id}"),
+            peer_address: format!("n{id}:7410"),
+            client_address: format!("n{id}:7400"),
+            zone: format!("z{id}"),
+            weight: 100,
+            start: id,
+        }
+    }
+
+    #[test]
+    fn founded_topology_is_replicated_and_balanced() {
+        for count in 1..=6 {
+            let origin = Origin {
+                cluster: ClusterId::new(1),
+                node: node(1),
+                incarnation: Incarnation::new(7),
+                ring: Ring::new(PartitionCount::new(64).unwrap(), 3),
+                cursor_secret: [1; 32],
+                namespaces: Vec::new(),
+                next_namespace: NamespaceId::new(2),
+            };
+            let others: Vec<NewNode> = (2..=count).map(node).collect();
+            let topology = Topology::found(origin, &others).unwrap();
+            topology.check().unwrap();
+            let replicas = (others.len() + 1).min(3);
+            let mut partitions = topology.partitions().iter();
+            assert!(partitions.all(|at| topology.serving(&at.replicas) == replicas));
+            assert!(topology.nodes().all(|one| topology.holds(one.id)));
+            assert_eq!(Plan::new(&topology, Goal::Balance, &[]).moves, []);
+        }
+    }
+}

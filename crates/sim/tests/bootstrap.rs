@@ -1,0 +1,40 @@
+//! Runs the simulation of the bootstrap election, with and without injected bugs.
+//!
+//! `RINGWOOD_BOOTSTRAP_SEEDS` sets the number of seeds for the correct code.
+
+use ringwood_sim::bootstrap::BootstrapWorld;
+
+#[test]
+fn bootstrap_1_and_2_one_cluster_is_founded_and_all_nodes_join_it() {
+    let seeds = std::env::var("RINGWOOD_BOOTSTRAP_SEEDS");
+    for seed in 0..seeds.map_or(2000, |text| text.parse().expect("a number of seeds")) {
+        assert_eq!(BootstrapWorld::new(seed).run(), Ok(()), "seed {seed}");
+    }
+}
+
+#[cfg(feature = "plant")]
+#[test]
+fn injected_bugs_are_detected() {
+    use ringwood_protocol::bootstrap::injected_bugs::Plant;
+    use ringwood_sim::bootstrap::Bug;
+
+    const BUDGET: u64 = 50_000;
+    for (bug, violated) in [
+        (Bug::Election(Plant::SeedMajorityIgnored), "bootstrap-1"),
+        (Bug::Election(Plant::VoteTakenBack), "bootstrap-1"),
+        (Bug::Election(Plant::WipedNodeCountedTwice), "bootstrap-1"),
+        (Bug::Election(Plant::MemberIgnored), "liveness"),
+        (Bug::Election(Plant::NoWithdrawal), "liveness"),
+        (Bug::Election(Plant::AttemptIgnored), "bootstrap-1"),
+        (Bug::SentBeforeStored, "bootstrap-1"),
+    ] {
+        let is_detected = |&seed: &u64| {
+            let result = BootstrapWorld::new(seed).with_bug(bug).run();
+            result.is_err_and(|violation| violation.starts_with(violated))
+        };
+        let seed = (0..BUDGET).find(is_detected);
+        let seed = seed.unwrap_or_else(|| panic!("{bug:?} was not detected"));
+        println!("{bug:?}: seed {seed}");
+        assert_eq!(BootstrapWorld::new(seed).run(), Ok(()), "seed {seed}");
+    }
+}
