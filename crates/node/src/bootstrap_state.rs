@@ -1,6 +1,7 @@
 //! The bootstrap state: the cluster's response to an accepted join request.
 //!
-//! A new member stores it, and uses it to find its peers until it has received the topology.
+//! A new member stores it, and uses it to find its peers until it has received the topology. The
+//! winner of a bootstrap election creates its own.
 //!
 //! # Format
 //! The same on the wire and in keyspace `system` under the key `welcome`:
@@ -17,6 +18,8 @@ use ringwood_wire::{Encoded, Reader, Writer};
 use crate::error::OpenError;
 
 const KEY: &[u8] = b"welcome";
+/// The epoch of a cluster's first topology.
+pub(crate) const FIRST_EPOCH: Epoch = Epoch::new(1);
 
 /// The state that a new member needs before it has the topology.
 #[derive(Clone, Debug, PartialEq, Eq)]

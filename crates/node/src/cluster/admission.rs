@@ -1,15 +1,20 @@
 //! Handles join requests: the metadata leader admits new nodes, and readmits members whose disk was
 //! lost or is stale.
 //!
-//! If a joining node claims the id, or the name and address, of a member, the leader first probes
-//! that member, so that a running node is never replaced (`cluster-3`). A member that has lost data
-//! has also lost its Raft votes and log entries. The leader therefore removes it from the Raft
-//! configuration, gives it new incarnations, and then treats it like a new node.
+//! If a joining node claims the id or the name of a member, the leader first probes that member, so
+//! that a running node is never replaced (`cluster-3`). A claim of the name from another address
+//! also waits until the failure detector reports the member as down, because the two processes
+//! could run side by side.
+//!
+//! A member that has lost data has also lost its Raft votes and log entries. The leader therefore
+//! removes it from the Raft configuration, gives it new incarnations so that it reuses no dot, and
+//! then treats it like a new node.
 
 use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Change;
+use ringwood_protocol::swim::State;
 use ringwood_protocol::topology::{Command, NewNode, NodeState, Outcome, Refused};
 use ringwood_types::NodeId;
 
@@ -59,9 +64,11 @@ impl Admission {
             (cx.member(member)).is_some_and(|known| known.peer_address == newcomer.peer_address);
         match response {
             Some(response) if !is_same_id || matches!(response, JoinResponse::MemberRunning(_)) => {
-                return cx
-                    .outbox
-                    .reply_to_join(call_id, JoinResponse::MemberRunning(member));
+                return refuse_claim(cx, call_id, newcomer, member);
+            }
+            // INVARIANT cluster-3: one lost probe does not show that the old process has stopped.
+            None if !is_same_id && !is_same_address && !is_down(cx, member) => {
+                return cx.outbox.reply_to_join(call_id, JoinResponse::RetryLater);
             }
             // A member that sent the request from this address would also answer the probe. Either
             // the request is an old one, or the member will retry.
@@ -192,10 +199,7 @@ pub(super) fn on_join_request(
 pub(super) fn on_admitted(cx: &mut Context, call_id: u64, newcomer: NewNode, outcome: Outcome) {
     match outcome {
         Ok(_) => accept(cx, call_id, newcomer.id),
-        Err(Refused::NameTaken {
-            by,
-            same_address: true,
-        }) => probe(cx, call_id, newcomer, by),
+        Err(Refused::NameTaken { by, .. }) => probe(cx, call_id, newcomer, by),
         Err(refused) => cx
             .outbox
             .reply_to_join(call_id, JoinResponse::Refused(refused)),
@@ -204,14 +208,12 @@ pub(super) fn on_admitted(cx: &mut Context, call_id: u64, newcomer: NewNode, out
 
 /// Checks whether the member whose place `newcomer` claims is running.
 ///
-/// A newcomer with the member's name and address is the same machine with an empty disk, or a
-/// duplicate. A newcomer with the member's id has a stale disk, has missed its join response, or
-/// sent the request long ago.
+/// A newcomer with the member's name is the same node with an empty disk, or a duplicate. A
+/// newcomer with the member's id has a stale disk, has missed its join response, or sent the
+/// request long ago.
 fn probe(cx: &mut Context, call_id: u64, newcomer: NewNode, member: NodeId) {
     if member == cx.me {
-        return cx
-            .outbox
-            .reply_to_join(call_id, JoinResponse::MemberRunning(member));
+        return refuse_claim(cx, call_id, &newcomer, member);
     }
     let (to, join) = (member, JoinRequest(newcomer.clone()));
     let number = cx.outbox.start_rpc(PendingRpc::Probe(Probe {
@@ -220,6 +222,25 @@ fn probe(cx: &mut Context, call_id: u64, newcomer: NewNode, member: NodeId) {
         member,
     }));
     cx.outbox.push(Effect::Join { to, number, join });
+}
+
+/// Refuses a newcomer that claims the place of a running member.
+fn refuse_claim(cx: &mut Context, call_id: u64, newcomer: &NewNode, member: NodeId) {
+    let is_elsewhere =
+        (cx.member(member)).is_some_and(|known| known.peer_address != newcomer.peer_address);
+    let response = match newcomer.id != member && is_elsewhere {
+        true => JoinResponse::Refused(Refused::NameTaken {
+            by: member,
+            same_address: false,
+        }),
+        false => JoinResponse::MemberRunning(member),
+    };
+    cx.outbox.reply_to_join(call_id, response);
+}
+
+fn is_down(cx: &Context, member: NodeId) -> bool {
+    let state = cx.health.detector.state(member);
+    matches!(state, Some(State::Down | State::PermanentlyFailed))
 }
 
 /// Sends an admitted node its bootstrap state.

@@ -2,14 +2,18 @@
 //! admitted to a cluster, or as a member that restarts.
 //!
 //! The store of a standalone node becomes the first member of a cluster without rewriting any data.
+//! The winner of a bootstrap election instead creates its store as a member, so that it never acts
+//! as the only replica.
 
 use std::collections::BTreeMap;
 
 use ringwood_lsm::{Batch, Durability, Keyspace};
 use ringwood_protocol::Time;
-use ringwood_protocol::raft::Tuning;
+use ringwood_protocol::raft::{Index, Term, Tuning};
 use ringwood_protocol::swim::Detector;
-use ringwood_protocol::topology::{Command, CommandId, Origin, Request, Settings, Topology};
+use ringwood_protocol::topology::{
+    Command, CommandId, NewNode, Origin, Request, Settings, Topology,
+};
 use ringwood_types::ClusterId;
 
 use super::admission::Admission;
@@ -27,10 +31,11 @@ use super::rollback_check::RollbackCheck;
 use super::view_publisher::ViewPublisher;
 use super::{Cluster, TICK};
 use crate::anti_entropy::scheduler::Scheduler;
-use crate::bootstrap_state::BootstrapState;
+use crate::bootstrap_state::{BootstrapState, FIRST_EPOCH};
+use crate::config::{ClusterParams, NodeConfig};
 use crate::error::OpenError;
 use crate::identity::boot_ids::BootIds;
-use crate::identity::new_cluster_id;
+use crate::identity::{Identity, new_cluster_id};
 use crate::metadata::{Metadata, MetadataLog};
 use crate::node::Node;
 use crate::offline::force_new_cluster::check_no_lost_entries;
@@ -48,7 +53,8 @@ impl Cluster {
     /// Describes a standalone node as a cluster of one node with one replica per partition.
     #[must_use]
     pub fn standalone_topology(node: &Node, info: &NodeInfo) -> Topology {
-        let mut topology = Topology::bootstrap(origin(node, info, 0, ClusterId::new(0)));
+        let me = info.to_new_node(node.identity().node, 0);
+        let mut topology = Topology::bootstrap(origin(node, me, ClusterId::new(0)));
         let before = *topology.settings();
         let after = Settings {
             replicas: 1,
@@ -67,10 +73,50 @@ impl Cluster {
         topology
     }
 
+    /// Draws the parameters of the cluster that `founder` is about to [found](Self::found).
+    #[must_use]
+    pub fn founding_params(config: &NodeConfig, founder: &NewNode) -> ClusterParams {
+        let identity = Identity::generate(config);
+        let state = BootstrapState {
+            cluster: new_cluster_id(&*config.engine.random),
+            node: founder.id,
+            generation: 0,
+            ring: identity.ring,
+            epoch: FIRST_EPOCH,
+            log_end: (Term::ZERO, Index::ZERO),
+            cursor_secret: *identity.cursor_secret(),
+            members: Vec::new(),
+        };
+        ClusterParams::of(state, founder.start)
+    }
+
+    /// Durably creates a cluster whose members are `founder` and `voters`, unless the store already
+    /// has a metadata log. The store must have been created with [`Self::founding_params`]. Call
+    /// this before [`Self::open`].
+    ///
+    /// # Errors
+    /// [`OpenError::InvalidOption`] if the store or a member does not qualify, or a failed synced
+    /// write.
+    pub fn found(node: &Node, founder: NewNode, voters: &[NewNode]) -> Result<(), OpenError> {
+        let (db, system) = (node.shared.store.db(), node.shared.store.system());
+        if has_log(system)? {
+            return Ok(());
+        }
+        let invalid = |why| OpenError::InvalidOption {
+            option: "bootstrap_expect",
+            why,
+        };
+        let state = BootstrapState::load(system)?.filter(|state| state.node == founder.id);
+        let state = state.ok_or_else(|| invalid("requires an empty data directory"))?;
+        let first = Topology::found(origin(node, founder, state.cluster), voters)
+            .map_err(|_| invalid("requires a valid name, zone and weight on every node"))?;
+        Metadata::bootstrap(db, system.clone(), state.node, &first)
+    }
+
     /// Opens the control plane and durably records a new boot of the node.
     ///
     /// A store that belongs to no cluster becomes the first node of a new one, unless it was
-    /// created from a join response ([`ClusterParams`](crate::ClusterParams)).
+    /// created from a join response ([`ClusterParams`]).
     ///
     /// # Errors
     /// [`OpenError::DamagedSystemRecord`], [`OpenError::LostEntries`], or a failed synced write.
@@ -141,16 +187,17 @@ fn create_cluster(node: &Node, info: &NodeInfo) -> Result<(), OpenError> {
     let mut batch = Batch::new();
     BootIds::put_first(db, system, &mut batch, boot_id, 0)?;
     db.write(&batch, Durability::Synced)?;
-    let first = Topology::bootstrap(origin(node, info, boot_id, new_cluster_id(random)));
+    let me = info.to_new_node(node.identity().node, boot_id);
+    let first = Topology::bootstrap(origin(node, me, new_cluster_id(random)));
     Metadata::bootstrap(db, system.clone(), node.identity().node, &first)
 }
 
-fn origin(node: &Node, info: &NodeInfo, boot_id: u64, cluster: ClusterId) -> Origin {
+fn origin(node: &Node, me: NewNode, cluster: ClusterId) -> Origin {
     let identity = node.identity();
     let (namespaces, next_namespace) = node.shared.catalog.committed();
     Origin {
         cluster,
-        node: info.to_new_node(identity.node, boot_id),
+        node: me,
         incarnation: identity.incarnation,
         ring: identity.ring,
         cursor_secret: *identity.cursor_secret(),

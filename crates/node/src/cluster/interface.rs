@@ -315,7 +315,7 @@ impl fmt::Display for StopReason {
             ),
             Self::Replaced => f.write_str(
                 "another process was registered as this node; it was started from the same data \
-                 directory or a copy of it, or it took over this node's name and address. Stop one \
+                 directory or a copy of it, or it took over this node's name. Stop one \
                  of the two processes",
             ),
             Self::Broken => f.write_str(

@@ -146,7 +146,7 @@ impl Registration {
         };
         let is_stale =
             !self.is_registered() && rollback_check::proves_stale(cx, &self.boot_ids, response);
-        self.check.on_response(peer, response, is_stale);
+        self.check.on_response(cx, peer, response, is_stale);
         match is_stale {
             true => self.mark_stale(cx, now),
             false => self.tick(cx, now),

@@ -30,6 +30,7 @@ use super::context::Context;
 use super::outbox::{PendingRpc, StatusPurpose};
 use crate::anti_entropy::scheduler::shared_partitions;
 use crate::anti_entropy::streaming::{ReplicaStatus, StatusResponse};
+use crate::bootstrap_state::FIRST_EPOCH;
 use crate::identity::boot_ids::BootIds;
 
 /// The number of requests to an unresponsive peer, counted while other peers respond.
@@ -84,6 +85,8 @@ pub(super) struct RollbackCheck {
     timeouts: BTreeMap<NodeId, u32>,
     /// The dots that peers have purged. All replicas had seen them, including the ones here.
     purged: BTreeMap<PartitionId, DotSet>,
+    /// The partitions in which a peer has seen a dot of this node's current incarnation.
+    minted: BTreeSet<PartitionId>,
 }
 
 impl RollbackCheck {
@@ -181,6 +184,7 @@ impl RollbackCheck {
     /// so that the peer is asked again if the node fails to store that verdict.
     pub(super) fn on_response(
         &mut self,
+        cx: &Context,
         peer: NodeId,
         response: &StatusResponse,
         proves_stale: bool,
@@ -194,6 +198,14 @@ impl RollbackCheck {
         for status in &response.statuses {
             let purged = self.purged.entry(status.partition).or_default();
             purged.merge(&status.purged);
+            let partition = cx
+                .metadata
+                .topology()
+                .and_then(|all| all.partition(status.partition));
+            let mine = partition.and_then(|partition| partition.replica(cx.me));
+            if mine.is_some_and(|mine| status.seen.last(mine.incarnation) > 0) {
+                self.minted.insert(status.partition);
+            }
         }
         if proves_stale {
             self.responded.remove(&peer);
@@ -224,7 +236,11 @@ impl RollbackCheck {
             }
             let local = cx.node.shared.store.status(id);
             let seen = local.known.clocks().seen();
-            local.replica.incarnation != Some(mine.incarnation)
+            // The founding members of a cluster are in sync before they begin their incarnations.
+            let is_unused = mine.since == FIRST_EPOCH
+                && local.replica.incarnation == Some(cx.node.identity().incarnation)
+                && !self.minted.contains(&id);
+            local.replica.incarnation != Some(mine.incarnation) && !is_unused
                 || (self.purged.get(&id)).is_some_and(|purged| !seen.contains(purged))
         };
         let ids = topology.ring().partitions().iter();

@@ -1,6 +1,8 @@
 //! The control plane: bootstrap, joining, boot registration, stale and lost disks, voters and
 //! clocks.
 
+mod empty_disks;
+
 use std::ops::Bound::Unbounded;
 use std::time::Duration;
 
