@@ -33,7 +33,6 @@ pub(crate) mod token_file;
 pub(crate) mod units;
 
 use std::net::SocketAddr;
-use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
 use figment::value::Value;
@@ -63,9 +62,6 @@ pub(crate) struct Config {
     pub(crate) server: ServerConfig,
     /// `None` for a standalone node.
     pub(crate) member: Option<MemberConfig>,
-    /// The number of empty nodes that create a cluster together. If it is set, `member` has at
-    /// least one address to join.
-    pub(crate) bootstrap_expect: Option<NonZeroU32>,
     /// The file from which the server reloads its tokens.
     pub(crate) token_file: Option<PathBuf>,
     /// Secret files that all users of this machine can read.
@@ -329,7 +325,6 @@ impl Loaded {
             node,
             server,
             member: self.member(&mut warnings)?,
-            bootstrap_expect: NonZeroU32::new(self.raw.cluster.bootstrap_expect),
             world_readable_secrets: self.world_readable_secrets(),
             warnings,
             token_file,

@@ -8,16 +8,31 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Returns a future that completes on SIGINT, SIGTERM or SIGHUP.
+/// Returns a future that completes on SIGINT or SIGTERM.
 ///
 /// The handlers are installed before this function returns, so these signals cannot kill the
-/// process afterwards. SIGHUP stays ignored if the parent ignored it, as `nohup` does.
+/// process afterwards.
+///
+/// # Errors
+/// If a handler cannot be installed.
+pub(crate) fn stop_signal() -> Result<impl Future<Output = ()>> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    })
+}
+
+/// Like [`stop_signal`], but also completes on SIGHUP, for commands that end with their terminal.
+/// SIGHUP stays ignored if the parent ignored it, as `nohup` does.
 ///
 /// # Errors
 /// If a handler cannot be installed.
 pub(crate) fn shutdown_signal() -> Result<impl Future<Output = ()>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
+    let stop = stop_signal()?;
     let mut hangup = match ignores_hangups() {
         true => None,
         false => Some(signal(SignalKind::hangup())?),
@@ -31,18 +46,18 @@ pub(crate) fn shutdown_signal() -> Result<impl Future<Output = ()>> {
         };
         tokio::select! {
             _ = hung_up => {}
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
+            () = stop => {}
         }
     })
 }
 
-/// Returns whether SIGHUP is ignored. Returns `false` if `/proc` is unavailable.
+/// Returns whether SIGHUP is ignored. Returns `true` if `/proc` is unavailable, so that the
+/// inherited disposition stays in place.
 fn ignores_hangups() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_some_and(|mask| mask & 1 != 0)
+    ignored.is_none_or(|mask| mask & 1 != 0)
 }
 
 /// Makes this process survive Ctrl-C. Its child processes still terminate on it.

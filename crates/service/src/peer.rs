@@ -5,7 +5,7 @@
 //! - Incoming: [`PeerListener`] (in `listener`) accepts connections and passes requests to an
 //!   [`RpcHandler`]. `generations` detects two processes that run with the same node id.
 //! - Both directions use `connection` for framing and the handshake.
-//! - [`join_call`] sends the single request that a node may make before it is a member.
+//! - [`join_call`] and `poll_seed` send the requests that a node may make before it is a member.
 //! - [`FaultProxy`] simulates network partitions for demonstrations and tests.
 //!
 //! The byte formats are in `ringwood-wire` and `docs/internals/peer-protocol.md`.
@@ -14,7 +14,7 @@
 //! - `peers-1`: a request is sent at most once. A request that was not sent fails with
 //!   `Unreachable` or `Overloaded`. One that may have been sent fails with `Silent`.
 //! - `peers-2`: requests are exchanged only with a peer that has completed the handshake as another
-//!   node of this cluster. The exception is one join request from a new node.
+//!   node of this cluster. The exception is one join request or bootstrap poll from a new node.
 //! - `peers-3`: any input on a connection uses a bounded amount of memory, and at worst closes that
 //!   connection.
 //! - `peers-4`: no message waits behind a message of a less urgent class.
@@ -37,6 +37,7 @@ mod tests;
 pub use client::Peers;
 pub use connection::ConnectionError;
 pub use fault_proxy::{BlockedRoutes, FaultProxy, Route};
+pub(crate) use join::poll_seed;
 pub use join::{join_call, node_at};
 pub use listener::{PeerListener, RpcHandler};
 

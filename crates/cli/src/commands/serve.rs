@@ -2,7 +2,10 @@
 //!
 //! Startup validates the configuration, binds the HTTP port, joins the cluster if one is
 //! configured, and opens the store. `dev` differs from `serve` in its defaults and accepts only
-//! loopback addresses.
+//! loopback addresses. SIGINT and SIGTERM stop the node, and SIGHUP reloads its files.
+
+mod log;
+mod reload;
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,19 +16,22 @@ use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use ringwood_node::{Cluster, Node, NodeConfig};
 use ringwood_server::{BoundListener, ServerConfig};
-use ringwood_service::runtime::Joining;
+use ringwood_service::runtime::{Joining, MemberConfig};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::spawn_blocking;
 
 use crate::config::token_file;
-use crate::config::{Config, LogFormat, Sources};
+use crate::config::{Config, Sources};
 use crate::interrupt;
 use crate::memory;
 use crate::outcome::{Outcome, UsageError, unreadable};
 use crate::ui::output::{self, Format};
-use crate::ui::terminal;
 
-/// Entries that an unused data directory may contain: the file system's own, and the lock file of
-/// an aborted start.
-const IGNORED_ENTRIES: &[&str] = &["lost+found", "LOCK"];
+use log::Log;
+use reload::Reloader;
+
+/// The lock file, which an aborted start leaves in an unused data directory.
+const LOCK_FILE: &str = "LOCK";
 /// Maximum number of unrelated files that an error lists.
 const FOREIGN_SHOWN: usize = 5;
 /// How long shutdown waits for tasks whose clients were disconnected.
@@ -65,18 +71,23 @@ impl Dev {
     /// # Errors
     /// If the node fails to start or to close cleanly.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
-        let mut loaded = self.sources.load()?;
-        loaded.require_loopback()?;
-        loaded.apply_dev_defaults();
-        serve(loaded.check()?, format, true)
+        let load = move || {
+            let mut loaded = self.sources.load()?;
+            loaded.require_loopback()?;
+            loaded.apply_dev_defaults();
+            anyhow::Ok(loaded.check()?)
+        };
+        serve(load()?, load, format, true)
     }
 }
 
 impl Serve {
     /// Runs the node until it receives a shutdown signal.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
-        let config = self.sources.load()?.check()?;
-        if self.sources.config.is_none() {
+        let has_file = self.sources.config.is_some();
+        let load = move || anyhow::Ok(self.sources.load()?.check()?);
+        let config = load()?;
+        if !has_file {
             let data_dir = &config.node.engine.path;
             output::info(
                 format,
@@ -92,7 +103,7 @@ impl Serve {
                 ),
             );
         }
-        serve(config, format, false)
+        serve(config, load, format, false)
     }
 }
 
@@ -106,9 +117,23 @@ fn describe_access(config: &ServerConfig) -> &'static str {
     }
 }
 
-fn serve(config: Config, format: Format, hints: bool) -> Result<Outcome> {
+/// Runs a node with `config`. `load` reads the configuration again for a reload.
+fn serve(
+    mut config: Config,
+    load: impl Fn() -> Result<Config> + Send + 'static,
+    format: Format,
+    hints: bool,
+) -> Result<Outcome> {
     let started = Instant::now();
-    start_log(&config)?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()?;
+    // Install the handlers first, so that no signal kills a node that is starting.
+    let (stop, hangups) = {
+        let _entered = runtime.enter();
+        (interrupt::stop_signal()?, signal(SignalKind::hangup())?)
+    };
+    let log = Log::start(&config)?;
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
@@ -119,42 +144,40 @@ fn serve(config: Config, format: Format, hints: bool) -> Result<Outcome> {
              {file}`"
         );
     }
-    if let (Some(file), Some(tokens)) = (&config.token_file, &config.server.tokens) {
-        token_file::follow(file.clone(), tokens.clone());
+    let tokens = config.token_file.clone().zip(config.server.tokens.clone());
+    if let Some((file, tokens)) = tokens.clone() {
+        token_file::follow(file, tokens);
     }
+    runtime.spawn(Reloader { load, log, tokens }.run(hangups));
     let data_dir = config.node.engine.path.clone();
-    let has_store = has_store(&data_dir)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()?;
     let node = runtime.block_on(async {
-        // Install the handlers before announcing readiness, so that a signal sent right after the
-        // announcement causes a clean shutdown.
-        let stop = interrupt::shutdown_signal()?;
         tokio::pin!(stop);
-        let listen = config.server.listen;
+        let is_new = !has_store(&data_dir)?;
+        if let Some(address) = (config.member.as_ref()).and_then(|one| one.advertise.as_deref()) {
+            config.server.allow_advertised(address);
+        }
         let bind_error = |error| anyhow!("{error}; choose another address with --listen");
         // Bind first: a node that cannot serve clients must not join a cluster.
         let door = BoundListener::open(config.server).map_err(bind_error)?;
-        let joining = match config.member {
-            Some(member) => {
-                let joining = Joining::begin(member, listen, !has_store);
-                tokio::select! {
-                    joining = joining => Some(joining?),
-                    () = &mut stop => return anyhow::Ok(None),
-                }
-            }
-            None => None,
+        let has_seeds = (config.member.as_ref()).is_some_and(|member| !member.join.is_empty());
+        let opening = open(
+            config.node,
+            config.member,
+            door.address(),
+            is_new,
+            &mut stop,
+        );
+        let opened = match has_seeds {
+            true => door
+                .answer_probes_during(opening)
+                .await
+                .map_err(bind_error)?,
+            false => opening.await,
+        };
+        let Some((node, joining)) = opened? else {
+            return anyhow::Ok(None);
         };
         let founds = joining.as_ref().and_then(Joining::bootstrap_address);
-        let node = NodeConfig {
-            on_idle: memory::release,
-            joins: joining.as_ref().and_then(Joining::cluster_params),
-            ..config.node
-        };
-        let node = Node::open(node)
-            .map_err(anyhow::Error::from)
-            .with_context(|| format!("cannot open the data directory {}", data_dir.display()))?;
         let server = door.into_server(node.clone()).map_err(bind_error)?;
         let member = match joining {
             Some(joining) => Some(joining.member(&node, server.replication()).await?),
@@ -205,18 +228,43 @@ fn serve(config: Config, format: Format, hints: bool) -> Result<Outcome> {
             .await;
         outcome?;
         Ok(Some(node))
-    })?;
-    let Some(node) = node else {
+    });
+    // All responses have been sent or abandoned. Do not wait for long tasks, such as a verification
+    // whose client has disconnected, or a lookup of a seed.
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    let Some(node) = node? else {
         return Ok(Outcome::Done);
     };
-    // All responses have been sent or abandoned. Do not wait for long tasks, such as a verification
-    // whose client has disconnected.
-    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     node.close().context(
         "the node did not shut down cleanly; it will recover its data at the next start",
     )?;
     output::info(format, "stopped");
     Ok(Outcome::Done)
+}
+
+/// Finds the node's cluster if it is to have one, and opens the store. Returns `None` if `stop`
+/// completes while the node waits for its cluster.
+async fn open(
+    mut config: NodeConfig,
+    member: Option<MemberConfig>,
+    clients: SocketAddr,
+    is_new: bool,
+    stop: impl Future<Output = ()>,
+) -> Result<Option<(Node, Option<Joining>)>> {
+    let joining = match member {
+        Some(member) => tokio::select! {
+            joining = Joining::begin(member, clients, &config, is_new) => Some(joining?),
+            () = stop => return Ok(None),
+        },
+        None => None,
+    };
+    config.on_idle = memory::release;
+    config.joins = joining.as_ref().and_then(Joining::cluster_params);
+    let data_dir = config.engine.path.clone();
+    let node = spawn_blocking(move || Node::open(config)).await?;
+    let node =
+        node.with_context(|| format!("cannot open the data directory {}", data_dir.display()))?;
+    Ok(Some((node, joining)))
 }
 
 /// Refuses to run a cluster member as a standalone node, because its writes would not be
@@ -243,13 +291,18 @@ fn has_store(data_dir: &Path) -> Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         Err(error) => return Err(unreadable(data_dir, error)),
     };
+    let is_harmless = |name: &str| {
+        name == LOCK_FILE
+            || Joining::FILES.contains(&name)
+            || ringwood_lsm::is_fresh_volume_entry(name)
+    };
     let mut foreign = Vec::new();
     for entry in entries {
         let name = entry?.file_name();
         match name.to_str().map(ringwood_lsm::is_store_file) {
             // A store exists or was partly created. Other files beside it are allowed.
             Some(true) => return Ok(true),
-            _ if IGNORED_ENTRIES.iter().any(|one| name == *one) => {}
+            _ if name.to_str().is_some_and(is_harmless) => {}
             _ => foreign.push(name.to_string_lossy().into_owned()),
         }
     }
@@ -270,22 +323,6 @@ fn has_store(data_dir: &Path) -> Result<bool> {
         data_dir.join("ringwood-data").display()
     );
     Err(UsageError::new(message).with_help(help).into())
-}
-
-fn start_log(config: &Config) -> Result<()> {
-    let filter = tracing_subscriber::EnvFilter::try_new(&config.log_filter)
-        .with_context(|| format!("log.filter {:?}", config.log_filter))?;
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(terminal::has_colours(&io::stderr()))
-        // Reporting a failed write to stderr would write to stderr again, and panic.
-        .log_internal_errors(false)
-        .with_writer(io::stderr);
-    match config.log_format {
-        LogFormat::Text => log.init(),
-        LogFormat::Json => log.json().init(),
-    }
-    Ok(())
 }
 
 fn announce(

@@ -4,6 +4,7 @@
 //! must start again after an upgrade. A mistake in those settings is therefore an error for a new
 //! node, and a warning for an existing one.
 
+use std::num::NonZeroU32;
 use std::path::Path;
 
 use ringwood_server::PeerSecret;
@@ -50,6 +51,7 @@ impl Loaded {
             name: cluster.name.0.clone(),
             zone: cluster.zone.or_empty(),
             weight: cluster.weight,
+            bootstrap_expect: NonZeroU32::new(cluster.bootstrap_expect),
             secret: secret
                 .transpose()
                 .map_err(|why| self.invalid("cluster.peer_secret_file", why))?,

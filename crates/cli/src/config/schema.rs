@@ -42,7 +42,8 @@ pub(crate) struct RawCluster {
     /// cluster member: it joins through `cluster.join` or creates a new cluster.
     pub(super) peer_listen: OptionalText,
     /// Address (`host:port`) at which other nodes reach this one, if it differs from
-    /// `cluster.peer_listen`. Required when listening on all addresses (`0.0.0.0`).
+    /// `cluster.peer_listen`. Required when listening on all addresses (`0.0.0.0`), except with
+    /// `cluster.bootstrap_expect`, where it defaults to the address on the route to `cluster.join`.
     pub(super) peer_advertise: OptionalText,
     /// Peer addresses of existing members, as a list or a comma-separated string. A member does not
     /// join again; it only uses these addresses to find peers that have moved.
@@ -52,7 +53,8 @@ pub(crate) struct RawCluster {
     /// an existing cluster.
     pub(super) bootstrap_expect: u32,
     /// Name of the node: up to 63 lower-case letters, digits, `.`, `_` and `-`, starting with a
-    /// letter or a digit. The default is derived from the node's id.
+    /// letter or a digit. The default is derived from the host name if
+    /// `cluster.bootstrap_expect` is set, and otherwise from the node's id.
     pub(super) name: OptionalText,
     /// Failure domain of the node, such as a rack or a building. At most 255 bytes.
     pub(super) zone: OptionalText,

@@ -1,11 +1,13 @@
-//! Cleanup on SIGHUP, SIGTERM and SIGINT, and when the terminal closes.
+//! Cleanup on SIGHUP, SIGTERM and SIGINT, and when the terminal closes. A server instead reloads
+//! its files on SIGHUP.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::Read;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use crate::support::{Server, Terminal, wait_for};
+use crate::cluster::{free_address, wait_until};
+use crate::support::{Server, Terminal, ringwood, wait_for};
 
 fn send(signal: &str, child: &Child) {
     let pid = child.id().to_string();
@@ -103,4 +105,52 @@ fn status_watch_restores_the_screen_on_a_signal() {
     drop(terminal);
     send("-HUP", &child);
     assert_eq!(ended(&mut child).code(), Some(0), "the terminal is gone");
+}
+
+/// A process that is killed on drop.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn server_reloads_on_sighup_while_it_serves_and_while_it_waits_to_join() {
+    let waits = format!(
+        "--peer-listen=127.0.0.1:0 --bootstrap-expect=2 --join={}",
+        free_address()
+    );
+    for (flags, started) in [("", "is ready"), (&*waits, "refuses connections")] {
+        let directory = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
+        write("config.toml", "log.filter = 'warn'");
+        write("tokens", "0123456789abcdef0123456789abcdef");
+        let log = directory.path().join("log");
+        let mut command = ringwood(&["serve", "--config=config.toml", "--token-file=tokens"]);
+        command
+            .args(["--listen=127.0.0.1:0", "--memory-budget=64MiB"])
+            .args(flags.split_whitespace())
+            .current_dir(directory.path())
+            .stderr(File::create(&log).unwrap());
+        let Running(server) = &mut Running(command.spawn().unwrap());
+        let expect = |text| wait_until(text, || fs::read_to_string(&log).unwrap().contains(text));
+        expect(started);
+        // The last message is at level `info`, so it shows that the new filter applies.
+        for (config, logged) in [
+            ("not TOML", "keeping the previous log.filter"),
+            ("log.filter = 'info'", "SIGHUP: reloaded"),
+        ] {
+            write("config.toml", config);
+            send("-HUP", server);
+            expect(logged);
+        }
+        write("tokens", "");
+        send("-HUP", server);
+        expect("nothing was reloaded");
+        send("-TERM", server);
+        assert_eq!(ended(server).code(), Some(0));
+    }
 }

@@ -3,6 +3,8 @@
 //! Binding is a separate step that comes before the node opens. A process that cannot get its port
 //! therefore fails before it joins a cluster.
 
+mod probes;
+
 use std::io;
 use std::net::SocketAddr;
 
@@ -81,6 +83,12 @@ impl BoundListener {
             hosts,
             config,
         })
+    }
+
+    /// Returns the bound address, with the port that the operating system chose for port 0.
+    #[must_use]
+    pub const fn address(&self) -> SocketAddr {
+        self.address
     }
 
     /// Starts listening. Returns the listener together with the validated configuration.

@@ -46,6 +46,7 @@ fn config(name: &str, join: Option<&Whole>) -> MemberConfig {
         listen: ANY_PORT.parse().unwrap(),
         advertise: None,
         join: Vec::from_iter(join.map(|one| one.peer_address.clone())),
+        bootstrap_expect: None,
         name: Some(name.to_owned()),
         zone: String::new(),
         weight: 100,
@@ -55,7 +56,9 @@ fn config(name: &str, join: Option<&Whole>) -> MemberConfig {
 }
 
 async fn begin(config: MemberConfig, is_new: bool) -> Result<Joining, JoinError> {
-    let joining = Joining::begin(config, ANY_PORT.parse().unwrap(), is_new);
+    let directory = tempfile::tempdir().unwrap();
+    let store = settings(&directory);
+    let joining = Joining::begin(config, ANY_PORT.parse().unwrap(), &store, is_new);
     timeout(PATIENCE, joining).await.expect("yes or no")
 }
 

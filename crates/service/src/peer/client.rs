@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::PeerConfig;
 use super::link::Link;
-use crate::telemetry::{Histogram, Page};
+use crate::telemetry::{Histogram, Page, label};
 
 /// The addresses of the other nodes and the outgoing connections to them.
 #[derive(Debug)]
@@ -149,7 +149,7 @@ impl Peers {
         );
         for member in view.nodes().iter().filter(|one| one.state.is_active()) {
             if let Some(node) = self.node(member.id) {
-                Histogram::render(&[&node.latency], &format!("peer={:?}", member.name), page);
+                Histogram::render(&[&node.latency], &label("peer", &member.name), page);
             }
         }
     }

@@ -1,6 +1,7 @@
-//! One-off connections to a node that is known only by its address: join requests and identity
-//! probes.
+//! One-off connections to a node that is known only by its address: join requests, bootstrap
+//! polls and identity probes.
 
+use ringwood_protocol::bootstrap::Status;
 use ringwood_types::NodeId;
 use ringwood_wire::frame::Frame;
 use ringwood_wire::handshake::Handshake;
@@ -23,8 +24,32 @@ pub async fn join_call<Q: RpcRequest>(
     question: &Q,
     deadline: Instant,
 ) -> Result<Q::Answer, ConnectionError> {
-    let call = call(address, config, question);
+    let call = async {
+        let (handshake, hello) = Handshake::dial(config.local.clone(), None, config.challenge());
+        call(connection::dial(address, handshake, hello).await?, question).await
+    };
     timeout_at(deadline, call)
+        .await
+        .unwrap_or(Err(ConnectionError::TimedOut))
+}
+
+/// Exchanges bootstrap statuses with the node at `address`. Returns `None` if that node is a member
+/// of a cluster. A member is not sent the poll, because it may run a release that has none.
+pub(crate) async fn poll_seed(
+    address: &str,
+    config: &PeerConfig,
+    status: &Status,
+    deadline: Instant,
+) -> Result<Option<Status>, ConnectionError> {
+    let poll = async {
+        let (handshake, hello) = Handshake::dial_seed(config.local.clone(), config.challenge());
+        let connection = connection::dial(address, handshake, hello).await?;
+        match connection.peer.identity.cluster {
+            Some(_) => Ok(None),
+            None => call(connection, status).await.map(Some),
+        }
+    };
+    timeout_at(deadline, poll)
         .await
         .unwrap_or(Err(ConnectionError::TimedOut))
 }
@@ -37,16 +62,14 @@ pub async fn node_at(address: &str, config: &PeerConfig) -> Option<NodeId> {
 }
 
 async fn call<Q: RpcRequest>(
-    address: &str,
-    config: &PeerConfig,
+    connection: Connection,
     question: &Q,
 ) -> Result<Q::Answer, ConnectionError> {
-    let (handshake, hello) = Handshake::dial(config.local.clone(), None, config.challenge());
     let Connection {
         mut incoming,
         mut write,
         peer,
-    } = connection::dial(address, handshake, hello).await?;
+    } = connection;
     let mut bytes = Vec::new();
     Q::KIND.head(1, false).write(&question.to_vec(), &mut bytes);
     connection::write(&mut write, &mut bytes).await?;

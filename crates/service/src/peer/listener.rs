@@ -6,6 +6,7 @@
 //! budget gets an `Overloaded` response.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::future::{Future, ready};
 use std::io;
 use std::net::SocketAddr;
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use ringwood_types::NodeId;
 use ringwood_wire::frame::{Frame, Head};
-use ringwood_wire::handshake::{Handshake, Identity, Peer, Refusal, TIMEOUT};
+use ringwood_wire::handshake::{Failure, Handshake, Identity, Peer, Refusal, Refused, TIMEOUT};
 use ringwood_wire::kind::NotUnderstood;
 use ringwood_wire::{Encoded, Kind};
 use tokio::net::tcp::OwnedWriteHalf;
@@ -43,7 +44,7 @@ const PENDING_RESPONSES_MAX: usize = 1024;
 /// Handles the messages that a [`PeerListener`] receives.
 pub trait RpcHandler: Send + Sync + 'static {
     /// Decides whether to accept an authenticated peer. A peer without a node id or cluster id is a
-    /// new node, which may only send one join request.
+    /// new node, which may only send one join request or bootstrap poll.
     ///
     /// # Errors
     /// The reason for the refusal, which is sent to the peer.
@@ -76,6 +77,12 @@ pub trait RpcHandler: Send + Sync + 'static {
     ) -> impl Future<Output = Option<Vec<u8>>> + Send {
         let _ = (newcomer, payload);
         ready(None)
+    }
+
+    /// Like [`Self::handle_request`], for the [`Kind::BootstrapPoll`] of a new node. Must not block.
+    fn handle_bootstrap_poll(&self, payload: &[u8]) -> Option<Vec<u8>> {
+        let _ = payload;
+        None
     }
 }
 
@@ -115,6 +122,15 @@ impl PeerListener {
     /// Accepts connections and passes their messages to `handler`. Dropping the future closes all
     /// connections.
     pub async fn serve<O: RpcHandler>(self, config: PeerConfig, handler: Arc<O>) {
+        match self.serve_until_dropped(config, handler).await {}
+    }
+
+    /// Like [`Self::serve`], but keeps the port bound when the future is dropped.
+    pub(crate) async fn serve_until_dropped<O: RpcHandler>(
+        &self,
+        config: PeerConfig,
+        handler: Arc<O>,
+    ) -> Infallible {
         let mut connections = JoinSet::new();
         let generations = Arc::new(Generations::default());
         let mut unauthenticated = VecDeque::<oneshot::Sender<()>>::new();
@@ -145,7 +161,10 @@ impl PeerListener {
                     // These endings are routine, and membership changes are logged elsewhere.
                     why @ (ConnectionError::Closed
                     | ConnectionError::Dropped
-                    | ConnectionError::Idle) => {
+                    | ConnectionError::Idle
+                    | ConnectionError::Handshake(Failure {
+                        why: Refused::ByPeer(Refusal::NoCluster),
+                    })) => {
                         tracing::debug!(%from, %why, "peer connection closed");
                     }
                     why => tracing::info!(%from, %why, "peer connection failed"),
@@ -209,7 +228,7 @@ fn member(peer: &Identity) -> Option<NodeId> {
     peer.cluster.and(peer.node)
 }
 
-/// Serves the single join request of a new node.
+/// Serves the single request of a new node.
 async fn serve_join<O: RpcHandler>(
     connection: Connection,
     handler: &O,
@@ -224,10 +243,12 @@ async fn serve_join<O: RpcHandler>(
     let request = request.map_err(|_| ConnectionError::HandshakeTimeout)??;
     let Frame { head, payload } = request.ok_or(ConnectionError::Closed)?;
     let kind = Kind::of(&head, peer.version)?;
-    if kind != Kind::Join || head.is_answer || head.request == 0 {
-        return Err(ConnectionError::Unexpected(kind));
-    }
-    let answer = handler.handle_join(&peer.identity, payload).await;
+    let is_request = !head.is_answer && head.request != 0;
+    let answer = match kind {
+        Kind::Join if is_request => handler.handle_join(&peer.identity, payload).await,
+        Kind::BootstrapPoll if is_request => handler.handle_bootstrap_poll(&payload),
+        _ => return Err(ConnectionError::Unexpected(kind)),
+    };
     let mut bytes = Vec::new();
     response(head.request, kind, answer).write(&mut bytes);
     connection::write(&mut write, &mut bytes).await?;

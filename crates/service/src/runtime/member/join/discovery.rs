@@ -1,0 +1,213 @@
+//! Finds a cluster for a node without a store: runs the bootstrap election over the network, and
+//! sends the join request once a member has responded.
+//!
+//! A node that only joins runs the same loop without voting. Meanwhile the peer port answers the
+//! polls of other new nodes.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ringwood_node::{BootstrapState, JoinRequest, JoinResponse};
+use ringwood_protocol::Time;
+use ringwood_protocol::bootstrap::{Election, Phase, Record, Status, Wait};
+use ringwood_protocol::topology::NewNode;
+use ringwood_types::NodeId;
+use ringwood_wire::handshake::{Identity, Refusal};
+use ringwood_wire::{Encoded, Kind};
+use tokio::time::{Instant, sleep};
+
+use super::error::{JOIN_TIMEOUT, JoinError};
+use super::record_file::{Progress, RecordFile};
+use super::seeds::Seeds;
+use crate::peer::{PeerConfig, PeerListener, RpcHandler, join_call};
+
+/// Timeout of one join request.
+const RPC_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of redirects that one join request follows.
+const REDIRECTS_MAX: usize = 3;
+/// The pause between two rounds grows with the time spent waiting, within these limits.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The state that the discovery loop shares with the peer port.
+pub(super) struct Discovery {
+    me: NewNode,
+    /// The number of nodes that found a cluster together, or 0 if this node only joins.
+    expect: u32,
+    config: PeerConfig,
+    election: Mutex<Election>,
+    started: Instant,
+}
+
+impl Discovery {
+    pub(super) fn new(me: NewNode, expect: u32, record: Record, config: PeerConfig) -> Self {
+        Self {
+            election: Mutex::new(Election::new(me.clone(), expect, record)),
+            me,
+            expect,
+            config,
+            started: Instant::now(),
+        }
+    }
+
+    /// Runs until the node has been admitted or elected. The result is durable.
+    pub(super) async fn run(
+        self,
+        listener: &PeerListener,
+        seeds: &mut Seeds,
+        file: &RecordFile,
+    ) -> Result<Progress, JoinError> {
+        // INVARIANT bootstrap-3: the node's id is durable before a peer learns it.
+        let record = self.election().record().clone();
+        self.store(file, record, None).await?;
+        let this = Arc::new(self);
+        let found = tokio::select! {
+            found = this.search(seeds, file) => found,
+            never = listener.serve_until_dropped(this.config.clone(), Arc::clone(&this)) => match never {},
+        };
+        if matches!(found, Err(JoinError::Refused(_))) && this.expect == 0 {
+            // The refusal may concern the stored id, so the next start draws another.
+            file.remove()?;
+        }
+        found
+    }
+
+    async fn search(&self, seeds: &mut Seeds, file: &RecordFile) -> Result<Progress, JoinError> {
+        let mut last_wait = None;
+        loop {
+            let status = self.election().status();
+            let round = seeds.poll(&self.config, &status).await;
+            let next = self.election().on_round(self.now(), &round.seeds);
+            if let Some(record) = next {
+                let progress = self.store(file, record, None).await?;
+                if let Phase::Founding { voters } = &progress.record.phase {
+                    let nodes = voters.len() + 1;
+                    tracing::info!(nodes, "this node was elected to found the cluster");
+                    return Ok(progress);
+                }
+            }
+            for &member in &round.members {
+                if let Some(welcome) = self.request_join(member, seeds).await? {
+                    let record = self.election().record().clone();
+                    return self.store(file, record, Some(welcome)).await;
+                }
+            }
+            let waited = self.started.elapsed();
+            if self.expect > 0 {
+                let wait = self.election().wait(&round.seeds);
+                if round.members.is_empty() && last_wait.replace(wait) != Some(wait) {
+                    self.log(wait);
+                }
+            } else if let (Some((address, source)), []) = (round.refusal, &round.members[..]) {
+                return Err(JoinError::Handshake { address, source });
+            } else if waited >= JOIN_TIMEOUT {
+                let last = seeds.last_problem();
+                let last = last.unwrap_or("--join lists only this node; add another member");
+                return Err(JoinError::TimedOut { last: last.into() });
+            }
+            sleep((waited / 20).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+        }
+    }
+
+    /// Sends a join request to a member and follows its redirects. Returns `None` if the request
+    /// should be repeated later.
+    async fn request_join(
+        &self,
+        member: SocketAddr,
+        seeds: &mut Seeds,
+    ) -> Result<Option<BootstrapState>, JoinError> {
+        let (join, mut address) = (JoinRequest(self.me.clone()), member.to_string());
+        for _ in 0..=REDIRECTS_MAX {
+            let deadline = Instant::now() + RPC_TIMEOUT;
+            match join_call(&address, &self.config, &join, deadline).await {
+                Ok(JoinResponse::Accepted(welcome)) => return Ok(Some(*welcome)),
+                Ok(JoinResponse::Refused(refused)) => return Err(JoinError::Refused(refused)),
+                Ok(JoinResponse::MemberRunning(node)) => {
+                    return Err(JoinError::AlreadyRunning(node));
+                }
+                // A leader at this node's address is the process that ran here before.
+                Ok(JoinResponse::Redirect(_, leader)) if leader != self.me.peer_address => {
+                    address = leader;
+                }
+                Ok(JoinResponse::RetryLater | JoinResponse::Redirect(..)) => break,
+                Err(error) => {
+                    seeds.report(format!(
+                        "the member at {address} did not answer the join request ({error}); check \
+                         that it is running and reachable from this node"
+                    ));
+                    return Ok(None);
+                }
+            }
+        }
+        seeds.report(format!(
+            "the cluster cannot admit this node yet; the request is repeated. A majority of the \
+             voters must be running, and an earlier node named {} must be reported as down",
+            self.me.name
+        ));
+        Ok(None)
+    }
+
+    /// Makes a record durable, and only then lets the election use it.
+    async fn store(
+        &self,
+        file: &RecordFile,
+        record: Record,
+        welcome: Option<BootstrapState>,
+    ) -> Result<Progress, JoinError> {
+        let progress = Progress { record, welcome };
+        file.store(&progress).await?;
+        self.election().on_stored(progress.record.clone());
+        Ok(progress)
+    }
+
+    fn log(&self, wait: Wait) {
+        match wait {
+            Wait::Nodes(present) => tracing::info!(
+                "waiting to found a cluster: this node sees {present} of {} nodes",
+                self.expect
+            ),
+            Wait::Votes => tracing::info!("electing the node that founds the cluster"),
+            Wait::Seeds => tracing::warn!(
+                "enough nodes are running, but they are not a majority of the --join addresses; \
+                 start more of the listed nodes, or shorten the list on all nodes"
+            ),
+            Wait::Candidate(candidate) => tracing::warn!(
+                "this node has voted for node {candidate} to found the cluster, and waits for it to \
+                 return. If that node has lost its disk and no node has become ready, stop all \
+                 nodes and empty their data directories"
+            ),
+            Wait::Member => tracing::warn!(
+                "a cluster exists, but none of its members responds; this node will not found \
+                 another. Start a member. If all members are lost, stop all nodes and empty their \
+                 data directories"
+            ),
+        }
+    }
+
+    fn election(&self) -> MutexGuard<'_, Election> {
+        self.election.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn now(&self) -> Time {
+        Time::ZERO.after(self.started.elapsed())
+    }
+}
+
+impl RpcHandler for Discovery {
+    fn admit(&self, peer: &Identity) -> Result<(), Refusal> {
+        match peer.cluster {
+            Some(_) => Err(Refusal::NoCluster),
+            None => Ok(()),
+        }
+    }
+
+    async fn handle_request(&self, _: NodeId, _: Kind, _: Vec<u8>) -> Option<Vec<u8>> {
+        None
+    }
+
+    fn handle_bootstrap_poll(&self, payload: &[u8]) -> Option<Vec<u8>> {
+        let theirs = Status::decode(payload).ok()?;
+        Some(self.election().on_poll(self.now(), theirs).to_vec())
+    }
+}

@@ -1,0 +1,190 @@
+//! The file in which a new node keeps its votes and its join response until it has a store.
+//!
+//! A store cannot be created before the cluster's parameters are known. This file lets a node that
+//! is killed earlier resume under the same id. It is replaced atomically.
+//!
+//! # Format
+//! The file `BOOTSTRAP` in the data directory: `format u8 = 1 | Record | flag, [BootstrapState]`.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ringwood_env::{Disk, DiskLock, OpenMode};
+use ringwood_lsm::Options;
+use ringwood_node::BootstrapState;
+use ringwood_protocol::bootstrap::{Phase, Record};
+use ringwood_wire::{Encoded, encoded_fields};
+use tokio::task::spawn_blocking;
+
+use super::error::JoinError;
+
+const NAME: &str = "BOOTSTRAP";
+const TEMPORARY_NAME: &str = "BOOTSTRAP.tmp";
+pub(super) const NAMES: [&str; 2] = [NAME, TEMPORARY_NAME];
+/// The storage engine's lock file. Sharing it also excludes a process that opens a store here.
+const LOCK_NAME: &str = "LOCK";
+const FORMAT: u8 = 1;
+/// The largest file that is read, in bytes.
+const LEN_MAX: u64 = 16 << 20;
+
+/// The contents of the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Progress {
+    pub(super) record: Record,
+    /// The join response, once a cluster has admitted the node.
+    pub(super) welcome: Option<BootstrapState>,
+}
+
+encoded_fields!(Progress { record, welcome });
+
+impl Progress {
+    /// Returns whether the node can create its store.
+    pub(super) const fn is_complete(&self) -> bool {
+        self.welcome.is_some() || matches!(self.record.phase, Phase::Founding { .. })
+    }
+}
+
+/// Access to the file in one data directory.
+#[derive(Clone, Debug)]
+pub(super) struct RecordFile {
+    disk: Arc<dyn Disk>,
+    directory: PathBuf,
+}
+
+impl RecordFile {
+    pub(super) fn new(engine: &Options) -> Self {
+        Self {
+            disk: Arc::clone(&engine.disk),
+            directory: engine.path.clone(),
+        }
+    }
+
+    /// Creates the directory if necessary, and locks it so that only one process uses its vote.
+    pub(super) fn lock(&self) -> Result<Box<dyn DiskLock>, JoinError> {
+        let lock = self.create_directory(&self.directory);
+        let lock = lock.and_then(|()| self.disk.lock(&self.directory.join(LOCK_NAME)));
+        lock.map_err(|error| JoinError::Record {
+            path: self.directory.clone(),
+            source: match error.kind() {
+                ErrorKind::WouldBlock => io::Error::other(
+                    "another process has locked it; give each node its own --data-dir",
+                ),
+                _ => error,
+            },
+        })
+    }
+
+    /// Reads the file, or returns `None` if there is none.
+    pub(super) fn load(&self) -> Result<Option<Progress>, JoinError> {
+        match self.read() {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            read => read.map(Some).map_err(|error| self.error(error)),
+        }
+    }
+
+    /// Replaces the file. It is durable on return.
+    pub(super) async fn store(&self, progress: &Progress) -> Result<(), JoinError> {
+        let (file, bytes) = (self.clone(), (FORMAT, progress.clone()).to_vec());
+        let written = spawn_blocking(move || file.write(&bytes)).await;
+        let written = written.unwrap_or_else(|ended| Err(io::Error::other(ended)));
+        written.map_err(|error| self.error(error))
+    }
+
+    /// Durably removes the file, if it exists.
+    pub(super) fn remove(&self) -> Result<(), JoinError> {
+        let removed = match self.remove_if_present(NAME) {
+            Ok(true) => self.disk.sync_dir(&self.directory),
+            other => other.map(drop),
+        };
+        removed.map_err(|error| self.error(error))
+    }
+
+    fn read(&self) -> io::Result<Progress> {
+        let file = self.disk.open(&self.directory.join(NAME), OpenMode::Read)?;
+        let len = usize::try_from(file.len()?.min(LEN_MAX)).map_err(io::Error::other)?;
+        let mut bytes = vec![0; len];
+        let len = file.read_at(&mut bytes, 0)?;
+        match <(u8, Progress)>::decode(&bytes[..len]) {
+            Ok((FORMAT, progress)) => Ok(progress),
+            _ => Err(io::Error::other(
+                "the file is damaged or from a later release; empty the data directory and start \
+                 the node again",
+            )),
+        }
+    }
+
+    fn write(&self, bytes: &[u8]) -> io::Result<()> {
+        let temporary = self.directory.join(TEMPORARY_NAME);
+        self.remove_if_present(TEMPORARY_NAME)?;
+        let file = self.disk.open(&temporary, OpenMode::CreateNew)?;
+        file.write_at(bytes, 0)?;
+        file.sync()?;
+        self.disk.rename(&temporary, &self.directory.join(NAME))?;
+        self.disk.sync_dir(&self.directory)
+    }
+
+    fn remove_if_present(&self, name: &str) -> io::Result<bool> {
+        match self.disk.remove_file(&self.directory.join(name)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            removed => removed.map(|()| true),
+        }
+    }
+
+    /// Creates a directory and its missing parents durably. A name is synced before anything is
+    /// created below it, so only a missing or empty directory can be unsynced.
+    fn create_directory(&self, path: &Path) -> io::Result<()> {
+        let is_unsynced = match self.disk.read_dir(path) {
+            Ok(entries) => entries.is_empty(),
+            Err(error) => error.kind() == ErrorKind::NotFound,
+        };
+        let Some(parent) = path.parent().filter(|_| is_unsynced) else {
+            return Ok(());
+        };
+        let parent = match parent.as_os_str().is_empty() {
+            true => Path::new("."),
+            false => self.create_directory(parent).map(|()| parent)?,
+        };
+        self.disk.create_dir_all(path)?;
+        self.disk.sync_dir(parent)
+    }
+
+    fn error(&self, source: io::Error) -> JoinError {
+        let path = self.directory.join(NAME);
+        JoinError::Record { path, source }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringwood_env::FaultyDisk;
+    use ringwood_types::NodeId;
+
+    use super::*;
+
+    fn file_on(disk: &FaultyDisk) -> RecordFile {
+        RecordFile {
+            disk: Arc::new(disk.clone()),
+            directory: "volume/data".into(),
+        }
+    }
+
+    #[tokio::test]
+    async fn bootstrap_3_stored_record_survives_a_power_cut() {
+        let disk = FaultyDisk::new(1);
+        let file = file_on(&disk);
+        let _lock = file.lock().unwrap();
+        assert!(file.lock().is_err());
+        assert_eq!(file.load().unwrap(), None);
+        for start in 0..20 {
+            let progress = Progress {
+                record: Record::new(NodeId::new(7), start),
+                welcome: None,
+            };
+            file.store(&progress).await.unwrap();
+            assert_eq!(file_on(&disk.image(start)).load().unwrap(), Some(progress));
+        }
+        file.remove().unwrap();
+        assert_eq!(file_on(&disk.image(0)).load().unwrap(), None);
+    }
+}
