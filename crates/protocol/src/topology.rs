@@ -48,7 +48,7 @@ pub use encode::Unreadable;
 #[cfg(feature = "testing")]
 pub use fixtures::settled;
 pub use model::{
-    Namespace, Node, NodeState, Partition, REPLICAS_MAX, Replica, RetiredIncarnation,
+    Namespace, Node, NodeState, Partition, REPLICAS_MAX, Register, Replica, RetiredIncarnation,
     RetirementStage, Settings, Stage, Transition, majority,
 };
 pub use plan::{Load, Move, MoveReason, Plan};

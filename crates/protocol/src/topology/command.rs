@@ -319,6 +319,15 @@ pub enum Command {
         /// The new settings.
         after: Settings,
     },
+    /// Sets a register, as a compare-and-swap.
+    SetRegister {
+        /// The register.
+        name: String,
+        /// The expected current revision, or 0 for a new register.
+        revision: u64,
+        /// The new value.
+        value: Box<[u8]>,
+    },
 }
 
 /// The result of a successful command.
@@ -501,6 +510,8 @@ pub enum Refused {
     SettingsChanged,
     /// The settings are out of range or inconsistent.
     InvalidSettings,
+    /// The register was modified since it was read.
+    RegisterChanged,
 }
 
 impl fmt::Display for Refused {
@@ -607,6 +618,7 @@ impl fmt::Display for Refused {
             }
             Self::DefaultNamespace => f.write_str("the default namespace cannot be dropped"),
             Self::NamespacesExhausted => f.write_str("all namespace ids are used up"),
+            Self::RegisterChanged => f.write_str("the value was modified concurrently"),
             Self::SettingsChanged => {
                 f.write_str("the settings were modified concurrently; read them again and retry")
             }

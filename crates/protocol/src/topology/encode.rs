@@ -7,6 +7,9 @@
 //!           epoch | layout | first incarnation | next incarnation varint | settings |
 //!           nodes | partitions | namespaces | next namespace? | outcomes | forgotten
 //! ```
+//! Format 2 adds registers: the command that sets one, and a list of them at the end of a snapshot.
+//! Everything else is still written in format 1, which earlier releases read.
+//!
 //! Fields are encoded in the order of the macro invocations below. A list is prefixed with its
 //! count (u32), an optional value with a byte 0 or 1, and text or opaque bytes with their length
 //! (u32). Ids use the encoding of the `wire` crate. The tag of a variant is never reused.
@@ -29,12 +32,13 @@ use super::command::{
 use super::dedup::DedupTable;
 use super::injected_bugs::Planted;
 use super::model::{
-    Namespace, Node, NodeState, Partition, Replica, RetiredIncarnation, RetirementStage, Settings,
-    Stage, Transition,
+    Namespace, Node, NodeState, Partition, Register, Replica, RetiredIncarnation, RetirementStage,
+    Settings, Stage, Transition,
 };
 use super::state::Topology;
 
 const FORMAT: u8 = 1;
+const FORMAT_WITH_REGISTERS: u8 = 2;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +56,7 @@ impl fmt::Display for Unreadable {
             Self::Format(found) => {
                 write!(
                     f,
-                    "the cluster metadata has format {found}, but this version reads format {FORMAT}"
+                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_REGISTERS}"
                 )
             }
             Self::Malformed => f.write_str("the cluster metadata is corrupt"),
@@ -67,7 +71,7 @@ impl Request {
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut to = Writer::new();
-        to.u8(FORMAT);
+        to.u8(self.command.format());
         self.id.write(&mut to);
         self.command.write(&mut to);
         to.into_vec()
@@ -78,9 +82,20 @@ impl Request {
     /// # Errors
     /// [`Unreadable`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Unreadable> {
-        let (id, command) =
-            <(CommandId, Command)>::decode(checked(bytes)?).map_err(|_| Unreadable::Malformed)?;
-        Ok(Self { id, command })
+        let (format, rest) = checked(bytes)?;
+        match <(CommandId, Command)>::decode(rest) {
+            Ok((id, command)) if command.format() == format => Ok(Self { id, command }),
+            _ => Err(Unreadable::Malformed),
+        }
+    }
+}
+
+impl Command {
+    fn format(&self) -> u8 {
+        match self {
+            Self::SetRegister { .. } => FORMAT_WITH_REGISTERS,
+            _ => FORMAT,
+        }
     }
 }
 
@@ -89,7 +104,11 @@ impl Topology {
     #[must_use]
     pub fn to_snapshot(&self) -> Vec<u8> {
         let mut to = Writer::new();
-        to.u8(FORMAT);
+        let has_registers = !self.registers.is_empty();
+        to.u8(match has_registers {
+            true => FORMAT_WITH_REGISTERS,
+            false => FORMAT,
+        });
         self.cluster.write(&mut to);
         to.u32(self.ring.partitions().get());
         to.varint(self.ring.seed());
@@ -117,6 +136,9 @@ impl Topology {
             proposer.write(&mut to);
             number.write(&mut to);
         }
+        if has_registers {
+            write_values(&self.registers, &mut to);
+        }
         to.into_vec()
     }
 
@@ -125,14 +147,15 @@ impl Topology {
     /// # Errors
     /// [`Unreadable`].
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, Unreadable> {
-        let mut from = Reader(checked(bytes)?);
-        let topology = Self::read(&mut from).filter(|_| from.is_empty());
+        let (format, rest) = checked(bytes)?;
+        let mut from = Reader(rest);
+        let topology = Self::read(&mut from, format).filter(|_| from.is_empty());
         let topology = topology.ok_or(Unreadable::Malformed)?;
         topology.check().map_err(|_| Unreadable::Malformed)?;
         Ok(topology)
     }
 
-    fn read(from: &mut Reader<'_>) -> Option<Self> {
+    fn read(from: &mut Reader<'_>, format: u8) -> Option<Self> {
         let cluster = Encoded::read(from)?;
         let partition_count = PartitionCount::new(from.u32()?)?;
         let ring = Ring::new(partition_count, from.varint()?);
@@ -157,15 +180,20 @@ impl Topology {
                     .into_values()
                     .collect(),
             },
+            registers: match format {
+                FORMAT => BTreeMap::new(),
+                _ => read_by_id(from, |register: &Register| register.name.clone())
+                    .filter(|registers| !registers.is_empty())?,
+            },
             planted: Planted::default(),
         })
     }
 }
 
-/// Checks the format byte and returns the bytes after it.
-fn checked(bytes: &[u8]) -> Result<&[u8], Unreadable> {
+/// Checks the format byte, and returns it with the bytes after it.
+fn checked(bytes: &[u8]) -> Result<(u8, &[u8]), Unreadable> {
     match bytes.split_first() {
-        Some((&FORMAT, rest)) => Ok(rest),
+        Some((&format @ (FORMAT | FORMAT_WITH_REGISTERS), rest)) => Ok((format, rest)),
         Some((&other, _)) => Err(Unreadable::Format(other)),
         None => Err(Unreadable::Malformed),
     }
@@ -177,7 +205,7 @@ fn write_values<K, V: Encoded>(values: &BTreeMap<K, V>, to: &mut Writer) {
 }
 
 /// Reads a list whose ids must be strictly ascending.
-fn read_by_id<K: Ord + Copy, V: Encoded>(
+fn read_by_id<K: Ord, V: Encoded>(
     from: &mut Reader<'_>,
     id: impl Fn(&V) -> K,
 ) -> Option<BTreeMap<K, V>> {
@@ -236,6 +264,7 @@ encoded_variants!(Command {
     29 => SetSettings { before, after },
     30 => Left { node, clear },
     31 => Cancel { from },
+    40 => SetRegister { name, revision, value },
 });
 
 encoded_variants!(Refused {
@@ -274,6 +303,13 @@ encoded_variants!(Refused {
     33 => NamespacesExhausted {},
     34 => SettingsChanged {},
     35 => InvalidSettings {},
+    40 => RegisterChanged {},
+});
+
+encoded_fields!(Register {
+    name,
+    revision,
+    value
 });
 
 encoded_variants!(NodeState {
@@ -419,7 +455,7 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        assert_eq!(Request::from_bytes(&[2, 0]), Err(Unreadable::Format(2)));
+        assert_eq!(Request::from_bytes(&[3, 0]), Err(Unreadable::Format(3)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
             Topology::from_snapshot(&[9]).err(),

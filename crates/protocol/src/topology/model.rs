@@ -1,5 +1,5 @@
 //! The data types of the topology: nodes, partitions, replicas, moves, retired incarnations,
-//! namespaces and settings.
+//! namespaces, registers and settings.
 //!
 //! These are plain data. Only [`Topology`](super::Topology) modifies them.
 
@@ -235,6 +235,17 @@ pub struct Namespace {
     pub policy: Box<[u8]>,
     /// Increases with each update, to detect concurrent modifications.
     pub revision: u64,
+}
+
+/// A small named value that is opaque to the topology.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Register {
+    /// The unique name.
+    pub name: String,
+    /// The number of times that the register has been set.
+    pub revision: u64,
+    /// The value.
+    pub value: Box<[u8]>,
 }
 
 /// Cluster-wide settings that can be changed at run time.

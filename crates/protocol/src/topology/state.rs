@@ -4,6 +4,7 @@
 //! Each command is fully validated before any change, so a rejected command has no effect.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use ringwood_types::{ClusterId, Epoch, Incarnation, NamespaceId, NodeId, PartitionId, Ring};
@@ -11,7 +12,7 @@ use ringwood_types::{ClusterId, Epoch, Incarnation, NamespaceId, NodeId, Partiti
 use super::command::{Applied, Attestation, Command, NewNode, Outcome, Refused, Request};
 use super::dedup::DedupTable;
 use super::injected_bugs::{Plant, Planted};
-use super::model::{Namespace, Node, NodeState, Partition, Replica, Settings, majority};
+use super::model::{Namespace, Node, NodeState, Partition, Register, Replica, Settings, majority};
 
 mod check;
 mod force_new_cluster;
@@ -20,6 +21,7 @@ mod incarnation_gc;
 mod moves;
 mod namespaces;
 mod nodes;
+mod registers;
 mod restarts;
 
 pub use check::Violation;
@@ -63,6 +65,7 @@ pub struct Topology {
     pub(super) namespaces: BTreeMap<NamespaceId, Namespace>,
     /// `None` once all ids are used up.
     pub(super) next_namespace: Option<NamespaceId>,
+    pub(super) registers: BTreeMap<String, Register>,
     pub(super) dedup: DedupTable,
     pub(super) planted: Planted,
 }
@@ -118,6 +121,7 @@ impl Topology {
                 .collect(),
             namespaces: namespaces.map(|one| (one.id, one)).collect(),
             next_namespace: Some(origin.next_namespace),
+            registers: BTreeMap::new(),
             dedup: DedupTable::default(),
             planted: Planted::default(),
         };
@@ -251,6 +255,11 @@ impl Topology {
                 policy,
             } => self.update_namespace(*id, *revision, policy),
             Command::DropNamespace { id } => self.drop_namespace(*id),
+            Command::SetRegister {
+                name,
+                revision,
+                value,
+            } => self.set_register(name, *revision, value),
         }
     }
 
