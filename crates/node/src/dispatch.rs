@@ -12,6 +12,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::ReadTier;
+use ringwood_protocol::quorum::Level;
+use ringwood_types::PartitionId;
 
 use crate::error::NodeError;
 use crate::eventual::coordinator::{PreparedBatch, PreparedKeyOp, PreparedScan, sole_replica};
@@ -19,8 +21,8 @@ use crate::eventual::prepare::{self, Prepared};
 use crate::local::{self, PendingWrite, Progress};
 use crate::namespace::Namespace;
 use crate::node::{Node, NodeInner};
-use crate::request::{BatchItem, Consistency, ExecutionContext, Reply, Request};
-use crate::validate::Validator;
+use crate::request::{BatchItem, Consistency, ExecutionContext, Reply, Request, Scan};
+use crate::validate::{ValidatedScan, Validator};
 
 impl Node {
     /// Starts a request. Never waits for the disk or the network.
@@ -81,6 +83,36 @@ impl Node {
                 Execution::prepared(self, prepare::get(self, namespace, key, consistency))
             }
         }
+    }
+
+    /// Starts a scan of the keys that a namespace has in one partition. The reply is
+    /// [`Reply::Page`]. Backups use this, so it is exempt from the namespace's rate limit.
+    ///
+    /// # Errors
+    /// Fails if the namespace has been dropped, the scan is invalid, or the node has no view.
+    ///
+    /// # Panics
+    /// The coordinator panics if the ring has no such partition.
+    pub fn scan_partition(
+        &self,
+        level: Level,
+        namespace: &Arc<Namespace>,
+        partition: PartitionId,
+        scan: Scan,
+    ) -> Result<Execution, NodeError> {
+        let validated = ValidatedScan::new(&self.shared, namespace, &scan)?;
+        if !self.placement().is_known() {
+            return Err(NodeError::NoView);
+        }
+        let namespace = Arc::clone(namespace);
+        let scan = PreparedScan::new(
+            self.clone(),
+            namespace,
+            (scan, validated),
+            level,
+            self.now(),
+        );
+        Ok(Execution::ReplicatedScan(Box::new(scan.only(partition))))
     }
 
     /// Validates writes to multi-value keys without applying them.

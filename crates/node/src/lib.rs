@@ -106,6 +106,7 @@ pub use node::slow_peers::OpClass;
 pub use node::statistics::NodeStatistics;
 pub use offline::force_new_cluster::OfflineMember;
 pub use offline::reset_clock::{expiry_filters, reset_clock};
+pub use offline::stopped_cluster::{Copies, StoppedCluster, StoppedClusterError};
 pub use offline::user_key::{UserKey, UserKeys};
 pub use replica_acks::ReplicaAcks;
 pub use request::limits::KEY_LEN_MAX;

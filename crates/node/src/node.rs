@@ -9,6 +9,7 @@ pub(crate) mod maintenance;
 pub(crate) mod namespace_admin;
 mod open;
 pub(crate) mod placement;
+mod registers;
 pub(crate) mod slow_peers;
 pub(crate) mod statistics;
 

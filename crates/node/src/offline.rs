@@ -1,6 +1,7 @@
 //! Tools that work on the data directory of a stopped node: forcing a new cluster, marking a copy
-//! as up to date, resetting the clock, and decoding stored keys.
+//! as up to date, resetting the clock, decoding stored keys, and reading a whole cluster.
 
 pub(crate) mod force_new_cluster;
 pub(crate) mod reset_clock;
+pub(crate) mod stopped_cluster;
 pub(crate) mod user_key;

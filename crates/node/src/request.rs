@@ -6,6 +6,7 @@
 
 pub(crate) mod context_token;
 pub(crate) mod limits;
+mod page_entry;
 pub(crate) mod siblings;
 
 use std::sync::Arc;
@@ -20,6 +21,8 @@ use crate::error::NodeError;
 use crate::namespace::Namespace;
 use crate::replica_acks::ReplicaAcks;
 use crate::storage::{Entry, Written};
+
+pub use page_entry::PageEntry;
 
 /// A client request, executed by [`Node::execute`](crate::Node::execute).
 #[derive(Clone, Debug)]
@@ -211,6 +214,8 @@ pub enum Ttl {
     /// The value expires after this many seconds, from 1 to
     /// [`TTL_SECONDS_MAX`](crate::TTL_SECONDS_MAX).
     Seconds(i64),
+    /// The value expires at this time. A restore uses it to keep the original expiry time.
+    Until(UnixMillis),
 }
 
 /// One item of a [`Request::Batch`].
@@ -364,15 +369,4 @@ pub struct NamespacePage {
     pub namespaces: Vec<Arc<Namespace>>,
     /// The cursor for the next page, or `None` on the last page.
     pub cursor: Option<String>,
-}
-
-/// One key of a [`Page`].
-#[derive(Clone, Debug)]
-pub struct PageEntry {
-    /// The key.
-    pub key: Bytes,
-    /// The value, or `None` in a keys-only scan.
-    pub entry: Option<Entry>,
-    /// Any further concurrent values, as in [`KeyReply::Siblings`].
-    pub siblings: Vec<Entry>,
 }

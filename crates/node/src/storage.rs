@@ -41,7 +41,7 @@ mod versioning;
 pub(crate) use clock_skew::PeerClockOffset;
 pub use entry::Entry;
 pub(crate) use expiry::{IncrementIdRetention, ReplicatedPartitions};
-pub(crate) use export::PartitionStatus;
+pub(crate) use export::{PartitionStatus, partition_range};
 pub(crate) use import::{ImportedKey, PageImporter};
 pub(crate) use partition_store::{Change, PartitionStore, Write, Written};
 pub use purge::{PurgeProgress, StableClocks};

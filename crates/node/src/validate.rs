@@ -210,6 +210,7 @@ fn expiry_time(
 ) -> Result<Option<UnixMillis>, NodeError> {
     let seconds = match ttl {
         Ttl::Never => None,
+        Ttl::Until(time) => return Ok(Some(time)),
         Ttl::Default => policy.default_ttl,
         Ttl::Seconds(seconds @ 1..=TTL_SECONDS_MAX) => Some(seconds.unsigned_abs()),
         Ttl::Seconds(seconds) => {

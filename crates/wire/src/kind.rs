@@ -77,6 +77,8 @@ kinds! {
     51 Report, Background, since 2: "A node's problems, inbound streams and quota usage.";
     52 BootstrapPoll => BootstrapStatus, Requests, since 2: "The bootstrap status of a node without a cluster, sent only to another such node.";
     53 BootstrapStatus, Requests, since 2: "The bootstrap status of the polled node.";
+    54 BackupRequest => BackupReport, Background, since 3: "A check of a backup target, or the assignment of a partition in a backup job.";
+    55 BackupReport, Background, since 3: "The progress or the result of that check or partition.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -320,6 +322,8 @@ mod tests {
         51 Report Background 2
         52 BootstrapPoll Requests 2
         53 BootstrapStatus Requests 2
+        54 BackupRequest Background 3
+        55 BackupReport Background 3
     ";
 
     #[test]

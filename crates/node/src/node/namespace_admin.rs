@@ -69,6 +69,23 @@ impl NamespaceAdmin<'_> {
         Ok(NamespacePage { namespaces, cursor })
     }
 
+    /// Returns all namespaces in name order.
+    #[must_use]
+    pub fn all(self) -> Vec<Arc<Namespace>> {
+        self.shared.catalog.list()
+    }
+
+    /// Checks that a namespace could be created, if none had this name.
+    ///
+    /// # Errors
+    /// [`NodeError::InvalidNamespaceName`] or [`NodeError::UnsupportedPolicy`].
+    pub fn check(self, name: &str, policy: &Policy) -> Result<(), NodeError> {
+        match self.shared.catalog.check_new(name, policy, usize::MAX) {
+            Err(NodeError::NamespaceExists { .. }) => Ok(()),
+            checked => checked,
+        }
+    }
+
     /// Creates a namespace.
     ///
     /// # Errors

@@ -155,7 +155,7 @@ impl PartitionStore {
 }
 
 /// Returns the start and the exclusive end of a partition's engine keys in one namespace.
-pub(super) fn partition_range(
+pub(crate) fn partition_range(
     namespace: NamespaceId,
     partition: PartitionId,
 ) -> ([u8; PREFIX_LEN], [u8; PREFIX_LEN]) {

@@ -33,7 +33,7 @@ impl Validator<'_> {
         if conflicts.has_sets() {
             check_element(namespace, &put.key)?;
         }
-        if matches!(put.ttl, Ttl::Seconds(_)) && conflicts == ConflictPolicy::GSet {
+        if matches!(put.ttl, Ttl::Seconds(_) | Ttl::Until(_)) && conflicts == ConflictPolicy::GSet {
             let reason = "stores grow-only sets, whose elements cannot expire; omit the TTL";
             return Err(wrong_type(namespace, reason));
         }
@@ -154,7 +154,7 @@ pub(crate) fn not_a_counter(namespace: &Namespace) -> NodeError {
 /// Returns the total that a put assigns to a counter.
 fn counter_total(namespace: &Namespace, put: &Put) -> Result<i64, NodeError> {
     reject_context(namespace, put.context.as_deref())?;
-    if matches!(put.ttl, Ttl::Seconds(_)) {
+    if matches!(put.ttl, Ttl::Seconds(_) | Ttl::Until(_)) {
         let reason = "stores counters, which cannot expire; omit the TTL";
         return Err(wrong_type(namespace, reason));
     }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_lsm::Slice;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Level, ReplicaTargets};
 use ringwood_types::{CausalHistory, ContextToken, Object, PartitionId};
@@ -20,9 +19,8 @@ use crate::eventual::replica::{PeerReply, ReplicaRecord};
 use crate::namespace::Namespace;
 use crate::node::Node;
 use crate::request::context_token;
-use crate::request::siblings::{context_of_set, entries};
+use crate::request::siblings::context_of_set;
 use crate::request::{Page, PageEntry, Reply, Scan};
-use crate::storage::Entry;
 use crate::validate::ValidatedScan;
 
 /// A validated scan for the replicas of its partitions. Nothing has been sent yet.
@@ -35,6 +33,8 @@ pub struct PreparedScan {
     validated: ValidatedScan,
     level: Level,
     now: UnixMillis,
+    /// Restricts the scan to one partition. Such a page has no causal context.
+    only: Option<PartitionId>,
 }
 
 impl PreparedScan {
@@ -52,7 +52,14 @@ impl PreparedScan {
             validated,
             level,
             now,
+            only: None,
         }
+    }
+
+    /// Restricts the scan to one partition.
+    pub(crate) fn only(self, partition: PartitionId) -> Self {
+        let only = Some(partition);
+        Self { only, ..self }
     }
 
     pub(crate) fn node(&self) -> &Node {
@@ -76,7 +83,10 @@ impl PreparedScan {
             len_max,
         } = validated;
         let store = &node.shared.store;
-        let mut partitions = bounds.partitions(store, &namespace);
+        let mut partitions = match self.only {
+            Some(partition) => vec![partition],
+            None => bounds.partitions(store, &namespace),
+        };
         partitions.sort_unstable();
         let targets = |partition| {
             let targets = node.placement().targets(partition);
@@ -101,6 +111,7 @@ impl PreparedScan {
         };
         let scan = QuorumScan::new(page, partitions.into_iter().map(targets), now);
         ScanCoordinator {
+            has_context: self.only.is_none() && namespace.policy().conflicts.has_sets(),
             node,
             namespace,
             range,
@@ -117,6 +128,8 @@ pub struct ScanCoordinator {
     /// Hash of the scan's bounds and direction.
     range: u64,
     scan: QuorumScan,
+    /// Whether the page gets a causal context for removing set elements.
+    has_context: bool,
 }
 
 impl ScanCoordinator {
@@ -144,10 +157,7 @@ impl ScanCoordinator {
 
     /// Returns the causal context of the page, if the namespace stores sets.
     fn context(&self, keys: &[(Bytes, ReplicaRecord)]) -> Result<Option<ContextToken>, NodeError> {
-        let Some((first, _)) = keys
-            .first()
-            .filter(|_| self.namespace.policy().conflicts.has_sets())
-        else {
+        let Some((first, _)) = keys.first().filter(|_| self.has_context) else {
             return Ok(None);
         };
         let partition = self.scan.page().partition(first);
@@ -194,28 +204,15 @@ impl ScanCoordinator {
                 siblings,
             });
         }
-        let partition = page.partition(&key);
-        if Object::is_stored(&found.record) {
-            let object = Object::decode(&found.record, None)
-                .map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
-            let secret = &self.node.identity().secret;
-            let location = (&*self.namespace, partition);
-            let (_, entries) = entries(secret, location, &key, &object, page.now);
-            let mut entries = entries.into_iter();
-            return Ok(PageEntry {
-                key,
-                entry: entries.next(),
-                siblings: entries.collect(),
-            });
-        }
-        let record = Slice::from_owner(found.record.clone());
-        let entry = Entry::decode((page.namespace, partition), record, found.deadline)
-            .map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
-        Ok(PageEntry {
+        let location = (&*self.namespace, page.partition(&key));
+        let stored = (found.record.clone(), found.deadline);
+        PageEntry::decode(
+            &self.node.identity().secret,
+            location,
             key,
-            entry,
-            siblings,
-        })
+            stored,
+            page.now,
+        )
     }
 
     fn error(&self, gap: CoverageGap) -> NodeError {
