@@ -25,10 +25,21 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "ringwood-types",
         ],
     ),
+    (
+        "ringwood-backup",
+        &[
+            "ringwood-node",
+            "ringwood-protocol",
+            "ringwood-wire",
+            "ringwood-env",
+            "ringwood-types",
+        ],
+    ),
     ("ringwood-api", &[]),
     (
         "ringwood-service",
         &[
+            "ringwood-backup",
             "ringwood-api",
             "ringwood-node",
             "ringwood-protocol",
@@ -65,6 +76,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "ringwood-sim",
         &[
+            "ringwood-backup",
             "ringwood-node",
             "ringwood-protocol",
             "ringwood-wire",

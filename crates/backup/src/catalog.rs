@@ -1,0 +1,268 @@
+//! The list of backups in a target: beginning a backup, committing it, and finding it again.
+//!
+//! The target itself is the only record of its backups, so any cluster can list and restore them.
+//! Several clusters may share a target without a lock. `prune` explains why that is safe.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ringwood_env::UnixMillis;
+use ringwood_node::Namespace;
+use ringwood_types::Ring;
+
+use crate::document;
+use crate::error::{Error, Result};
+use crate::id::{BackupId, ClusterTag};
+use crate::layout;
+use crate::manifest::{Manifest, NamespaceEntry, PartIndex, Plan};
+use crate::store::{self, Store};
+
+/// One backup in a target.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    /// The id.
+    pub id: BackupId,
+    /// The state, with the documents that could be read.
+    pub state: State,
+}
+
+/// The state of a backup.
+#[derive(Clone, Debug)]
+pub enum State {
+    /// The backup can be restored.
+    Complete(Plan, Manifest),
+    /// The backup is running or was interrupted.
+    Incomplete(Plan),
+    /// The plan or the manifest is corrupt or has a newer format.
+    Unreadable(Error),
+}
+
+impl Entry {
+    /// Returns the plan, unless the backup is unreadable.
+    #[must_use]
+    pub fn plan(&self) -> Option<&Plan> {
+        match &self.state {
+            State::Complete(plan, _) | State::Incomplete(plan) => Some(plan),
+            State::Unreadable(_) => None,
+        }
+    }
+
+    fn into_complete(self) -> Result<(Plan, Manifest)> {
+        match self.state {
+            State::Complete(plan, manifest) => Ok((plan, manifest)),
+            State::Incomplete(_) => Err(Error::Incomplete(self.id)),
+            State::Unreadable(error) => Err(error),
+        }
+    }
+}
+
+/// Returns all backups, oldest first.
+///
+/// # Errors
+/// Fails if the store fails. A damaged backup is listed as [`State::Unreadable`].
+pub async fn list(store: &impl Store) -> Result<Vec<Entry>> {
+    read_entries(store, &store::list(store, layout::CATALOG).await?).await
+}
+
+/// Reads the backups whose plans are among `names`. A backup that has been removed since the
+/// listing is left out.
+pub(crate) async fn read_entries(store: &impl Store, names: &[String]) -> Result<Vec<Entry>> {
+    let id_of_plan = |name: &String| layout::owner(name).filter(|id| layout::plan(id) == *name);
+    let reads = names.iter().filter_map(id_of_plan);
+    let reads: Vec<_> = reads.map(|id| read_entry(store, id)).collect();
+    let mut entries = Vec::from_iter(store::run_all(reads).await?.into_iter().flatten());
+    // Ids order backups by the second. The plan has the exact time.
+    entries.sort_by_key(|entry| {
+        (
+            entry.id.second().to_owned(),
+            entry.plan().map(|plan| plan.started_at),
+        )
+    });
+    Ok(entries)
+}
+
+async fn read_entry(store: &impl Store, id: BackupId) -> Result<Option<Entry>> {
+    let state = match read_plan(store, &id).await {
+        Ok(plan) => match document::read(store, &layout::manifest(&id)).await {
+            Ok(manifest) => Ok(State::Complete(plan, manifest)),
+            Err(Error::Missing { .. }) => Ok(State::Incomplete(plan)),
+            Err(error) => Err(error),
+        },
+        Err(Error::UnknownBackup(_)) => return Ok(None),
+        Err(error) => Err(error),
+    };
+    let state = match state {
+        Err(error) if error.is_damage() => State::Unreadable(error),
+        state => state?,
+    };
+    Ok(Some(Entry { id, state }))
+}
+
+/// Reads the plan of a backup.
+///
+/// # Errors
+/// [`Error::UnknownBackup`] if the plan does not exist, or the errors of a read.
+pub async fn read_plan(store: &impl Store, id: &BackupId) -> Result<Plan> {
+    match document::read(store, &layout::plan(id)).await {
+        Err(Error::Missing { .. }) => Err(Error::UnknownBackup(id.clone())),
+        plan => plan,
+    }
+}
+
+/// Returns a complete backup: the one with this id, or else the latest.
+///
+/// # Errors
+/// Fails if there is no such backup. It also fails if the latest backup is unreadable, because
+/// restoring an older one must be the operator's decision.
+pub async fn find(store: &impl Store, id: Option<&BackupId>) -> Result<(Plan, Manifest)> {
+    let entry = match id {
+        Some(id) => {
+            let entry = read_entry(store, id.clone()).await?;
+            entry.ok_or_else(|| Error::UnknownBackup(id.clone()))?
+        }
+        None => {
+            let is_finished = |entry: &Entry| !matches!(entry.state, State::Incomplete(_));
+            let latest = list(store).await?.into_iter().rfind(is_finished);
+            latest.ok_or(Error::NoBackups)?
+        }
+    };
+    entry.into_complete()
+}
+
+/// Begins a backup of the cluster that has this ring, by writing its plan.
+///
+/// Unless `full` is set, the backup builds on the latest complete backup of the same cluster.
+///
+/// # Errors
+/// Fails if the store fails. The plan may exist; prune removes it later.
+pub async fn begin(
+    store: &impl Store,
+    id: BackupId,
+    ring: Ring,
+    now: UnixMillis,
+    full: bool,
+) -> Result<Plan> {
+    let mut plan = Plan {
+        id,
+        cluster: ClusterTag::of(ring),
+        partitions: ring.partitions().get(),
+        started_at: now,
+        base: None,
+        base_parts: Vec::new(),
+    };
+    let earlier = list(store).await?.into_iter();
+    let mut earlier = earlier.filter_map(|entry| entry.into_complete().ok());
+    if let Some((_, base)) = earlier.rfind(|(base, _)| !full && base.cluster == plan.cluster) {
+        (plan.base, plan.base_parts) = (Some(base.id), base.parts);
+    }
+    let name = layout::plan(&plan.id);
+    store::put(store, &name, document::encode(&plan)).await?;
+    // INVARIANT backup-3: if the base still exists now, any prune that removes it will see this
+    // plan. Otherwise its objects may be gone. No partition has been assigned yet, so the plan can
+    // still change.
+    if let Some(base) = &plan.base
+        && !store::exists(store, &layout::plan(base)).await?
+    {
+        (plan.base, plan.base_parts) = (None, Vec::new());
+        store::put(store, &name, document::encode(&plan)).await?;
+    }
+    Ok(plan)
+}
+
+/// Completes a backup whose partitions have all been uploaded, by writing its manifest.
+///
+/// # Errors
+/// [`Error::Missing`] if a partition has no part index, [`Error::Withdrawn`] if the backup has been
+/// removed, or the errors of the store. The call can be repeated, on any node.
+pub async fn commit(
+    store: &impl Store,
+    id: &BackupId,
+    namespaces: &[Arc<Namespace>],
+    settings: Option<serde_json::Value>,
+    now: UnixMillis,
+) -> Result<Manifest> {
+    let withdrawn = || Error::Withdrawn(id.clone());
+    let entry = read_entry(store, id.clone()).await?;
+    let plan = match entry.ok_or_else(withdrawn)?.state {
+        State::Complete(_, manifest) => return Ok(manifest),
+        State::Incomplete(plan) => plan,
+        State::Unreadable(error) => return Err(error),
+    };
+    let mut manifest = Manifest {
+        id: id.clone(),
+        finished_at: now,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        settings,
+        namespaces: namespaces.iter().map(|one| describe(one)).collect(),
+        parts: uploaded_parts(store, &plan).await?,
+        uploaded_bytes: 0,
+        stored_bytes: 0,
+    };
+    for names in manifest.parts.clone().chunks(PARTS_IN_MEMORY) {
+        let reads: Vec<_> = names
+            .iter()
+            .map(|name| PartIndex::read(store, name))
+            .collect();
+        for index in store::run_all(reads).await? {
+            add_part(&mut manifest, &index);
+        }
+    }
+    store::put(store, &layout::manifest(id), document::encode(&manifest)).await?;
+    // Without its plan the backup is not listed, and prune may have deleted its objects.
+    match store::exists(store, &layout::plan(id)).await? {
+        true => Ok(manifest),
+        false => Err(withdrawn()),
+    }
+}
+
+/// The number of part indexes that are read before they are summed up.
+pub(crate) const PARTS_IN_MEMORY: usize = 64;
+
+/// Removes a backup from the list. The next prune deletes its objects.
+///
+/// # Errors
+/// Fails if the store fails.
+pub async fn withdraw(store: &impl Store, id: &BackupId) -> Result<()> {
+    store::delete(store, &layout::plan(id)).await
+}
+
+/// Returns one part index for each partition. If a partition was uploaded twice, either is valid.
+async fn uploaded_parts(store: &impl Store, plan: &Plan) -> Result<Vec<String>> {
+    let folder = format!("{}/{}", layout::PARTS, plan.id);
+    let names = store::list(store, &folder).await?.into_iter();
+    let parts = names.filter_map(|name| Some((u32::from(layout::partition(&name)?.get()), name)));
+    let mut parts: BTreeMap<u32, String> = parts.collect();
+    let take = |partition| {
+        parts.remove(&partition).ok_or_else(|| Error::Missing {
+            object: format!("{folder}/{partition:05}-*"),
+        })
+    };
+    (0..plan.partitions).map(take).collect()
+}
+
+fn describe(namespace: &Namespace) -> NamespaceEntry {
+    NamespaceEntry {
+        id: namespace.id().get(),
+        name: namespace.name().to_owned(),
+        policy: serde_json::to_value(namespace.policy()).expect("a policy is JSON"),
+        keys: 0,
+        bytes: 0,
+    }
+}
+
+/// Adds the sizes of one partition to the manifest.
+fn add_part(manifest: &mut Manifest, index: &PartIndex) {
+    manifest.uploaded_bytes += document::encode(index).len() as u64;
+    for segment in index.segments() {
+        manifest.stored_bytes += segment.len;
+        if layout::owner(&segment.name).as_ref() == Some(&manifest.id) {
+            manifest.uploaded_bytes += segment.len;
+        }
+    }
+    for namespace in &mut manifest.namespaces {
+        if let Some(usage) = index.namespaces.get(&namespace.id) {
+            namespace.keys += usage.keys;
+            namespace.bytes += usage.bytes;
+        }
+    }
+}

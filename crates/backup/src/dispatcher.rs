@@ -1,0 +1,227 @@
+//! Assigns the partitions of one phase to nodes, and reassigns them after failures.
+//!
+//! The job's leader owns one [`Dispatcher`], a sans-I/O state machine. It sends each assigned task
+//! to its node again and again, and passes the responses back. Each request renews the task's
+//! lease. A node stops a task whose lease has lapsed, so the partition of a silent node can be
+//! assigned again after that time without two nodes writing the same keys.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringwood_protocol::Time;
+use ringwood_types::{NodeId, PartitionId};
+
+use crate::message::Report;
+use crate::progress::Progress;
+
+/// How long a node continues a task without a request from the leader.
+pub const LEASE: Duration = Duration::from_secs(5);
+
+/// The number of tasks per node. With two, one can read while the other waits for the store.
+const TASKS_PER_NODE: usize = 2;
+/// The pause before a failed partition is assigned again.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How long a node gets no task after a failure. It is longer than the pause of the partition, so
+/// that another node tries next.
+const NODE_PAUSE: Duration = Duration::from_secs(3);
+/// A phase fails if it makes no progress for this long. By then the cluster has declared a dead node
+/// permanently failed, with the default settings.
+pub const STALL_LIMIT: Duration = Duration::from_secs(15 * 60);
+
+/// The assignment of partitions in one phase of a job.
+#[derive(Debug)]
+pub struct Dispatcher {
+    progress: Progress,
+    /// The unassigned partitions, each with the time from which it may be assigned.
+    waiting: BTreeMap<PartitionId, Time>,
+    /// The assigned partitions, each with its node and the bytes that the node has reported.
+    assigned: BTreeMap<PartitionId, (NodeId, u64)>,
+    /// The most bytes that any attempt has reported for each unfinished partition.
+    furthest: BTreeMap<PartitionId, u64>,
+    paused_nodes: BTreeMap<NodeId, Time>,
+    /// The time and the finished bytes at which this dispatcher began.
+    began: (Time, u64),
+    last_progress: Time,
+    failure: Option<String>,
+}
+
+impl Dispatcher {
+    /// Continues a phase from `progress`. After a change of leader, the caller must first wait for
+    /// the previous leader's leases to lapse if the phase writes to the cluster.
+    #[must_use]
+    pub fn new(progress: Progress, now: Time) -> Self {
+        Self {
+            waiting: progress.unfinished().map(|one| (one, now)).collect(),
+            assigned: BTreeMap::new(),
+            furthest: BTreeMap::new(),
+            paused_nodes: BTreeMap::new(),
+            began: (now, progress.tally.bytes),
+            last_progress: now,
+            failure: None,
+            progress,
+        }
+    }
+
+    /// Assigns a partition to `node` if it has capacity. A partition for which `is_local` holds is
+    /// preferred.
+    pub fn assign(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        is_local: impl Fn(PartitionId) -> bool,
+    ) -> Option<PartitionId> {
+        let tasks = self.assigned.values().filter(|(one, _)| *one == node);
+        let is_paused = self.paused_nodes.get(&node).is_some_and(|&end| now < end);
+        if is_paused || tasks.count() >= TASKS_PER_NODE {
+            return None;
+        }
+        let ready = self.waiting.iter().filter(|&(_, &from)| from <= now);
+        let mut ready = ready.map(|(&partition, _)| partition).peekable();
+        let first = *ready.peek()?;
+        let partition = ready.find(|&one| is_local(one)).unwrap_or(first);
+        self.waiting.remove(&partition);
+        self.assigned.insert(partition, (node, 0));
+        Some(partition)
+    }
+
+    /// Handles the response for an assigned partition. Returns whether the task continues, in which
+    /// case the caller sends it again.
+    pub fn on_report(&mut self, now: Time, partition: PartitionId, report: Report) -> bool {
+        let Some((_, reported)) = self.assigned.get_mut(&partition) else {
+            return false;
+        };
+        match report {
+            Report::Running { bytes } => {
+                *reported = bytes;
+                // An attempt that repeats the work of a failed one is no progress.
+                let furthest = self.furthest.entry(partition).or_default();
+                if bytes > *furthest {
+                    (*furthest, self.last_progress) = (bytes, now);
+                }
+                return true;
+            }
+            Report::Done { tally } => {
+                self.assigned.remove(&partition);
+                self.furthest.remove(&partition);
+                self.progress.finish(partition, tally);
+                (self.progress.problem, self.last_progress) = (None, now);
+            }
+            Report::Failed {
+                cause,
+                is_transient: true,
+            } => self.retry(now, partition, RETRY_PAUSE, cause),
+            Report::Failed { cause, .. } => self.failure = Some(cause),
+        }
+        false
+    }
+
+    /// Handles a request that got no response. The node may still be working on the partition.
+    pub fn on_silence(&mut self, now: Time, partition: PartitionId, cause: String) {
+        // The second half is for the writes that are in flight when the lease lapses.
+        self.retry(now, partition, 2 * LEASE, cause);
+    }
+
+    fn retry(&mut self, now: Time, partition: PartitionId, pause: Duration, cause: String) {
+        if let Some((node, _)) = self.assigned.remove(&partition) {
+            self.waiting.insert(partition, now.after(pause));
+            self.paused_nodes.insert(node, now.after(NODE_PAUSE));
+            self.progress.problem = Some(cause);
+        }
+    }
+
+    /// Returns the result of the phase, or `None` while it runs.
+    #[must_use]
+    pub fn outcome(&self, now: Time) -> Option<Result<(), String>> {
+        if let Some(failure) = &self.failure {
+            return Some(Err(failure.clone()));
+        }
+        if self.waiting.is_empty() && self.assigned.is_empty() {
+            return Some(Ok(()));
+        }
+        (now.since(self.last_progress) > STALL_LIMIT).then(|| {
+            let minutes = STALL_LIMIT.as_secs() / 60;
+            let cause = self.progress.problem.as_deref();
+            let cause = cause.unwrap_or("no node completed its work");
+            Err(format!("no progress for {minutes} minutes: {cause}"))
+        })
+    }
+
+    /// Returns the progress to store in the ledger.
+    #[must_use]
+    pub fn progress(&self, now: Time) -> Progress {
+        let mut progress = self.progress.clone();
+        progress.bytes_in_flight = self.assigned.values().map(|(_, bytes)| bytes).sum();
+        let (began_at, bytes_before) = self.began;
+        let bytes = progress.tally.bytes - bytes_before + progress.bytes_in_flight;
+        let rate = u128::from(bytes) * 1000 / now.since(began_at).as_millis().max(1);
+        progress.bytes_per_second = u64::try_from(rate).unwrap_or(u64::MAX);
+        progress
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::progress::Tally;
+
+    const A: NodeId = NodeId::new(1);
+    const B: NodeId = NodeId::new(2);
+
+    fn at(seconds: u64) -> Time {
+        Time::ZERO.after(Duration::from_secs(seconds))
+    }
+
+    fn done(bytes: u64) -> Report {
+        let tally = Tally {
+            bytes,
+            ..Tally::default()
+        };
+        Report::Done { tally }
+    }
+
+    #[test]
+    fn nodes_get_their_own_partitions_first_and_a_new_leader_continues() {
+        let mut first = Dispatcher::new(Progress::new(40), at(0));
+        let local = first.assign(at(0), A, |one| one.get() == 35).unwrap();
+        assert_eq!(local.get(), 35);
+        assert_eq!(first.assign(at(0), A, |_| false).unwrap().get(), 0);
+        assert_eq!(first.assign(at(0), A, |_| true), None, "the node is busy");
+        first.on_report(at(2), local, done(100));
+        let progress = first.progress(at(2));
+        assert_eq!(progress.seconds_left(), Some(78));
+
+        let mut second = Dispatcher::new(progress, at(5));
+        while let Some(partition) = second.assign(at(5), B, |_| true) {
+            assert_ne!(partition, local);
+            second.on_report(at(5), partition, done(100));
+        }
+        assert_eq!(second.outcome(at(5)), Some(Ok(())));
+        assert_eq!(second.progress(at(6)).tally.bytes, 4000);
+    }
+
+    #[test]
+    fn partition_of_a_silent_node_waits_for_the_lease() {
+        let mut dispatcher = Dispatcher::new(Progress::new(1), at(0));
+        let partition = dispatcher.assign(at(0), A, |_| true).unwrap();
+        dispatcher.on_silence(at(1), partition, "timed out".into());
+        assert_eq!(dispatcher.assign(at(1).after(LEASE), B, |_| true), None);
+        assert_eq!(dispatcher.assign(at(11), B, |_| true), Some(partition));
+    }
+
+    #[test]
+    fn attempts_that_keep_failing_end_the_phase_with_their_cause() {
+        let mut dispatcher = Dispatcher::new(Progress::new(1), at(0));
+        let mut seconds = (0..2000).step_by(10);
+        let outcome = seconds.find_map(|second| {
+            let partition = dispatcher.assign(at(second), A, |_| true).unwrap();
+            dispatcher.on_report(at(second), partition, Report::Running { bytes: 9 });
+            let failed = Report::Failed {
+                cause: "503".into(),
+                is_transient: true,
+            };
+            dispatcher.on_report(at(second), partition, failed);
+            dispatcher.outcome(at(second))
+        });
+        assert_eq!(outcome, Some(Err("no progress for 15 minutes: 503".into())));
+    }
+}

@@ -1,0 +1,123 @@
+//! The errors of backup jobs. Each names the object, backup or key that caused it.
+
+use crate::id::BackupId;
+
+/// The result of a step of a backup job.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// The reason why a step of a backup job failed. Complete backups are unchanged.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The object store failed or refused a request.
+    #[error("cannot {action} {object}: {cause}")]
+    Store {
+        /// The operation, such as `read`.
+        action: &'static str,
+        /// The name of the object, or the prefix of a listing.
+        object: String,
+        /// The store's explanation.
+        cause: String,
+        /// Whether the same request may succeed later.
+        is_transient: bool,
+    },
+
+    /// An object that a backup refers to does not exist.
+    #[error("the object {object} is missing")]
+    Missing {
+        /// The name of the object.
+        object: String,
+    },
+
+    /// An object differs from the bytes that were written.
+    #[error("the object {object} is corrupt: {why}")]
+    Corrupt {
+        /// The name of the object.
+        object: String,
+        /// The check that failed.
+        why: String,
+    },
+
+    /// A newer version of Ringwood wrote the object.
+    #[error(
+        "{object} has backup format {found}, and this version reads format {supported}; upgrade Ringwood",
+        supported = crate::document::FORMAT
+    )]
+    NewerFormat {
+        /// The name of the object.
+        object: String,
+        /// The format of the object.
+        found: u32,
+    },
+
+    /// The target holds no complete backup.
+    #[error("the target holds no complete backup")]
+    NoBackups,
+
+    /// The target holds no backup with this id.
+    #[error("the target holds no backup {0}")]
+    UnknownBackup(BackupId),
+
+    /// The backup is running or was interrupted.
+    #[error("backup {0} is not complete")]
+    Incomplete(BackupId),
+
+    /// The backup was cancelled or pruned before it was committed.
+    #[error("backup {0} was removed from the target before it was complete")]
+    Withdrawn(BackupId),
+
+    /// Prune cannot tell which objects a damaged backup needs, so it deletes none.
+    #[error(
+        "no data was deleted, because the objects of backup {id} cannot be identified: {cause}. \
+         To give up that backup, prune with `--id {id}`"
+    )]
+    Unprunable {
+        /// The damaged backup.
+        id: BackupId,
+        /// The damage.
+        cause: Box<Self>,
+    },
+
+    /// A read or write of the cluster's data failed.
+    #[error("cannot {action}: {cause}")]
+    Cluster {
+        /// The operation, with its namespace and key.
+        action: String,
+        /// The error of the request.
+        cause: String,
+        /// Whether the same request may succeed later.
+        is_transient: bool,
+    },
+
+    /// The job has ended, or the partition was assigned to another node.
+    #[error("the node lost its assignment")]
+    Revoked,
+}
+
+impl Error {
+    /// Returns whether the step may succeed if it is repeated.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Store { is_transient, .. } | Self::Cluster { is_transient, .. } => *is_transient,
+            Self::Revoked => true,
+            _ => false,
+        }
+    }
+
+    /// Returns whether a stored object is missing or cannot be decoded.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            Self::Missing { .. } | Self::Corrupt { .. } | Self::NewerFormat { .. }
+        )
+    }
+
+    pub(crate) fn corrupt(object: &str, why: impl ToString) -> Self {
+        Self::Corrupt {
+            object: object.to_owned(),
+            why: why.to_string(),
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! Bugs that tests inject on purpose, to check that the simulator detects them.
+//!
+//! Without the cargo feature `plant`, `is_injected` is a constant `false` and the compiler removes
+//! the buggy branches.
+
+/// A bug that can be injected into the backup logic.
+#[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // Only the feature exports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InjectedBug {
+    /// A partition is read from one replica, which may be stale.
+    OneReplicaRead,
+    /// A part index is written before its last segment, so a manifest can precede its data.
+    ManifestBeforeData,
+    /// Prune deletes the objects of a removed backup that a later backup still refers to.
+    SharedObjectPruned,
+}
+
+#[cfg(feature = "plant")]
+thread_local! {
+    static INJECTED: std::cell::Cell<Option<InjectedBug>> = const { std::cell::Cell::new(None) };
+}
+
+/// Injects a bug into all backup logic that runs on this thread. `None` removes it.
+#[cfg(feature = "plant")]
+pub fn inject(bug: Option<InjectedBug>) {
+    INJECTED.set(bug);
+}
+
+#[cfg(feature = "plant")]
+pub(crate) fn is_injected(bug: InjectedBug) -> bool {
+    INJECTED.get() == Some(bug)
+}
+
+#[cfg(not(feature = "plant"))]
+pub(crate) const fn is_injected(_bug: InjectedBug) -> bool {
+    false
+}

@@ -1,0 +1,224 @@
+//! The cluster's record of its backup jobs and its schedule.
+//!
+//! The ledger is one JSON value. The metadata group stores it and changes it only by
+//! compare-and-set, so a cluster runs one job at a time, a job survives the loss of its leader, and
+//! each period of the schedule starts one backup.
+
+mod job;
+mod schedule;
+
+use ringwood_env::UnixMillis;
+use serde::{Deserialize, Serialize};
+
+use crate::id::BackupId;
+use crate::progress::Progress;
+
+pub use job::{Ending, Job, Outcome, Phase, Restore, RestoreTarget, Work};
+pub use schedule::Schedule;
+
+/// The number of finished jobs that the ledger keeps.
+const HISTORY_LEN: usize = 10;
+
+/// The backup jobs and the schedule of one cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Ledger {
+    /// The schedule, if there is one.
+    pub schedule: Option<Schedule>,
+    running: Option<Job>,
+    /// The latest job comes first.
+    finished: Vec<Job>,
+    last_backup: Option<LastBackup>,
+    last_job: u64,
+}
+
+/// The latest backup that the cluster has completed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastBackup {
+    /// The id.
+    pub id: BackupId,
+    /// The URL of its target.
+    pub url: String,
+    /// The time of its cut.
+    pub started_at: UnixMillis,
+}
+
+impl Ledger {
+    /// Returns the running job.
+    #[must_use]
+    pub fn running(&self) -> Option<&Job> {
+        self.running.as_ref()
+    }
+
+    /// Returns the running job if it has this number and is in this phase.
+    #[must_use]
+    pub fn job_in(&self, number: u64, phase: Phase) -> Option<&Job> {
+        let job = self.running.as_ref();
+        job.filter(|job| job.number == number && job.phase == phase)
+    }
+
+    /// Like [`Ledger::job_in`], for changing the job.
+    pub fn job_in_mut(&mut self, number: u64, phase: Phase) -> Option<&mut Job> {
+        let job = self.running.as_mut();
+        job.filter(|job| job.number == number && job.phase == phase)
+    }
+
+    /// Returns the running job and the recent finished ones, latest first.
+    pub fn jobs(&self) -> impl Iterator<Item = &Job> {
+        self.running.iter().chain(&self.finished)
+    }
+
+    /// Returns the latest backup that the cluster has completed.
+    #[must_use]
+    pub fn last_backup(&self) -> Option<&LastBackup> {
+        self.last_backup.as_ref()
+    }
+
+    /// Makes `job` the running job and assigns its number.
+    ///
+    /// # Errors
+    /// Returns the job that is already running.
+    pub fn start(&mut self, mut job: Job) -> Result<&Job, &Job> {
+        let is_busy = self.running.is_some();
+        let running = self.running.get_or_insert_with(|| {
+            self.last_job += 1;
+            job.number = self.last_job;
+            job
+        });
+        if is_busy { Err(running) } else { Ok(running) }
+    }
+
+    /// Moves the running job to its next phase, or ends it after the last one.
+    pub fn advance(&mut self, now: UnixMillis) {
+        let Some(job) = &mut self.running else {
+            return;
+        };
+        if let (Phase::Commit, Some(id)) = (job.phase, job.work.backup()) {
+            self.last_backup = Some(LastBackup {
+                id: id.clone(),
+                url: job.url.clone(),
+                started_at: job.started_at,
+            });
+        }
+        if !job.advance() {
+            self.end(now, Outcome::Succeeded);
+        }
+    }
+
+    /// Ends the running job, and returns it.
+    pub fn end(&mut self, now: UnixMillis, outcome: Outcome) -> Option<&Job> {
+        let mut job = self.running.take()?;
+        let has_failed = matches!(outcome, Outcome::Failed(_));
+        if let Some(schedule) = &mut self.schedule
+            && has_failed
+            && job.is_scheduled()
+            && job.unfinished_backup().is_some()
+        {
+            schedule.retry_after_failure(now);
+        }
+        job.ending = Some(Ending { at: now, outcome });
+        self.finished.insert(0, job);
+        self.finished.truncate(HISTORY_LEN);
+        self.finished.first()
+    }
+
+    /// Returns the latest restore and its progress, if it stopped after it had begun to write the
+    /// backup's keys.
+    #[must_use]
+    pub fn interrupted_restore(&self) -> Option<(&Restore, &Progress)> {
+        let (job, restore) = self.finished.iter().find_map(|job| match &job.work {
+            Work::Restore(restore) => Some((job, restore)),
+            _ => None,
+        })?;
+        let is_interrupted = job.ending.as_ref()?.outcome != Outcome::Succeeded;
+        let progress = match job.phase >= Phase::Load {
+            true => &job.progress,
+            false => restore.resumes.as_ref()?,
+        };
+        is_interrupted.then_some((restore, progress))
+    }
+
+    /// Returns whether a scheduled backup should start now.
+    #[must_use]
+    pub fn is_backup_due(&self, now: UnixMillis) -> bool {
+        self.running.is_none()
+            && self
+                .schedule
+                .as_ref()
+                .is_some_and(|one| one.next_at() <= now)
+    }
+
+    /// Returns whether the schedule has gone for two periods without a complete backup.
+    #[must_use]
+    pub fn is_overdue(&self, now: UnixMillis) -> bool {
+        self.schedule.as_ref().is_some_and(|schedule| {
+            let last = self.last_backup.as_ref().map_or(0, |last| last.started_at);
+            now.saturating_sub(last.max(schedule.set_at)) > schedule.every.saturating_mul(2)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3_600_000;
+
+    fn scheduled() -> Ledger {
+        let url = "file:///backups".to_owned();
+        Ledger {
+            schedule: Some(Schedule::new(url, 6 * HOUR, Some(2), 1, 0)),
+            ..Ledger::default()
+        }
+    }
+
+    /// Starts the scheduled backup if it is due.
+    fn tick(ledger: &mut Ledger, now: u64) -> bool {
+        let is_due = ledger.is_backup_due(now);
+        if is_due {
+            let schedule = ledger.schedule.as_mut().unwrap();
+            let job = schedule.begin(BackupId::new(now, 0), 4, now);
+            ledger.start(job).unwrap();
+        }
+        is_due
+    }
+
+    fn complete(ledger: &mut Ledger, now: u64) {
+        while ledger.running().is_some() {
+            ledger.advance(now);
+        }
+    }
+
+    #[test]
+    fn schedule_starts_one_backup_per_period_and_skips_missed_periods() {
+        let mut ledger = scheduled();
+        let hours = (0..13).chain(40..43);
+        let started = hours.filter(|hour| {
+            let is_due = tick(&mut ledger, hour * HOUR + 5);
+            assert!(!tick(&mut ledger, hour * HOUR + 6));
+            complete(&mut ledger, hour * HOUR + 7);
+            is_due
+        });
+        assert_eq!(started.collect::<Vec<_>>(), [0, 6, 12, 40, 42]);
+    }
+
+    #[test]
+    fn failed_backup_is_retried_and_becomes_overdue() {
+        let mut ledger = scheduled();
+        tick(&mut ledger, 0);
+        ledger.end(1, Outcome::Failed("no bucket".into()));
+        assert!(!ledger.is_backup_due(2) && ledger.is_backup_due(HOUR));
+        assert!(!ledger.is_overdue(12 * HOUR) && ledger.is_overdue(13 * HOUR));
+        tick(&mut ledger, 13 * HOUR);
+        complete(&mut ledger, 13 * HOUR);
+        assert!(!ledger.is_overdue(14 * HOUR) && !ledger.is_backup_due(14 * HOUR));
+    }
+
+    #[test]
+    fn second_job_is_refused_while_one_runs() {
+        let mut ledger = scheduled();
+        tick(&mut ledger, 0);
+        let second = ledger.running().unwrap().clone();
+        assert_eq!(ledger.start(second).unwrap_err().number, 1);
+    }
+}

@@ -1,0 +1,235 @@
+//! A job and its phases.
+//!
+//! Every phase can be repeated from its last stored progress, so any leader can continue a job.
+
+use ringwood_env::UnixMillis;
+use serde::{Deserialize, Serialize};
+
+use crate::id::BackupId;
+use crate::progress::Progress;
+use crate::prune::{Pruned, Retention};
+
+/// One backup, verification, prune or restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    /// The number, which increases with each job of the cluster.
+    pub number: u64,
+    /// The URL of the target.
+    pub url: String,
+    /// The throttle of each node, in bytes of keys and values per second.
+    pub rate: u64,
+    /// The operation and its arguments.
+    pub work: Work,
+    /// When the job began.
+    pub started_at: UnixMillis,
+    /// The current phase, or the last one of a finished job.
+    pub phase: Phase,
+    /// The progress of the latest phase that works through partitions.
+    pub progress: Progress,
+    /// The result of the prune phase.
+    pub pruned: Option<Pruned>,
+    /// The end of a finished job.
+    pub ending: Option<Ending>,
+}
+
+/// The operation of a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Work {
+    /// Takes a backup whose plan has been written.
+    Backup {
+        /// The backup.
+        id: BackupId,
+        /// The number of partitions of the cluster.
+        partitions: u32,
+        /// Whether the schedule started the job.
+        is_scheduled: bool,
+        /// If set, the target is pruned to this many backups afterwards.
+        keep: Option<u32>,
+    },
+    /// Verifies a backup.
+    Verify {
+        /// The backup.
+        id: BackupId,
+        /// The number of partitions of the backup.
+        partitions: u32,
+    },
+    /// Prunes the target.
+    Prune(Retention),
+    /// Restores a backup.
+    Restore(Restore),
+}
+
+/// The arguments of a restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// The backup.
+    pub id: BackupId,
+    /// The number of partitions of the backup.
+    pub partitions: u32,
+    /// Identifies the restore, also after it is resumed as another job.
+    pub token: u64,
+    /// The namespaces to restore.
+    pub targets: Vec<RestoreTarget>,
+    /// Whether the cluster settings are restored too.
+    pub with_settings: bool,
+    /// The number of partitions of this cluster, if the default namespace must be emptied. Unlike
+    /// other namespaces, it cannot be dropped.
+    pub clears: Option<u32>,
+    /// The progress of the interrupted restore that this one continues.
+    pub resumes: Option<Progress>,
+}
+
+/// One namespace of a restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreTarget {
+    /// The id of the namespace in the backup.
+    pub source: u32,
+    /// The name in this cluster.
+    pub name: String,
+    /// The id of the existing namespace that is dropped first.
+    pub replaces: Option<u32>,
+    /// The id in this cluster, from the end of [`Phase::Prepare`].
+    pub id: Option<u32>,
+}
+
+/// A step of a job. The phases of each job run in the order of this list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Phase {
+    /// The nodes upload the partitions.
+    Upload,
+    /// The leader writes the manifest.
+    Commit,
+    /// The leader removes old backups.
+    Prune,
+    /// The nodes download and check the partitions. A restore does this before it deletes data.
+    Verify,
+    /// The leader creates the namespaces, without their quotas.
+    Prepare,
+    /// The nodes empty the default namespace.
+    Clear,
+    /// The nodes write the backup's keys.
+    Load,
+    /// The leader applies the quotas and the cluster settings.
+    Finish,
+}
+
+/// The end of a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ending {
+    /// The time.
+    pub at: UnixMillis,
+    /// The result.
+    pub outcome: Outcome,
+}
+
+/// The result of a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outcome {
+    /// All phases are complete.
+    Succeeded,
+    /// An operator cancelled the job.
+    Cancelled,
+    /// The job failed for this reason.
+    Failed(String),
+}
+
+impl Job {
+    /// Returns a job in its first phase. [`Ledger::start`](super::Ledger::start) numbers it.
+    #[must_use]
+    pub fn new(url: String, rate: u64, work: Work, now: UnixMillis) -> Self {
+        let (phase, partitions) = work.phases()[0];
+        Self {
+            number: 0,
+            url,
+            rate,
+            work,
+            started_at: now,
+            phase,
+            progress: Progress::new(partitions.unwrap_or(0)),
+            pruned: None,
+            ending: None,
+        }
+    }
+
+    /// Returns whether the schedule started the job.
+    #[must_use]
+    pub fn is_scheduled(&self) -> bool {
+        matches!(self.work, Work::Backup { is_scheduled, .. } if is_scheduled)
+    }
+
+    /// Returns the backup that the job takes, unless it has been committed.
+    #[must_use]
+    pub fn unfinished_backup(&self) -> Option<&BackupId> {
+        let is_committed =
+            self.ending.as_ref().map(|end| &end.outcome) == Some(&Outcome::Succeeded);
+        let backup = self.work.backup();
+        backup.filter(|_| self.phase <= Phase::Commit && !is_committed)
+    }
+
+    /// Enters the next phase. Returns `false` if there is none.
+    pub(super) fn advance(&mut self) -> bool {
+        let mut phases = self.work.phases().into_iter();
+        let Some((phase, partitions)) = phases.find(|(phase, _)| *phase > self.phase) else {
+            return false;
+        };
+        self.phase = phase;
+        let resumed = match &self.work {
+            Work::Restore(restore) if phase == Phase::Load => restore.resumes.clone(),
+            _ => None,
+        };
+        if let Some(progress) = resumed.or(partitions.map(Progress::new)) {
+            self.progress = progress;
+        }
+        true
+    }
+}
+
+impl Work {
+    /// Returns the backup that the job writes or reads.
+    #[must_use]
+    pub fn backup(&self) -> Option<&BackupId> {
+        match self {
+            Self::Backup { id, .. } | Self::Verify { id, .. } => Some(id),
+            Self::Restore(restore) => Some(&restore.id),
+            Self::Prune(_) => None,
+        }
+    }
+
+    /// Returns the phases in order, each with its number of partitions if the nodes share it.
+    fn phases(&self) -> Vec<(Phase, Option<u32>)> {
+        let phases = match self {
+            &Self::Backup {
+                partitions, keep, ..
+            } => vec![
+                Some((Phase::Upload, Some(partitions))),
+                Some((Phase::Commit, None)),
+                keep.map(|_| (Phase::Prune, None)),
+            ],
+            &Self::Verify { partitions, .. } => vec![Some((Phase::Verify, Some(partitions)))],
+            Self::Prune(_) => vec![Some((Phase::Prune, None))],
+            Self::Restore(restore) => {
+                let drops = restore.targets.iter().any(|one| one.replaces.is_some());
+                let deletes_data = drops || restore.clears.is_some();
+                vec![
+                    deletes_data.then_some((Phase::Verify, Some(restore.partitions))),
+                    Some((Phase::Prepare, None)),
+                    restore.clears.map(|count| (Phase::Clear, Some(count))),
+                    Some((Phase::Load, Some(restore.partitions))),
+                    Some((Phase::Finish, None)),
+                ]
+            }
+        };
+        phases.into_iter().flatten().collect()
+    }
+}
+
+impl Phase {
+    /// Returns whether the nodes of this phase write to the cluster.
+    #[must_use]
+    pub fn writes_keys(self) -> bool {
+        matches!(self, Self::Clear | Self::Load)
+    }
+}

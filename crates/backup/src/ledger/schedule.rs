@@ -1,0 +1,71 @@
+//! The schedule of regular backups.
+
+use ringwood_env::UnixMillis;
+use serde::{Deserialize, Serialize};
+
+use super::job::{Job, Work};
+use crate::id::BackupId;
+
+/// The time in milliseconds after which a failed backup is tried again within its period.
+const RETRY_AFTER: u64 = 15 * 60_000;
+
+/// A schedule that starts one backup in each period.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    /// The URL of the target.
+    pub url: String,
+    /// The length of a period, in milliseconds.
+    pub every: u64,
+    /// The number of backups to keep. `None` never prunes.
+    pub keep: Option<u32>,
+    /// The throttle of each node, in bytes per second.
+    pub rate: u64,
+    /// When the schedule was set. The first period begins then.
+    pub set_at: UnixMillis,
+    /// The start of the first period that has no backup yet.
+    due_at: UnixMillis,
+    retry_at: Option<UnixMillis>,
+}
+
+impl Schedule {
+    /// Returns a schedule whose first backup is due at once.
+    #[must_use]
+    pub fn new(url: String, every: u64, keep: Option<u32>, rate: u64, now: UnixMillis) -> Self {
+        Self {
+            url,
+            every,
+            keep,
+            rate,
+            set_at: now,
+            due_at: now,
+            retry_at: None,
+        }
+    }
+
+    /// Returns when the next backup starts, unless another job is running then.
+    #[must_use]
+    pub fn next_at(&self) -> UnixMillis {
+        self.retry_at.map_or(self.due_at, |at| at.min(self.due_at))
+    }
+
+    /// Records that the backup of the current period begins, and returns its job. Periods that have
+    /// passed without a backup are skipped.
+    pub fn begin(&mut self, id: BackupId, partitions: u32, now: UnixMillis) -> Job {
+        if let Some(late) = now.checked_sub(self.due_at) {
+            let into_period = late.checked_rem(self.every).unwrap_or(0);
+            self.due_at = (now - into_period).saturating_add(self.every);
+        }
+        self.retry_at = None;
+        let work = Work::Backup {
+            id,
+            partitions,
+            is_scheduled: true,
+            keep: self.keep,
+        };
+        Job::new(self.url.clone(), self.rate, work, now)
+    }
+
+    pub(super) fn retry_after_failure(&mut self, now: UnixMillis) {
+        self.retry_at = Some(now.saturating_add(RETRY_AFTER));
+    }
+}

@@ -1,0 +1,65 @@
+//! Backup and restore of a whole cluster: the stored format, and the logic of each job.
+//!
+//! A backup is logical. Each partition is read at a quorum and stored once, as the keys and values
+//! that clients see. A restore writes them back as new writes, so it works on a cluster of any
+//! size and never reuses a dot.
+//!
+//! This crate does no I/O and needs no async runtime. Its futures wait only for the object
+//! [`Store`] and for the cluster's [`Replicas`], which the server and the simulator each implement.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `layout`, `document`, `manifest`, `segment` | The stored format |
+//! | `layers` | Merges a partition's full and incremental layers |
+//! | [`catalog`] | Begins, commits and lists backups |
+//! | `upload`, `restore`, `verify` | The work on one partition |
+//! | `prune` | Retention, and removal of unreferenced objects |
+//! | [`ledger`] | The replicated record of the running job and the schedule |
+//! | `dispatcher`, `message`, `progress` | Assigns partitions to nodes, and tracks them |
+//!
+//! # Invariants
+//! - `backup-1` (26): a partition is read at a quorum, after the backup began. The backup holds
+//!   every write that a quorum had acknowledged by then, or a successor of that write.
+//! - `backup-2`: a backup is complete only if both its plan and its manifest exist. The plan is
+//!   written first and only once. The manifest is written after every object that it refers to.
+//! - `backup-3`: prune deletes no object that a complete or a running backup refers to.
+
+pub mod catalog;
+mod dispatcher;
+mod document;
+mod error;
+mod id;
+mod injected_bugs;
+mod layers;
+mod layout;
+pub mod ledger;
+mod manifest;
+mod message;
+mod progress;
+mod prune;
+mod replicas;
+mod restore;
+mod segment;
+mod store;
+mod upload;
+mod verify;
+
+/// Bugs that tests inject on purpose, to check that the simulator detects them.
+#[cfg(feature = "plant")]
+pub mod plant {
+    pub use crate::injected_bugs::{InjectedBug, inject};
+}
+
+pub use dispatcher::{Dispatcher, LEASE, STALL_LIMIT};
+pub use document::FORMAT;
+pub use error::{Error, Result};
+pub use id::{BackupId, ClusterTag, InvalidId};
+pub use manifest::{Manifest, NamespaceEntry, Plan};
+pub use message::{Report, Request, Task};
+pub use progress::{Progress, Tally};
+pub use prune::{Pruned, Retention, prune};
+pub use replicas::{Replicas, RequestError};
+pub use restore::{clear_partition, restore_partition};
+pub use store::{Fetched, Store, StoreError};
+pub use upload::{Source, upload_partition};
+pub use verify::verify_partition;

@@ -1,0 +1,148 @@
+//! The documents that describe a backup: its plan, its manifest and its part indexes.
+//!
+//! These types are the stored JSON. `docs/internals/backup-format.md` explains them.
+
+use std::collections::BTreeMap;
+
+use ringwood_env::UnixMillis;
+use ringwood_types::PartitionId;
+use serde::{Deserialize, Serialize};
+
+use crate::document;
+use crate::error::{Error, Result};
+use crate::id::{BackupId, ClusterTag};
+use crate::layout;
+use crate::store::{self, Store};
+
+/// The first object of a backup. While it exists, prune keeps the backup's objects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Plan {
+    /// The id of the backup.
+    pub id: BackupId,
+    /// The cluster that is backed up.
+    pub cluster: ClusterTag,
+    /// The number of partitions of that cluster.
+    pub partitions: u32,
+    /// The time of the cut. Every partition is read after it.
+    pub started_at: UnixMillis,
+    /// The backup whose objects this one reuses, or `None` for a full backup.
+    pub base: Option<BackupId>,
+    /// The part indexes of the base, by partition. They stay pinned if the base is pruned.
+    pub base_parts: Vec<String>,
+}
+
+/// The last object of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// The id of the backup.
+    pub id: BackupId,
+    /// When the last partition had been stored.
+    pub finished_at: UnixMillis,
+    /// The version of Ringwood that wrote the manifest.
+    pub version: String,
+    /// The cluster settings in their API form, or `None` for a standalone node.
+    pub settings: Option<serde_json::Value>,
+    /// The namespaces. Keys of any other namespace in the segments are ignored.
+    pub namespaces: Vec<NamespaceEntry>,
+    /// The part indexes, by partition.
+    pub parts: Vec<String>,
+    /// The size of the segments and part indexes that this backup wrote, in bytes.
+    pub uploaded_bytes: u64,
+    /// The size of all segments that this backup refers to, in bytes.
+    pub stored_bytes: u64,
+}
+
+/// A namespace in a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamespaceEntry {
+    /// The id under which the segments store its keys.
+    pub id: u32,
+    /// The name.
+    pub name: String,
+    /// The policy in its API form.
+    pub policy: serde_json::Value,
+    /// The number of keys. Each element of a set is a key.
+    pub keys: u64,
+    /// The size of the keys and values before compression, in bytes.
+    pub bytes: u64,
+}
+
+impl Manifest {
+    /// Reads the part index of a partition.
+    pub(crate) async fn part(
+        &self,
+        store: &impl Store,
+        partition: PartitionId,
+    ) -> Result<PartIndex> {
+        let name = self.parts.get(partition.index()).ok_or_else(|| {
+            let why = format!("it lists no partition {partition}");
+            Error::corrupt(&layout::manifest(&self.id), why)
+        })?;
+        PartIndex::read(store, name).await
+    }
+}
+
+/// The content of one partition in one backup.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct PartIndex {
+    /// The oldest layer comes first. An entry replaces the entries of older layers for its key.
+    pub(crate) layers: Vec<Layer>,
+    /// The live keys after merging the layers, by namespace id.
+    pub(crate) namespaces: BTreeMap<u32, Usage>,
+}
+
+/// Segments whose key ranges are disjoint and ascending.
+pub(crate) type Layer = Vec<SegmentRef>;
+
+/// The name and the extent of a segment.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct SegmentRef {
+    pub(crate) name: String,
+    /// The size of the object.
+    pub(crate) len: u64,
+    /// The size of the key section, with which the object begins.
+    pub(crate) keys_len: u64,
+    pub(crate) keys_checksum: String,
+    pub(crate) entries: u64,
+    /// The size of the keys and values before compression.
+    pub(crate) bytes: u64,
+    /// The ids of the first and the last namespace.
+    pub(crate) namespaces: (u32, u32),
+}
+
+/// A number of keys, and the size of these keys and their values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Usage {
+    pub(crate) keys: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Usage {
+    pub(crate) fn add_key(&mut self, bytes: u64) {
+        self.keys += 1;
+        self.bytes += bytes;
+    }
+}
+
+impl PartIndex {
+    pub(crate) async fn read(store: &impl Store, name: &str) -> Result<Self> {
+        let stored = store::get(store, name, None).await?.content;
+        let index = document::decode(name, &stored)?;
+        match layout::has_content(name, &stored) {
+            true => Ok(index),
+            false => Err(Error::corrupt(name, "it has the content of another object")),
+        }
+    }
+
+    pub(crate) fn segments(&self) -> impl Iterator<Item = &SegmentRef> {
+        self.layers.iter().flatten()
+    }
+
+    /// Returns the live keys of all namespaces together.
+    pub(crate) fn total(&self) -> Usage {
+        Usage {
+            keys: self.namespaces.values().map(|usage| usage.keys).sum(),
+            bytes: self.namespaces.values().map(|usage| usage.bytes).sum(),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! The peer messages with which a job's leader checks the other nodes and assigns partitions.
+//!
+//! A task names only the job, the phase and the partition. The worker reads everything else from
+//! its own copy of the ledger, so a deposed leader cannot start work for a job that has ended.
+//!
+//! # Format
+//! ```text
+//! Request   1 Probe: URL text | flag, [backup id text]
+//!           2 Work: job varint | phase u8 | partition u16
+//! Report    1 Running: bytes varint | 2 Done: keys, bytes, uploaded bytes: varint each
+//!           3 Failed: cause text | is transient
+//! ```
+
+use ringwood_types::PartitionId;
+use ringwood_wire::{Kind, RpcRequest, encoded_fields, encoded_variants};
+
+use crate::ledger::Phase;
+use crate::progress::Tally;
+
+/// The work on one partition in one phase of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Task {
+    /// The number of the job.
+    pub job: u64,
+    /// The phase.
+    pub phase: Phase,
+    /// The partition.
+    pub partition: PartitionId,
+}
+
+/// A request to one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// Checks that the node can use a target. Any response shows that it supports backups.
+    Probe {
+        /// The URL of the target.
+        url: String,
+        /// A backup whose plan the node must be able to read.
+        backup: Option<String>,
+    },
+    /// Starts a task, or renews its [`LEASE`](crate::LEASE). The node responds when the task ends,
+    /// or after a second.
+    Work {
+        /// The task.
+        task: Task,
+    },
+}
+
+/// The response to a [`Request`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Report {
+    /// The task continues.
+    Running {
+        /// The size of the keys and values that it has processed so far.
+        bytes: u64,
+    },
+    /// The task or the probe has succeeded.
+    Done {
+        /// The amount of work.
+        tally: Tally,
+    },
+    /// The task or the probe has failed.
+    Failed {
+        /// The cause, in words.
+        cause: String,
+        /// Whether another attempt may succeed.
+        is_transient: bool,
+    },
+}
+
+impl RpcRequest for Request {
+    type Answer = Report;
+    const KIND: Kind = Kind::BackupRequest;
+    const ANSWER: Kind = Kind::BackupReport;
+}
+
+encoded_fields!(Task {
+    job,
+    phase,
+    partition
+});
+encoded_fields!(Tally {
+    keys,
+    bytes,
+    uploaded_bytes
+});
+encoded_variants!(Request {
+    1 => Probe { url, backup },
+    2 => Work { task },
+});
+encoded_variants!(Report {
+    1 => Running { bytes },
+    2 => Done { tally },
+    3 => Failed { cause, is_transient },
+});
+encoded_variants!(Phase {
+    1 => Upload {},
+    2 => Commit {},
+    3 => Prune {},
+    4 => Verify {},
+    5 => Prepare {},
+    6 => Clear {},
+    7 => Load {},
+    8 => Finish {},
+});

@@ -1,0 +1,187 @@
+//! Removes old backups, and then deletes the objects that no remaining backup needs.
+//!
+//! Backups share segments, so prune is a mark-and-sweep collector. It takes no lock, and another
+//! cluster may back up to the same target or prune it at the same time. The order of the steps
+//! makes that safe (`backup-3`):
+//!
+//! 1. Delete the plans of the removed backups. Each backup disappears from the list at once.
+//! 2. List the candidates for deletion. Objects that are written later are not candidates.
+//! 3. List the catalog. The owner of each candidate wrote its plan before the candidate, so a
+//!    running backup is in this list.
+//! 4. Keep every object whose owner is listed, every object that a complete backup refers to, and
+//!    the base of every incomplete backup. Delete the other candidates.
+//!
+//! A backup that begins after step 3 checks that its base still exists, so the base was listed.
+//! If a backup is removed during steps 3 and 4, they are repeated, because it may be the base of a
+//! backup that the listing missed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringwood_env::UnixMillis;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::{self, Entry, PARTS_IN_MEMORY, State};
+use crate::error::{Error, Result};
+use crate::id::{BackupId, ClusterTag};
+use crate::injected_bugs::{InjectedBug, is_injected};
+use crate::layout;
+use crate::manifest::PartIndex;
+use crate::store::{self, Store};
+
+/// The age in milliseconds at which an incomplete backup of the pruning cluster is abandoned. A
+/// cluster runs one job at a time, so only a backup that is about to start can be younger.
+const ABANDONED_AFTER: u64 = 3_600_000;
+
+/// Selects the backups that prune removes.
+///
+/// A complete backup is kept if either limit keeps it. The limits apply to the backups of each
+/// cluster separately, and always keep its latest one. Without a limit, all are kept.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retention {
+    /// Keep this many of the latest backups.
+    pub keep: Option<u32>,
+    /// Keep the backups that began within this many milliseconds.
+    pub keep_within: Option<u64>,
+    /// Remove these backups, whatever their state.
+    pub remove: Vec<BackupId>,
+}
+
+/// The result of a prune.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pruned {
+    /// The number of backups that were removed.
+    pub backups: u64,
+    /// The number of objects that were deleted, apart from plans.
+    pub objects: u64,
+}
+
+impl Retention {
+    /// Returns the backups to remove. `entries` are ordered oldest first, and `own` is the cluster
+    /// that prunes.
+    #[must_use]
+    pub fn select(&self, entries: &[Entry], own: &ClusterTag, now: UnixMillis) -> Vec<BackupId> {
+        let mut newer = BTreeMap::<&ClusterTag, u32>::new();
+        let mut removed = Vec::new();
+        for entry in entries.iter().rev() {
+            let is_removed = match &entry.state {
+                _ if self.remove.contains(&entry.id) => true,
+                State::Complete(plan, _) => {
+                    let newer = newer.entry(&plan.cluster).or_default();
+                    *newer += 1;
+                    !self.keeps(*newer, now.saturating_sub(plan.started_at))
+                }
+                State::Incomplete(plan) => {
+                    plan.cluster == *own && now.saturating_sub(plan.started_at) > ABANDONED_AFTER
+                }
+                State::Unreadable(_) => false,
+            };
+            removed.extend(is_removed.then(|| entry.id.clone()));
+        }
+        removed
+    }
+
+    /// Returns whether the `rank`-th latest backup of a cluster is kept.
+    fn keeps(&self, rank: u32, age: u64) -> bool {
+        rank == 1
+            || (self.keep.is_none() && self.keep_within.is_none())
+            || self.keep.is_some_and(|keep| rank <= keep)
+            || self.keep_within.is_some_and(|within| age <= within)
+    }
+}
+
+/// Removes the backups that `retention` selects, and deletes all objects that are not needed.
+///
+/// # Errors
+/// Fails if the store fails. It also fails, before it deletes any data, if a remaining backup is so
+/// damaged that its objects cannot be identified. The call can be repeated.
+pub async fn prune(
+    store: &impl Store,
+    retention: &Retention,
+    own: &ClusterTag,
+    now: UnixMillis,
+) -> Result<Pruned> {
+    let removed = retention.select(&catalog::list(store).await?, own, now);
+    for id in &removed {
+        catalog::withdraw(store, id).await?;
+    }
+    let mut candidates = Vec::new();
+    for folder in [layout::CATALOG, layout::PARTS, layout::DATA] {
+        candidates.extend(store::list(store, folder).await?);
+    }
+    let needed = mark(store).await?;
+    // An object with a foreign name has no owner and is never deleted.
+    let is_garbage = |name: &&String| {
+        let owner = layout::owner(name);
+        owner.is_some_and(|id| !needed.owners.contains(&id)) && !needed.objects.contains(*name)
+    };
+    let garbage = candidates.iter().filter(is_garbage);
+    let deletes: Vec<_> = garbage.map(|name| store::delete(store, name)).collect();
+    Ok(Pruned {
+        backups: removed.len() as u64,
+        objects: store::run_all(deletes).await?.len() as u64,
+    })
+}
+
+/// The objects that must be kept.
+#[derive(Default)]
+struct Needed {
+    /// All objects of these backups.
+    owners: BTreeSet<BackupId>,
+    objects: BTreeSet<String>,
+}
+
+/// Finds the needed objects for a catalog that did not change in the meantime.
+async fn mark(store: &impl Store) -> Result<Needed> {
+    let mut names = store::list(store, layout::CATALOG).await?;
+    loop {
+        let needed = needed_by(store, &names).await;
+        let before = std::mem::replace(&mut names, store::list(store, layout::CATALOG).await?);
+        if names == before {
+            return needed;
+        }
+    }
+}
+
+async fn needed_by(store: &impl Store, catalog_names: &[String]) -> Result<Needed> {
+    let mut needed = Needed::default();
+    for entry in catalog::read_entries(store, catalog_names).await? {
+        let (parts, is_complete) = match entry.state {
+            State::Complete(_, manifest) => (manifest.parts, true),
+            State::Incomplete(plan) => (plan.base_parts, false),
+            State::Unreadable(cause) => return Err(unprunable(&entry.id, cause)),
+        };
+        for names in parts.chunks(PARTS_IN_MEMORY) {
+            let reads = names.iter().map(|name| read_part(store, name, is_complete));
+            let indexes = store::run_all(reads.collect()).await;
+            let indexes = indexes.map_err(|cause| unprunable(&entry.id, cause))?;
+            if !is_injected(InjectedBug::SharedObjectPruned) {
+                let segments = indexes.iter().flat_map(PartIndex::segments);
+                needed.objects.extend(segments.map(|one| one.name.clone()));
+            }
+        }
+        needed.objects.extend(parts);
+        needed.owners.insert(entry.id);
+    }
+    Ok(needed)
+}
+
+/// Reads a part index. A damaged index in the base of a running backup pins nothing, because that
+/// backup uploads the whole partition instead.
+async fn read_part(store: &impl Store, name: &str, is_complete: bool) -> Result<PartIndex> {
+    match PartIndex::read(store, name).await {
+        Err(Error::Missing { .. } | Error::Corrupt { .. }) if !is_complete => {
+            Ok(PartIndex::default())
+        }
+        index => index,
+    }
+}
+
+fn unprunable(id: &BackupId, cause: Error) -> Error {
+    match cause.is_damage() {
+        true => Error::Unprunable {
+            id: id.clone(),
+            cause: Box::new(cause),
+        },
+        false => cause,
+    }
+}

@@ -1,0 +1,87 @@
+//! The interface to the cluster's data, and the retries that all jobs share.
+
+use std::future::Future;
+use std::time::Duration;
+
+use ringwood_node::{Execution, Node, NodeError, Reply};
+
+use crate::error::{Error, Result};
+
+/// The pause before the first retry. It doubles up to `PAUSE_MAX`.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The number of retries in a row, about 15 seconds, after which the partition is given back.
+const RETRIES_MAX: u32 = 12;
+
+/// The cluster, as seen from the node that works on a partition.
+pub trait Replicas: Sync {
+    /// Returns the node that coordinates the requests.
+    fn node(&self) -> &Node;
+
+    /// Completes a request that the node has started.
+    fn complete(&self, step: Execution)
+    -> impl Future<Output = Result<Reply, RequestError>> + Send;
+
+    /// Records progress of `bytes`, and waits as long as the throttle requires.
+    ///
+    /// Fails with [`Error::Revoked`] if this node must not continue with the partition. Every write
+    /// directly follows a call of this function.
+    fn pace(&self, bytes: u64) -> impl Future<Output = Result<()>> + Send;
+
+    /// Waits before a retry.
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;
+}
+
+/// The reason why a read or a write failed.
+#[derive(Clone, Debug)]
+pub struct RequestError {
+    /// The cause, in words.
+    pub cause: String,
+    /// Whether the same request may succeed later.
+    pub is_transient: bool,
+}
+
+impl From<NodeError> for RequestError {
+    fn from(error: NodeError) -> Self {
+        Self {
+            cause: error.to_string(),
+            is_transient: error.retryable(),
+        }
+    }
+}
+
+impl RequestError {
+    pub(crate) fn unexpected_reply() -> Self {
+        Self {
+            cause: "the node returned a reply of the wrong type".to_owned(),
+            is_transient: false,
+        }
+    }
+
+    pub(crate) fn during(self, action: String) -> Error {
+        Error::Cluster {
+            action,
+            cause: self.cause,
+            is_transient: self.is_transient,
+        }
+    }
+}
+
+/// Exponential backoff between the attempts of one request.
+#[derive(Default)]
+pub(crate) struct Backoff {
+    retries: u32,
+}
+
+impl Backoff {
+    /// Waits before the next attempt, or returns `error` if there should be none.
+    pub(crate) async fn after(&mut self, replicas: &impl Replicas, error: Error) -> Result<()> {
+        if !error.is_transient() || self.retries == RETRIES_MAX {
+            return Err(error);
+        }
+        let pause = (FIRST_PAUSE * (1 << self.retries)).min(PAUSE_MAX);
+        self.retries += 1;
+        replicas.sleep(pause).await;
+        replicas.pace(0).await
+    }
+}

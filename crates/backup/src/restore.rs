@@ -1,0 +1,111 @@
+//! Restores one partition of a backup, and empties one partition of a namespace.
+//!
+//! The keys are written as a client would write them, at a strict quorum. They get new dots and are
+//! routed by the ring of the restoring cluster, which may have any size (invariant 26).
+
+mod writer;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ringwood_node::Namespace;
+use ringwood_types::PartitionId;
+
+use crate::error::Result;
+use crate::layers::Merged;
+use crate::manifest::{Manifest, SegmentRef};
+use crate::progress::Tally;
+use crate::replicas::Replicas;
+use crate::segment::{Key, Record, Sections};
+use crate::store::Store;
+use crate::upload::read_page;
+
+use writer::Writer;
+
+/// The limits on one batch. A larger batch has more keys per partition and costs less per key.
+const BATCH_ITEMS: usize = 2048;
+const BATCH_LEN: u64 = 1 << 20;
+
+/// Writes the keys of one partition of a backup to the cluster. Expired values are left out.
+///
+/// `into` maps the id of each wanted namespace in the backup to the namespace that receives its
+/// keys. `token` identifies the restore: a repeated call must pass the same one.
+///
+/// # Errors
+/// Fails if an object is damaged or a write fails. The call can be repeated, on any node.
+pub async fn restore_partition(
+    store: &impl Store,
+    replicas: &impl Replicas,
+    manifest: &Manifest,
+    partition: PartitionId,
+    into: &BTreeMap<u32, Arc<Namespace>>,
+    token: u64,
+) -> Result<Tally> {
+    let index = manifest.part(store, partition).await?;
+    let is_wanted = |segment: &SegmentRef| {
+        let (first, last) = segment.namespaces;
+        into.range(first..)
+            .next()
+            .is_some_and(|(&id, _)| id <= last)
+    };
+    let mut records = Merged::new(store, &index.layers, Sections::All, is_wanted);
+    let mut next = records.next().await?;
+    let mut tally = Tally::default();
+    let items_max = BATCH_ITEMS.min(replicas.node().batch_items_max());
+    while let Some(namespace) = next.as_ref().map(|record| record.key.namespace) {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let now = replicas.node().now();
+        while batch.len() < items_max
+            && bytes < BATCH_LEN
+            && let Some(mut record) = next.take_if(|record| record.key.namespace == namespace)
+        {
+            next = records.next().await?;
+            let values = &mut record.values;
+            values.retain(|value| value.expires_at.is_none_or(|expiry| expiry > now));
+            if !values.is_empty() {
+                bytes += record.bytes();
+                batch.push(record);
+            }
+        }
+        if let Some(namespace) = into.get(&namespace) {
+            tally.keys += batch.len() as u64;
+            tally.bytes += bytes;
+            replicas.pace(bytes).await?;
+            Writer::new(replicas, namespace, token).write(batch).await?;
+        }
+    }
+    Ok(tally)
+}
+
+/// Deletes all keys that a last-write-wins namespace has in one partition of this cluster.
+///
+/// # Errors
+/// Fails if a read or a write fails. The call can be repeated, on any node.
+pub async fn clear_partition(
+    replicas: &impl Replicas,
+    namespace: &Arc<Namespace>,
+    partition: PartitionId,
+) -> Result<Tally> {
+    let (mut tally, mut cursor) = (Tally::default(), None);
+    loop {
+        let page = read_page(replicas, namespace, partition, cursor, true).await?;
+        let deletes = page.entries.into_iter().map(|entry| Record {
+            key: Key {
+                namespace: namespace.id().get(),
+                key: entry.key,
+            },
+            fingerprint: None,
+            values: Vec::new(),
+        });
+        let deletes: Vec<Record> = deletes.collect();
+        let bytes = deletes.iter().map(Record::bytes).sum();
+        tally.keys += deletes.len() as u64;
+        tally.bytes += bytes;
+        replicas.pace(bytes).await?;
+        Writer::new(replicas, namespace, 0).write(deletes).await?;
+        cursor = page.cursor;
+        if cursor.is_none() {
+            return Ok(tally);
+        }
+    }
+}

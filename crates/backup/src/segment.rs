@@ -1,0 +1,281 @@
+//! Segments: sorted, compressed runs of keys and values.
+//!
+//! The keys and the values are compressed separately. An incremental backup downloads only the key
+//! section, whose fingerprints show which keys have changed.
+//!
+//! # Format
+//! ```text
+//! segment      zstd frame of key entries | zstd frame of value lists
+//! key entry    length u32 | namespace u32 | key bytes | flag, [fingerprint u128]
+//! value list   length u32 | count u32 | … (flag, [expiry varint] | content type text | value bytes)
+//! ```
+//! The field encoding is that of the peer protocol. A key entry without a fingerprint deletes the
+//! key from older layers. Each other entry has one value list, and the fingerprint is the XXH3-128
+//! of that list without its length.
+
+use std::io::{self, Read, Write};
+
+use bytes::{Buf, Bytes};
+use ringwood_env::UnixMillis;
+use ringwood_types::PartitionId;
+use ringwood_wire::{Encoded, Reader, Writer};
+use xxhash_rust::xxh3::xxh3_128;
+use zstd::stream::{Decoder, Encoder};
+
+use crate::error::{Error, Result};
+use crate::id::BackupId;
+use crate::layout;
+use crate::manifest::SegmentRef;
+use crate::store::{self, Store};
+
+/// A segment ends once its uncompressed entries reach this size. This bounds memory use.
+const SEGMENT_LEN: usize = 8 << 20;
+/// The fastest regular level. A backup shares its CPU with client requests.
+const COMPRESSION_LEVEL: i32 = 1;
+/// The limit on the length of an entry, well above the largest value.
+const ENTRY_LEN_MAX: u32 = 64 << 20;
+const IN_MEMORY: &str = "compressing into memory cannot fail";
+
+/// A key with its namespace. Segments are sorted by it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Key {
+    pub(crate) namespace: u32,
+    pub(crate) key: Bytes,
+}
+
+/// One value of a key. A counter's value is its total in decimal text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Value {
+    pub(crate) data: Bytes,
+    pub(crate) content_type: String,
+    pub(crate) expires_at: Option<UnixMillis>,
+}
+
+/// The encoded values of a key, with their fingerprint.
+pub(crate) struct ValueList {
+    encoded: Vec<u8>,
+    pub(crate) fingerprint: u128,
+    /// The size of the values themselves.
+    pub(crate) bytes: u64,
+}
+
+impl ValueList {
+    /// Encodes the values of a key. Siblings are listed newest first.
+    pub(crate) fn new(values: &[&ringwood_node::Entry]) -> Self {
+        let mut to = Writer::new();
+        to.count(values.len());
+        for value in values {
+            value.deadline().write(&mut to);
+            to.str(value.content_type().unwrap_or_default());
+            to.bytes(value.value());
+        }
+        let encoded = to.into_vec();
+        Self {
+            fingerprint: xxh3_128(&encoded),
+            bytes: values.iter().map(|value| value.value().len() as u64).sum(),
+            encoded,
+        }
+    }
+}
+
+/// One key of a segment.
+#[derive(Clone, Debug)]
+pub(crate) struct Record {
+    pub(crate) key: Key,
+    /// `None` if the record deletes the key.
+    pub(crate) fingerprint: Option<u128>,
+    /// Empty if the record deletes the key, or if only the key section was read.
+    pub(crate) values: Vec<Value>,
+}
+
+impl Record {
+    /// Returns the size of the key and its values.
+    pub(crate) fn bytes(&self) -> u64 {
+        let values: usize = self.values.iter().map(|value| value.data.len()).sum();
+        (self.key.key.len() + values) as u64
+    }
+}
+
+/// Builds one segment in memory. It compresses as entries arrive, so no call blocks for long.
+pub(crate) struct SegmentWriter {
+    keys: Encoder<'static, Vec<u8>>,
+    values: Encoder<'static, Vec<u8>>,
+    encoded_len: usize,
+    entries: u64,
+    bytes: u64,
+    namespaces: (u32, u32),
+}
+
+impl SegmentWriter {
+    pub(crate) fn new() -> Self {
+        let encoder = || Encoder::new(Vec::new(), COMPRESSION_LEVEL).expect(IN_MEMORY);
+        Self {
+            keys: encoder(),
+            values: encoder(),
+            encoded_len: 0,
+            entries: 0,
+            bytes: 0,
+            namespaces: (u32::MAX, 0),
+        }
+    }
+
+    /// Appends a key, which must follow the previous one. Without values, the key is deleted.
+    pub(crate) fn push(&mut self, key: &Key, values: Option<&ValueList>) {
+        let mut entry = Writer::new();
+        entry.u32(key.namespace);
+        entry.bytes(&key.key);
+        values.map(|list| list.fingerprint).write(&mut entry);
+        self.encoded_len += write_entry(&mut self.keys, &entry.into_vec());
+        if let Some(list) = values {
+            self.encoded_len += write_entry(&mut self.values, &list.encoded);
+            self.bytes += list.bytes;
+        }
+        self.entries += 1;
+        self.bytes += key.key.len() as u64;
+        self.namespaces = (self.namespaces.0.min(key.namespace), key.namespace);
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.encoded_len >= SEGMENT_LEN
+    }
+
+    /// Returns the description and the content of the segment.
+    pub(crate) fn finish(self, id: &BackupId, partition: PartitionId) -> (SegmentRef, Bytes) {
+        let keys = self.keys.finish().expect(IN_MEMORY);
+        let content = [&keys[..], &self.values.finish().expect(IN_MEMORY)].concat();
+        let segment = SegmentRef {
+            name: layout::content_name(layout::DATA, id, partition, &content),
+            len: content.len() as u64,
+            keys_len: keys.len() as u64,
+            keys_checksum: layout::checksum(&keys),
+            entries: self.entries,
+            bytes: self.bytes,
+            namespaces: self.namespaces,
+        };
+        (segment, content.into())
+    }
+}
+
+/// Writes one entry and returns its encoded size.
+fn write_entry(to: &mut impl Write, entry: &[u8]) -> usize {
+    let len = u32::try_from(entry.len()).expect("a key and its values are far below 4 GiB");
+    to.write_all(&len.to_le_bytes()).expect(IN_MEMORY);
+    to.write_all(entry).expect(IN_MEMORY);
+    size_of::<u32>() + entry.len()
+}
+
+/// The sections of a segment that a reader downloads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sections {
+    Keys,
+    All,
+}
+
+type Section = Decoder<'static, bytes::buf::Reader<Bytes>>;
+
+/// Decodes a downloaded segment one record at a time.
+pub(crate) struct SegmentReader {
+    name: String,
+    keys: Section,
+    values: Option<Section>,
+    entries_left: u64,
+}
+
+impl SegmentReader {
+    /// Downloads a segment and verifies the checksum of the downloaded bytes.
+    pub(crate) async fn fetch(
+        store: &impl Store,
+        segment: &SegmentRef,
+        sections: Sections,
+    ) -> Result<Self> {
+        let name = &segment.name;
+        let prefix = (sections == Sections::Keys).then_some(segment.keys_len);
+        let fetched = store::get(store, name, prefix).await?;
+        if fetched.object_len != segment.len {
+            let why = format!(
+                "it has {} bytes instead of {}",
+                fetched.object_len, segment.len
+            );
+            return Err(Error::corrupt(name, why));
+        }
+        let mut keys = fetched.content;
+        let is_intact = match sections {
+            Sections::Keys => layout::checksum(&keys) == segment.keys_checksum,
+            Sections::All => layout::has_content(name, &keys),
+        };
+        let keys_len = usize::try_from(segment.keys_len).unwrap_or(usize::MAX);
+        if !is_intact || keys_len > keys.len() {
+            return Err(Error::corrupt(name, "its checksum does not match"));
+        }
+        let values = Some(keys.split_off(keys_len)).filter(|_| sections == Sections::All);
+        let open = |section: Bytes| {
+            Decoder::with_buffer(section.reader()).map_err(|why| Error::corrupt(name, why))
+        };
+        Ok(Self {
+            name: name.clone(),
+            keys: open(keys)?,
+            values: values.map(open).transpose()?,
+            entries_left: segment.entries,
+        })
+    }
+
+    /// Returns the next record, or `None` after the last one.
+    pub(crate) fn next(&mut self) -> Result<Option<Record>> {
+        if self.entries_left == 0 {
+            return Ok(None);
+        }
+        self.entries_left -= 1;
+        let record = self.read_record();
+        record
+            .map(Some)
+            .map_err(|why| Error::corrupt(&self.name, why))
+    }
+
+    fn read_record(&mut self) -> io::Result<Record> {
+        let malformed = || io::Error::other("an entry is malformed");
+        let mut record = decode_key(&read_entry(&mut self.keys)?).ok_or_else(malformed)?;
+        if let (Some(section), Some(_)) = (&mut self.values, record.fingerprint) {
+            record.values = decode_values(&read_entry(section)?).ok_or_else(malformed)?;
+        }
+        Ok(record)
+    }
+}
+
+fn read_entry(from: &mut impl Read) -> io::Result<Bytes> {
+    let mut len = [0; size_of::<u32>()];
+    from.read_exact(&mut len)?;
+    let len = u32::from_le_bytes(len);
+    if len > ENTRY_LEN_MAX {
+        return Err(io::Error::other("an entry exceeds the size limit"));
+    }
+    let mut entry = vec![0; len as usize];
+    from.read_exact(&mut entry)?;
+    Ok(entry.into())
+}
+
+fn decode_key(entry: &Bytes) -> Option<Record> {
+    let mut from = Reader(entry);
+    let key = Key {
+        namespace: from.u32()?,
+        key: entry.slice_ref(from.bytes()?),
+    };
+    let fingerprint = Encoded::read(&mut from)?;
+    from.is_empty().then_some(Record {
+        key,
+        fingerprint,
+        values: Vec::new(),
+    })
+}
+
+fn decode_values(entry: &Bytes) -> Option<Vec<Value>> {
+    let mut from = Reader(entry);
+    let values = (0..from.count(1)?).map(|_| {
+        Some(Value {
+            expires_at: Encoded::read(&mut from)?,
+            content_type: from.str()?.to_owned(),
+            data: entry.slice_ref(from.bytes()?),
+        })
+    });
+    let values: Vec<Value> = values.collect::<Option<_>>()?;
+    (from.is_empty() && !values.is_empty()).then_some(values)
+}

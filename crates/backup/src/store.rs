@@ -1,0 +1,118 @@
+//! The interface to an object store, and calls that attach the object's name to each error.
+
+use std::future::Future;
+
+use bytes::Bytes;
+
+use crate::error::{Error, Result};
+
+/// An object store, as seen below the URL of a backup target.
+///
+/// Reads and listings must show every completed write and delete. S3, Google Cloud Storage, Azure
+/// Blob Storage and local file systems do.
+pub trait Store: Sync {
+    /// Writes an object atomically and durably.
+    fn put(
+        &self,
+        name: &str,
+        content: Bytes,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// Reads an object, or only its first `len` bytes.
+    fn get(
+        &self,
+        name: &str,
+        len: Option<u64>,
+    ) -> impl Future<Output = Result<Fetched, StoreError>> + Send;
+
+    /// Returns the names of all objects below a folder, in any order.
+    fn list(&self, folder: &str) -> impl Future<Output = Result<Vec<String>, StoreError>> + Send;
+
+    /// Deletes an object.
+    fn delete(&self, name: &str) -> impl Future<Output = Result<(), StoreError>> + Send;
+}
+
+/// The result of a read.
+#[derive(Clone, Debug)]
+pub struct Fetched {
+    /// The requested bytes.
+    pub content: Bytes,
+    /// The size of the whole object, in bytes.
+    pub object_len: u64,
+}
+
+/// The reason why a request to the store failed. The text must not contain credentials.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StoreError {
+    /// The object does not exist.
+    NotFound,
+    /// The request may succeed later. A write or a delete may have taken effect.
+    Unavailable(String),
+    /// The request cannot succeed until an operator acts.
+    Refused(String),
+}
+
+impl StoreError {
+    fn of(self, action: &'static str, object: &str) -> Error {
+        let object = object.to_owned();
+        let (cause, is_transient) = match self {
+            Self::NotFound => return Error::Missing { object },
+            Self::Unavailable(cause) => (cause, true),
+            Self::Refused(cause) => (cause, false),
+        };
+        Error::Store {
+            action,
+            object,
+            cause,
+            is_transient,
+        }
+    }
+}
+
+pub(crate) async fn put(store: &impl Store, name: &str, content: Bytes) -> Result<()> {
+    let written = store.put(name, content).await;
+    written.map_err(|error| error.of("write", name))
+}
+
+pub(crate) async fn get(store: &impl Store, name: &str, len: Option<u64>) -> Result<Fetched> {
+    let fetched = store.get(name, len).await;
+    fetched.map_err(|error| error.of("read", name))
+}
+
+/// Returns the names below a folder in ascending order.
+pub(crate) async fn list(store: &impl Store, folder: &str) -> Result<Vec<String>> {
+    let names = store.list(folder).await;
+    let mut names = names.map_err(|error| error.of("list", &format!("{folder}/")))?;
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// Deletes an object if it exists.
+pub(crate) async fn delete(store: &impl Store, name: &str) -> Result<()> {
+    match store.delete(name).await {
+        Ok(()) | Err(StoreError::NotFound) => Ok(()),
+        Err(error) => Err(error.of("delete", name)),
+    }
+}
+
+pub(crate) async fn exists(store: &impl Store, name: &str) -> Result<bool> {
+    match get(store, name, Some(1)).await {
+        Ok(_) => Ok(true),
+        Err(Error::Missing { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// The number of small requests that one step keeps in flight.
+const CONCURRENCY: usize = 16;
+
+/// Runs `requests` a few at a time, and returns their results in order or the first error.
+pub(crate) async fn run_all<T>(requests: Vec<impl Future<Output = Result<T>>>) -> Result<Vec<T>> {
+    let mut results = Vec::with_capacity(requests.len());
+    let mut requests = requests.into_iter();
+    while requests.len() > 0 {
+        let group = futures_util::future::try_join_all(requests.by_ref().take(CONCURRENCY));
+        results.extend(group.await?);
+    }
+    Ok(results)
+}

@@ -1,0 +1,254 @@
+//! Backs up one partition: compares its live keys with the base, and uploads the difference.
+//!
+//! Both sides are sorted, so the comparison streams and its memory does not grow with the data. It
+//! compares content, not versions, and is therefore correct for any base.
+
+use std::future::Future;
+use std::sync::Arc;
+
+use ringwood_node::{Namespace, NodeError, Page, Reply, Scan};
+use ringwood_protocol::quorum::Level;
+use ringwood_types::PartitionId;
+
+use crate::document;
+use crate::error::Result;
+use crate::injected_bugs::{InjectedBug, is_injected};
+use crate::layers::{self, Merged};
+use crate::layout;
+use crate::manifest::{Layer, PartIndex, Plan};
+use crate::progress::Tally;
+use crate::replicas::{Backoff, Replicas, RequestError};
+use crate::segment::{Key, Record, Sections, SegmentWriter, ValueList};
+use crate::store::{self, Store};
+
+/// The limits on one page. Small pages keep the delay of client requests low.
+const PAGE_ENTRIES: usize = 1000;
+const PAGE_LEN: usize = 256 << 10;
+
+/// The data that is backed up: a running cluster, or the directories of a stopped one.
+pub trait Source: Sync {
+    /// Returns all namespaces.
+    fn namespaces(&self) -> Vec<Arc<Namespace>>;
+
+    /// Returns the page of a partition's live keys that follows the page with this `cursor`.
+    fn read(
+        &self,
+        namespace: &Arc<Namespace>,
+        partition: PartitionId,
+        cursor: Option<String>,
+    ) -> impl Future<Output = Result<Page>> + Send;
+}
+
+/// Stores one partition of the backup that `plan` describes.
+///
+/// If an object of the base is missing or corrupt, the whole partition is uploaded.
+///
+/// # Errors
+/// Fails if the source or the store fails. The call can be repeated, on any node.
+pub async fn upload_partition(
+    store: &impl Store,
+    source: &impl Source,
+    plan: &Plan,
+    partition: PartitionId,
+) -> Result<Tally> {
+    if let Some(base) = plan.base_parts.get(partition.index()) {
+        let incremental = async {
+            let base = PartIndex::read(store, base).await?;
+            upload_changes(store, source, plan, partition, layers::reusable(&base)).await
+        };
+        match incremental.await {
+            Err(error) if error.is_damage() => {
+                tracing::warn!(%error, %partition, "the previous backup is damaged; uploading the whole partition");
+            }
+            result => return result,
+        }
+    }
+    upload_changes(store, source, plan, partition, &[]).await
+}
+
+async fn upload_changes(
+    store: &impl Store,
+    source: &impl Source,
+    plan: &Plan,
+    partition: PartitionId,
+    base: &[Layer],
+) -> Result<Tally> {
+    let mut upload = Upload {
+        store,
+        plan,
+        partition,
+        base: Merged::new(store, base, Sections::Keys, |_| true),
+        base_head: None,
+        segment: None,
+        layer: Layer::new(),
+        index: PartIndex {
+            layers: base.to_vec(),
+            ..PartIndex::default()
+        },
+    };
+    upload.base_head = upload.base.next().await?;
+    let mut namespaces = source.namespaces();
+    namespaces.sort_unstable_by_key(|namespace| namespace.id());
+    for namespace in &namespaces {
+        let mut cursor = None;
+        loop {
+            let page = source.read(namespace, partition, cursor).await?;
+            upload.add_page(namespace.id().get(), &page).await?;
+            cursor = page.cursor;
+            if cursor.is_none() {
+                break;
+            }
+        }
+    }
+    upload.finish().await
+}
+
+/// The state of one partition's upload.
+struct Upload<'a, S> {
+    store: &'a S,
+    plan: &'a Plan,
+    partition: PartitionId,
+    base: Merged<'a, S>,
+    /// The first key of the base that has not been compared yet.
+    base_head: Option<Record>,
+    segment: Option<SegmentWriter>,
+    /// The segments written so far.
+    layer: Layer,
+    index: PartIndex,
+}
+
+impl<S: Store> Upload<'_, S> {
+    async fn add_page(&mut self, namespace: u32, page: &Page) -> Result<()> {
+        for live in &page.entries {
+            let key = Key {
+                namespace,
+                key: live.key.clone(),
+            };
+            let values = ValueList::new(&live.values().collect::<Vec<_>>());
+            let usage = self.index.namespaces.entry(namespace).or_default();
+            usage.add_key(key.key.len() as u64 + values.bytes);
+            if self.advance_base(Some(&key)).await? != Some(values.fingerprint) {
+                self.push(&key, Some(&values)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the keys of the base before `live`, or all remaining keys if it is `None`. Returns
+    /// the fingerprint that `live` has in the base.
+    async fn advance_base(&mut self, live: Option<&Key>) -> Result<Option<u128>> {
+        let is_reached = |head: &mut Record| live.is_none_or(|live| head.key <= *live);
+        while let Some(head) = self.base_head.take_if(is_reached) {
+            self.base_head = self.base.next().await?;
+            if Some(&head.key) == live {
+                return Ok(head.fingerprint);
+            }
+            self.push(&head.key, None).await?;
+        }
+        Ok(None)
+    }
+
+    async fn push(&mut self, key: &Key, values: Option<&ValueList>) -> Result<()> {
+        let segment = self.segment.get_or_insert_with(SegmentWriter::new);
+        segment.push(key, values);
+        if segment.is_full()
+            && let Some((name, content)) = self.seal_segment()
+        {
+            store::put(self.store, &name, content).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds the open segment to the layer, and returns its name and content.
+    fn seal_segment(&mut self) -> Option<(String, bytes::Bytes)> {
+        let (segment, content) = self.segment.take()?.finish(&self.plan.id, self.partition);
+        let name = segment.name.clone();
+        self.layer.push(segment);
+        Some((name, content))
+    }
+
+    async fn finish(mut self) -> Result<Tally> {
+        self.advance_base(None).await?;
+        let mut objects = Vec::from_iter(self.seal_segment());
+        let uploaded: u64 = self.layer.iter().map(|segment| segment.len).sum();
+        if !self.layer.is_empty() {
+            self.index.layers.push(self.layer);
+        }
+        let index = document::encode(&self.index);
+        let total = self.index.total();
+        let tally = Tally {
+            keys: total.keys,
+            bytes: total.bytes,
+            uploaded_bytes: uploaded + index.len() as u64,
+        };
+        // INVARIANT backup-2: a part index exists only if all its segments do.
+        let name = layout::content_name(layout::PARTS, &self.plan.id, self.partition, &index);
+        objects.push((name, index));
+        if is_injected(InjectedBug::ManifestBeforeData) {
+            objects.reverse();
+        }
+        for (name, content) in objects {
+            store::put(self.store, &name, content).await?;
+        }
+        Ok(tally)
+    }
+}
+
+/// A running cluster is read at a quorum (INVARIANT backup-1).
+impl<R: Replicas> Source for R {
+    fn namespaces(&self) -> Vec<Arc<Namespace>> {
+        self.node().namespace_admin().all()
+    }
+
+    async fn read(
+        &self,
+        namespace: &Arc<Namespace>,
+        partition: PartitionId,
+        cursor: Option<String>,
+    ) -> Result<Page> {
+        let page = read_page(self, namespace, partition, cursor, false).await?;
+        let values = page.entries.iter().flat_map(|entry| entry.values());
+        let values: usize = values.map(|value| value.value().len()).sum();
+        let keys: usize = page.entries.iter().map(|entry| entry.key.len()).sum();
+        self.pace((keys + values) as u64).await?;
+        Ok(page)
+    }
+}
+
+/// Reads one page of a partition at a quorum, with retries. A namespace that has been dropped has
+/// no keys.
+pub(crate) async fn read_page(
+    replicas: &impl Replicas,
+    namespace: &Arc<Namespace>,
+    partition: PartitionId,
+    cursor: Option<String>,
+    keys_only: bool,
+) -> Result<Page> {
+    let node = replicas.node();
+    let level = match is_injected(InjectedBug::OneReplicaRead) {
+        true => Level::One,
+        false => Level::Quorum,
+    };
+    let mut backoff = Backoff::default();
+    loop {
+        let scan = Scan {
+            limit: PAGE_ENTRIES.min(node.page_entries_max()),
+            len_max: Some(PAGE_LEN),
+            cursor: cursor.clone(),
+            keys_only,
+            ..Scan::default()
+        };
+        let reply = match node.scan_partition(level, namespace, partition, scan) {
+            Ok(step) => replicas.complete(step).await,
+            Err(NodeError::NoSuchNamespace { .. }) => return Ok(Page::default()),
+            Err(error) => Err(error.into()),
+        };
+        let error = match reply {
+            Ok(Reply::Page(page)) => return Ok(page),
+            Ok(_) => RequestError::unexpected_reply(),
+            Err(error) => error,
+        };
+        let action = format!("read partition {partition} of {:?}", namespace.name());
+        backoff.after(replicas, error.during(action)).await?;
+    }
+}

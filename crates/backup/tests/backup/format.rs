@@ -1,0 +1,69 @@
+//! Backups of released formats stay restorable.
+//!
+//! `RINGWOOD_WRITE_FIXTURE=1` writes the fixture of a new format. An existing one never changes.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use ringwood_backup::{FORMAT, catalog};
+
+use crate::support::{Memory, Single, restored, run};
+
+fn fixture(format: u32) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/fixtures/format-{format}"))
+}
+
+/// Takes a full and an incremental backup, and returns the node in its final state.
+fn history(store: &Memory) -> Single {
+    let node = Single::new(2);
+    node.fill();
+    node.put("default", "deleted", "x");
+    run(node.back_up(store)).unwrap();
+    node.delete("default", "deleted");
+    node.put("default", "added", "y");
+    run(node.back_up(store)).unwrap();
+    node
+}
+
+fn read(root: &Path, directory: &Path, store: &Memory) {
+    for path in fs::read_dir(directory)
+        .unwrap()
+        .map(|one| one.unwrap().path())
+    {
+        if path.is_dir() {
+            read(root, &path, store);
+        } else {
+            let name = path
+                .strip_prefix(root)
+                .unwrap()
+                .to_str()
+                .unwrap()
+                .to_owned();
+            store
+                .0
+                .lock()
+                .unwrap()
+                .insert(name, fs::read(&path).unwrap().into());
+        }
+    }
+}
+
+#[test]
+fn fixture_of_every_format_restores_whole() {
+    let current = Memory::default();
+    let expected = history(&current).contents();
+    if std::env::var_os("RINGWOOD_WRITE_FIXTURE").is_some() && !fixture(FORMAT).exists() {
+        for (name, content) in current.objects() {
+            let path = fixture(FORMAT).join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, content).unwrap();
+        }
+    }
+    for format in 1..=FORMAT {
+        let store = Memory::default();
+        read(&fixture(format), &fixture(format), &store);
+        let (plan, _) = run(catalog::find(&store, None)).unwrap();
+        assert!(plan.base.is_some());
+        assert_eq!(restored(&store, &plan.id), expected, "format {format}");
+    }
+}

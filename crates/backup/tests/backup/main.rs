@@ -1,0 +1,10 @@
+//! Backups of a standalone node into an object store in memory.
+//!
+//! The simulator covers clusters and their faults, and the tests of the binary cover real stores.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
+
+mod damage;
+mod format;
+mod pruning;
+mod round_trip;
+mod support;
