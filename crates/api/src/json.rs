@@ -7,6 +7,7 @@
 //! Timestamps are milliseconds since the Unix epoch. The doc comments of the types and fields are
 //! also their descriptions in `/openapi.json`.
 
+mod backup;
 mod batch;
 mod cluster;
 mod cluster_change;
@@ -18,6 +19,10 @@ mod namespace;
 mod node;
 mod strict_json;
 
+pub use backup::{
+    BackupBody, BackupList, BackupNamespace, BackupRow, BackupStatus, JobReply, LastBackup,
+    PruneBody, RestoreBody, ScheduleBody, ScheduleReply, VerifyBackupBody,
+};
 pub use batch::{BatchBody, BatchReply, Item, ItemFailure, ItemReply, Operation};
 pub use cluster::{
     ClusterReply, KeyReplica, MoveRow, MovesReply, NodeRow, NodesReply, PartitionRow,

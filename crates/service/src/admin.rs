@@ -25,11 +25,13 @@ mod snapshot;
 mod status;
 mod view;
 
+pub(crate) use commit::commit;
 pub use control::ClusterControl;
 pub(crate) use maintenance::MaintenanceSlot;
 pub use maintenance::{Maintenance, damage, verify_reply};
 pub(crate) use namespaces::DataType;
 pub use namespaces::Namespaces;
 pub(crate) use plan::LatestPlan;
+pub(crate) use settings::describe as describe_settings;
 pub use status::Status;
 pub use view::ClusterView;

@@ -6,19 +6,24 @@
 
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::NodeState;
 use ringwood_env::UnixMillis;
 use ringwood_node::{Coordinator, Execution, Node, NodeError, Reply};
 use ringwood_protocol::Time;
+use ringwood_types::Epoch;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::admission::{Admission, Deadline, Limits};
 use crate::error::{Result, ServiceError};
 use crate::runtime::{DiskJobError, Member, ReplicationDriver};
 use crate::telemetry::Health;
+
+/// How often to check whether this node has applied a topology.
+const EPOCH_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The shutdown stage of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +91,14 @@ impl Backend {
             NodeState::Ready
         };
         (state, self.health.since(state, self.node.now()))
+    }
+
+    /// Waits until this node has applied the topology of `epoch`, including its namespaces. `None`
+    /// does not wait.
+    pub(crate) async fn wait_for_epoch(&self, epoch: Option<Epoch>) {
+        while self.node.view().map(|view| view.epoch()) < epoch {
+            sleep(EPOCH_POLL_INTERVAL).await;
+        }
     }
 
     /// Waits for the reply to a request that the node has started.

@@ -12,6 +12,7 @@
 //! |---|---|
 //! | [`data`] | Get, put, delete, scan, batch, counters and sets |
 //! | [`admin`] | Namespaces, cluster views and changes, node status, verify and checkpoint |
+//! | [`backup`] | Backup, restore and their schedule, as cluster jobs |
 //! | [`auth`] | Bearer tokens and principals |
 //! | [`admission`] | Deadlines, memory budgets, the in-flight limit and write backpressure |
 //! | [`runtime`] | Runs the node's sans-I/O state machines on Tokio |
@@ -22,6 +23,7 @@ pub mod admin;
 pub mod admission;
 pub mod auth;
 mod backend;
+pub mod backup;
 mod context;
 pub mod data;
 mod error;

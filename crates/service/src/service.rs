@@ -15,6 +15,7 @@ use crate::admin::{
 use crate::admission::{Limits, RequestPermit};
 use crate::auth::{self, Credentials, Principal, TokenStore};
 use crate::backend::{Backend, Stage};
+use crate::backup::{BackupRuntime, Backups};
 use crate::data::{Counters, Kv, Sets};
 use crate::error::Result;
 use crate::housekeeping;
@@ -22,7 +23,8 @@ use crate::runtime::{Member, ReplicationDriver};
 
 /// The operations of one node, independent of any protocol.
 pub struct Service {
-    backend: Backend,
+    backend: Arc<Backend>,
+    backups: BackupRuntime,
     /// `None` disables authentication.
     tokens: Option<TokenStore>,
     latest_plan: LatestPlan,
@@ -41,8 +43,10 @@ impl Service {
         clock: &dyn Clock,
         stage: watch::Receiver<Stage>,
     ) -> Self {
+        let backend = Arc::new(Backend::new(node, limits, clock.wall(), stage));
         Self {
-            backend: Backend::new(node, limits, clock.wall(), stage),
+            backups: BackupRuntime::new(Arc::clone(&backend)),
+            backend,
             tokens,
             latest_plan: LatestPlan::default(),
             maintenance_slot: MaintenanceSlot::default(),
@@ -54,9 +58,9 @@ impl Service {
         self.backend.set_member(member);
     }
 
-    /// Runs the node's periodic work. The future never completes; drop it to stop the work.
+    /// Runs the node's periodic work and its backup jobs. The future never completes; drop it to stop the work.
     pub async fn run_housekeeping(&self) {
-        housekeeping::run(&self.backend).await;
+        tokio::join!(housekeeping::run(&self.backend), self.backups.run());
     }
 
     /// Identifies the client that sent `credentials`.
@@ -120,6 +124,12 @@ impl Service {
     #[must_use]
     pub fn maintenance(&self) -> Maintenance<'_> {
         Maintenance::new(&self.backend, &self.maintenance_slot)
+    }
+
+    /// Returns the operations that back up and restore the cluster.
+    #[must_use]
+    pub fn backups(&self) -> Backups<'_> {
+        Backups::new(&self.backups)
     }
 
     /// Returns the operations that report this node's health and metrics.

@@ -74,6 +74,8 @@ codes! {
         "The request body ended before its announced length or its last chunk.";
     PartialWrite 400 "CONTENT_RANGE_UNSUPPORTED" false "Partial writes not supported"
         "`Content-Range` marks the body as a part of a value; send the whole value.";
+    BackupUrlInvalid 400 "BACKUP_URL_INVALID" false "Invalid backup URL"
+        "The URL is not an `s3://`, `gs://`, `az://` or `file://` URL, or it could contain credentials.";
     Unauthorized 401 "UNAUTHORIZED" false "Authentication required"
         "The request does not carry one of the server's bearer tokens.";
     HostForbidden 403 "HOST_FORBIDDEN" false "Host not allowed"
@@ -88,6 +90,10 @@ codes! {
         "No cluster member has this name or id.";
     NamespaceNotFound 404 "NAMESPACE_NOT_FOUND" false "Namespace not found"
         "No namespace has this name.";
+    BackupNotFound 404 "BACKUP_NOT_FOUND" false "Backup not found"
+        "The target holds no complete backup, or none with this id.";
+    BackupJobNotFound 404 "BACKUP_JOB_NOT_FOUND" false "No backup job is running"
+        "The cluster runs no backup, verification, prune or restore that could be cancelled.";
     MethodNotAllowed 405 "METHOD_NOT_ALLOWED" false "Method not allowed"
         "The route does not accept this method; the `Allow` header lists the accepted methods.";
     BodyTimeout 408 "BODY_TIMEOUT" true "Request body timed out"
@@ -136,6 +142,12 @@ codes! {
         "The change is not allowed in the current state of the cluster; the detail gives the reason.";
     PreconditionFailed 412 "PRECONDITION_FAILED" false "Precondition failed"
         "The `If-Match` header of a read does not list the current version.";
+    BackupJobRunning 409 "BACKUP_JOB_RUNNING" false "A backup job is running"
+        "A cluster runs one backup, verification, prune or restore at a time.";
+    NamespaceNotEmpty 409 "NAMESPACE_NOT_EMPTY" false "The namespace has data"
+        "A restore would replace an existing namespace, and the request does not allow that.";
+    UpgradeRequired 409 "UPGRADE_REQUIRED" false "A node must be upgraded"
+        "The operation needs a newer version of Ringwood on one of the nodes.";
     KeyTooLarge 413 "KEY_TOO_LARGE" false "The key is too large"
         "The key, or a set's key together with one element, exceeds the key size limit.";
     ValueTooLarge 413 "VALUE_TOO_LARGE" false "The value is too large"
@@ -158,6 +170,10 @@ codes! {
         "The request asked for the encoding `utf8`, and the value is not UTF-8 text.";
     ConditionUnsupported 422 "CONDITION_UNSUPPORTED" false "Conditional writes not supported"
         "A write has a precondition such as `If-Match`, which only reads support.";
+    BackupUnreadable 422 "BACKUP_UNREADABLE" false "The backup cannot be read"
+        "An object of the backup is missing or corrupt, or has a newer format.";
+    BackupTargetRefused 422 "BACKUP_TARGET_REFUSED" false "The backup target cannot be used"
+        "The bucket or directory is missing, full, read-only or not shared, or the credentials of a node were rejected.";
     RateLimited 429 "RATE_LIMITED" true "Rate limit exceeded"
         "The namespace exceeded its `requests_per_second`.";
     CorruptData 500 "CORRUPT_DATA" false "Stored data is corrupt"
@@ -186,6 +202,8 @@ codes! {
         "The batch ran out of time or response space before this item; send the item again.";
     Unavailable 503 "UNAVAILABLE" true "The server is unavailable"
         "The server is stopping, or is not ready to serve.";
+    BackupTargetUnavailable 503 "BACKUP_TARGET_UNAVAILABLE" true "The backup target is unavailable"
+        "The object store did not respond, or responded with a temporary error.";
     DeadlineExceeded 504 "DEADLINE_EXCEEDED" true "Deadline exceeded"
         "The request did not complete within the request timeout.";
     QuotaExceeded 507 "QUOTA_EXCEEDED" false "Storage quota exceeded"

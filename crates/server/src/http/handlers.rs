@@ -1,5 +1,6 @@
 //! The request handlers. Each decodes a request, calls one service operation and encodes its result.
 
+mod backups;
 pub(crate) mod batch;
 pub(crate) mod call;
 mod cluster;
@@ -57,6 +58,16 @@ pub(crate) async fn dispatch(call: Call<'_>) -> Result<FullResponse> {
         Action::NodeGet => node::get(call),
         Action::NodeCheckpoint => node::checkpoint(call).await,
         Action::NodeVerify => node::verify(call).await,
+        // These futures are large. Without the boxes, every request would carry their size.
+        Action::BackupList => Box::pin(backups::list(call)).await,
+        Action::BackupCreate => Box::pin(backups::create(call)).await,
+        Action::BackupStatus => Box::pin(backups::status(call)).await,
+        Action::BackupVerify => Box::pin(backups::verify(call)).await,
+        Action::BackupPrune => Box::pin(backups::prune(call)).await,
+        Action::BackupRestore => Box::pin(backups::restore(call)).await,
+        Action::BackupCancel => Box::pin(backups::cancel(call)).await,
+        Action::BackupSchedule => Box::pin(backups::set_schedule(call)).await,
+        Action::BackupUnschedule => Box::pin(backups::remove_schedule(call)).await,
         Action::Live => meta::live(call),
         Action::Ready => meta::ready(call).await,
         Action::Metrics => meta::metrics(call).await,

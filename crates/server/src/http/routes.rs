@@ -184,6 +184,40 @@ pub(crate) const RESOURCES: &[Resource] = &[
         methods: &[(Method::POST, Action::NodeVerify)],
     },
     Resource {
+        paths: &["/v1/backups"],
+        methods: &[
+            (Method::GET, Action::BackupList),
+            (Method::POST, Action::BackupCreate),
+        ],
+    },
+    Resource {
+        paths: &["/v1/backups/status"],
+        methods: &[(Method::GET, Action::BackupStatus)],
+    },
+    Resource {
+        paths: &["/v1/backups/verify"],
+        methods: &[(Method::POST, Action::BackupVerify)],
+    },
+    Resource {
+        paths: &["/v1/backups/prune"],
+        methods: &[(Method::POST, Action::BackupPrune)],
+    },
+    Resource {
+        paths: &["/v1/backups/restore"],
+        methods: &[(Method::POST, Action::BackupRestore)],
+    },
+    Resource {
+        paths: &["/v1/backups/cancel"],
+        methods: &[(Method::POST, Action::BackupCancel)],
+    },
+    Resource {
+        paths: &["/v1/backups/schedule"],
+        methods: &[
+            (Method::PUT, Action::BackupSchedule),
+            (Method::DELETE, Action::BackupUnschedule),
+        ],
+    },
+    Resource {
         paths: &["/livez"],
         methods: &[(Method::GET, Action::Live)],
     },

@@ -25,7 +25,7 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// `NODE_ALONE` on a standalone node. `CLUSTER_UNDECIDED` if the command was not committed in
 /// time; it may still be committed later.
-pub(super) async fn commit(
+pub(crate) async fn commit(
     backend: &Backend,
     context: &RequestContext<'_>,
     command: Command,

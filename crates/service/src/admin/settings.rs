@@ -10,7 +10,7 @@ use ringwood_protocol::topology::Settings;
 
 use crate::error::{Result, ServiceError};
 
-pub(super) fn describe(settings: &Settings) -> SettingsReply {
+pub(crate) fn describe(settings: &Settings) -> SettingsReply {
     let seconds = |millis| Seconds(Duration::from_millis(millis));
     SettingsReply {
         replicas: settings.replicas,

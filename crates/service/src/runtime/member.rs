@@ -30,14 +30,14 @@ use ringwood_node::{Cluster, HintDelivery, Node, StopReason};
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Command, Outcome};
 use ringwood_types::NodeId;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::peer::Peers;
 
 pub use join::{JoinError, Joining, MemberConfig};
 
-use command::ClusterCommand;
+use command::{BackupCall, ClusterCommand};
 
 /// Interval between warnings while a member waits for its first topology.
 const TOPOLOGY_WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -53,6 +53,7 @@ pub struct Member {
     has_topology: watch::Receiver<bool>,
     /// The origin of the [`Time`] values that the cluster state machine uses.
     started: Instant,
+    backup_requests: Arc<Mutex<mpsc::UnboundedReceiver<BackupCall>>>,
 }
 
 impl Member {
@@ -93,6 +94,11 @@ impl Member {
             false => self.peers.call(to, &hints, until).await.ok(),
         };
         taken.is_some_and(|taken| taken.taken.is_some())
+    }
+
+    /// Waits for the next backup request of another node. Returns `None` once the node stops.
+    pub(crate) async fn next_backup_request(&self) -> Option<BackupCall> {
+        self.backup_requests.lock().await.recv().await
     }
 
     /// Returns the current time on the cluster state machine's monotonic clock.

@@ -9,10 +9,13 @@ use ringwood_api::error::Code;
 use ringwood_node::{Consistency, Namespace};
 use ringwood_service::RequestContext;
 use ringwood_service::data::WriteOptions;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::http::app::App;
 use crate::http::request::body::{Received, RequestBody};
 use crate::http::request::headers::KnownHeaders;
+use crate::http::request::json::parse_optional;
 use crate::http::request::params::{self, DEFAULT_PAGE_LEN};
 use crate::http::request::query::Query;
 use crate::http::request::ranges;
@@ -29,6 +32,11 @@ pub(crate) struct Call<'a> {
     pub(crate) query: Query<'a>,
     pub(crate) body: &'a mut RequestBody,
 }
+
+/// The body of a route without arguments. It rejects all fields.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NoArguments {}
 
 /// The parameters that every write of one key has.
 pub(super) struct KeyWrite {
@@ -87,6 +95,12 @@ impl<'a> Call<'a> {
         params::reject_content_encoding(&self.headers)?;
         self.read_body(self.app.limits.batch_len, Code::BodyTooLarge)
             .await
+    }
+
+    /// Reads the JSON body of a route that has no query parameters. An empty body means `{}`.
+    pub(super) async fn arguments<T: DeserializeOwned>(&mut self) -> Result<T> {
+        self.query.finish()?;
+        parse_optional(&self.read_json().await?.bytes)
     }
 
     async fn read_body(&mut self, limit: usize, too_large: Code) -> Result<Received> {

@@ -3,18 +3,10 @@
 use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_api::json::{ApplyBody, NodeBody, ReplaceBody, SettingsBody, base64_decode};
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
 
-use super::call::Call;
-use crate::http::request::json::parse_optional;
+use super::call::{Call, NoArguments};
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, json};
-
-/// The body of a route without arguments. It rejects all fields.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NoArguments {}
 
 pub(super) async fn summary(call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
@@ -47,43 +39,43 @@ pub(super) async fn settings(call: Call<'_>) -> Result<FullResponse> {
 }
 
 pub(super) async fn plan(mut call: Call<'_>) -> Result<FullResponse> {
-    let NoArguments {} = arguments(&mut call).await?;
+    let NoArguments {} = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(&control.plan(&call.context).await?))
 }
 
 pub(super) async fn apply(mut call: Call<'_>) -> Result<FullResponse> {
-    let ApplyBody { based_on } = arguments(&mut call).await?;
+    let ApplyBody { based_on } = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(&control.apply(&call.context, based_on).await?))
 }
 
 pub(super) async fn rebalance(mut call: Call<'_>) -> Result<FullResponse> {
-    let NoArguments {} = arguments(&mut call).await?;
+    let NoArguments {} = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(&control.rebalance(&call.context).await?))
 }
 
 pub(super) async fn cancel(mut call: Call<'_>) -> Result<FullResponse> {
-    let NoArguments {} = arguments(&mut call).await?;
+    let NoArguments {} = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(&control.cancel(&call.context).await?))
 }
 
 pub(super) async fn leave(mut call: Call<'_>) -> Result<FullResponse> {
-    let NodeBody { node, fewer } = arguments(&mut call).await?;
+    let NodeBody { node, fewer } = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(&control.leave(&call.context, &node, fewer).await?))
 }
 
 pub(super) async fn stay(mut call: Call<'_>) -> Result<FullResponse> {
-    let NodeBody { node, .. } = arguments(&mut call).await?;
+    let NodeBody { node, .. } = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(&control.stay(&call.context, &node).await?))
 }
 
 pub(super) async fn remove(mut call: Call<'_>) -> Result<FullResponse> {
-    let NodeBody { node, fewer } = arguments(&mut call).await?;
+    let NodeBody { node, fewer } = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(
         &control.remove(&call.context, &node, fewer).await?,
@@ -91,25 +83,25 @@ pub(super) async fn remove(mut call: Call<'_>) -> Result<FullResponse> {
 }
 
 pub(super) async fn replace(mut call: Call<'_>) -> Result<FullResponse> {
-    let ReplaceBody { old, new } = arguments(&mut call).await?;
+    let ReplaceBody { old, new } = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(&control.replace(&call.context, &old, &new).await?))
 }
 
 pub(super) async fn accept_loss(mut call: Call<'_>) -> Result<FullResponse> {
-    let NoArguments {} = arguments(&mut call).await?;
+    let NoArguments {} = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(&control.accept_loss(&call.context).await?))
 }
 
 pub(super) async fn repair(mut call: Call<'_>) -> Result<FullResponse> {
-    let NoArguments {} = arguments(&mut call).await?;
+    let NoArguments {} = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(&control.repair(&call.context).await?))
 }
 
 pub(super) async fn update_settings(mut call: Call<'_>) -> Result<FullResponse> {
-    let changes: SettingsBody = arguments(&mut call).await?;
+    let changes: SettingsBody = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(
         &control.update_settings(&call.context, &changes).await?,
@@ -136,10 +128,4 @@ pub(super) async fn locate(mut call: Call<'_>) -> Result<FullResponse> {
             .locate(&call.context, namespace.as_deref(), key, with_versions)
             .await?,
     ))
-}
-
-/// Reads the JSON body of a route that has no query parameters. An empty body means `{}`.
-async fn arguments<T: DeserializeOwned>(call: &mut Call<'_>) -> Result<T> {
-    call.query.finish()?;
-    parse_optional(&call.read_json().await?.bytes)
 }

@@ -62,6 +62,8 @@ pub(super) async fn metrics(call: Call<'_>) -> Result<FullResponse> {
     process_metrics::render(&mut page);
     let status = app.service.status();
     status.render_metrics(&call.context, &mut page).await;
+    let backups = app.service.backups();
+    backups.render_metrics(&call.context, &mut page).await;
     Ok(text(
         "text/plain; version=0.0.4; charset=utf-8",
         page.into_text(),

@@ -191,12 +191,34 @@ const fn native(action: Action) -> Operation {
         Action::NodeCheckpoint => op("Take a checkpoint of this node", Json("CheckpointReply"))
             .body(Json("CheckpointBody")),
         Action::NodeVerify => op("Verify all checksums on this node", Json("VerifyReply")),
+        Action::BackupList => {
+            op("List the backups in a target", Json("BackupList")).query(&["url"])
+        }
+        Action::BackupCreate => job("Start a backup", "BackupBody"),
+        Action::BackupVerify => job("Start to verify a backup", "VerifyBackupBody"),
+        Action::BackupPrune => job("Start to remove backups", "PruneBody"),
+        Action::BackupRestore => job("Start or resume a restore", "RestoreBody"),
+        Action::BackupStatus => op(
+            "Read the backup jobs and the schedule",
+            Json("BackupStatus"),
+        ),
+        Action::BackupCancel => op("Cancel the running backup job", Json("JobReply")),
+        Action::BackupSchedule => {
+            op("Set the backup schedule", Json("BackupStatus")).body(Json("ScheduleBody"))
+        }
+        Action::BackupUnschedule => op("Remove the backup schedule", Json("BackupStatus")),
         Action::Live => op("Liveness probe", Text),
         Action::Ready => op("Readiness probe", Text),
         Action::Metrics => op("Metrics in Prometheus text format", Text),
         Action::OpenApi => op("This OpenAPI document", AnyJson),
         Action::Welcome => op("A start page with examples", Text),
     }
+}
+
+/// Returns an operation that starts a backup job.
+const fn job(summary: &'static str, body: &'static str) -> Operation {
+    let operation = op(summary, Shape::Json("JobReply"));
+    operation.body(Shape::Json(body)).status("202")
 }
 
 /// Returns an operation with status 200, no parameters and no request body.

@@ -54,6 +54,7 @@ fn query_parameter(name: &str) -> (Type, &'static str) {
         "cursor" => (String, "The cursor from the previous page"),
         "reverse" => (Boolean, "Scan in descending key order"),
         "namespace" => (String, "The namespace, if not the default one"),
+        "url" => (String, "The backup target. It is required."),
         "versions" => (Boolean, "Read the stored version from each replica"),
         "keys_only" => (Boolean, "Omit the values"),
         _ => unreachable!("the query parameter {name} has no description"),

@@ -50,6 +50,13 @@ pub(super) fn components() -> Components {
     schemas.add::<json::RepairReply>();
     schemas.add::<json::SettingsReply>();
     schemas.add::<json::SettingsBody>();
+    schemas.add::<json::BackupBody>();
+    schemas.add::<json::VerifyBackupBody>();
+    schemas.add::<json::PruneBody>();
+    schemas.add::<json::RestoreBody>();
+    schemas.add::<json::ScheduleBody>();
+    schemas.add::<json::BackupList>();
+    schemas.add::<json::BackupStatus>();
     schemas.add::<json::Policy>();
     schemas.add::<json::PolicyChange>();
     schemas.add_requested_policy();

@@ -75,6 +75,15 @@ actions! {
     NodeGet "node_get" Monitor;
     NodeCheckpoint "node_checkpoint" Write;
     NodeVerify "node_verify" Read;
+    BackupList "backup_list" Read;
+    BackupCreate "backup_create" Write;
+    BackupStatus "backup_status" Monitor;
+    BackupVerify "backup_verify" Write;
+    BackupPrune "backup_prune" Write;
+    BackupRestore "backup_restore" Write;
+    BackupCancel "backup_cancel" Write;
+    BackupSchedule "backup_schedule" Write;
+    BackupUnschedule "backup_unschedule" Write;
     Live "livez" Probe;
     Ready "readyz" Probe;
     Metrics "metrics" Monitor;

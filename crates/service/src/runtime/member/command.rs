@@ -22,3 +22,9 @@ pub(super) enum ClusterCommand {
     ReportRequest(oneshot::Sender<NodeReport>),
     Inspect(Box<dyn FnOnce(&Cluster) + Send>),
 }
+
+/// A backup request of another node, with the channel for its response.
+pub(crate) type BackupCall = (
+    ringwood_backup::Request,
+    oneshot::Sender<ringwood_backup::Report>,
+);

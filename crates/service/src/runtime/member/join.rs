@@ -223,7 +223,9 @@ impl Joining {
         let (sender, commands) = mpsc::unbounded_channel();
         let (stopping, stopped) = watch::channel(None);
         let applier = Arc::new(TopologyApplier::new(node.clone()));
+        let (backup_sender, backup_requests) = mpsc::unbounded_channel();
         let handler = MemberRpcHandler {
+            backup_requests: backup_sender,
             node: node.clone(),
             driver: Arc::clone(driver),
             commands: sender.clone(),
@@ -262,6 +264,7 @@ impl Joining {
             peers,
             stopped,
             has_topology: applier.has_topology(),
+            backup_requests: Arc::new(tokio::sync::Mutex::new(backup_requests)),
             started,
         })
     }

@@ -15,7 +15,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::anti_entropy::apply_hints;
-use super::command::ClusterCommand;
+use super::command::{BackupCall, ClusterCommand};
 use crate::peer::RpcHandler;
 use crate::runtime::replication::ReplicationDriver;
 
@@ -27,6 +27,7 @@ pub(super) struct MemberRpcHandler {
     pub(super) node: Node,
     pub(super) driver: Arc<ReplicationDriver>,
     pub(super) commands: mpsc::UnboundedSender<ClusterCommand>,
+    pub(super) backup_requests: mpsc::UnboundedSender<BackupCall>,
 }
 
 impl MemberRpcHandler {
@@ -104,6 +105,12 @@ impl RpcHandler for MemberRpcHandler {
                         .await?
                         .to_vec(),
                 )
+            }
+            Kind::BackupRequest => {
+                let (answer, answered) = oneshot::channel();
+                let request = Encoded::decode(&payload).ok()?;
+                self.backup_requests.send((request, answer)).ok()?;
+                Some(answered.await.ok()?.to_vec())
             }
             Kind::StatusRequest => {
                 let ask = StatusRequest::decode(&payload).ok()?;

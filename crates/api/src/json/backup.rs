@@ -1,0 +1,223 @@
+//! Bodies of `/v1/backups`: backups, restores, their jobs and the schedule.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A request for a backup.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BackupBody {
+    /// The target: `s3://`, `gs://`, `az://` or `file://`. It must not contain credentials.
+    pub url: String,
+    /// Upload all data, and share no object with earlier backups.
+    #[serde(default)]
+    pub full: bool,
+    /// The bytes of keys and values that each node may read per second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate: Option<u64>,
+}
+
+/// A request to download and check a backup.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct VerifyBackupBody {
+    /// The target.
+    pub url: String,
+    /// The backup. The default is the latest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// The bytes of keys and values that each node may check per second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate: Option<u64>,
+}
+
+/// A request to remove backups. `keep` and `keep_within` apply to the backups of each cluster
+/// separately. A backup stays if either keeps it, and the latest always stays.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PruneBody {
+    /// The target.
+    pub url: String,
+    /// Keep this many of the latest backups, at least 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep: Option<u32>,
+    /// Keep the backups that began within this many seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_within: Option<u64>,
+    /// Remove these backups, whatever their age and state.
+    #[serde(default)]
+    pub ids: Vec<String>,
+}
+
+/// A request to restore a backup into this cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreBody {
+    /// The target.
+    pub url: String,
+    /// The backup. The default is the latest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// Restore only this namespace, and no cluster settings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// The name under which `namespace` is restored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub new_name: Option<String>,
+    /// Delete the data that the restored namespaces have now.
+    #[serde(default)]
+    pub overwrite: bool,
+    /// The bytes of keys and values that each node may write per second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate: Option<u64>,
+}
+
+/// A schedule of regular backups. It replaces the previous one.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ScheduleBody {
+    /// The target.
+    pub url: String,
+    /// The seconds between two backups. The first backup starts at once.
+    pub every: u64,
+    /// Prune to this many backups after each one. The default keeps all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep: Option<u32>,
+    /// The bytes of keys and values that each node may read per second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate: Option<u64>,
+}
+
+/// The backups in a target.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct BackupList {
+    /// The backups, oldest first.
+    pub backups: Vec<BackupRow>,
+}
+
+/// One backup.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct BackupRow {
+    /// The id.
+    pub id: String,
+    /// `complete`, `incomplete` (running or interrupted) or `unreadable`.
+    pub state: String,
+    /// The reason why the backup is unreadable.
+    pub problem: Option<String>,
+    /// A tag that identifies the cluster that was backed up.
+    pub cluster: Option<String>,
+    /// The time of the cut.
+    pub started_at: Option<u64>,
+    /// When the backup was completed.
+    pub finished_at: Option<u64>,
+    /// The backup on which an incremental backup was based. It is not needed for a restore.
+    pub base: Option<String>,
+    /// The namespaces of a complete backup.
+    pub namespaces: Vec<BackupNamespace>,
+    /// The bytes that this backup uploaded.
+    pub uploaded_bytes: u64,
+    /// The bytes that a restore downloads, including those shared with other backups.
+    pub stored_bytes: u64,
+}
+
+/// A namespace in a backup.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct BackupNamespace {
+    /// The name.
+    pub name: String,
+    /// The number of keys. Each element of a set is a key.
+    pub keys: u64,
+    /// The size of the keys and values before compression, in bytes.
+    pub bytes: u64,
+}
+
+/// The backup jobs and the schedule of this cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct BackupStatus {
+    /// The running job, if there is one, and the ten latest finished jobs. The latest comes first.
+    pub jobs: Vec<JobReply>,
+    /// The schedule.
+    pub schedule: Option<ScheduleReply>,
+    /// The latest backup that this cluster has completed.
+    pub last_backup: Option<LastBackup>,
+    /// Whether the schedule has gone for two periods without a complete backup.
+    pub overdue: bool,
+}
+
+/// The schedule of regular backups.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ScheduleReply {
+    /// The target.
+    pub url: String,
+    /// The seconds between two backups.
+    pub every: u64,
+    /// The number of backups that are kept. Without it, all are kept.
+    pub keep: Option<u32>,
+    /// The bytes of keys and values that each node may read per second.
+    pub rate: u64,
+    /// When the next backup starts, unless another job is running then.
+    pub next_at: u64,
+}
+
+/// The latest backup that a cluster has completed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct LastBackup {
+    /// The id.
+    pub id: String,
+    /// The target.
+    pub url: String,
+    /// The time of the cut.
+    pub started_at: u64,
+    /// The seconds since the cut.
+    pub age_seconds: u64,
+}
+
+/// A backup, verification, prune or restore that the cluster runs or has run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct JobReply {
+    /// The number of the job in this cluster.
+    pub number: u64,
+    /// `backup`, `verify`, `prune` or `restore`.
+    pub kind: String,
+    /// `running`, `succeeded`, `failed` or `cancelled`.
+    pub state: String,
+    /// The current or last phase: `upload`, `commit`, `prune`, `verify`, `prepare`, `clear`, `load`
+    /// or `finish`.
+    pub phase: String,
+    /// The target.
+    pub url: String,
+    /// The backup that the job writes or reads.
+    pub backup: Option<String>,
+    /// The namespaces that a restore writes.
+    pub namespaces: Vec<String>,
+    /// Whether the schedule started the job.
+    pub scheduled: bool,
+    /// Whether a restore continues an interrupted one.
+    pub resumed: bool,
+    /// When the job began.
+    pub started_at: u64,
+    /// When the job ended.
+    pub finished_at: Option<u64>,
+    /// The number of partitions in the phase.
+    pub partitions: u32,
+    /// The number of partitions that are finished.
+    pub partitions_done: u32,
+    /// The number of keys in the finished partitions.
+    pub keys: u64,
+    /// The size of the processed keys and values before compression, in bytes.
+    pub bytes: u64,
+    /// The bytes written to the target.
+    pub uploaded_bytes: u64,
+    /// The average rate of all nodes together, in the unit of `bytes`.
+    pub bytes_per_second: u64,
+    /// The estimated remaining time of the phase.
+    pub seconds_left: Option<u64>,
+    /// The number of backups that were pruned.
+    pub backups_removed: Option<u64>,
+    /// The number of objects that were pruned.
+    pub objects_deleted: Option<u64>,
+    /// The latest error that a running job is retrying.
+    pub problem: Option<String>,
+    /// The reason why the job failed.
+    pub error: Option<String>,
+}

@@ -1,0 +1,92 @@
+//! Backup and restore as cluster jobs.
+//!
+//! `ringwood_backup` has the format and the logic. This module connects them to object stores,
+//! peers and timers.
+//!
+//! An operation checks its request and records a job in the ledger, a register of the metadata
+//! group. The leader of that group runs the job and assigns its partitions to the workers, one on
+//! each node. A standalone node is its own leader and worker.
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | `operations` | Starts, cancels and reports jobs |
+//! | `register` | Reads and changes the ledger |
+//! | `leader` | Runs the phases of a job, and the schedule |
+//! | `worker`, `assignment` | Runs the tasks of this node, under a lease and a throttle |
+//! | `members` | Sends requests to the workers |
+//! | `namespaces` | Checks, creates and finishes the namespaces of a restore |
+//! | `target` | URLs, credentials and the object store client |
+//! | `report` | Converts results to their API form |
+//! | `rescue` | Makes a backup from the directories of stopped nodes |
+
+mod assignment;
+mod leader;
+mod members;
+mod namespaces;
+mod operations;
+mod register;
+mod report;
+mod rescue;
+mod target;
+mod worker;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringwood_backup::BackupId;
+use ringwood_env::{Random, SystemRandom, UnixMillis};
+use tokio::sync::Notify;
+
+use crate::admission::Deadline;
+use crate::auth::Principal;
+use crate::backend::Backend;
+use crate::context::RequestContext;
+
+pub use operations::{Backups, DEFAULT_RATE};
+pub use rescue::{Rescued, rescue};
+
+use register::LedgerRegister;
+use worker::Worker;
+
+/// The time limit of each read, write and metadata change that a job makes.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// This node's part in the cluster's backup jobs.
+pub(crate) struct BackupRuntime {
+    backend: Arc<Backend>,
+    ledger: Arc<LedgerRegister>,
+    worker: Arc<Worker>,
+    /// Wakes the leader when this node has started a job.
+    job_started: Notify,
+}
+
+impl BackupRuntime {
+    pub(crate) fn new(backend: Arc<Backend>) -> Self {
+        let ledger = Arc::new(LedgerRegister::new(Arc::clone(&backend)));
+        Self {
+            worker: Arc::new(Worker::new(Arc::clone(&backend), Arc::clone(&ledger))),
+            job_started: Notify::new(),
+            backend,
+            ledger,
+        }
+    }
+
+    /// Leads jobs and serves the requests of other leaders until the future is dropped.
+    pub(crate) async fn run(&self) {
+        tokio::join!(leader::run(self), self.worker.serve_peers());
+    }
+}
+
+/// Returns the context of a request that a job makes on its own behalf.
+fn job_context() -> RequestContext<'static> {
+    RequestContext {
+        principal: Principal::Anonymous,
+        deadline: Deadline::after(REQUEST_TIMEOUT),
+        request_id: "backup-job",
+    }
+}
+
+fn new_backup_id(now: UnixMillis) -> BackupId {
+    let [a, b, c, d, ..] = SystemRandom.next_u64().to_le_bytes();
+    BackupId::new(now, u32::from_le_bytes([a, b, c, d]))
+}

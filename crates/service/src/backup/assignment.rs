@@ -1,0 +1,161 @@
+//! One task on this node: its lease, its progress, and its throttled access to the cluster.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use ringwood_backup::{Error, LEASE, Replicas, Report, RequestError, Task};
+use ringwood_node::{Execution, Node, Reply};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::job_context;
+use super::register::LedgerRegister;
+use crate::backend::Backend;
+
+/// The unused time that the throttle lets a task make up, for example after a slow upload.
+const BURST: Duration = Duration::from_millis(500);
+
+/// The state of a task, shared with the requests that renew it.
+pub(super) struct Assignment {
+    lease_ends: Mutex<Instant>,
+    bytes: AtomicU64,
+    pub(super) result: watch::Sender<Option<Report>>,
+}
+
+impl Assignment {
+    pub(super) fn new() -> Self {
+        Self {
+            lease_ends: Mutex::new(Instant::now() + LEASE),
+            bytes: AtomicU64::new(0),
+            result: watch::Sender::new(None),
+        }
+    }
+
+    pub(super) fn renew(&self) {
+        *self
+            .lease_ends
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Instant::now() + LEASE;
+    }
+
+    fn lease_ends(&self) -> Instant {
+        *self
+            .lease_ends
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn has_lapsed(&self) -> bool {
+        self.lease_ends() <= Instant::now()
+    }
+
+    /// Waits until the lease has lapsed.
+    pub(super) async fn lapse(&self) {
+        while !self.has_lapsed() {
+            sleep_until(self.lease_ends()).await;
+        }
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes.load(Relaxed)
+    }
+}
+
+/// Limits the rate of all tasks of one job on this node.
+pub(super) struct Throttle {
+    bytes_per_second: u64,
+    /// The time at which all bytes so far have been paid for.
+    paid_until: Mutex<Instant>,
+}
+
+impl Throttle {
+    pub(super) fn new(bytes_per_second: u64) -> Self {
+        Self {
+            bytes_per_second: bytes_per_second.max(1),
+            paid_until: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Charges `bytes`, and returns the time until which the caller must wait.
+    fn charge(&self, bytes: u64) -> Instant {
+        let cost = Duration::from_micros(bytes.saturating_mul(1_000_000) / self.bytes_per_second);
+        let now = Instant::now();
+        let mut paid_until = self
+            .paid_until
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        *paid_until = (*paid_until).max(now.checked_sub(BURST).unwrap_or(now)) + cost;
+        *paid_until
+    }
+}
+
+/// The cluster as one task sees it.
+pub(super) struct TaskReplicas<'a> {
+    pub(super) backend: &'a Backend,
+    pub(super) ledger: &'a LedgerRegister,
+    pub(super) task: Task,
+    pub(super) assignment: &'a Arc<Assignment>,
+    pub(super) throttle: &'a Throttle,
+}
+
+impl Replicas for TaskReplicas<'_> {
+    fn node(&self) -> &Node {
+        &self.backend.node
+    }
+
+    async fn complete(&self, step: Execution) -> Result<Reply, RequestError> {
+        let deadline = job_context().deadline;
+        let reply = self.backend.complete(step, &deadline).await;
+        reply.map_err(|error| RequestError {
+            is_transient: error.code().retryable(),
+            cause: error.to_string(),
+        })
+    }
+
+    async fn pace(&self, bytes: u64) -> Result<(), Error> {
+        let until = self.throttle.charge(bytes);
+        if until > Instant::now() {
+            sleep_until(until).await;
+        }
+        self.assignment.bytes.fetch_add(bytes, Relaxed);
+        // Let flushes and compactions catch up, as the writes of clients do.
+        if let Some(delay) = self
+            .node()
+            .write_delay()
+            .filter(|_| self.task.phase.writes_keys())
+        {
+            sleep(delay).await;
+        }
+        let known = self.ledger.read().await.map_err(|_| Error::Revoked)?;
+        let is_current = known
+            .ledger
+            .job_in(self.task.job, self.task.phase)
+            .is_some();
+        match is_current && !self.assignment.has_lapsed() {
+            true => Ok(()),
+            false => Err(Error::Revoked),
+        }
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        sleep(duration).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn throttle_holds_its_rate_and_saves_up_only_a_short_burst() {
+        let throttle = Throttle::new(1000);
+        sleep(Duration::from_secs(60)).await;
+        let began = Instant::now();
+        for _ in 0..100 {
+            sleep_until(throttle.charge(100)).await;
+        }
+        assert_eq!(began.elapsed(), Duration::from_secs(10) - BURST);
+    }
+}

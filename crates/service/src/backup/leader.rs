@@ -1,0 +1,298 @@
+//! Runs the current job, and starts scheduled backups, on the leader of the metadata group.
+//!
+//! The leader keeps nothing that its successor needs. It stores the progress in the ledger every
+//! two seconds, and abandons a phase as soon as it loses the leadership or the job is cancelled.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use ringwood_api::error::Code;
+use ringwood_backup::ledger::{Job, Ledger, Outcome, Phase, Work};
+use ringwood_backup::{
+    ClusterTag, Dispatcher, LEASE, Report, Request, Retention, STALL_LIMIT, Task, catalog, prune,
+};
+use ringwood_node::Cluster;
+use ringwood_types::{NodeId, PartitionId};
+use tokio::time::{Instant, interval_at, sleep, timeout};
+
+use super::BackupRuntime;
+use super::members::Members;
+use super::namespaces::RestoredNamespaces;
+use super::operations::Backups;
+use super::report::settings_json;
+use super::target::{Target, TargetUrl};
+use crate::error::{Result, ServiceError};
+
+/// How often a node checks whether it leads a job.
+const TICK: Duration = Duration::from_secs(1);
+/// How often the progress is stored.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// How long to wait for a worker's response. With the next request, it fits in a lease.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The pause before a phase of the leader's own is repeated.
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
+
+/// Runs until the future is dropped.
+pub(super) async fn run(runtime: &BackupRuntime) {
+    loop {
+        let _ = timeout(TICK, runtime.job_started.notified()).await;
+        if let Err(error) = lead(runtime).await {
+            // The next tick continues from the ledger.
+            tracing::debug!(%error, "cannot read or change the record of backup jobs");
+        }
+    }
+}
+
+/// Runs jobs for as long as there are any and this node is the leader.
+async fn lead(runtime: &BackupRuntime) -> Result<()> {
+    // The job whose previous phase this node has completed.
+    let mut continued = None;
+    loop {
+        let known = runtime.ledger.read().await?;
+        if !known.is_leader {
+            return Ok(());
+        }
+        // A node that was standalone hands its ledger to the cluster that it has founded.
+        if known.epoch.is_some() && known.revision == 0 && *known.ledger != Ledger::default() {
+            runtime.ledger.update(|_| Ok(())).await?;
+        } else if let Some(job) = known.ledger.running() {
+            let is_taken_over = known.epoch.is_some() && continued != Some(job.number);
+            let phase = PhaseRunner { runtime, job };
+            continued = tokio::select! {
+                result = async {
+                    runtime.backend.wait_for_epoch(known.epoch).await;
+                    phase.run(is_taken_over).await
+                } => Some(phase.conclude(result).await?),
+                () = phase.superseded() => None,
+            };
+        } else if known.ledger.is_backup_due(runtime.backend.node.now()) {
+            Backups::new(runtime).start_scheduled().await?;
+        } else {
+            return Ok(());
+        }
+    }
+}
+
+/// The current phase of the running job.
+struct PhaseRunner<'a> {
+    runtime: &'a BackupRuntime,
+    job: &'a Job,
+}
+
+impl PhaseRunner<'_> {
+    /// Runs the phase. Returns the job with the results of the phase, or the cause of its failure.
+    async fn run(&self, is_taken_over: bool) -> Result<Job, String> {
+        match self.job.phase {
+            Phase::Upload | Phase::Verify | Phase::Clear | Phase::Load => {
+                if is_taken_over && self.job.phase.writes_keys() {
+                    // Tasks of the previous leader may still be writing.
+                    sleep(2 * LEASE).await;
+                }
+                self.dispatch().await
+            }
+            Phase::Commit | Phase::Prune | Phase::Prepare | Phase::Finish => {
+                let began = Instant::now();
+                loop {
+                    match self.run_alone().await {
+                        Err(error) if error.code().retryable() && began.elapsed() < STALL_LIMIT => {
+                            let problem = Some(error.to_string());
+                            self.store(|job| job.progress.problem = problem.clone())
+                                .await;
+                            sleep(RETRY_PAUSE).await;
+                        }
+                        result => return result.map_err(|error| error.to_string()),
+                    }
+                }
+            }
+        }
+    }
+
+    /// Waits until this node is not the leader, or the job has left this phase.
+    async fn superseded(&self) {
+        loop {
+            sleep(TICK / 2).await;
+            let Ok(known) = self.runtime.ledger.read().await else {
+                return;
+            };
+            if !known.is_leader
+                || known
+                    .ledger
+                    .job_in(self.job.number, self.job.phase)
+                    .is_none()
+            {
+                return;
+            }
+        }
+    }
+
+    /// Records the end of the phase, and returns the number of the job.
+    async fn conclude(&self, result: Result<Job, String>) -> Result<u64> {
+        let (number, now) = (self.job.number, self.runtime.backend.node.now());
+        let change = |ledger: &mut Ledger| {
+            let job = self.current(ledger)?;
+            match &result {
+                Ok(done) => {
+                    *job = done.clone();
+                    job.progress.problem = None;
+                    ledger.advance(now);
+                }
+                Err(cause) => drop(ledger.end(now, Outcome::Failed(cause.clone()))),
+            }
+            Ok(ledger.running().is_none())
+        };
+        let has_ended = self.runtime.ledger.update(change).await?;
+        match result {
+            Err(cause) => {
+                tracing::error!(
+                    job = number,
+                    url = self.job.url,
+                    cause,
+                    "a backup job failed"
+                );
+                Backups::new(self.runtime).discard(self.job).await;
+            }
+            Ok(_) if has_ended => tracing::info!(job = number, "a backup job succeeded"),
+            Ok(_) => {}
+        }
+        Ok(number)
+    }
+
+    fn current<'l>(&self, ledger: &'l mut Ledger) -> Result<&'l mut Job> {
+        let job = ledger.job_in_mut(self.job.number, self.job.phase);
+        job.ok_or_else(|| ServiceError::new(Code::ChangedMeanwhile, "the job has moved on"))
+    }
+
+    /// Stores intermediate results. A failure only loses progress, so it is ignored.
+    async fn store(&self, change: impl Fn(&mut Job)) {
+        let change = |ledger: &mut Ledger| self.current(ledger).map(&change);
+        let _ = self.runtime.ledger.update(change).await;
+    }
+
+    /// Runs a phase that needs no other node.
+    async fn run_alone(&self) -> Result<Job> {
+        let (backend, mut job) = (&*self.runtime.backend, self.job.clone());
+        let target = Target::open(&TargetUrl::parse(&job.url)?, &[backend.node.data_dir()])?;
+        let (own, now) = (
+            ClusterTag::of(backend.node.identity().ring),
+            backend.node.now(),
+        );
+        match (job.phase, &mut job.work) {
+            (Phase::Commit, Work::Backup { id, .. }) => {
+                let look = |cluster: &Cluster| Some(settings_json(cluster.topology()?.settings()));
+                let settings = match backend.member() {
+                    Some(member) => member.inspect(look).await.flatten(),
+                    None => None,
+                };
+                let namespaces = backend.node.namespace_admin().all();
+                catalog::commit(&target, id, &namespaces, settings, now).await?;
+            }
+            (_, Work::Backup { keep, .. }) => {
+                let retention = Retention {
+                    keep: *keep,
+                    ..Retention::default()
+                };
+                job.pruned = Some(prune(&target, &retention, &own, now).await?);
+            }
+            (_, Work::Prune(retention)) => {
+                job.pruned = Some(prune(&target, retention, &own, now).await?);
+            }
+            (phase, Work::Restore(restore)) => {
+                let (_, manifest) = catalog::find(&target, Some(&restore.id)).await?;
+                let namespaces = RestoredNamespaces::new(backend, &manifest);
+                match phase {
+                    Phase::Prepare => namespaces.prepare(restore).await?,
+                    _ => namespaces.finish(restore).await?,
+                }
+            }
+            (_, Work::Verify { .. }) => {}
+        }
+        Ok(job)
+    }
+
+    /// Has the workers run a phase, and stores its progress.
+    async fn dispatch(&self) -> Result<Job, String> {
+        let (latest, mut to_store) = tokio::sync::watch::channel(self.job.progress.clone());
+        // This runs beside the dispatcher, so that a slow commit does not let the leases lapse.
+        let store_progress = async {
+            while to_store.changed().await.is_ok() {
+                let progress = to_store.borrow_and_update().clone();
+                self.store(|job| job.progress = progress.clone()).await;
+            }
+        };
+        let (outcome, ()) = tokio::join!(self.assign_all(latest), store_progress);
+        outcome.map(|()| Job {
+            progress: to_store.borrow().clone(),
+            ..self.job.clone()
+        })
+    }
+
+    /// Drives the dispatcher until the phase ends, and publishes the progress in `latest`.
+    async fn assign_all(
+        &self,
+        latest: tokio::sync::watch::Sender<ringwood_backup::Progress>,
+    ) -> Result<(), String> {
+        let (backend, members) = (&*self.runtime.backend, Members(self.runtime));
+        let time = || backend.replication.time(Instant::now());
+        let mut dispatcher = Dispatcher::new(self.job.progress.clone(), time());
+        let mut nodes = members.healthy().await;
+        let mut requests = FuturesUnordered::new();
+        let mut ticks = interval_at(Instant::now() + TICK, PROGRESS_INTERVAL);
+        loop {
+            if let Some(outcome) = dispatcher.outcome(time()) {
+                latest.send_replace(dispatcher.progress(time()));
+                return outcome;
+            }
+            for &node in &nodes {
+                let is_local = |partition| self.reads_locally(node, partition);
+                while let Some(partition) = dispatcher.assign(time(), node, is_local) {
+                    requests.push(self.request(node, partition));
+                }
+            }
+            tokio::select! {
+                Some((node, partition, response)) = requests.next() => match response {
+                    Ok(report) => {
+                        if dispatcher.on_report(time(), partition, report) {
+                            requests.push(self.request(node, partition));
+                        }
+                    }
+                    Err(cause) => dispatcher.on_silence(time(), partition, cause),
+                },
+                _ = ticks.tick() => {
+                    nodes = members.healthy().await;
+                    latest.send_replace(dispatcher.progress(time()));
+                }
+            }
+        }
+    }
+
+    /// Returns whether a task needs no network to read one of its replicas. For the phases that
+    /// read the backup, all partitions are alike.
+    fn reads_locally(&self, node: NodeId, partition: PartitionId) -> bool {
+        let view = self.runtime.backend.node.view();
+        let view = view.filter(|_| matches!(self.job.phase, Phase::Upload | Phase::Clear));
+        view.is_none_or(|view| view.replicas(partition).contains(node))
+    }
+
+    /// Starts or renews a task. A cause of failure gets the name of the node.
+    async fn request(
+        &self,
+        node: NodeId,
+        partition: PartitionId,
+    ) -> (NodeId, PartitionId, Result<Report, String>) {
+        let task = Task {
+            job: self.job.number,
+            phase: self.job.phase,
+            partition,
+        };
+        let members = Members(self.runtime);
+        let mut response = members
+            .send(node, Request::Work { task }, RESPONSE_TIMEOUT)
+            .await;
+        if let Ok(Report::Failed { cause, .. }) = &mut response {
+            *cause = members.attribute(node, &*cause);
+        }
+        let response = response.map_err(|failure| members.attribute(node, failure));
+        (node, partition, response)
+    }
+}

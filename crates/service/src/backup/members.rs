@@ -1,0 +1,118 @@
+//! Sends backup requests to the workers of the cluster, including the one of this node.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ringwood_api::error::Code;
+use ringwood_backup::{BackupId, Report, Request};
+use ringwood_node::Cluster;
+use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::swim::State;
+use ringwood_types::NodeId;
+use tokio::time::Instant;
+
+use super::BackupRuntime;
+use super::target::{PROMPT_TIMEOUT, TargetUrl};
+use crate::error::{Result, ServiceError};
+
+/// The time for a probe's request and response, on top of the probe's own limit.
+const PROBE_MARGIN: Duration = Duration::from_secs(2);
+
+/// The workers of the cluster.
+#[derive(Clone, Copy)]
+pub(super) struct Members<'a>(pub(super) &'a BackupRuntime);
+
+impl Members<'_> {
+    fn me(self) -> NodeId {
+        self.0.backend.node.identity().node
+    }
+
+    /// Returns this node and the other nodes that are healthy.
+    pub(super) async fn healthy(self) -> Vec<NodeId> {
+        let mut nodes = vec![self.me()];
+        if let Some(member) = self.0.backend.member() {
+            let healthy = |cluster: &Cluster| {
+                let healthy = cluster.members().filter(|one| one.state == State::Healthy);
+                healthy.map(|one| one.node).collect::<Vec<_>>()
+            };
+            let others = member.inspect(healthy).await.unwrap_or_default();
+            nodes.extend(others.into_iter().filter(|&node| node != self.me()));
+        }
+        nodes
+    }
+
+    /// Adds the name of a node to a message from or about it. A standalone node needs no name.
+    pub(super) fn attribute(self, node: NodeId, message: impl std::fmt::Display) -> String {
+        let view = self.0.backend.node.view();
+        match view.as_ref().and_then(|view| view.node(node)) {
+            Some(known) => format!("node {}: {message}", known.name),
+            None => message.to_string(),
+        }
+    }
+
+    pub(super) async fn send(
+        self,
+        to: NodeId,
+        request: Request,
+        within: Duration,
+    ) -> Result<Report, Failure> {
+        match self.0.backend.member().filter(|_| to != self.me()) {
+            Some(member) => {
+                member
+                    .peers()
+                    .call(to, &request, Instant::now() + within)
+                    .await
+            }
+            None => Ok(self.0.worker.handle(request).await),
+        }
+    }
+
+    /// Checks that the other nodes can use a target, and see the plan of `backup` in it.
+    ///
+    /// A node that does not respond is left out of the job. Before the cluster's first job, however,
+    /// every active member must respond: a release up to 0.3.0 cannot read the ledger.
+    pub(super) async fn probe(self, url: &TargetUrl, backup: Option<&BackupId>) -> Result<()> {
+        let Some(view) = self.0.backend.node.view() else {
+            return Ok(());
+        };
+        let is_first_job = self.0.ledger.read().await?.revision == 0;
+        let healthy = self.healthy().await;
+        let active = view.nodes().iter().filter(|node| node.state.is_active());
+        let nodes = active.map(|node| node.id);
+        let nodes =
+            nodes.filter(|node| *node != self.me() && (is_first_job || healthy.contains(node)));
+        let probes = nodes.map(|node| async move {
+            let probe = Request::Probe {
+                url: url.to_string(),
+                backup: backup.map(BackupId::to_string),
+            };
+            (
+                node,
+                self.send(node, probe, PROMPT_TIMEOUT + PROBE_MARGIN).await,
+            )
+        });
+        for (node, report) in join_all(probes).await {
+            let (code, cause) = match report {
+                Ok(Report::Failed {
+                    cause,
+                    is_transient: true,
+                }) => (Code::BackupTargetUnavailable, cause),
+                Ok(Report::Failed { cause, .. }) => (Code::BackupTargetRefused, cause),
+                Err(Failure::Refused) => {
+                    let cause = "its version has no cluster backup; upgrade all nodes first";
+                    (Code::UpgradeRequired, cause.to_owned())
+                }
+                Err(failure) if is_first_job => {
+                    let cause = format!(
+                        "{failure}. The first backup job of a cluster must check the version of \
+                         every member; start the node, or wait until it is permanently failed"
+                    );
+                    (Code::NodeFailed, cause)
+                }
+                Ok(_) | Err(_) => continue,
+            };
+            return Err(ServiceError::new(code, self.attribute(node, cause)));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,279 @@
+//! The namespaces of a restore: which ones it may write, their creation, and their final policies.
+//!
+//! A namespace is restored without its quotas and its limit on value size, because its data may
+//! exceed them. They are applied after the last key.
+
+use std::sync::Arc;
+
+use ringwood_api::error::Code;
+use ringwood_api::json::{RestoreBody, SettingsBody};
+use ringwood_backup::ledger::{Ledger, Restore, RestoreTarget};
+use ringwood_backup::{Manifest, NamespaceEntry};
+use ringwood_env::{Random, SystemRandom};
+use ringwood_node::{
+    Consistency, DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange, Scan,
+};
+
+use super::job_context;
+use crate::admin::{ClusterControl, LatestPlan, Namespaces};
+use crate::backend::Backend;
+use crate::data::Kv;
+use crate::error::{Result, ServiceError};
+
+/// The namespaces of one backup, and their counterparts in this cluster.
+pub(super) struct RestoredNamespaces<'a> {
+    backend: &'a Backend,
+    manifest: &'a Manifest,
+}
+
+impl<'a> RestoredNamespaces<'a> {
+    pub(super) fn new(backend: &'a Backend, manifest: &'a Manifest) -> Self {
+        Self { backend, manifest }
+    }
+
+    /// Checks a request against the namespaces of this cluster, and returns the work. Nothing is
+    /// changed.
+    pub(super) async fn plan(
+        &self,
+        request: &RestoreBody,
+        partitions: u32,
+        ledger: &Ledger,
+    ) -> Result<Restore> {
+        let mut restore = Restore {
+            id: self.manifest.id.clone(),
+            partitions,
+            token: SystemRandom.next_u64(),
+            targets: self.targets(request)?,
+            with_settings: request.namespace.is_none(),
+            clears: None,
+            resumes: None,
+        };
+        if !request.overwrite && self.resume(&mut restore, ledger) {
+            return Ok(restore);
+        }
+        for target in &mut restore.targets {
+            let (name, policy) = (&target.name, self.policy(target)?);
+            self.backend.node.namespace_admin().check(name, &policy)?;
+            let Some(existing) = self.existing(name)? else {
+                continue;
+            };
+            let is_default = name == DEFAULT_NAMESPACE;
+            let obstacle = match is_same_kind(existing.policy(), &policy) {
+                false if is_default => return Err(other_kind(name)),
+                false => "exists with another conflict policy or routing",
+                true if self.has_data(&existing).await? => "has data",
+                true => continue,
+            };
+            if !request.overwrite {
+                let detail = format!(
+                    "namespace {name:?} {obstacle}, so nothing was restored. Restore it under \
+                     another name with `-n NAME --as NEW`, or replace it with `--overwrite`"
+                );
+                return Err(ServiceError::new(Code::NamespaceNotEmpty, detail));
+            }
+            match is_default {
+                true => restore.clears = Some(self.backend.node.identity().ring.partitions().get()),
+                false => target.replaces = Some(existing.id().get()),
+            }
+        }
+        Ok(restore)
+    }
+
+    fn targets(&self, request: &RestoreBody) -> Result<Vec<RestoreTarget>> {
+        let all = &self.manifest.namespaces;
+        let is_wanted = |one: &&NamespaceEntry| {
+            request
+                .namespace
+                .as_ref()
+                .is_none_or(|name| *name == one.name)
+        };
+        let targets = all.iter().filter(is_wanted).map(|one| RestoreTarget {
+            source: one.id,
+            name: request.new_name.clone().unwrap_or_else(|| one.name.clone()),
+            replaces: None,
+            id: None,
+        });
+        let targets: Vec<_> = targets.collect();
+        if let Some(name) = request.namespace.as_ref().filter(|_| targets.is_empty()) {
+            let names: Vec<&str> = all.iter().map(|one| &*one.name).collect();
+            let (id, names) = (&self.manifest.id, names.join(", "));
+            let detail = format!("backup {id} has no namespace {name:?}; it has {names}");
+            return Err(ServiceError::new(Code::NamespaceNotFound, detail));
+        }
+        Ok(targets)
+    }
+
+    /// Makes `restore` continue the latest restore, if that one was interrupted while it wrote the
+    /// same backup into the same namespaces.
+    fn resume(&self, restore: &mut Restore, ledger: &Ledger) -> bool {
+        let Some((earlier, progress)) = ledger.interrupted_restore() else {
+            return false;
+        };
+        let is_same = |(old, new): (&RestoreTarget, &RestoreTarget)| {
+            let existing = self.existing(&new.name).ok().flatten();
+            (old.source, &old.name) == (new.source, &new.name)
+                && existing.is_some_and(|one| Some(one.id().get()) == old.id)
+        };
+        let continues = earlier.id == restore.id
+            && earlier.targets.len() == restore.targets.len()
+            && earlier.targets.iter().zip(&restore.targets).all(is_same);
+        if continues {
+            (restore.token, restore.resumes) = (earlier.token, Some(progress.clone()));
+            let ids = earlier.targets.iter().map(|old| old.id);
+            restore
+                .targets
+                .iter_mut()
+                .zip(ids)
+                .for_each(|(new, id)| new.id = id);
+        }
+        continues
+    }
+
+    /// Drops the namespaces that are replaced, creates the missing ones, and records their ids.
+    pub(super) async fn prepare(&self, restore: &mut Restore) -> Result<()> {
+        let admin = Namespaces::new(self.backend);
+        for target in &mut restore.targets {
+            let name = &target.name;
+            let policy = Policy {
+                value_len_max: None,
+                requests_per_second: None,
+                bytes_max: None,
+                ..self.policy(target)?
+            };
+            // The id tells the replaced namespace from the one that an earlier attempt created.
+            if self
+                .existing(name)?
+                .is_some_and(|one| Some(one.id().get()) == target.replaces)
+            {
+                admin.remove(&job_context(), name).await?;
+            }
+            match self.existing(name)? {
+                None => drop(
+                    admin
+                        .create(&job_context(), name.clone(), policy, None)
+                        .await?,
+                ),
+                Some(one) if is_same_kind(one.policy(), &policy) => {
+                    self.apply(&one, policy).await?
+                }
+                Some(_) => return Err(other_kind(name)),
+            }
+            // A resumed restore keeps its ids, so that it fails if a namespace was dropped.
+            let id = self.backend.node.namespace(name)?.id().get();
+            target.id.get_or_insert(id);
+        }
+        Ok(())
+    }
+
+    /// Applies the complete policies, and the cluster settings if the restore includes them.
+    pub(super) async fn finish(&self, restore: &Restore) -> Result<()> {
+        for target in &restore.targets {
+            let namespace = self.backend.node.namespace(&target.name)?;
+            self.apply(&namespace, self.policy(target)?).await?;
+        }
+        let settings = self.manifest.settings.clone();
+        let settings =
+            settings.filter(|_| restore.with_settings && self.backend.member().is_some());
+        let (Some(settings), Some(view)) = (settings, self.backend.node.view()) else {
+            return Ok(());
+        };
+        let mut settings: SettingsBody = serde_json::from_value(settings)
+            .map_err(|cause| self.unreadable("the cluster settings", &cause))?;
+        // A smaller cluster keeps its own replication factor.
+        let nodes = view
+            .nodes()
+            .iter()
+            .filter(|node| node.state.is_active())
+            .count();
+        settings.replicas = settings
+            .replicas
+            .filter(|&count| usize::from(count) <= nodes);
+        let no_plan = LatestPlan::default();
+        let control = ClusterControl::new(self.backend, &no_plan);
+        control.update_settings(&job_context(), &settings).await?;
+        Ok(())
+    }
+
+    /// Sets every field of a policy that can change.
+    async fn apply(&self, namespace: &Namespace, policy: Policy) -> Result<()> {
+        if *namespace.policy() == policy {
+            return Ok(());
+        }
+        let change = PolicyChange {
+            default_ttl: Some(policy.default_ttl),
+            durability: Some(policy.durability),
+            sloppy: Some(policy.sloppy),
+            value_len_max: Some(policy.value_len_max),
+            requests_per_second: Some(policy.requests_per_second),
+            bytes_max: Some(policy.bytes_max),
+        };
+        let admin = Namespaces::new(self.backend);
+        admin
+            .update(&job_context(), namespace.name(), change)
+            .await?;
+        Ok(())
+    }
+
+    fn policy(&self, target: &RestoreTarget) -> Result<Policy> {
+        let entry = self
+            .manifest
+            .namespaces
+            .iter()
+            .find(|one| one.id == target.source);
+        let policy = entry.map(|one| one.policy.clone()).unwrap_or_default();
+        serde_json::from_value(policy)
+            .map_err(|cause| self.unreadable(&format!("the policy of {:?}", target.name), &cause))
+    }
+
+    fn unreadable(&self, subject: &str, cause: &serde_json::Error) -> ServiceError {
+        let Manifest { id, version, .. } = self.manifest;
+        let detail = format!(
+            "cannot read {subject} in backup {id} ({cause}); restore it with Ringwood {version} or later"
+        );
+        ServiceError::new(Code::BackupUnreadable, detail)
+    }
+
+    fn existing(&self, name: &str) -> Result<Option<Arc<Namespace>>> {
+        match self.backend.node.namespace(name) {
+            Err(NodeError::NoSuchNamespace { .. }) => Ok(None),
+            found => Ok(Some(found?)),
+        }
+    }
+
+    async fn has_data(&self, namespace: &Arc<Namespace>) -> Result<bool> {
+        let mut cursor = None;
+        loop {
+            let scan = Scan {
+                limit: 1,
+                keys_only: true,
+                cursor,
+                ..Scan::default()
+            };
+            let (kv, context) = (Kv::new(self.backend), job_context());
+            let page = kv.scan(
+                &context,
+                Arc::clone(namespace),
+                scan,
+                Consistency::default(),
+            );
+            let page = page.await?.page;
+            if !page.entries.is_empty() || page.cursor.is_none() {
+                return Ok(!page.entries.is_empty());
+            }
+            cursor = page.cursor;
+        }
+    }
+}
+
+/// Returns whether two policies agree in the fields that are fixed at creation.
+fn is_same_kind(one: &Policy, other: &Policy) -> bool {
+    (one.mode, one.conflicts, one.routing) == (other.mode, other.conflicts, other.routing)
+}
+
+fn other_kind(name: &str) -> ServiceError {
+    let detail = format!(
+        "namespace {name:?} has another conflict policy or routing than the namespace in the \
+         backup; restore it under another name"
+    );
+    ServiceError::new(Code::OtherKind, detail)
+}

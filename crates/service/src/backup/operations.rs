@@ -1,0 +1,384 @@
+//! The backup operations that clients call.
+//!
+//! An operation that starts a job first does every check that is quick: the URL, the credentials of
+//! each node, the backup, and the namespaces. It returns as soon as the job is recorded.
+
+use ringwood_api::error::{Code, Outcome};
+use ringwood_api::json::{
+    BackupBody, BackupList, BackupStatus, JobReply, PruneBody, RestoreBody, ScheduleBody,
+    VerifyBackupBody,
+};
+use ringwood_backup::ledger::{self, Job, Ledger, Schedule, Work};
+use ringwood_backup::{BackupId, Error, Manifest, Plan, Retention, catalog};
+
+use super::members::Members;
+use super::namespaces::RestoredNamespaces;
+use super::target::{Target, TargetUrl, promptly};
+use super::{BackupRuntime, new_backup_id, report};
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+use crate::telemetry::Page;
+
+/// The default throttle of each node, in bytes of keys and values per second.
+pub const DEFAULT_RATE: u64 = 20 << 20;
+/// The lowest throttle. One large value must not take so long that a job looks stalled.
+const RATE_MIN: u64 = 64 << 10;
+/// The limit on periods and ages, in seconds: ten years.
+const SECONDS_MAX: u64 = 3653 * 86_400;
+
+/// The operations on backups.
+#[derive(Clone, Copy)]
+pub struct Backups<'a> {
+    runtime: &'a BackupRuntime,
+}
+
+impl<'a> Backups<'a> {
+    pub(crate) fn new(runtime: &'a BackupRuntime) -> Self {
+        Self { runtime }
+    }
+
+    /// Lists the backups in a target.
+    ///
+    /// # Errors
+    /// Fails if the URL is invalid or the target cannot be read.
+    pub async fn list(self, _context: &RequestContext<'_>, url: &str) -> Result<BackupList> {
+        let target = self.open(&TargetUrl::parse(url)?)?;
+        let entries = promptly(catalog::list(&target)).await?;
+        Ok(BackupList {
+            backups: entries.iter().map(report::backup).collect(),
+        })
+    }
+
+    /// Returns the jobs and the schedule, as this node knows them.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has no topology.
+    pub async fn status(self, _context: &RequestContext<'_>) -> Result<BackupStatus> {
+        let known = self.runtime.ledger.read().await?;
+        Ok(report::status(&known.ledger, self.now()))
+    }
+
+    /// Appends the backup metrics to `page`.
+    pub async fn render_metrics(self, context: &RequestContext<'_>, page: &mut Page) {
+        if let Ok(status) = self.status(context).await {
+            report::render_metrics(&status, page);
+        }
+    }
+
+    /// Starts a backup.
+    ///
+    /// # Errors
+    /// `BACKUP_JOB_RUNNING`, or an error of the URL or the target.
+    pub async fn create(
+        self,
+        _context: &RequestContext<'_>,
+        body: &BackupBody,
+    ) -> Result<JobReply> {
+        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(body.rate)?);
+        self.check_idle().await?;
+        let start = |ledger: &mut Ledger, plan: &Plan| {
+            let work = Work::Backup {
+                id: plan.id.clone(),
+                partitions: plan.partitions,
+                is_scheduled: false,
+                keep: None,
+            };
+            start_in(
+                ledger,
+                Job::new(url.to_string(), rate, work, plan.started_at),
+            )
+        };
+        self.begin_backup(&url, body.full, start).await
+    }
+
+    /// Starts to download and check a backup.
+    ///
+    /// # Errors
+    /// `BACKUP_JOB_RUNNING`, `BACKUP_NOT_FOUND`, `BACKUP_UNREADABLE`, or an error of the target.
+    pub async fn verify(
+        self,
+        _context: &RequestContext<'_>,
+        body: &VerifyBackupBody,
+    ) -> Result<JobReply> {
+        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(body.rate)?);
+        let (plan, _) = self.find(&url, body.id.as_deref()).await?;
+        let work = Work::Verify {
+            id: plan.id,
+            partitions: plan.partitions,
+        };
+        self.start(&url, rate, work).await
+    }
+
+    /// Starts to remove backups and the objects that only they need.
+    ///
+    /// # Errors
+    /// `BACKUP_JOB_RUNNING`, `BACKUP_NOT_FOUND`, `PARAMETER_INVALID`, or an error of the target.
+    pub async fn prune(self, _context: &RequestContext<'_>, body: &PruneBody) -> Result<JobReply> {
+        let url = TargetUrl::parse(&body.url)?;
+        let retention = Retention {
+            keep: keep(body.keep)?,
+            keep_within: (body.keep_within.map(|age| millis("keep_within", age))).transpose()?,
+            remove: body
+                .ids
+                .iter()
+                .map(|id| parse_id(id))
+                .collect::<Result<_>>()?,
+        };
+        if retention == Retention::default() {
+            return Err(invalid(
+                "a prune needs `keep`, `keep_within` or `ids`".to_owned(),
+            ));
+        }
+        self.check_idle().await?;
+        let entries = promptly(catalog::list(&self.open(&url)?)).await?;
+        let is_listed = |id: &&BackupId| entries.iter().any(|entry| entry.id == **id);
+        if let Some(unknown) = retention.remove.iter().find(|id| !is_listed(id)) {
+            return Err(Error::UnknownBackup(unknown.clone()).into());
+        }
+        let shared = entries.iter().rev().find_map(catalog::Entry::plan);
+        Members(self.runtime)
+            .probe(&url, shared.map(|plan| &plan.id))
+            .await?;
+        self.start(&url, DEFAULT_RATE, Work::Prune(retention)).await
+    }
+
+    /// Starts a restore, or resumes the interrupted restore of the same backup and namespaces.
+    ///
+    /// # Errors
+    /// `NAMESPACE_NOT_EMPTY`, `NAMESPACE_NOT_FOUND`, or the errors of [`Backups::verify`].
+    pub async fn restore(
+        self,
+        _context: &RequestContext<'_>,
+        body: &RestoreBody,
+    ) -> Result<JobReply> {
+        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(body.rate)?);
+        if body.new_name.is_some() && body.namespace.is_none() {
+            return Err(invalid(
+                "a new name needs the namespace that gets it".to_owned(),
+            ));
+        }
+        let (plan, manifest) = self.find(&url, body.id.as_deref()).await?;
+        let ledger = self.runtime.ledger.read().await?.ledger;
+        let namespaces = RestoredNamespaces::new(&self.runtime.backend, &manifest);
+        let restore = namespaces.plan(body, plan.partitions, &ledger).await?;
+        self.start(&url, rate, Work::Restore(restore)).await
+    }
+
+    /// Cancels the running job. A cancelled backup is removed from its target.
+    ///
+    /// # Errors
+    /// `BACKUP_JOB_NOT_FOUND` if no job is running.
+    pub async fn cancel(self, _context: &RequestContext<'_>) -> Result<JobReply> {
+        let cancel = |ledger: &mut Ledger| {
+            let job = ledger.end(self.now(), ledger::Outcome::Cancelled).cloned();
+            job.ok_or_else(|| {
+                ServiceError::new(Code::BackupJobNotFound, "no backup job is running")
+            })
+        };
+        let job = self.runtime.ledger.update(cancel).await?;
+        self.discard(&job).await;
+        Ok(report::job(&job))
+    }
+
+    /// Sets the schedule, and starts its first backup unless a job is running.
+    ///
+    /// # Errors
+    /// `PARAMETER_INVALID`, or an error of the URL or the target.
+    pub async fn set_schedule(
+        self,
+        context: &RequestContext<'_>,
+        body: &ScheduleBody,
+    ) -> Result<BackupStatus> {
+        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(body.rate)?);
+        let (every, keep) = (millis("every", body.every)?, keep(body.keep)?);
+        let set = |ledger: &mut Ledger, plan: &Plan| {
+            let now = plan.started_at;
+            let mut schedule = Schedule::new(url.to_string(), every, keep, rate, now);
+            let is_idle = ledger.running().is_none();
+            if is_idle {
+                start_in(
+                    ledger,
+                    schedule.begin(plan.id.clone(), plan.partitions, now),
+                )?;
+            }
+            ledger.schedule = Some(schedule);
+            Ok((!is_idle).then(|| plan.id.clone()))
+        };
+        if let Some(unused) = self.begin_backup(&url, false, set).await? {
+            self.withdraw(&url, &unused).await;
+        }
+        self.status(context).await
+    }
+
+    /// Removes the schedule, if there is one. A running backup continues.
+    ///
+    /// # Errors
+    /// `CLUSTER_UNDECIDED` if the metadata group does not commit the change.
+    pub async fn remove_schedule(self, context: &RequestContext<'_>) -> Result<BackupStatus> {
+        // A cluster that has never run a job may have members that cannot read the ledger.
+        let known = self.runtime.ledger.read().await?;
+        if known.revision > 0 || known.ledger.schedule.is_some() {
+            let remove = |ledger: &mut Ledger| Ok(ledger.schedule.take());
+            self.runtime.ledger.update(remove).await?;
+        }
+        self.status(context).await
+    }
+
+    /// Starts the backup that is due. If it cannot start, it is recorded as a failed job.
+    pub(super) async fn start_scheduled(self) -> Result<()> {
+        let Some(due) = self.runtime.ledger.read().await?.ledger.schedule.clone() else {
+            return Ok(());
+        };
+        let start = |ledger: &mut Ledger, id: &BackupId, now| {
+            let partitions = self.runtime.backend.node.identity().ring.partitions().get();
+            let schedule = ledger
+                .schedule
+                .as_mut()
+                .filter(|schedule| **schedule == due);
+            let schedule = schedule.ok_or_else(|| {
+                ServiceError::new(Code::ChangedMeanwhile, "the schedule has changed")
+            })?;
+            let job = schedule.begin(id.clone(), partitions, now);
+            start_in(ledger, job).map(drop)
+        };
+        let url = TargetUrl::parse(&due.url)?;
+        let with_plan = |ledger: &mut Ledger, plan: &Plan| start(ledger, &plan.id, plan.started_at);
+        let Err(error) = self.begin_backup(&url, false, with_plan).await else {
+            return Ok(());
+        };
+        let fail = |ledger: &mut Ledger| {
+            let now = self.now();
+            start(ledger, &new_backup_id(now), now)?;
+            ledger.end(now, ledger::Outcome::Failed(error.to_string()));
+            Ok(())
+        };
+        self.runtime.ledger.update(fail).await?;
+        tracing::error!(%url, %error, "the scheduled backup could not start");
+        Ok(())
+    }
+
+    /// Removes the backup of a job that ended before its commit.
+    pub(super) async fn discard(self, job: &Job) {
+        if let (Some(id), Ok(url)) = (job.unfinished_backup(), TargetUrl::parse(&job.url)) {
+            self.withdraw(&url, id).await;
+        }
+    }
+
+    async fn withdraw(self, url: &TargetUrl, id: &BackupId) {
+        let withdraw = async { promptly(catalog::withdraw(&self.open(url)?, id)).await };
+        if let Err(error) = withdraw.await {
+            tracing::warn!(%id, %error, "cannot remove an incomplete backup; a later prune removes it");
+        }
+    }
+
+    /// Writes the plan of a new backup, checks that all nodes see it, and then applies `start` to
+    /// the ledger.
+    async fn begin_backup<T>(
+        self,
+        url: &TargetUrl,
+        full: bool,
+        start: impl Fn(&mut Ledger, &Plan) -> Result<T>,
+    ) -> Result<T> {
+        let node = &self.runtime.backend.node;
+        let target = Target::create(url, &[node.data_dir()])?;
+        let (id, ring, now) = (new_backup_id(self.now()), node.identity().ring, self.now());
+        let plan = promptly(catalog::begin(&target, id, ring, now, full)).await?;
+        let started = async {
+            Members(self.runtime).probe(url, Some(&plan.id)).await?;
+            self.runtime
+                .ledger
+                .update(|ledger| start(ledger, &plan))
+                .await
+        };
+        let started = started.await;
+        match &started {
+            Ok(_) => self.runtime.job_started.notify_one(),
+            Err(error) if error.outcome() == Outcome::NotApplied => {
+                self.withdraw(url, &plan.id).await
+            }
+            Err(_) => {}
+        }
+        started
+    }
+
+    /// Finds a complete backup, and checks that all nodes see it.
+    async fn find(self, url: &TargetUrl, id: Option<&str>) -> Result<(Plan, Manifest)> {
+        let id = id.map(parse_id).transpose()?;
+        self.check_idle().await?;
+        let (plan, manifest) = promptly(catalog::find(&self.open(url)?, id.as_ref())).await?;
+        Members(self.runtime).probe(url, Some(&plan.id)).await?;
+        Ok((plan, manifest))
+    }
+
+    async fn start(self, url: &TargetUrl, rate: u64, work: Work) -> Result<JobReply> {
+        let job = Job::new(url.to_string(), rate, work, self.now());
+        let start = |ledger: &mut Ledger| start_in(ledger, job.clone());
+        let started = self.runtime.ledger.update(start).await?;
+        self.runtime.job_started.notify_one();
+        Ok(started)
+    }
+
+    /// Fails early if a job is running. The ledger decides again when the new job is recorded.
+    async fn check_idle(self) -> Result<()> {
+        let ledger = self.runtime.ledger.read().await?.ledger;
+        ledger.running().map_or(Ok(()), |job| Err(busy(job)))
+    }
+
+    fn open(self, url: &TargetUrl) -> Result<Target> {
+        Target::open(url, &[self.runtime.backend.node.data_dir()])
+    }
+
+    fn now(self) -> u64 {
+        self.runtime.backend.node.now()
+    }
+}
+
+fn start_in(ledger: &mut Ledger, job: Job) -> Result<JobReply> {
+    ledger.start(job).map(report::job).map_err(busy)
+}
+
+fn busy(job: &Job) -> ServiceError {
+    let JobReply {
+        number, kind, url, ..
+    } = report::job(job);
+    let detail = format!(
+        "job {number} ({kind}, {url}) is running, and a cluster runs one backup job at a time; \
+         wait for it, or run `ringwood backup cancel`"
+    );
+    ServiceError::new(Code::BackupJobRunning, detail)
+}
+
+fn invalid(detail: String) -> ServiceError {
+    ServiceError::new(Code::ParameterInvalid, detail)
+}
+
+fn parse_id(id: &str) -> Result<BackupId> {
+    id.parse().map_err(|error| invalid(format!("{error}")))
+}
+
+fn rate(rate: Option<u64>) -> Result<u64> {
+    match rate.unwrap_or(DEFAULT_RATE) {
+        rate @ RATE_MIN.. => Ok(rate),
+        rate => Err(invalid(format!(
+            "the rate must be at least {RATE_MIN} bytes per second, not {rate}"
+        ))),
+    }
+}
+
+fn keep(keep: Option<u32>) -> Result<Option<u32>> {
+    match keep {
+        Some(0) => Err(invalid(
+            "`keep` must be at least 1; remove the last backup by its id".to_owned(),
+        )),
+        keep => Ok(keep),
+    }
+}
+
+fn millis(field: &str, seconds: u64) -> Result<u64> {
+    match seconds {
+        1..=SECONDS_MAX => Ok(seconds * 1000),
+        _ => Err(invalid(format!(
+            "`{field}` must be from 1 second to 10 years"
+        ))),
+    }
+}

@@ -1,0 +1,163 @@
+//! Reads and changes the ledger of backup jobs.
+//!
+//! A cluster keeps the ledger in a register of the metadata group, and a standalone node keeps it
+//! in its own store. When a standalone node becomes a cluster, its own ledger stands in for the
+//! register until the first change, so its schedule carries over.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use ringwood_api::error::{Code, Outcome};
+use ringwood_backup::ledger::Ledger;
+use ringwood_node::Cluster;
+use ringwood_protocol::topology::Command;
+use ringwood_types::Epoch;
+use tokio::time::{Instant, sleep};
+
+use super::job_context;
+use crate::admin::commit;
+use crate::backend::Backend;
+use crate::error::{Result, ServiceError};
+
+const NAME: &str = "backup";
+/// The pause before a change is built again from a ledger that has changed in the meantime.
+const CONFLICT_PAUSE: Duration = Duration::from_millis(20);
+
+/// This node's access to the ledger.
+pub(super) struct LedgerRegister {
+    backend: Arc<Backend>,
+    /// The last ledger that was decoded, with its revision. Revision 0 is the local ledger.
+    cached: Mutex<Option<(u64, Arc<Ledger>)>>,
+    /// Serializes the changes of this node.
+    changing: tokio::sync::Mutex<()>,
+}
+
+/// The ledger as this node knows it.
+pub(super) struct Known {
+    pub(super) ledger: Arc<Ledger>,
+    /// 0 if the metadata group has never stored the ledger, or the node is standalone.
+    pub(super) revision: u64,
+    /// Whether this node leads the jobs.
+    pub(super) is_leader: bool,
+    /// The epoch of the topology that contains the ledger. `None` on a standalone node.
+    pub(super) epoch: Option<Epoch>,
+}
+
+impl LedgerRegister {
+    pub(super) fn new(backend: Arc<Backend>) -> Self {
+        Self {
+            backend,
+            cached: Mutex::default(),
+            changing: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Returns the latest ledger that this node has applied.
+    pub(super) async fn read(&self) -> Result<Known> {
+        let cached = self.cached().clone();
+        let cached_revision = cached.as_ref().map(|(revision, _)| *revision);
+        let look = move |cluster: &Cluster| {
+            let topology = cluster.topology()?;
+            let register = topology.find_register(NAME);
+            let revision = register.map_or(0, |register| register.revision);
+            let changed = register.filter(|_| Some(revision) != cached_revision);
+            let is_leader = cluster.status().leader == Some(cluster.id());
+            let value = changed.map(|register| register.value.to_vec());
+            Some((revision, value, is_leader, Some(topology.epoch())))
+        };
+        let (revision, value, is_leader, epoch) = match self.backend.member() {
+            None => (0, None, true, None),
+            Some(member) => member.inspect(look).await.flatten().ok_or_else(|| {
+                let detail = "this node has not received the cluster topology";
+                ServiceError::new(Code::Unavailable, detail)
+            })?,
+        };
+        let ledger = match (value, cached) {
+            (Some(value), _) => self.remember(revision, decode(&value)?),
+            (None, Some((_, ledger))) => ledger,
+            (None, None) => self.read_local().await?,
+        };
+        Ok(Known {
+            ledger,
+            revision,
+            is_leader,
+            epoch,
+        })
+    }
+
+    /// Applies `change` to the ledger atomically. It runs again if another node changes the ledger
+    /// first, and nothing is stored if it fails.
+    pub(super) async fn update<T>(
+        &self,
+        mut change: impl FnMut(&mut Ledger) -> Result<T>,
+    ) -> Result<T> {
+        let _changing = self.changing.lock().await;
+        let context = job_context();
+        loop {
+            let known = self.read().await?;
+            let mut ledger = Ledger::clone(&known.ledger);
+            let result = change(&mut ledger)?;
+            let value = serde_json::to_vec(&ledger).expect("a ledger is JSON");
+            if self.backend.member().is_none() {
+                self.write_local(ledger, value).await?;
+                return Ok(result);
+            }
+            let command = Command::SetRegister {
+                name: NAME.to_owned(),
+                revision: known.revision,
+                value: value.into(),
+            };
+            match commit(&self.backend, &context, command).await? {
+                Ok(_) => return Ok(result),
+                Err(_) if Instant::now() < context.deadline.expires_at() => {
+                    sleep(CONFLICT_PAUSE).await;
+                }
+                Err(_) => {
+                    let detail = "other nodes kept changing the record of backup jobs; retry";
+                    return Err(ServiceError::new(Code::ChangedMeanwhile, detail));
+                }
+            }
+        }
+    }
+
+    async fn read_local(&self) -> Result<Arc<Ledger>> {
+        let node = self.backend.node.clone();
+        let read = move || node.local_register(NAME);
+        let deadline = job_context().deadline;
+        let stored = self.backend.run_blocking(&deadline, read).await?;
+        let ledger = stored.map_or_else(|| Ok(Ledger::default()), |value| decode(&value))?;
+        // A concurrent change is newer than this read.
+        let mut cached = self.cached();
+        Ok(Arc::clone(&cached.get_or_insert((0, Arc::new(ledger))).1))
+    }
+
+    async fn write_local(&self, ledger: Ledger, value: Vec<u8>) -> Result<()> {
+        let node = self.backend.node.clone();
+        // The write has no deadline, because the cache must follow its outcome.
+        let write = tokio::task::spawn_blocking(move || node.set_local_register(NAME, &value));
+        write.await.map_err(|_| {
+            let detail = "the record of backup jobs could not be stored; see the server log";
+            ServiceError::new(Code::Internal, detail).with_outcome(Outcome::Unknown)
+        })??;
+        self.remember(0, ledger);
+        Ok(())
+    }
+
+    fn remember(&self, revision: u64, ledger: Ledger) -> Arc<Ledger> {
+        let ledger = Arc::new(ledger);
+        *self.cached() = Some((revision, Arc::clone(&ledger)));
+        ledger
+    }
+
+    fn cached(&self) -> std::sync::MutexGuard<'_, Option<(u64, Arc<Ledger>)>> {
+        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn decode(value: &[u8]) -> Result<Ledger> {
+    serde_json::from_slice(value).map_err(|cause| {
+        let detail =
+            format!("a newer version wrote the record of backup jobs ({cause}); upgrade this node");
+        ServiceError::new(Code::UpgradeRequired, detail)
+    })
+}

@@ -1,0 +1,222 @@
+//! Runs the tasks that a job's leader assigns to this node.
+//!
+//! The first request for a task starts it. Later requests renew its lease and collect its result.
+//! A task whose lease lapses is dropped, wherever it is waiting.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use ringwood_api::error::Code;
+use ringwood_backup::ledger::{Job, Phase, Restore, Work};
+use ringwood_backup::{
+    Error, Manifest, Plan, Report, Request, Tally, Task, catalog, clear_partition,
+    restore_partition, upload_partition, verify_partition,
+};
+use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
+use tokio::time::{sleep, timeout};
+
+use super::assignment::{Assignment, TaskReplicas, Throttle};
+use super::register::LedgerRegister;
+use super::target::{Target, TargetUrl, promptly};
+use crate::backend::Backend;
+use crate::error::{Result, ServiceError};
+
+/// How long a request waits for the end of its task before it reports progress.
+const RESPONSE_DELAY: Duration = Duration::from_secs(1);
+/// How often a new task checks whether this node has applied its job.
+const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The tasks of this node.
+pub(super) struct Worker {
+    backend: Arc<Backend>,
+    ledger: Arc<LedgerRegister>,
+    assignments: Mutex<BTreeMap<Task, Arc<Assignment>>>,
+    session: tokio::sync::Mutex<Option<Arc<Session>>>,
+}
+
+/// The state that the tasks of one job share.
+struct Session {
+    job: u64,
+    target: Target,
+    plan: Plan,
+    /// `None` while the backup is being taken.
+    manifest: Option<Manifest>,
+    throttle: Throttle,
+}
+
+impl Worker {
+    pub(super) fn new(backend: Arc<Backend>, ledger: Arc<LedgerRegister>) -> Self {
+        Self {
+            backend,
+            ledger,
+            assignments: Mutex::default(),
+            session: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Serves the requests of other nodes. A standalone node gets none.
+    pub(super) async fn serve_peers(self: &Arc<Self>) {
+        while let Some(member) = self.backend.member()
+            && let Some((request, answer)) = member.next_backup_request().await
+        {
+            let worker = Arc::clone(self);
+            // The leader may have stopped waiting.
+            tokio::spawn(async move { answer.send(worker.handle(request).await) });
+        }
+    }
+
+    pub(super) async fn handle(self: &Arc<Self>, request: Request) -> Report {
+        match request {
+            Request::Probe { url, backup } => report(self.probe(&url, backup).await),
+            Request::Work { task } => self.poll(task).await,
+        }
+    }
+
+    async fn probe(&self, url: &str, backup: Option<String>) -> Result<Tally> {
+        let target = Target::open(&TargetUrl::parse(url)?, &[self.backend.node.data_dir()])?;
+        match backup.and_then(|id| id.parse().ok()) {
+            Some(id) => drop(promptly(target.shared_plan(&id)).await?),
+            None => drop(promptly(catalog::list(&target)).await?),
+        }
+        Ok(Tally::default())
+    }
+
+    /// Starts or renews a task, and waits briefly for its result.
+    async fn poll(self: &Arc<Self>, task: Task) -> Report {
+        let assignment = {
+            let mut assignments = self.assignments();
+            assignments.retain(|_, assignment| !assignment.has_lapsed());
+            let assignment = assignments.entry(task).or_insert_with(|| self.spawn(task));
+            assignment.renew();
+            Arc::clone(assignment)
+        };
+        let mut result = assignment.result.subscribe();
+        let _ = timeout(RESPONSE_DELAY, result.wait_for(Option::is_some)).await;
+        let result = result.borrow().clone();
+        if result.is_some() {
+            self.assignments().remove(&task);
+        }
+        result.unwrap_or_else(|| Report::Running {
+            bytes: assignment.bytes(),
+        })
+    }
+
+    fn assignments(&self) -> std::sync::MutexGuard<'_, BTreeMap<Task, Arc<Assignment>>> {
+        self.assignments
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn spawn(self: &Arc<Self>, task: Task) -> Arc<Assignment> {
+        let assignment = Arc::new(Assignment::new());
+        let (worker, shared) = (Arc::clone(self), Arc::clone(&assignment));
+        tokio::spawn(async move {
+            let result = tokio::select! {
+                result = worker.work(task, &shared) => result,
+                () = shared.lapse() => Err(Error::Revoked.into()),
+            };
+            shared.result.send_replace(Some(report(result)));
+        });
+        assignment
+    }
+
+    async fn work(&self, task: Task, assignment: &Arc<Assignment>) -> Result<Tally> {
+        let job = timeout(RESPONSE_DELAY * 2, self.applied_job(task)).await;
+        let job = job.map_err(|_| {
+            ServiceError::new(Code::Unavailable, "the node has not received the job yet")
+        })??;
+        if u32::from(task.partition.get()) >= job.progress.partitions {
+            return Err(Error::Revoked.into());
+        }
+        let session = self.session(&job).await?;
+        let replicas = TaskReplicas {
+            backend: &self.backend,
+            ledger: &self.ledger,
+            task,
+            assignment,
+            throttle: &session.throttle,
+        };
+        let (target, partition) = (&session.target, task.partition);
+        Ok(match (task.phase, &session.manifest, &job.work) {
+            (Phase::Upload, ..) => {
+                upload_partition(target, &replicas, &session.plan, partition).await?
+            }
+            (Phase::Verify, Some(manifest), _) => {
+                verify_partition(target, &replicas, manifest, partition).await?
+            }
+            (Phase::Clear, ..) => {
+                let namespace = self.backend.node.namespace(DEFAULT_NAMESPACE)?;
+                clear_partition(&replicas, &namespace, partition).await?
+            }
+            (Phase::Load, Some(manifest), Work::Restore(restore)) => {
+                let (into, token) = (self.destinations(restore)?, restore.token);
+                restore_partition(target, &replicas, manifest, partition, &into, token).await?
+            }
+            _ => return Err(Error::Revoked.into()),
+        })
+    }
+
+    /// Waits until this node has applied the topology in which the job is in the task's phase.
+    ///
+    /// INVARIANT backup-1: the node then knows every namespace that existed when the job began.
+    async fn applied_job(&self, task: Task) -> Result<Job> {
+        let (job, epoch) = loop {
+            let known = self.ledger.read().await?;
+            match known.ledger.job_in(task.job, task.phase) {
+                Some(job) => break (job.clone(), known.epoch),
+                None => sleep(APPLY_POLL_INTERVAL).await,
+            }
+        };
+        self.backend.wait_for_epoch(epoch).await;
+        Ok(job)
+    }
+
+    /// Returns the session of a job, and opens it for the first task.
+    async fn session(&self, job: &Job) -> Result<Arc<Session>> {
+        let mut current = self.session.lock().await;
+        if let Some(session) = current.as_ref().filter(|one| one.job == job.number) {
+            return Ok(Arc::clone(session));
+        }
+        let url = TargetUrl::parse(&job.url)?;
+        let target = Target::open(&url, &[self.backend.node.data_dir()])?;
+        let id = job.work.backup().ok_or(Error::Revoked)?;
+        let plan = target.shared_plan(id).await?;
+        let manifest = match job.work {
+            Work::Backup { .. } => None,
+            _ => Some(catalog::find(&target, Some(id)).await?.1),
+        };
+        let session = Session {
+            job: job.number,
+            target,
+            plan,
+            manifest,
+            throttle: Throttle::new(job.rate),
+        };
+        Ok(Arc::clone(current.insert(Arc::new(session))))
+    }
+
+    /// Returns the namespaces that receive the keys, by their ids in the backup.
+    fn destinations(&self, restore: &Restore) -> Result<BTreeMap<u32, Arc<Namespace>>> {
+        let destinations = restore.targets.iter().map(|target| {
+            let namespace = self.backend.node.namespace(&target.name).ok();
+            let namespace = namespace.filter(|one| Some(one.id().get()) == target.id);
+            let namespace = namespace.ok_or_else(|| {
+                let detail = format!("namespace {:?} was dropped during the restore", target.name);
+                ServiceError::new(Code::NamespaceNotFound, detail)
+            })?;
+            Ok((target.source, namespace))
+        });
+        destinations.collect()
+    }
+}
+
+fn report(result: Result<Tally>) -> Report {
+    match result {
+        Ok(tally) => Report::Done { tally },
+        Err(error) => Report::Failed {
+            is_transient: error.code().retryable(),
+            cause: error.to_string(),
+        },
+    }
+}
