@@ -1,6 +1,7 @@
 //! Long tests that run the real binary as one or more processes, under faults and load.
 
 pub(crate) mod attack_test;
+pub(crate) mod backup_test;
 pub(crate) mod browser_test;
 pub(crate) mod full_disk_test;
 pub(crate) mod heal_test;

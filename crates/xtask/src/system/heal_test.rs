@@ -5,7 +5,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -14,12 +13,10 @@ use serde_json::{Value, json};
 
 use crate::http::{self, ask};
 use crate::system::ring_test::Nodes;
-use crate::{binary, load};
+use crate::{binary, load, probe};
 
 const PATIENCE: Duration = Duration::from_secs(3600);
 const POLL: Duration = Duration::from_millis(200);
-/// The delay between two requests of the client.
-const PAUSE: Duration = Duration::from_millis(5);
 /// How long the healthy cluster is measured as a baseline.
 const WATCH: Duration = Duration::from_secs(30);
 
@@ -82,18 +79,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
 impl Trial {
     /// Runs one part of the test while a client measures latency, and prints the figures.
     fn part(&mut self, name: &str, does: impl FnOnce(&mut Self) -> Result<Value>) -> Result<()> {
-        let (url, is_over) = (self.url.clone(), AtomicBool::new(false));
-        let (figures, client) = thread::scope(|scope| {
-            let client = scope.spawn(|| client(&url, &is_over));
-            let figures = does(self);
-            is_over.store(true, Relaxed);
-            (figures, client.join().expect("it does not panic"))
-        });
-        println!(
-            "{}",
-            json!({ "part": name, "figures": figures?, "client": client })
-        );
-        Ok(())
+        probe::measure(name, &self.url.clone(), || does(self))
     }
 
     fn away(&self, seconds: u64) -> Result<Value> {
@@ -208,28 +194,4 @@ fn until(is_so: impl Fn() -> Result<bool>) -> Result<f64> {
         thread::sleep(POLL);
     }
     Ok(began.elapsed().as_secs_f64())
-}
-
-/// Alternates puts and gets, one at a time, until `is_over` is set. Returns the statistics.
-fn client(url: &str, is_over: &AtomicBool) -> Value {
-    let (agent, mut times, mut failed) = (http::agent(), Vec::new(), 0);
-    while times.is_empty() || !is_over.load(Relaxed) {
-        let (key, began) = (
-            format!("{url}/kv/client-{}", times.len() / 2),
-            Instant::now(),
-        );
-        let answer = match times.len() % 2 {
-            0 => agent.put(key).send(&[7; 1000]),
-            _ => agent.get(key).call(),
-        };
-        let is_done = answer.is_ok_and(|mut answer| {
-            answer.status().is_success() && answer.body_mut().read_to_vec().is_ok()
-        });
-        failed += u64::from(!is_done);
-        times.push(began.elapsed());
-        thread::sleep(PAUSE);
-    }
-    times.sort_unstable();
-    let p99 = times[times.len() * 99 / 100];
-    json!({ "requests": times.len(), "failed": failed, "p99_ms": p99.as_secs_f64() * 1000.0 })
 }

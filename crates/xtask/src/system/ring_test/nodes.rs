@@ -2,7 +2,7 @@
 //!
 //! The demo can already kill nodes and partition the network. Using it also tests its commands.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -68,6 +68,18 @@ impl Nodes {
 
     pub(crate) fn names(&self) -> &[String] {
         &self.names
+    }
+
+    /// Returns the process ids of the running nodes.
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        let parent = format!("\nPPid:\t{}\n", self.demo.id());
+        let child = |entry: fs::DirEntry| {
+            let pid = entry.file_name().to_str()?.parse().ok()?;
+            let status = fs::read_to_string(entry.path().join("status")).ok()?;
+            status.contains(&parent).then_some(pid)
+        };
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        entries.filter_map(child).collect()
     }
 
     /// Refreshes the names and URLs of the members.
