@@ -175,6 +175,18 @@ mod tests {
         assert!(head.get("206").is_none() && head["200"].get("content").is_none());
     }
 
+    /// A generated client would send a default as a value, or fail on one that is an object.
+    #[test]
+    fn fallbacks_for_older_servers_are_not_described_as_defaults() {
+        let document = parsed();
+        for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
+            for (field, property) in schema["properties"].as_object().into_iter().flatten() {
+                let has_default = property.get("default").is_some();
+                assert!(!has_default || name.ends_with("Body"), "{name}.{field}");
+            }
+        }
+    }
+
     fn resolve<'a>(document: &'a Value, schema: &'a Value) -> &'a Value {
         let target = schema["$ref"].as_str();
         target.map_or(schema, |target| document.pointer(&target[1..]).unwrap())

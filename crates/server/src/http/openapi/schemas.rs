@@ -149,8 +149,11 @@ impl Schemas {
 fn remove_defaults(object: &mut Object) {
     object.default = None;
     for property in object.properties.values_mut() {
-        if let RefOr::T(Schema::Object(property)) = property {
-            property.default = None;
+        match property {
+            RefOr::T(Schema::Object(schema)) => schema.default = None,
+            RefOr::T(Schema::Array(schema)) => schema.default = None,
+            RefOr::T(Schema::OneOf(schema)) => schema.default = None,
+            _ => {}
         }
     }
 }

@@ -149,8 +149,19 @@ pub(crate) fn json_ttl(ttl: Option<&serde_json::Value>) -> Result<Ttl> {
     match ttl {
         None | Some(serde_json::Value::Null) => Ok(Ttl::Default),
         Some(value) if value == "never" => Ok(Ttl::Never),
-        Some(value) => value.as_i64().map(Ttl::Seconds).ok_or_else(invalid_ttl),
+        Some(serde_json::Value::String(text)) if number::<u64>(text).is_some() => {
+            let detail = "ttl is a string; send the number of seconds without quotes";
+            Err(Problem::new(Code::TtlInvalid, detail))
+        }
+        Some(value) => integer(value).map(Ttl::Seconds).ok_or_else(invalid_ttl),
     }
+}
+
+/// Returns the value of a JSON integer. As in JSON Schema, `60.0` is one.
+fn integer(value: &serde_json::Value) -> Option<i64> {
+    // A whole `f64` is displayed without a point or an exponent.
+    let from_float = || value.as_f64()?.to_string().parse().ok();
+    value.as_i64().or_else(from_float)
 }
 
 fn invalid_ttl() -> Box<Problem> {
@@ -240,6 +251,7 @@ mod tests {
         ] {
             assert_eq!(code(parse(bad)), Some(Code::TtlInvalid), "{bad}");
         }
+        assert_eq!(json_ttl(Some(&60.0_f64.into())).unwrap(), Ttl::Seconds(60));
         for bad in ["1.5", "\"1\"", "true", "[]", "1e40", "99999999999999999999"] {
             let value = serde_json::from_str(bad).unwrap();
             assert_eq!(
