@@ -316,43 +316,33 @@ fn allowed(resource: &Resource) -> String {
     names.join(", ")
 }
 
-#[derive(Default)]
 struct Captured<'a> {
     namespace: Option<&'a str>,
     key: &'a str,
 }
 
+/// Matches `path` against a pattern of the table.
 fn capture<'a>(pattern: &str, path: &'a str) -> Option<Captured<'a>> {
-    let mut captured = Captured::default();
-    let mut pattern = pattern.strip_prefix('/')?;
-    let mut rest = path.strip_prefix('/')?;
-    loop {
-        let (segment, pattern_rest) = match pattern.split_once('/') {
-            Some((segment, rest)) => (segment, Some(rest)),
-            None => (pattern, None),
-        };
-        if segment == "{key}" {
-            captured.key = rest;
-            return Some(captured);
+    let pairs = pattern.bytes().zip(path.bytes());
+    // Patterns are ASCII, so the common prefix ends at a character boundary of the path.
+    let common = pairs
+        .take_while(|&(wanted, found)| wanted == found && wanted != b'{')
+        .count();
+    let rest = &path[common..];
+    let key = match &pattern[common..] {
+        "{key}" => rest,
+        // The last literal can also be a key, as in `PUT /api/v1/kv/range`.
+        "" if rest.is_empty() => path.rsplit('/').next()?,
+        pattern => {
+            let pattern = pattern.strip_prefix("{ns}")?;
+            let (name, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+            let Captured { key, .. } = capture(pattern, rest).filter(|_| !name.is_empty())?;
+            let namespace = Some(name);
+            return Some(Captured { namespace, key });
         }
-        let (found, path_rest) = match rest.split_once('/') {
-            Some((found, rest)) => (found, Some(rest)),
-            None => (rest, None),
-        };
-        match segment {
-            "{ns}" if !found.is_empty() => captured.namespace = Some(found),
-            literal if literal == found => {
-                // The last literal can also be a key, as in `PUT /api/v1/kv/range`.
-                captured.key = found;
-            }
-            _ => return None,
-        }
-        match (pattern_rest, path_rest) {
-            (None, None) => return Some(captured),
-            (Some(next), Some(left)) => (pattern, rest) = (next, left),
-            _ => return None,
-        }
-    }
+    };
+    let namespace = None;
+    Some(Captured { namespace, key })
 }
 
 #[cfg(test)]
@@ -375,6 +365,8 @@ mod tests {
             key: "cat",
         };
         assert_eq!(route, expected);
+        let route = find(&Method::GET, "/v1/namespaces/{ns}/raw/{key}ä").unwrap();
+        assert_eq!((route.namespace, route.key), (Some("{ns}"), "{key}ä"));
         let route = find(&Method::GET, "/v1/kv/").unwrap();
         assert_eq!((route.action, route.key), (Action::JsonGet, ""));
     }
