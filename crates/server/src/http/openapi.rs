@@ -79,7 +79,8 @@ fn add(paths: &mut Paths, path: &str, method: &Method, action: Action) {
         operation = operation.parameter(parameter(name, ParameterIn::Query));
     }
     if action.is_health_check() {
-        operation = operation.security(SecurityRequirement::default());
+        // An empty list removes the requirement. Generators take `[{}]` to demand a token.
+        operation = operation.securities(Some(Vec::<SecurityRequirement>::new()));
     }
     for name in described.request_headers(method) {
         operation = operation.parameter(parameter(name, ParameterIn::Header));

@@ -1,0 +1,121 @@
+"""Uses the administrative operations through the generated client."""
+
+import tempfile
+
+from ringwood_client import Client, models
+from ringwood_client.api.default import (
+    cluster_accept_loss_post_v_1_cluster_accept_loss,
+    cluster_apply_post_v_1_cluster_apply,
+    cluster_cancel_post_v_1_cluster_cancel,
+    cluster_get_get_v_1_cluster,
+    cluster_leave_post_v_1_cluster_leave,
+    cluster_moves_get_v_1_cluster_moves,
+    cluster_nodes_get_v_1_cluster_nodes,
+    cluster_partitions_get_v_1_cluster_partitions,
+    cluster_plan_post_v_1_cluster_plan,
+    cluster_rebalance_post_v_1_cluster_rebalance,
+    cluster_remove_post_v_1_cluster_remove,
+    cluster_repair_post_v_1_cluster_repair,
+    cluster_replace_post_v_1_cluster_replace,
+    cluster_set_put_v_1_cluster_settings,
+    cluster_settings_get_v_1_cluster_settings,
+    cluster_stay_post_v_1_cluster_stay,
+    cluster_where_get_v_1_cluster_where,
+    livez_get_livez,
+    namespace_create_post_v_1_namespaces,
+    namespace_drop_delete_v_1_namespaces_ns,
+    namespace_get_get_v_1_namespaces_ns,
+    namespace_list_get_v_1_namespaces,
+    namespace_set_put_v_1_namespaces_ns,
+    node_checkpoint_post_v_1_cluster_nodes_self_checkpoint,
+    node_get_get_v_1_cluster_nodes_self,
+    node_verify_post_v_1_cluster_nodes_self_verify,
+    openapi_get_openapi_json,
+    readyz_get_readyz,
+    welcome_get,
+)
+
+from nodes import wait_until
+from replies import expect, expect_problem
+
+
+def use_namespaces(client: Client) -> None:
+    body = models.CreateBody("pets", models.RequestedPolicy(default_ttl=60))
+    created = namespace_create_post_v_1_namespaces.sync(client=client, body=body)
+    assert expect(models.NamespaceReply, created).policy.default_ttl == 60
+    change = models.PolicyChange(default_ttl=None)
+    namespace_set_put_v_1_namespaces_ns.sync("pets", client=client, body=change)
+    changed = namespace_get_get_v_1_namespaces_ns.sync("pets", client=client)
+    assert expect(models.NamespaceReply, changed).policy.default_ttl is None
+    listed = expect(models.NamespaceList, namespace_list_get_v_1_namespaces.sync(client=client))
+    assert "pets" in [namespace.name for namespace in listed.namespaces]
+    expect(models.DropReply, namespace_drop_delete_v_1_namespaces_ns.sync("pets", client=client))
+
+
+def use_node(client: Client) -> None:
+    status = expect(models.NodeReply, node_get_get_v_1_cluster_nodes_self.sync(client=client))
+    assert status.state == models.NodeState.READY
+    report = node_verify_post_v_1_cluster_nodes_self_verify.sync(client=client)
+    assert expect(models.VerifyReply, report).status == "clean"
+    with tempfile.TemporaryDirectory() as folder:
+        body = models.CheckpointBody(folder)
+        copy = node_checkpoint_post_v_1_cluster_nodes_self_checkpoint.sync(client=client, body=body)
+        expect(models.CheckpointReply, copy)
+    assert livez_get_livez.sync(client=client) == "ok\n"
+    assert readyz_get_readyz.sync(client=client) == "ready\n"
+    assert "Ringwood" in expect(str, welcome_get.sync(client=client))
+    assert openapi_get_openapi_json.sync_detailed(client=client).status_code == 200
+
+
+def use_cluster_views(client: Client) -> None:
+    expect(models.ClusterReply, cluster_get_get_v_1_cluster.sync(client=client))
+    expect(models.MovesReply, cluster_moves_get_v_1_cluster_moves.sync(client=client))
+    expect(models.SettingsReply, cluster_settings_get_v_1_cluster_settings.sync(client=client))
+    partitions = cluster_partitions_get_v_1_cluster_partitions.sync(client=client)
+    assert expect(models.PartitionsReply, partitions).partitions
+    where = cluster_where_get_v_1_cluster_where.sync(client=client, key="batch", versions=True)
+    expect(models.WhereReply, where)
+    assert members(client)
+
+
+def members(client: Client) -> list[models.NodeRow]:
+    return expect(models.NodesReply, cluster_nodes_get_v_1_cluster_nodes.sync(client=client)).nodes
+
+
+def replicate_on_two_nodes(client: Client) -> None:
+    """Gives a cluster of two nodes a replica of every partition on each of them."""
+    body = models.SettingsBody(replicas=2)
+    settings = cluster_set_put_v_1_cluster_settings.sync(client=client, body=body)
+    assert expect(models.SettingsReply, settings).replicas == 2
+    expect(models.ChangeReply, cluster_rebalance_post_v_1_cluster_rebalance.sync(client=client))
+
+    def is_replicated() -> bool:
+        summary = expect(models.ClusterReply, cluster_get_get_v_1_cluster.sync(client=client))
+        expect(models.MovesReply, cluster_moves_get_v_1_cluster_moves.sync(client=client))
+        return summary.moves == 0 and summary.partitions_under_replicated == 0
+
+    wait_until("every partition has two replicas", is_replicated)
+
+
+def use_cluster_changes(client: Client) -> None:
+    """Needs a settled cluster of the nodes `n1` and `n2`, and leaves it as it is."""
+    plan = expect(models.PlanReply, cluster_plan_post_v_1_cluster_plan.sync(client=client))
+    second = models.NodeBody("n2")
+    for reply in (
+        cluster_apply_post_v_1_cluster_apply.sync(
+            client=client, body=models.ApplyBody(plan.based_on)
+        ),
+        cluster_cancel_post_v_1_cluster_cancel.sync(client=client),
+        cluster_stay_post_v_1_cluster_stay.sync(client=client, body=second),
+        cluster_accept_loss_post_v_1_cluster_accept_loss.sync(client=client),
+    ):
+        expect(models.ChangeReply, reply)
+    expect(models.RepairReply, cluster_repair_post_v_1_cluster_repair.sync(client=client))
+
+    left = cluster_leave_post_v_1_cluster_leave.sync(client=client, body=second)
+    expect_problem("TOO_FEW_NODES", left)
+    removed = cluster_remove_post_v_1_cluster_remove.sync(client=client, body=second)
+    expect_problem("NODE_LIVES", removed)
+    replacement = models.ReplaceBody(old="n2", new="n3")
+    replaced = cluster_replace_post_v_1_cluster_replace.sync(client=client, body=replacement)
+    expect_problem("NODE_NOT_FOUND", replaced)

@@ -1,0 +1,70 @@
+"""Uses every kind of operation through the generated client, and checks the metrics.
+
+The checks run on a standalone node and on a member of a cluster, whose responses have more fields.
+
+Usage: check.py BINARY
+"""
+
+import sys
+from pathlib import Path
+
+import httpx
+from ringwood_client import Client
+from ringwood_client.api.default import get_get_v_1_kv_key, metrics_get_metrics
+
+import admin
+from contract import Contract
+from data import use_data
+from metrics import check_metrics
+from nodes import PATIENCE, node
+from replies import expect, expect_problem
+
+MEMBER = ("--peer-listen", "127.0.0.1:0")
+
+
+def main(binary: Path) -> None:
+    with node(binary) as url:
+        contract = Contract(httpx.get(f"{url}/openapi.json", trust_env=False).json())
+        with connect(url, contract) as client:
+            use_any_node(client)
+            check_metrics(scrape(client))
+    print("standalone node: ok")
+
+    with node(binary, *MEMBER, "--name", "n1") as url, connect(url, contract) as client:
+        seed = admin.members(client)[0].peer_address
+        with node(binary, *MEMBER, "--name", "n2", "--join", seed):
+            admin.replicate_on_two_nodes(client)
+            use_any_node(client)
+            admin.use_cluster_changes(client)
+            too_many = get_get_v_1_kv_key.sync("batch", client=client, r=3)
+            expect_problem("INSUFFICIENT_REPLICAS", too_many)
+            check_metrics(
+                scrape(client),
+                "ringwood_peer_request_duration_seconds_count",
+                "ringwood_quorum_failures_total",
+            )
+    print("cluster member: ok")
+
+    unused = contract.unused_actions()
+    assert not unused, f"add a check that uses each of these operations: {sorted(unused)}"
+
+
+def connect(url: str, contract: Contract) -> Client:
+    """Returns a client that compares each response with the contract."""
+    options = {"event_hooks": {"response": [contract.check]}, "trust_env": False}
+    return Client(url, timeout=httpx.Timeout(PATIENCE), httpx_args=options)
+
+
+def use_any_node(client: Client) -> None:
+    use_data(client)
+    admin.use_namespaces(client)
+    admin.use_node(client)
+    admin.use_cluster_views(client)
+
+
+def scrape(client: Client) -> str:
+    return expect(str, metrics_get_metrics.sync(client=client))
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))

@@ -1,0 +1,33 @@
+"""Generates a Python client from the OpenAPI document of a node.
+
+Usage: generate.py BINARY PACKAGE-FOLDER
+"""
+
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import httpx
+
+from nodes import node
+
+
+def generate(binary: Path, package: Path) -> None:
+    with node(binary) as url:
+        document = httpx.get(f"{url}/openapi.json", trust_env=False).raise_for_status().content
+    shutil.rmtree(package, ignore_errors=True)
+    package.parent.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, "openapi.json").write_bytes(document)
+        # The default hooks only format the generated code.
+        Path(folder, "config.yaml").write_text("post_hooks: []\n")
+        # A warning means that the generator left out an operation or a schema.
+        command = ["openapi-python-client", "generate", "--fail-on-warning", "--meta", "none"]
+        command += ["--path", "openapi.json", "--config", "config.yaml"]
+        subprocess.run([*command, "--output-path", package.resolve()], cwd=folder, check=True)
+
+
+if __name__ == "__main__":
+    generate(Path(sys.argv[1]), Path(sys.argv[2]))
