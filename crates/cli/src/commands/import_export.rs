@@ -14,7 +14,8 @@ mod ndjson;
 mod pages;
 mod retry;
 mod summary;
-mod tree;
+mod tree_export;
+mod tree_import;
 mod workers;
 
 use anyhow::Result;
@@ -27,14 +28,14 @@ use crate::ui::output::Format;
 /// Import a directory tree or an NDJSON file.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Import {
-    Tree(tree::ImportTree),
+    Tree(tree_import::ImportTree),
     Ndjson(ndjson::ImportNdjson),
 }
 
 /// Export keys as a directory tree or an NDJSON file.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Export {
-    Tree(tree::ExportTree),
+    Tree(tree_export::ExportTree),
     Ndjson(ndjson::ExportNdjson),
 }
 
