@@ -22,6 +22,9 @@ use super::summary::Summary;
 /// Page size of an export. The server returns fewer items if the values are large.
 const PAGE: usize = 500;
 
+const HAS_SIBLINGS: &str =
+    "has siblings, and a file holds only one value; use `export ndjson` to keep all of them";
+
 /// Export keys as files below a directory.
 #[derive(Args, Debug)]
 pub(crate) struct ExportTree {
@@ -63,11 +66,15 @@ impl ExportTree {
         let mut pages = Pages::new(client, &retry, range, progress.last_key.clone());
         while let Some(items) = pages.next()? {
             for item in &items {
-                let (Some(key), Some(value)) = (item.key_bytes(), item.value_bytes()) else {
-                    anyhow::bail!("the server sent an item that has no key or no value");
+                let key = item.key_bytes().context("the server sent an invalid key")?;
+                let value = item.value_bytes();
+                let written = match &value {
+                    Some(value) => self.write(&key, value),
+                    None if item.values.is_some() => Ok(Some(HAS_SIBLINGS)),
+                    None => anyhow::bail!("the server sent no value for {}", printable(&key)),
                 };
-                match self.write(&key, &value) {
-                    Ok(None) => summary.add(value.len() as u64),
+                match written {
+                    Ok(None) => summary.add(value.map_or(0, |value| value.len() as u64)),
                     Ok(Some(why)) => summary.skip(printable(&key), why.to_owned()),
                     Err(error) if is_invalid_name(&error) => {
                         summary.skip(

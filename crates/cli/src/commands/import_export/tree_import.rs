@@ -3,6 +3,7 @@
 //! One thread walks the directory, and a pool of workers stores the files. Verification is a second
 //! pass over the directory.
 
+use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
@@ -102,11 +103,17 @@ impl ImportTree {
         )?;
         let mut summary = Summary::start(format, "files");
         let store = |found| store(client, &retry, &known, found);
+        let mut skipped = HashSet::new();
+        // Both passes skip the same entries, and each entry is listed once.
+        let mut record = |done: Option<FileResult>, journal: &mut Journal| match &done {
+            Some(FileResult::Skipped { name, .. }) if !skipped.insert(name.clone()) => Ok(()),
+            _ => account(done, &mut summary, journal),
+        };
         let stored = run_pipeline(
             self.concurrency,
             |out| self.walk(out),
             store,
-            |done| account(done, &mut summary, &mut journal),
+            |done| record(done, &mut journal),
             || retry.stop(),
         );
         // Flush after a failure too, so that the next run skips the acknowledged files.
@@ -117,7 +124,7 @@ impl ImportTree {
                 self.concurrency,
                 |out| self.walk(out),
                 |found| compare(client, &retry, found),
-                |done| account(done, &mut summary, &mut journal),
+                |done| record(done, &mut journal),
                 || retry.stop(),
             )?;
         }
@@ -130,6 +137,8 @@ impl ImportTree {
             .sort_by_file_name()
         {
             let found = match entry {
+                // Only root can read this directory, which a file system creates for itself.
+                Err(error) if error.path() == Some(&self.directory.join("lost+found")) => continue,
                 Err(error) => {
                     let name = error
                         .path()
@@ -227,13 +236,17 @@ fn classify_error(error: ClientError, name: String) -> FileResult {
 }
 
 fn compare(client: &Client, retry: &Retry, found: Entry) -> FileResult {
-    let Entry::File { path, key, .. } = found else {
-        return FileResult::Before;
+    let (path, key) = match found {
+        Entry::File { path, key, .. } => (path, key),
+        Entry::Other { name, why } => {
+            let why = why.to_owned();
+            return FileResult::Skipped { name, why };
+        }
     };
     let name = || path.display().to_string();
-    // The import pass has already reported an unreadable file.
-    let Ok(value) = read(&path) else {
-        return FileResult::Before;
+    let value = match read(&path) {
+        Ok(value) => value,
+        Err(why) => return FileResult::Skipped { name: name(), why },
     };
     match retry.run(|| client.get(&key)) {
         Ok(stored) if hash(&stored.bytes) == hash(&value) => FileResult::Same,
