@@ -5,6 +5,11 @@
 //! never replaces a character, because either would change the user's data silently. It returns the
 //! text before the first undecodable byte, and then an [`io::ErrorKind::InvalidData`] error that
 //! names the line.
+//!
+//! `json` and `table` split such text into records, and keep track of their line numbers.
+
+pub(crate) mod json;
+pub(crate) mod table;
 
 use std::fs::File;
 use std::io::{self, BufRead, Cursor, ErrorKind, Read};
@@ -12,7 +17,26 @@ use std::path::Path;
 
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
+use crate::outcome::{UsageError, unreadable};
+
 const BUFFER_LEN: usize = 64 << 10;
+
+/// Opens a data file, or stdin if `file` is absent or `-`.
+///
+/// # Errors
+/// If the file cannot be read or is not text.
+pub(crate) fn open(file: Option<&Path>) -> anyhow::Result<TextReader<'static>> {
+    let (name, opened) = match file.filter(|path| *path != Path::new("-")) {
+        Some(path) => (path, File::open(path).and_then(TextReader::new)),
+        None => (Path::new("stdin"), TextReader::new(io::stdin().lock())),
+    };
+    opened.map_err(|error| match error.kind() {
+        ErrorKind::InvalidData => {
+            UsageError::new(format!("cannot read {}: {error}", name.display())).into()
+        }
+        _ => unreadable(name, error),
+    })
+}
 
 /// Reads a whole text file, which should be small.
 ///
@@ -22,6 +46,48 @@ pub(crate) fn read_to_string(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     TextReader::new(File::open(path)?)?.read_to_string(&mut text)?;
     Ok(text)
+}
+
+/// The reason why the next record of a data file cannot be read.
+#[derive(Debug)]
+pub(crate) enum InputError {
+    /// The text is malformed. Lines are counted from 1.
+    Invalid { line: usize, why: String },
+    /// The operating system failed to read the file.
+    Io(io::Error),
+}
+
+impl InputError {
+    pub(crate) fn at(line: usize, why: impl Into<String>) -> Self {
+        let why = why.into();
+        Self::Invalid { line, why }
+    }
+}
+
+impl From<io::Error> for InputError {
+    fn from(error: io::Error) -> Self {
+        match error.downcast::<Undecodable>() {
+            Ok(Undecodable { line, fault }) => Self::at(line, format!("the text {fault}")),
+            Err(error) => Self::Io(error),
+        }
+    }
+}
+
+/// The payload of the error that [`TextReader`] returns at an undecodable byte.
+#[derive(Debug, thiserror::Error)]
+#[error("line {line} {fault}")]
+struct Undecodable {
+    line: usize,
+    fault: String,
+}
+
+/// Quotes the start of `text` for an error message.
+pub(crate) fn excerpt(text: &str) -> String {
+    const CHARS_MAX: usize = 40;
+    match text.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{:?}…", &text[..end]),
+        None => format!("{text:?}"),
+    }
 }
 
 /// A stream of valid UTF-8, decoded from UTF-8 or UTF-16.
@@ -99,19 +165,17 @@ impl<'a> TextReader<'a> {
     }
 
     fn error(&self) -> io::Error {
-        let line = self.line;
-        let why = if self.is_utf16 {
-            format!(
-                "line {line} has a damaged UTF-16 character; correct it or save the file as UTF-8"
-            )
+        let fault = if self.is_utf16 {
+            "has a damaged UTF-16 character; correct it, or save the file as UTF-8".to_owned()
         } else {
             let byte = self.buffer[self.valid];
             format!(
-                "line {line} is not UTF-8 (byte 0x{byte:02x}); save the file as UTF-8, or convert \
-                 it with a command such as `iconv -f WINDOWS-1252 -t UTF-8`"
+                "is not UTF-8 (byte 0x{byte:02x}); save the file as UTF-8, or convert it with a \
+                 command such as `iconv -f WINDOWS-1252 -t UTF-8`"
             )
         };
-        io::Error::new(ErrorKind::InvalidData, why)
+        let line = self.line;
+        io::Error::new(ErrorKind::InvalidData, Undecodable { line, fault })
     }
 }
 

@@ -1,21 +1,27 @@
-//! The `import` and `export` commands, for directory trees and newline-delimited JSON (NDJSON).
+//! The `import` and `export` commands, for directory trees, newline-delimited JSON (NDJSON) and CSV.
 //!
 //! A transfer survives server restarts by retrying unacknowledged requests. Retries are safe
 //! because they write the same value to the same key. With a journal, a transfer also resumes after
 //! its own process was interrupted.
 //!
-//! `tree` and `ndjson` implement the two formats, and `line` parses an NDJSON line. They share
-//! `retry` (backoff), `journal` (resume state), `workers` (a thread pool), `pages` (a resumable
-//! scan) and `summary` (progress and totals).
+//! `tree_import`, `tree_export`, `ndjson` and `csv` implement the formats. The last two only convert
+//! records, and leave the transfer to `import` and `export`. `window` sends the records of an import,
+//! and `value_field` interprets the value of a JSON item. The formats share `retry` (backoff),
+//! `journal` (resume state), `workers` (a thread pool), `pages` (a resumable scan) and `summary`
+//! (progress and totals).
 
+mod csv;
+mod export;
+mod import;
 mod journal;
-mod line;
 mod ndjson;
 mod pages;
 mod retry;
 mod summary;
 mod tree_export;
 mod tree_import;
+pub(super) mod value_field;
+mod window;
 mod workers;
 
 use anyhow::Result;
@@ -25,18 +31,20 @@ use crate::client::Client;
 use crate::outcome::Outcome;
 use crate::ui::output::Format;
 
-/// Import a directory tree or an NDJSON file.
+/// Import a directory tree, NDJSON or CSV.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Import {
     Tree(tree_import::ImportTree),
     Ndjson(ndjson::ImportNdjson),
+    Csv(csv::ImportCsv),
 }
 
-/// Export keys as a directory tree or an NDJSON file.
+/// Export keys as a directory tree, NDJSON or CSV.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Export {
     Tree(tree_export::ExportTree),
     Ndjson(ndjson::ExportNdjson),
+    Csv(csv::ExportCsv),
 }
 
 impl Import {
@@ -49,6 +57,7 @@ impl Import {
         match self {
             Self::Tree(tree) => tree.run(client, format),
             Self::Ndjson(ndjson) => ndjson.run(client, format),
+            Self::Csv(csv) => csv.run(client, format),
         }
     }
 }
@@ -62,6 +71,7 @@ impl Export {
         match self {
             Self::Tree(tree) => tree.run(client, format),
             Self::Ndjson(ndjson) => ndjson.run(client, format),
+            Self::Csv(csv) => csv.run(client, format),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::thread;
@@ -74,9 +75,16 @@ fn tree_import_skips_and_lists_unstorable_files() {
     fs::write(tree.join("far-too-long"), vec![0; 17 << 20]).unwrap();
     std::os::unix::fs::symlink("/etc", tree.join("link")).unwrap();
     let server = Server::start(&directory.path().join("data"));
-    let imported = run(server.command(&["-o", "json", "import", "tree"]).arg(&tree));
+    let imported = run(server
+        .command(&["-o", "json", "import", "tree", "--verify"])
+        .arg(&tree));
     assert_eq!(imported.code, 6, "{imported:?}");
     let summary = imported.json();
+    // Verification counts no skipped file a second time.
+    assert_eq!(
+        (&summary["verified"], &summary["done_before"]),
+        (&4.into(), &0.into())
+    );
     assert_eq!(
         (summary["done"].as_u64(), summary["skipped"].as_u64()),
         (Some(4), Some(3))
@@ -508,4 +516,38 @@ fn an_export_that_fails_leaves_the_file_of_the_last_one() {
     assert_eq!(fs::read(&lines).unwrap(), before);
     let names = fs::read_dir(directory.path()).unwrap().count();
     assert_eq!(names, 3, "the data, its log and the lines");
+}
+
+#[test]
+fn key_with_siblings_is_skipped_in_a_tree_and_has_one_row_for_each_in_csv() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(&directory.path().join("data"));
+    let create = ["namespace", "create", "n", "--conflicts", "siblings"];
+    assert_eq!(server.run(&create).code, 0);
+    for (key, value) in [("a", "old"), ("a", "new"), ("b", "only")] {
+        assert_eq!(server.run(&["-n", "n", "put", key, value]).code, 0);
+    }
+    let copy = directory.path().join("copy");
+    let exported = run(server.command(&["-n", "n", "export", "tree"]).arg(&copy));
+    assert_eq!(exported.code, 6, "{exported:?}");
+    assert!(exported.err.contains("a: has siblings"), "{exported:?}");
+    assert_eq!(read_tree(&copy), [("b".into(), b"only".to_vec())].into());
+    let table = server.run(&["-n", "n", "export", "csv"]).out;
+    let rows: Vec<_> = table.lines().skip(1).map(|row| &row[..5]).collect();
+    assert_eq!(rows, ["a,old", "a,new", "b,onl"]);
+}
+
+/// The directory is unreadable only if the test does not run as root.
+#[test]
+fn tree_import_ignores_the_private_directory_of_a_volume() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(&directory.path().join("data"));
+    let private = directory.path().join("volume/lost+found");
+    fs::create_dir_all(&private).unwrap();
+    fs::set_permissions(&private, fs::Permissions::from_mode(0o000)).unwrap();
+    let imported = run(server
+        .command(&["import", "tree"])
+        .arg(directory.path().join("volume")));
+    fs::remove_dir(&private).unwrap();
+    assert_eq!(imported.code, 0, "{imported:?}");
 }

@@ -139,20 +139,13 @@ fn parse(line: &str) -> Option<(Vec<u8>, Stamp)> {
 pub(crate) struct Progress {
     /// Identifies the transfer, so that another transfer cannot resume from this record.
     pub(crate) what: String,
-    /// Bytes of the file that have been imported or written.
+    /// Bytes of the file that an export has written. An import leaves this field at zero, except in
+    /// releases up to 0.3.0, whose imports count lines instead of records in `items`.
     pub(crate) offset: u64,
     /// The last exported key.
     pub(crate) last_key: Option<Vec<u8>>,
     /// Number of completed items.
     pub(crate) items: u64,
-}
-
-impl Progress {
-    /// Advances past one line of `bytes` bytes.
-    pub(crate) fn pass(&mut self, bytes: usize) {
-        self.items += 1;
-        self.offset += bytes as u64;
-    }
 }
 
 /// The file that stores a [`Progress`] record.

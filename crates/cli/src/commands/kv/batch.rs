@@ -1,18 +1,20 @@
 //! The `batch` command: reads puts, gets and deletes as JSON and sends them in chunks that fit the
 //! server's limits.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader};
-use std::path::{Path, PathBuf};
+use std::io::{self, BufRead};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use ringwood_api::json::LimitsReply;
-use serde_json::Value;
+use ringwood_api::json::{Item, LimitsReply, Operation};
+use serde_json::{Value, json};
 
 use super::display::ValueDisplay;
 use crate::client::{Client, ClientError, batch_capacity, len_in_batch};
-use crate::outcome::{Outcome, UsageError, unreadable};
+use crate::commands::import_export::value_field::{self, DefaultEncoding};
+use crate::outcome::{Outcome, UsageError};
+use crate::text_input::json::{JsonObject, JsonObjects};
+use crate::text_input::{self, InputError};
 use crate::ui::output::{self, Format};
 
 /// Maximum items and bytes of a chunk. The server's limits apply if they are lower.
@@ -21,13 +23,15 @@ const BATCH_BYTES: usize = 4 << 20;
 
 /// Run many puts, gets and deletes from JSON input.
 ///
-/// The input is a batch body as in the HTTP API, or one item per line, such as
+/// The input is a batch body as in the HTTP API, an array of items, or one item per line, such as
 /// `{"op":"put","key":"a","value":"one","encoding":"utf8"}`. If the input is malformed, the items
 /// before the error are still run.
 #[derive(Args, Debug)]
 pub(crate) struct Batch {
     /// Input file. Omit it or pass `-` to read stdin.
     file: Option<PathBuf>,
+    #[command(flatten)]
+    encoding: DefaultEncoding,
     #[command(flatten)]
     display: ValueDisplay,
 }
@@ -37,21 +41,29 @@ impl Batch {
     ///
     /// # Errors
     /// [`ClientError`], or if the input cannot be read. Earlier chunks have been applied.
-    pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+    pub(crate) fn run(mut self, client: &Client, format: Format) -> Result<Outcome> {
         let (mut succeeded, mut failed) = (0, 0);
         let mut chunk = Chunk::of(client.limits()?);
+        let display = self.display;
         let mut send = |chunk: &mut Chunk| -> Result<()> {
             let report = chunk.send(client)?;
             succeeded += report["succeeded"].as_u64().unwrap_or_default();
             failed += report["failed"].as_u64().unwrap_or_default();
             let mut out = io::stdout().lock();
             for result in report["results"].as_array().into_iter().flatten() {
-                self.display.result(&mut out, format, result)?;
+                display.result(&mut out, format, result)?;
             }
             Ok(())
         };
-        let read = for_each_item(open(self.file.as_deref())?, |mut item| {
-            self.display.request_text(&mut item);
+        let input = text_input::open(self.file.as_deref())?;
+        let read = for_each_item(input, |mut item| {
+            if item.op == Operation::Put {
+                let value = item.value.as_deref().unwrap_or_default();
+                item.encoding = Some(self.encoding.resolve(item.encoding, value, format));
+            }
+            item.ttl = item.ttl.map(value_field::as_integer);
+            let mut item = json!(item);
+            display.request_text(&mut item);
             if !chunk.fits(&item) {
                 send(&mut chunk)?;
             }
@@ -115,17 +127,6 @@ impl Chunk {
     }
 }
 
-fn open(file: Option<&Path>) -> Result<Box<dyn BufRead>> {
-    match file {
-        None => Ok(Box::new(io::stdin().lock())),
-        Some(path) if path == Path::new("-") => Ok(Box::new(io::stdin().lock())),
-        Some(path) => {
-            let file = File::open(path).map_err(|error| unreadable(path, error))?;
-            Ok(Box::new(BufReader::new(file)))
-        }
-    }
-}
-
 /// Whether the whole input was parsed.
 #[derive(Debug)]
 enum Read {
@@ -135,31 +136,68 @@ enum Read {
 
 /// Calls `each` for every item of the input, which holds `{"items":[…]}` objects or single items.
 /// Stops at the first error of `each`.
-fn for_each_item(input: impl BufRead, mut each: impl FnMut(Value) -> Result<()>) -> Result<Read> {
-    let stop = |why: String| {
-        let message = format!("invalid batch input: {why}; the remaining items were not run");
-        Ok(Read::StoppedAt(UsageError::new(message)))
-    };
-    for read in serde_json::Deserializer::from_reader(input).into_iter::<Value>() {
-        let mut read = match read {
-            Ok(read) => read,
-            Err(error) if error.is_io() => return Err(error).context("cannot read the batch"),
-            Err(error) => return stop(error.to_string()),
+///
+/// The items are validated here, because the server rejects a whole request for one malformed item
+/// and cannot name its line.
+fn for_each_item(input: impl BufRead, mut each: impl FnMut(Item) -> Result<()>) -> Result<Read> {
+    // A batch body is one object, and may have any size.
+    let mut objects = JsonObjects::new(input, usize::MAX);
+    let mut items = Vec::new();
+    loop {
+        let read = match objects.next() {
+            Ok(Some(object)) => parse_items(&object, &mut items),
+            Ok(None) => return Ok(Read::Complete),
+            Err(error) => Err(error),
         };
-        match read.get_mut("items").map(Value::take) {
-            Some(Value::Array(items)) => items.into_iter().try_for_each(&mut each)?,
-            Some(_) => return stop("\"items\" must be a list".to_owned()),
-            None if read.is_object() => each(read)?,
-            None => return stop("an item must be an object with \"op\" and \"key\"".to_owned()),
+        items.drain(..).try_for_each(&mut each)?;
+        match read {
+            Ok(()) => {}
+            Err(InputError::Io(error)) => return Err(error).context("cannot read the batch"),
+            Err(InputError::Invalid { line, why }) => {
+                return Ok(Read::StoppedAt(UsageError::new(format!(
+                    "invalid batch input at line {line}: {why}; the remaining items were not run"
+                ))));
+            }
         }
     }
-    Ok(Read::Complete)
+}
+
+/// Appends a single item, or the items of a batch body up to the first invalid one.
+fn parse_items(object: &JsonObject, items: &mut Vec<Item>) -> Result<(), InputError> {
+    let fields = object.fields()?;
+    let Some(list) = fields.iter().find(|field| field.name == "items") else {
+        items.push(parse_item(object)?);
+        return Ok(());
+    };
+    if let Some(other) = fields.iter().find(|field| field.name != "items") {
+        let why = format!(
+            "unknown field `{}` beside `items`; set it in each item",
+            other.name
+        );
+        return Err(InputError::at(other.line, why));
+    }
+    if fields.len() > 1 || !list.text.starts_with('[') {
+        return Err(InputError::at(list.line, "`items` must be one list"));
+    }
+    let mut objects = list.objects();
+    while let Some(object) = objects.next()? {
+        items.push(parse_item(&object)?);
+    }
+    Ok(())
+}
+
+fn parse_item(object: &JsonObject) -> Result<Item, InputError> {
+    value_field::parse(object).map_err(|error| match error {
+        InputError::Invalid { line, why } if why == "missing field `op`" => {
+            let fix = "add it, or store items without `op` with `ringwood import ndjson`";
+            InputError::at(line, format!("{why}; {fix}"))
+        }
+        error => error,
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn items(text: &str) -> Result<usize> {

@@ -1,0 +1,275 @@
+//! Imports one file or stdin, for the formats that hold one record after another.
+//!
+//! An import reads a bounded window of records and sends it. The journal advances once the whole
+//! window is acknowledged, and counts records. A resumed import reads past that many records, so it
+//! does not depend on byte offsets, which change when an editor saves the corrected file.
+
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use ringwood_api::json::EntryReply;
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::outcome::{Outcome, UsageError};
+use crate::text_input::{self, InputError, TextReader, excerpt};
+use crate::ui::output::{Format, printable};
+
+use super::journal::{Progress, ProgressFile};
+use super::retry::{Retry, RetryArgs};
+use super::summary::Summary;
+use super::window::Window;
+
+/// Maximum length of a record in the input. No valid item is longer.
+pub(super) const RECORD_LEN_MAX: usize = 64 << 20;
+/// Maximum size of a window. A window is acknowledged completely before the next one is sent.
+const WINDOW_BYTES: usize = 16 << 20;
+const WINDOW_RECORDS: usize = 8000;
+/// An expiry time below this bound, in the year 1973, was probably given in seconds.
+const PLAUSIBLE_EXPIRY_MIN: u64 = 100_000_000_000;
+
+/// A reader of a file format that can be imported.
+pub(super) trait Source {
+    /// A record that has been delimited but not interpreted.
+    type Record;
+
+    /// Returns the next record and its extent, or `None` at the end of the input.
+    fn next(&mut self) -> Result<Option<(Self::Record, Extent)>, InputError>;
+
+    /// Returns the puts of a record, in the order in which they must be sent.
+    fn puts(&mut self, record: Self::Record) -> Result<Vec<Put>, InputError>;
+}
+
+/// The first line of a record, and its length in bytes.
+pub(super) struct Extent {
+    pub(super) line: usize,
+    pub(super) len: usize,
+}
+
+/// One value to import.
+#[derive(Debug)]
+pub(super) struct Put {
+    key: Vec<u8>,
+    value_len: usize,
+    entry: EntryReply,
+    ttl: Option<Value>,
+}
+
+impl Put {
+    /// Validates the key and the value of `entry`. Its `expires_at` takes precedence over `ttl`,
+    /// because API responses contain both and the absolute time is more precise.
+    ///
+    /// # Errors
+    /// A description of the invalid field.
+    pub(super) fn new(entry: EntryReply, ttl: Option<Value>) -> Result<Self, String> {
+        let key = entry.key_bytes().ok_or(match (&entry.key, &entry.key64) {
+            (None, None) => "`key` is missing",
+            (None, Some(_)) => "`key64` is not base64url",
+            (Some(_), _) => "`key` and `key64` are both set; remove one of them",
+        })?;
+        let value = entry.value_bytes().ok_or_else(|| match &entry.value {
+            None => "`value` is missing or null".to_owned(),
+            Some(value) => format!(
+                "the value {} is not base64; for plain text, set `encoding` to utf8 or pass \
+                 `--encoding utf8`",
+                excerpt(value)
+            ),
+        })?;
+        Ok(Self {
+            key,
+            value_len: value.len(),
+            entry,
+            ttl,
+        })
+    }
+
+    /// Returns the key if the value is empty.
+    pub(super) fn key_without_value(&self) -> Option<&[u8]> {
+        (self.value_len == 0).then_some(&self.key)
+    }
+
+    /// Returns the batch item at the time `now`, in Unix milliseconds, or the reason to skip it.
+    fn item(&mut self, now: u64) -> Result<Value, &'static str> {
+        let ttl = match self.entry.expires_at.take() {
+            Some(at) if at > now => (at - now).div_ceil(1000).into(),
+            Some(PLAUSIBLE_EXPIRY_MIN..) => return Err("has expired"),
+            Some(_) => return Err("has expired; `expires_at` counts milliseconds, not seconds"),
+            // Override the namespace's default TTL, so that a value without expiry stays that way.
+            None => self.ttl.take().unwrap_or_else(|| "never".into()),
+        };
+        let mut item = json!(self.entry);
+        (item["op"], item["ttl"]) = ("put".into(), ttl);
+        Ok(item)
+    }
+}
+
+/// The arguments that the imports from a file share.
+#[derive(Args, Debug)]
+pub(super) struct ImportArgs {
+    /// Input file. Omit it or pass `-` to read stdin.
+    file: Option<PathBuf>,
+    /// Number of concurrent requests.
+    #[arg(long, default_value_t = 8)]
+    concurrency: usize,
+    /// Record progress in this file, so that the next run resumes there.
+    #[arg(long, value_name = "FILE")]
+    journal: Option<PathBuf>,
+    #[command(flatten)]
+    retry: RetryArgs,
+}
+
+impl ImportArgs {
+    /// Opens the input.
+    ///
+    /// # Errors
+    /// If the input cannot be read, or is stdin although a journal was requested.
+    pub(super) fn open(&self) -> Result<TextReader<'static>> {
+        if self.journal.is_some() && self.path() == Path::new("-") {
+            let what = "--journal requires an input file, because stdin cannot be resumed";
+            return Err(UsageError::new(what).into());
+        }
+        text_input::open(self.file.as_deref())
+    }
+
+    /// Imports all records up to the end of the input or the first invalid record. `name` names
+    /// the format and the options that change what is stored. A journal is valid only for the same
+    /// name, because the items of the earlier run would otherwise keep their misread values.
+    ///
+    /// # Errors
+    /// If the input cannot be read, or the server stays unavailable or rejects the whole import.
+    pub(super) fn run(
+        &self,
+        client: &Client,
+        format: Format,
+        name: &str,
+        source: impl Source,
+    ) -> Result<Outcome> {
+        let retry = Retry::new(&self.retry);
+        let what = format!("import {name} of {}", self.path().display());
+        let (progress_file, mut progress) = ProgressFile::open(self.journal.as_deref(), what)?;
+        let mut summary = Summary::start(format, "items");
+        summary.done_before = progress.items;
+        let mut reader = Reader::new(source, &progress);
+        loop {
+            let mut window = Window::new(self.concurrency);
+            let filled = reader.fill(&mut window, &mut summary);
+            if let Err(error) = window.send(client, &retry, &mut summary) {
+                // Report the items that were stored before the failure.
+                summary.finish(format, retry.retries())?;
+                return Err(error.into());
+            }
+            // ORDER: store and record the items before an invalid record, then report it.
+            (progress.items, progress.offset) = (reader.records, 0);
+            progress_file.save(&progress)?;
+            match filled {
+                Ok(Filled::Full) => {}
+                Ok(Filled::AtEnd) => break,
+                Err(InputError::Io(error)) => return Err(error).context("cannot read the input"),
+                Err(InputError::Invalid { line, why }) => {
+                    let why = format!(
+                        "invalid item: {why}; the import stopped here, and all earlier items were \
+                         processed"
+                    );
+                    summary.skip(format!("line {line}"), why);
+                    return summary.finish(format, retry.retries());
+                }
+            }
+        }
+        progress_file.finish()?;
+        ensure!(
+            reader.records >= reader.records_before,
+            "{} has fewer items than its journal records, so nothing was imported; run the \
+             command again to import all of it",
+            self.path().display()
+        );
+        summary.finish(format, retry.retries())
+    }
+
+    fn path(&self) -> &Path {
+        self.file.as_deref().unwrap_or(Path::new("-"))
+    }
+}
+
+/// Fills windows with the records that no earlier run has imported.
+struct Reader<S> {
+    source: S,
+    /// The number of records that were passed over or added to a window.
+    records: u64,
+    /// The records, or else the lines, that the journal reports as imported.
+    records_before: u64,
+    lines_before: u64,
+}
+
+/// The reason why a window takes no more records.
+enum Filled {
+    Full,
+    AtEnd,
+}
+
+impl<S: Source> Reader<S> {
+    fn new(source: S, progress: &Progress) -> Self {
+        let (records_before, lines_before) = match progress.offset {
+            0 => (progress.items, 0),
+            _ => (0, progress.items),
+        };
+        Self {
+            source,
+            records: 0,
+            records_before,
+            lines_before,
+        }
+    }
+
+    /// Reads records into `window`. After an error, the window holds the records before it.
+    fn fill(&mut self, window: &mut Window, summary: &mut Summary) -> Result<Filled, InputError> {
+        let (mut bytes, mut records) = (0, 0);
+        while bytes < WINDOW_BYTES && records < WINDOW_RECORDS {
+            let Some((record, Extent { line, len })) = self.source.next()? else {
+                return Ok(Filled::AtEnd);
+            };
+            if self.records >= self.records_before && line as u64 > self.lines_before {
+                for mut put in self.source.puts(record)? {
+                    match put.item(now_ms()) {
+                        Ok(item) => window.push(&put.key, item, put.value_len),
+                        Err(why) => summary.skip(printable(&put.key), why.to_owned()),
+                    }
+                }
+                (bytes, records) = (bytes + len, records + 1);
+            }
+            self.records += 1;
+        }
+        Ok(Filled::Full)
+    }
+}
+
+fn now_ms() -> u64 {
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deadlines_and_times_to_live_are_kept() {
+        let ttl = |expires_at: Option<u64>, ttl: Option<u64>| {
+            let entry = EntryReply {
+                value: Some(String::new()),
+                expires_at,
+                ..EntryReply::of_key(b"k")
+            };
+            let item = Put::new(entry, ttl.map(Value::from)).unwrap().item(1000);
+            item.ok().map(|item| item["ttl"].clone())
+        };
+        assert_eq!(ttl(None, None), Some("never".into()));
+        assert_eq!(ttl(Some(3001), None), Some(3.into()));
+        assert_eq!(ttl(Some(1000), None), None);
+        assert_eq!(ttl(None, Some(60)), Some(60.into()));
+        assert_eq!(ttl(Some(3001), Some(60)), Some(3.into()));
+    }
+}

@@ -1,0 +1,235 @@
+//! Sends a window of put items in parallel batches.
+//!
+//! The items are distributed over lanes by key hash, and each lane sends its batches one after
+//! another. That keeps the writes to one key in order.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::thread;
+
+use ringwood_api::error::ProblemBody;
+use serde_json::{Value, json};
+
+use crate::client::{Client, ClientError, batch_capacity, len_in_batch};
+
+use super::retry::Retry;
+use super::summary::Summary;
+
+/// Maximum size of one request. The server's limits apply if they are lower.
+const BATCH_BYTES: usize = 2 << 20;
+const BATCH_ITEMS: usize = 500;
+
+/// Consecutive items of an import, distributed over the sending threads.
+pub(super) struct Window {
+    lanes: Vec<Lane>,
+}
+
+/// The items that one thread sends, in order.
+#[derive(Default)]
+struct Lane {
+    items: Vec<Value>,
+    /// The value size of each item.
+    lens: Vec<usize>,
+}
+
+/// The result of one item: its value size, or its key and the error.
+type Sent = Result<usize, (String, String)>;
+
+impl Window {
+    /// Returns an empty window that is sent with up to `concurrency` parallel requests.
+    pub(super) fn new(concurrency: usize) -> Self {
+        let lanes = (0..concurrency.max(1)).map(|_| Lane::default()).collect();
+        Self { lanes }
+    }
+
+    /// Adds a put item to the lane of its key.
+    pub(super) fn push(&mut self, key: &[u8], item: Value, value_len: usize) {
+        let mut hasher = DefaultHasher::new();
+        key.hash(&mut hasher);
+        let lane = hasher.finish() % self.lanes.len() as u64;
+        let lane = &mut self.lanes[usize::try_from(lane).expect("the remainder is a lane index")];
+        lane.items.push(item);
+        lane.lens.push(value_len);
+    }
+
+    /// Sends all items, and counts each of them in `summary` as stored or skipped.
+    ///
+    /// # Errors
+    /// If the server stays unavailable or rejects a whole batch.
+    pub(super) fn send(
+        self,
+        client: &Client,
+        retry: &Retry,
+        summary: &mut Summary,
+    ) -> Result<(), ClientError> {
+        let results = thread::scope(|scope| {
+            let send = |lane: Lane| {
+                scope.spawn(move || {
+                    let mut sent = Vec::with_capacity(lane.items.len());
+                    let ended = lane.send(client, retry, &mut sent);
+                    if ended.is_err() {
+                        retry.stop();
+                    }
+                    (sent, ended)
+                })
+            };
+            let lanes: Vec<_> = self.lanes.into_iter().map(send).collect();
+            let join = |lane: thread::ScopedJoinHandle<'_, _>| {
+                lane.join()
+                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            };
+            lanes.into_iter().map(join).collect::<Vec<_>>()
+        });
+        // Count the results of every lane: a failure in one does not undo the writes of the others.
+        let mut first_error = Ok(());
+        for (sent, ended) in results {
+            for one in sent {
+                match one {
+                    Ok(len) => summary.add(len as u64),
+                    Err((name, why)) => summary.skip(name, why),
+                }
+            }
+            first_error = first_error.and(ended);
+        }
+        first_error
+    }
+}
+
+impl Lane {
+    fn send(self, client: &Client, retry: &Retry, sent: &mut Vec<Sent>) -> Result<(), ClientError> {
+        let (mut items, mut lens) = (self.items.as_slice(), self.lens.as_slice());
+        if items.is_empty() {
+            return Ok(());
+        }
+        let limits = retry.run(|| client.limits())?;
+        let bytes_max = BATCH_BYTES.min(batch_capacity(&limits));
+        while !items.is_empty() {
+            let mut bytes = 0;
+            let fits = |item: &&Value| {
+                bytes += len_in_batch(item);
+                bytes <= bytes_max
+            };
+            let count = items
+                .iter()
+                .take(BATCH_ITEMS.min(limits.batch_items))
+                .take_while(fits)
+                .count()
+                .max(1);
+            send_batch(client, retry, &items[..count], &lens[..count], sent)?;
+            (items, lens) = (&items[count..], &lens[count..]);
+        }
+        Ok(())
+    }
+}
+
+/// Sends a batch, and resends its items until each has succeeded or failed permanently.
+fn send_batch(
+    client: &Client,
+    retry: &Retry,
+    items: &[Value],
+    lens: &[usize],
+    sent: &mut Vec<Sent>,
+) -> Result<(), ClientError> {
+    let mut left: Vec<usize> = (0..items.len()).collect();
+    retry.run(|| {
+        let some: Vec<_> = left.iter().map(|&at| &items[at]).collect();
+        let report = client.batch(&some)?;
+        let results = report["results"].as_array().map_or(&[][..], Vec::as_slice);
+        let transient = settle(items, lens, &mut left, results, sent);
+        match transient {
+            None => Ok(()),
+            Some(result) => Err(as_problem(&result)),
+        }
+    })
+}
+
+/// Records the final results in `sent`, and keeps in `left` the indexes of the items to send again.
+/// Returns a transient failure if any item is left.
+fn settle(
+    items: &[Value],
+    lens: &[usize],
+    left: &mut Vec<usize>,
+    results: &[Value],
+    sent: &mut Vec<Sent>,
+) -> Option<Value> {
+    let key_of = |at: usize| (&items[at]["key"], &items[at]["key64"]);
+    let mut again: Vec<usize> = Vec::new();
+    let mut transient = None;
+    for (&at, result) in left.iter().zip(results) {
+        match (result["status"].as_str(), result["retryable"].as_bool()) {
+            // An earlier write of this key will be sent again, so this write must follow it.
+            (Some("stored"), _) if again.iter().any(|&other| key_of(other) == key_of(at)) => {
+                again.push(at);
+            }
+            (Some("stored"), _) => sent.push(Ok(lens[at])),
+            (_, Some(true)) => {
+                again.push(at);
+                transient = Some(result.clone());
+            }
+            _ => sent.push(Err((name_of(result), text(result, "detail")))),
+        }
+    }
+    if results.len() < left.len() {
+        again.extend_from_slice(&left[results.len()..]);
+        let detail = "the server returned fewer results than the batch had items";
+        transient = Some(json!({ "detail": detail }));
+    }
+    *left = again;
+    transient
+}
+
+fn as_problem(result: &Value) -> ClientError {
+    let problem = ProblemBody {
+        status: 503,
+        code: text(result, "code"),
+        title: text(result, "detail"),
+        retryable: true,
+        ..ProblemBody::default()
+    };
+    ClientError::Rejected(Box::new(problem))
+}
+
+fn name_of(result: &Value) -> String {
+    result["key"]
+        .as_str()
+        .or(result["key64"].as_str())
+        .unwrap_or_default()
+        .to_owned()
+}
+
+fn text(result: &Value, name: &str) -> String {
+    result[name].as_str().unwrap_or_default().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn items_of_one_key_stay_in_one_lane_in_order() {
+        let mut window = Window::new(4);
+        for at in 0..100_u8 {
+            window.push(&[at % 7], json!({ "key": at % 7, "value": at }), 1);
+        }
+        for key in 0..7 {
+            let of_key = |lane: &Lane| -> Vec<u64> {
+                let puts = lane.items.iter().filter(|put| put["key"] == key);
+                puts.map(|put| put["value"].as_u64().unwrap()).collect()
+            };
+            let lanes = window.lanes.iter().map(of_key);
+            let found: Vec<_> = lanes.filter(|values| !values.is_empty()).collect();
+            let expected: Vec<_> = (0..100).filter(|at| at % 7 == key).collect();
+            assert_eq!(found, [expected]);
+        }
+    }
+
+    #[test]
+    fn resent_item_is_followed_by_the_later_writes_of_its_key() {
+        let items = ["a", "b", "a", "c"].map(|key| json!({ "key": key }));
+        let stored = json!({ "status": "stored" });
+        let busy = json!({ "status": "failed", "retryable": true });
+        let (mut left, mut sent) = (vec![0, 1, 2, 3], Vec::new());
+        let results = [busy, stored.clone(), stored];
+        assert!(settle(&items, &[0, 1, 2, 3], &mut left, &results, &mut sent).is_some());
+        assert_eq!((left, sent), (vec![0, 2, 3], vec![Ok(1)]));
+    }
+}
