@@ -159,8 +159,7 @@ impl<'a> TextReader<'a> {
                 error.error_len().is_some() || read == 0,
             ),
         };
-        let newlines = bytes[..self.valid].iter().filter(|&&byte| byte == b'\n');
-        self.line += newlines.count();
+        self.line += newlines(&bytes[..self.valid]);
         Ok(self.end > 0)
     }
 
@@ -177,6 +176,11 @@ impl<'a> TextReader<'a> {
         let line = self.line;
         io::Error::new(ErrorKind::InvalidData, Undecodable { line, fault })
     }
+}
+
+/// Counts the line feeds in valid UTF-8, with the fast search of `str`.
+fn newlines(text: &[u8]) -> usize {
+    str::from_utf8(text).map_or(0, |text| text.matches('\n').count())
 }
 
 /// Explains why a file that starts with `head` is not readable text, if its type is recognized.

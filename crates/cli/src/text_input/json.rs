@@ -8,7 +8,7 @@ use std::io::{BufRead, Read};
 
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use super::{InputError, excerpt};
+use super::{InputError, excerpt, newlines};
 
 /// The text of one JSON object.
 #[derive(Debug)]
@@ -79,7 +79,7 @@ impl<R: BufRead> JsonObjects<R> {
         let (mut bytes, mut scanner) = (Vec::new(), Scanner::default());
         loop {
             let rest = self.input.fill_buf()?;
-            let end = rest.iter().position(|&byte| scanner.ends_at(byte));
+            let end = scanner.find_end(rest);
             let len = end.map_or(rest.len(), |end| end + usize::from(scanner.depth == 0));
             let is_last = end.is_some() || rest.is_empty();
             bytes.extend_from_slice(&rest[..len]);
@@ -216,6 +216,16 @@ struct Scanner {
 }
 
 impl Scanner {
+    /// Advances up to the first byte for which [`Self::ends_at`] is true, and returns its index.
+    fn find_end(&mut self, bytes: &[u8]) -> Option<usize> {
+        // Most buffers of a large value lie inside its string, and `contains` checks them faster.
+        let is_plain = || b"\"\\\n".iter().all(|special| !bytes.contains(special));
+        if self.in_string && !self.is_escaped && is_plain() {
+            return None;
+        }
+        bytes.iter().position(|&byte| self.ends_at(byte))
+    }
+
     /// Advances by one byte. Returns whether the byte closes the object, or shows that the object was
     /// left open. The second case keeps one broken line from swallowing the rest of the file.
     fn ends_at(&mut self, byte: u8) -> bool {
@@ -235,10 +245,6 @@ impl Scanner {
         self.previous = byte;
         self.depth == 0
     }
-}
-
-fn newlines(bytes: &[u8]) -> usize {
-    bytes.iter().filter(|&&byte| byte == b'\n').count()
 }
 
 #[cfg(test)]
