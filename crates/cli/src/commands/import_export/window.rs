@@ -6,7 +6,6 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::thread;
 
-use ringwood_api::error::ProblemBody;
 use serde_json::{Value, json};
 
 use crate::client::{Client, ClientError, batch_capacity, len_in_batch};
@@ -137,7 +136,7 @@ fn send_batch(
         let transient = settle(items, lens, &mut left, results, sent);
         match transient {
             None => Ok(()),
-            Some(result) => Err(as_problem(&result)),
+            Some(result) => Err(ClientError::of_item(&result)),
         }
     })
 }
@@ -175,17 +174,6 @@ fn settle(
     }
     *left = again;
     transient
-}
-
-fn as_problem(result: &Value) -> ClientError {
-    let problem = ProblemBody {
-        status: 503,
-        code: text(result, "code"),
-        title: text(result, "detail"),
-        retryable: true,
-        ..ProblemBody::default()
-    };
-    ClientError::Rejected(Box::new(problem))
 }
 
 fn name_of(result: &Value) -> String {
