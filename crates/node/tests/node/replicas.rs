@@ -391,6 +391,27 @@ fn request_for_a_new_namespace_waits_for_it_and_is_refused_after_its_drop() {
     assert_eq!(settle(&world, read()), PeerReply::Failed(Failure::Refused));
 }
 
+/// The namespace was created and dropped while this replica was away.
+#[test]
+fn hint_for_an_unknown_namespace_does_not_block_its_queue() {
+    let world = replica();
+    let (node, view) = (world.node(), world.node().view().unwrap());
+    let (partition, replicas) = view.route(b"a", Routing::WholeKey);
+    let hint = PeerRequest::Key(KeyRequest {
+        epoch: replicas.epoch(),
+        namespace: NamespaceId::new(2),
+        key: "a".into(),
+        request: arrives(1, START, "value"),
+    });
+    let delivery = ringwood_node::HintDelivery {
+        epoch: view.epoch(),
+        partition,
+        hints: vec![ringwood_wire::Encoded::to_vec(&hint).into()],
+    };
+    let response = node.hints().receive(node.now(), &delivery);
+    assert_eq!(response.taken, Some(vec![false]));
+}
+
 /// topology-3: a member of the metadata group may deliver an old view late.
 #[test]
 fn older_view_is_ignored() {
