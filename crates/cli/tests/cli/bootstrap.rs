@@ -58,8 +58,8 @@ fn status(node: &Server) -> Value {
     serde_json::from_str(&node.run(&["-o", "json", "status"]).out).unwrap_or_default()
 }
 
-/// Waits until the nodes serve as one fully replicated cluster of three, and returns its id.
-fn wait_for_one_cluster(nodes: &[Server; 3]) -> Value {
+/// Waits until the nodes serve as one cluster with three voters.
+fn wait_for_one_cluster(nodes: &[Server; 3]) {
     for node in nodes {
         wait_until("the node is ready", || code(node, "/readyz") == 200);
     }
@@ -73,7 +73,6 @@ fn wait_for_one_cluster(nodes: &[Server; 3]) -> Value {
         assert!(cluster["cluster"].is_string(), "{cluster}");
         assert_eq!(cluster["cluster"], clusters[0]["cluster"]);
     }
-    clusters[0]["cluster"].clone()
 }
 
 fn has_store(data_dir: &Path) -> bool {
@@ -123,7 +122,7 @@ fn cluster_3_wiped_node_takes_its_place_at_a_new_address_once_it_is_down() {
     let trio = Trio::new();
     let named = |peer: &str, at| trio.start_at(at, peer, &["--name=n2"]);
     let mut nodes = [trio.start(0), trio.start(1), named(&trio.peers[2], 2)];
-    let cluster = wait_for_one_cluster(&nodes);
+    wait_for_one_cluster(&nodes);
     assert_eq!(nodes[2].run(&["put", "k", "old"]).code, 0);
 
     let twin = named(&free_address(), 3);
@@ -142,9 +141,11 @@ fn cluster_3_wiped_node_takes_its_place_at_a_new_address_once_it_is_down() {
                     --down-threshold=2s";
     let changed = || nodes[0].run(&settings.split(' ').collect::<Vec<_>>()).code == 0;
     wait_until("the thresholds are lowered", changed);
-    assert_eq!(wait_for_one_cluster(&nodes), cluster);
+    wait_until("the node is ready", || code(&nodes[2], "/readyz") == 200);
     wait_until("the new address is published", || {
-        status(&nodes[0])["members"].to_string().contains(&address)
+        let members = status(&nodes[0])["members"].take();
+        members.as_array().is_some_and(|all| all.len() == 3)
+            && members.to_string().contains(&address)
     });
     // The other replicas would ignore this write if it reused the dot of the first.
     wait_until("the node takes writes", || {

@@ -90,7 +90,7 @@ impl fmt::Display for Refusal {
                  the addresses given to --join, and that each node uses its own data directory"
             ),
             Self::NoCluster => {
-                f.write_str("the contacted node is not in a cluster yet; pass the address of a member to --join")
+                f.write_str("the contacted node is not in a cluster yet; it is waiting to join or found one")
             }
             Self::SameNode { node } => write!(
                 f,
