@@ -279,3 +279,39 @@ fn decode_values(entry: &Bytes) -> Option<Vec<Value>> {
     let values: Vec<Value> = values.collect::<Option<_>>()?;
     (from.is_empty() && !values.is_empty()).then_some(values)
 }
+
+#[cfg(test)]
+mod tests {
+    use ringwood_env::SeededRandom;
+
+    use super::*;
+
+    #[test]
+    fn malformed_entries_with_a_valid_checksum_are_refused_without_a_panic() {
+        let random = SeededRandom::new(3);
+        let key = b"\x01\0\0\0\x01\0\0\0k\0";
+        let values = b"\x01\0\0\0\x01\x05\x01\0\0\0t\x02\0\0\0ab";
+        let decodes = |entry: &[u8]| {
+            let entry = Bytes::copy_from_slice(entry);
+            (
+                decode_key(&entry).is_some(),
+                decode_values(&entry).is_some(),
+            )
+        };
+        assert_eq!(
+            (decodes(key), decodes(values)),
+            ((true, false), (false, true))
+        );
+        for entry in [&key[..], values] {
+            for len in 0..entry.len() {
+                assert_eq!(decodes(&entry[..len]), (false, false));
+            }
+            for _ in 0..2000 {
+                let mut changed = entry.to_vec();
+                random.fill(&mut changed[random.index(entry.len())..][..1]);
+                decodes(&changed);
+            }
+        }
+        assert!(read_entry(&mut &u32::MAX.to_le_bytes()[..]).is_err());
+    }
+}

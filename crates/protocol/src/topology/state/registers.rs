@@ -42,8 +42,8 @@ mod tests {
     use super::super::super::command::{Command, CommandId, Request};
     use super::*;
 
-    /// A snapshot in format 2: one node, one partition, and the register `backup`.
-    const SNAPSHOT: &[u8] = include_bytes!("../../../tests/fixtures/snapshot-format-2");
+    /// The snapshot of format 1, with the register `backup` at revision 1.
+    const SNAPSHOT: &[u8] = include_bytes!("../../../tests/fixtures/topology-2.snapshot");
 
     fn set(number: u64, revision: u64) -> Request {
         let command = Command::SetRegister {
@@ -51,7 +51,7 @@ mod tests {
             revision,
             value: b"{}"[..].into(),
         };
-        let proposer = NodeId::new(1);
+        let proposer = NodeId::new(0x77);
         let id = CommandId { proposer, number };
         Request { id, command }
     }
@@ -59,7 +59,8 @@ mod tests {
     #[test]
     fn register_is_set_only_from_its_current_revision() {
         let mut topology = Topology::from_snapshot(SNAPSHOT).unwrap();
-        let outcomes = [(2, 0), (3, 1), (4, 1)].map(|(number, revision)| topology.apply(&set(number, revision)).err());
+        let outcomes = [(2, 0), (3, 1), (4, 1)]
+            .map(|(number, revision)| topology.apply(&set(number, revision)).err());
         let stale = Some(Refused::RegisterChanged);
         assert_eq!(outcomes, [stale, None, stale]);
         assert_eq!(topology.find_register("backup").unwrap().revision, 2);
@@ -67,7 +68,7 @@ mod tests {
 
     #[test]
     fn format_2_is_stable_and_is_used_only_for_registers() {
-        let command = b"\x02\x01\0\0\0\0\0\0\0\x01\x28\x06\0\0\0backup\0\x02\0\0\0{}";
+        let command = b"\x02\x77\0\0\0\0\0\0\0\x01\x28\x06\0\0\0backup\0\x02\0\0\0{}";
         assert_eq!(set(1, 0).to_bytes(), command);
         assert_eq!(Request::from_bytes(command), Ok(set(1, 0)));
 
