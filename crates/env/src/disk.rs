@@ -31,8 +31,8 @@ pub enum OpenMode {
     /// Open an existing file so that each write is durable on return (`O_DIRECT|O_DSYNC`).
     ///
     /// The offset, length and buffer of every access must be aligned to [`DIRECT_ALIGNMENT`]. Fails
-    /// with `Unsupported` if the file system has no direct I/O; use `Write` and `sync` in that
-    /// case.
+    /// with `Unsupported` if the file system has no direct I/O, and on every operating system but
+    /// Linux. Use `Write` and `sync` in that case.
     DirectSync,
 }
 

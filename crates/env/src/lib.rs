@@ -22,6 +22,7 @@ pub mod disk;
 #[cfg(feature = "faulty")]
 pub mod faulty;
 pub mod latch;
+mod platform;
 pub mod random;
 pub mod real;
 

@@ -18,17 +18,9 @@ pub struct SystemRandom;
 impl Random for SystemRandom {
     fn next_u64(&self) -> u64 {
         let mut bytes = [0; 8];
-        let mut filled = 0;
-        while filled < bytes.len() {
-            match rustix::rand::getrandom(
-                &mut bytes[filled..],
-                rustix::rand::GetRandomFlags::empty(),
-            ) {
-                Ok(n) => filled += n,
-                Err(rustix::io::Errno::INTR) => {}
-                // Without a random source, unique ids cannot be generated.
-                Err(error) => panic!("cannot get random bytes from the operating system: {error}"),
-            }
+        // Without a random source, unique ids cannot be generated.
+        if let Err(error) = crate::platform::fill_random(&mut bytes) {
+            panic!("cannot get random bytes from the operating system: {error}");
         }
         u64::from_ne_bytes(bytes)
     }

@@ -1,8 +1,7 @@
 //! [`RealDisk`]: the [`Disk`] implementation for the operating system's file system.
 //!
-//! A file system may accept `O_DIRECT` in `open` and reject the first access, so opening for direct
-//! I/O performs a test read. After a short direct read or write, I/O resumes only at a block
-//! boundary.
+//! After a short direct read or write, I/O resumes only at a block boundary. The calls that differ
+//! between operating systems are in the `platform` module.
 
 #![allow(clippy::disallowed_methods)] // the one place that touches the file system
 
@@ -14,13 +13,11 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::fs::{
-    Advice, FallocateFlags, FlockOperation, OFlags, fadvise, fallocate, flock, statvfs,
-};
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::fs::{FlockOperation, OFlags, flock, statvfs};
 use rustix::process::{Resource, getrlimit};
 
 use crate::disk::{DIRECT_ALIGNMENT, DirEntry, Disk, DiskFile, DiskLock, OpenMode};
+use crate::platform::{self, Access};
 
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,34 +27,14 @@ impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = OpenOptions::new();
         options.read(true);
-        match mode {
-            OpenMode::Read => {}
-            OpenMode::Write => {
-                options.write(true);
-            }
-            OpenMode::CreateNew => {
-                options.write(true).create_new(true);
-            }
-            OpenMode::DirectSync => {
-                let flags = (OFlags::DIRECT | OFlags::DSYNC).bits().cast_signed();
-                options.write(true).custom_flags(flags);
-            }
-        }
+        let file = match mode {
+            OpenMode::Read => options.open(path),
+            OpenMode::Write => options.write(true).open(path),
+            OpenMode::CreateNew => options.write(true).create_new(true).open(path),
+            OpenMode::DirectSync => platform::open_direct(path),
+        }?;
         let direct = mode == OpenMode::DirectSync;
-        let opened = options.open(path).and_then(|file| {
-            if direct {
-                file.read_at(&mut Block([0; DIRECT_ALIGNMENT]).0, 0)?;
-            }
-            Ok(RealFile { file, direct })
-        });
-        match opened {
-            Ok(file) => Ok(Arc::new(file)),
-            // The file system has no direct I/O, or requires a larger alignment.
-            Err(error) if direct && error.kind() == io::ErrorKind::InvalidInput => {
-                Err(io::Error::new(io::ErrorKind::Unsupported, error))
-            }
-            Err(error) => Err(error),
-        }
+        Ok(Arc::new(RealFile { file, direct }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -108,7 +85,7 @@ impl Disk for RealDisk {
             .read(true)
             .custom_flags(OFlags::DIRECTORY.bits().cast_signed())
             .open(path)?;
-        directory.sync_all()
+        platform::sync_directory(&directory)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
@@ -158,12 +135,6 @@ fn lock(path: &Path, how: FlockOperation) -> io::Result<Box<dyn DiskLock>> {
     Ok(Box::new(RealLock { file, path }))
 }
 
-/// A buffer aligned for direct I/O.
-#[repr(align(4096))]
-struct Block([u8; DIRECT_ALIGNMENT]);
-
-const _: () = assert!(align_of::<Block>() == DIRECT_ALIGNMENT);
-
 #[derive(Debug)]
 struct RealFile {
     file: File,
@@ -193,13 +164,7 @@ impl DiskFile for RealFile {
     }
 
     fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> bool {
-        let len = buf.len();
-        preadv2(
-            &self.file,
-            &mut [io::IoSliceMut::new(buf)],
-            offset,
-            ReadWriteFlags::NOWAIT,
-        ) == Ok(len)
+        platform::read_cached_at(&self.file, buf, offset)
     }
 
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
@@ -221,7 +186,7 @@ impl DiskFile for RealFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.file.sync_data()
+        platform::sync_file(&self.file)
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -233,32 +198,19 @@ impl DiskFile for RealFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        match fallocate(&self.file, FallocateFlags::empty(), 0, len) {
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(io::ErrorKind::Unsupported.into()),
-            allocated => Ok(allocated?),
-        }
+        platform::allocate(&self.file, len)
     }
 
     fn will_need(&self, offset: u64, len: u64) {
-        let _ = fadvise(
-            &self.file,
-            offset,
-            std::num::NonZero::new(len),
-            Advice::WillNeed,
-        );
+        platform::advise(&self.file, offset, len, Access::Soon);
     }
 
     fn will_read_at_random(&self) {
-        let _ = fadvise(&self.file, 0, None, Advice::Random);
+        platform::advise(&self.file, 0, 0, Access::Random);
     }
 
     fn will_not_need(&self, offset: u64, len: u64) {
-        let _ = fadvise(
-            &self.file,
-            offset,
-            std::num::NonZero::new(len),
-            Advice::DontNeed,
-        );
+        platform::advise(&self.file, offset, len, Access::Finished);
     }
 }
 

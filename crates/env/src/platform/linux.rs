@@ -1,0 +1,92 @@
+//! The system calls of Linux.
+
+#![allow(clippy::disallowed_methods)] // implements the real disk
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::num::NonZero;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+use std::time::Duration;
+
+use rustix::fs::{Advice, OFlags, fadvise};
+use rustix::io::{ReadWriteFlags, preadv2, retry_on_intr};
+use rustix::rand::{GetRandomFlags, getrandom};
+use rustix::time::ClockId;
+
+use super::{Access, preallocate, read_clock};
+use crate::disk::DIRECT_ALIGNMENT;
+
+/// A buffer aligned for direct I/O.
+#[repr(align(4096))]
+struct Block([u8; DIRECT_ALIGNMENT]);
+
+const _: () = assert!(align_of::<Block>() == DIRECT_ALIGNMENT);
+
+/// Opens an existing file for direct, synchronous I/O.
+///
+/// A file system may accept `O_DIRECT` in `open` and reject the first access, so this performs a
+/// test read.
+pub(crate) fn open_direct(path: &Path) -> io::Result<File> {
+    let flags = (OFlags::DIRECT | OFlags::DSYNC).bits().cast_signed();
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).custom_flags(flags);
+    let opened = options.open(path).and_then(|file| {
+        file.read_at(&mut Block([0; DIRECT_ALIGNMENT]).0, 0)?;
+        Ok(file)
+    });
+    opened.map_err(|error| match error.kind() {
+        // The file system has no direct I/O, or requires a larger alignment.
+        io::ErrorKind::InvalidInput => io::Error::new(io::ErrorKind::Unsupported, error),
+        _ => error,
+    })
+}
+
+/// Fills `buf` if all its bytes are in the page cache, and returns whether it did.
+#[inline]
+pub(crate) fn read_cached_at(file: &File, buf: &mut [u8], offset: u64) -> bool {
+    let len = buf.len();
+    let buffers = &mut [io::IoSliceMut::new(buf)];
+    preadv2(file, buffers, offset, ReadWriteFlags::NOWAIT) == Ok(len)
+}
+
+/// Makes the contents and the size of a file durable.
+pub(crate) fn sync_file(file: &File) -> io::Result<()> {
+    file.sync_data()
+}
+
+/// Makes the entries of a directory durable.
+pub(crate) fn sync_directory(directory: &File) -> io::Result<()> {
+    directory.sync_all()
+}
+
+/// Allocates disk space for the first `len` bytes, including any holes.
+pub(crate) fn allocate(file: &File, len: u64) -> io::Result<()> {
+    preallocate(file, len)
+}
+
+/// Announces an access to `len` bytes at `offset`. A length of 0 extends to the end of the file.
+pub(crate) fn advise(file: &File, offset: u64, len: u64, access: Access) {
+    let advice = match access {
+        Access::Soon => Advice::WillNeed,
+        Access::Random => Advice::Random,
+        Access::Finished => Advice::DontNeed,
+    };
+    // A hint that fails costs only speed.
+    let _ = fadvise(file, offset, NonZero::new(len), advice);
+}
+
+/// Fills `buf` from the kernel's random source.
+pub(crate) fn fill_random(buf: &mut [u8]) -> io::Result<()> {
+    let mut filled = 0;
+    while filled < buf.len() {
+        filled += retry_on_intr(|| getrandom(&mut buf[filled..], GetRandomFlags::empty()))?;
+    }
+    Ok(())
+}
+
+/// Returns the monotonic time, including time spent in suspend.
+#[inline]
+pub(crate) fn monotonic() -> Duration {
+    read_clock(ClockId::Boottime)
+}
