@@ -56,8 +56,12 @@ pub(crate) struct Terminal(OwnedFd);
 impl Terminal {
     pub(crate) fn open() -> Self {
         // Without CLOEXEC, processes started by other tests would keep this terminal open.
-        let screen =
-            openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
+        let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY;
+        #[cfg(target_os = "linux")]
+        let flags = flags | OpenptFlags::CLOEXEC;
+        let screen = openpt(flags).unwrap();
+        #[cfg(not(target_os = "linux"))]
+        rustix::io::fcntl_setfd(&screen, rustix::io::FdFlags::CLOEXEC).unwrap();
         grantpt(&screen).unwrap();
         unlockpt(&screen).unwrap();
         Self(screen)
