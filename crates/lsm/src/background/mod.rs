@@ -1,9 +1,10 @@
 //! Background work: scheduling and running flushes, compactions and log maintenance.
 //!
-//! [`schedule`] picks the next job, [`execute`] runs flushes and compactions against the store, and
-//! [`pool`] owns the threads.
+//! [`schedule`] picks the next job, [`execute`] runs flushes and compactions against the store,
+//! [`survey`] looks for dead data in a quiet store, and [`pool`] owns the threads.
 
 pub(crate) mod execute;
 pub(crate) mod flush;
 pub(crate) mod pool;
 pub(crate) mod schedule;
+mod survey;

@@ -2,14 +2,16 @@
 //!
 //! Work that writers wait for comes first. The order is: writing the log, persisting the expiry
 //! bound, preparing a log segment, reclaiming space, flushing, trimming the log, deleting obsolete
-//! tables, and compacting.
+//! tables, compacting, and surveying quiet keyspaces for dead data.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
 use ringwood_env::Clock;
 
+use crate::batch::KeyspaceNumber;
 use crate::compaction::{CompactionKind, CompactionPlan, InProgress, ManualCompaction, ManualStep};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileKind;
@@ -19,6 +21,9 @@ use crate::store::keyspaces::OpenKeyspace;
 
 /// The backoff after a failure, and the interval at which idle workers check the disk space.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The interval at which the scheduler checks for log and reserve space that is not needed.
+const UNUSED_SPACE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// In a store without threads, the number of failed jobs that a waiting caller tolerates.
 const IDLE_FAILURES_MAX: u32 = 16;
@@ -82,6 +87,13 @@ impl Store {
             job_state.preparing = true;
             return Some(self.jobs.job(Work::TrimLog, ClaimKind::Preparing));
         }
+        if flushes && !job_state.preparing && !is_full && now >= job_state.next_space_check {
+            job_state.next_space_check = now + UNUSED_SPACE_INTERVAL;
+            if self.has_unused_space() {
+                job_state.preparing = true;
+                return Some(self.jobs.job(Work::ReleaseSpace, ClaimKind::Preparing));
+            }
+        }
         if !job_state.removing && !self.contents.obsolete.is_empty() {
             job_state.removing = true;
             return Some(self.jobs.job(Work::RemoveTables, ClaimKind::Removing));
@@ -89,6 +101,18 @@ impl Store {
         if role == Role::Urgent || now < job_state.compaction_backoff {
             return None;
         }
+        self.find_compaction(job_state, &keyspaces, now)
+            .or_else(|| self.survey_job(job_state, now))
+    }
+
+    /// Claims the next compaction of any keyspace.
+    fn find_compaction(
+        &self,
+        job_state: &mut JobState,
+        keyspaces: &BTreeMap<KeyspaceNumber, Arc<OpenKeyspace>>,
+        now: Duration,
+    ) -> Option<Job> {
+        let is_full = self.limits.space.is_full();
         // Running compactions will use some of the free space. Deletes also need space for the log
         // and for flushes, even if a checkpoint or a reader keeps the inputs on disk.
         let space_left = self.limits.space.is_low().then(|| {
@@ -100,7 +124,7 @@ impl Store {
             self.free_space().saturating_sub(running + for_deletes)
         });
         job_state.keyspace_backoff.retain(|_, until| now < *until);
-        let mut in_turn = job_state.in_turn(&keyspaces);
+        let mut in_turn = job_state.in_turn(keyspaces);
         in_turn.retain(|keyspace| !job_state.keyspace_backoff.contains_key(&keyspace.id));
         in_turn.into_iter().find_map(|keyspace| {
             let running = job_state.compacting.entry(keyspace.id).or_default();
@@ -109,6 +133,7 @@ impl Store {
                 return None;
             }
             let picker = self.picker(keyspace, &view.version, running);
+            let picker = picker.while_flushing(!view.sealed.is_empty());
             let plan = match space_left {
                 Some(space_left) if is_full || self.limits.throttle.must_stop() => {
                     let pressed = picker.clone().within(self.space_with_reserve() / 2);
@@ -204,6 +229,8 @@ impl Store {
                 self.fit_reserve();
                 Ok(())
             }
+            Work::ReleaseSpace => self.release_unused_space(),
+            Work::Survey(keyspaces) => self.survey(keyspaces),
             Work::ReclaimSpace => self.reclaim_space(),
             Work::Flush(keyspace) => self.flush_keyspace(keyspace),
             Work::Compact(keyspace, plan) => self.compact(keyspace, plan),

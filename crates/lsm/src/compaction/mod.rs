@@ -4,6 +4,8 @@
 //!
 //! - [`shape`] computes the target size of each level, the compaction debt and the backpressure.
 //! - [`policy`] picks the next compaction, with [`l0`] for L0 and [`value_log_gc`] for value logs.
+//! - [`survey`] estimates the dead data of a quiet keyspace, and [`sweep`] picks the compactions
+//!   that remove it.
 //!
 //! The other modules execute a plan.
 //!
@@ -19,6 +21,8 @@ mod policy;
 pub(crate) mod retain;
 pub(crate) mod separate;
 mod shape;
+pub(crate) mod survey;
+mod sweep;
 #[cfg(test)]
 pub(crate) mod testing;
 mod value_log_gc;

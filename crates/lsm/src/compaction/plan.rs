@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crate::compaction::output::Part;
+use crate::compaction::survey::Surveys;
 use crate::error::Corruption;
 use crate::files::{FileKind, FileNumber};
 use crate::manifest::{LEVELS, Table, Version, end_of};
@@ -38,6 +39,8 @@ pub(crate) enum CompactionKind {
     IntraL0,
     /// Value log GC moves the live values out of this log.
     Collect(FileNumber),
+    /// A survey found much dead data in this table or below it.
+    Sweep,
     /// The user requested it.
     Manual,
 }
@@ -213,6 +216,7 @@ pub(crate) struct InProgress {
     quiet: (Weak<Version>, Duration),
     /// The key at which each level's last compaction ended, for round-robin picking.
     resume: [Vec<u8>; LEVELS],
+    pub(crate) surveys: Surveys,
 }
 
 impl InProgress {

@@ -8,6 +8,7 @@
 //! 3. Tables whose tombstones hide much data.
 //! 4. Tables with much expired data.
 //! 5. Value log GC, if the garbage exceeds its limit.
+//! 6. The tables in which a survey found much dead data.
 //!
 //! Within a level, the picker takes the table with the least overlap in the next level relative to
 //! its own size. It breaks ties round-robin in key order.
@@ -34,6 +35,8 @@ const GRANDPARENTS_MAX: u64 = 10;
 const GATHERS_MS: u64 = 5_000;
 /// The percentage of tombstones among a table's entries that triggers a compaction.
 const DELETES_PERCENT: u64 = 50;
+/// Such a table also needs one tombstone per this many entries that its compaction would rewrite.
+const DELETES_ONE_IN: u64 = 100;
 /// The percentage of expired bytes among a compaction's inputs that triggers it.
 ///
 /// At most 2.3 bytes are then written per byte reclaimed, and expired data takes at most 0.43 times
@@ -68,6 +71,8 @@ pub(crate) struct Picker<'a> {
     tidies: bool,
     /// Whether a memtable has unflushed changes.
     is_written: bool,
+    /// Whether a memtable is waiting for its flush.
+    pub(super) is_flushing: bool,
 }
 
 impl<'a> Picker<'a> {
@@ -91,6 +96,7 @@ impl<'a> Picker<'a> {
             min_age_ms: MIN_AGE_MS,
             tidies: true,
             is_written: false,
+            is_flushing: false,
         }
     }
 
@@ -110,6 +116,7 @@ impl<'a> Picker<'a> {
         })
         .or_else(|| self.pick_where(CompactionKind::Expired, |l, t| self.has_expired(l, t)))
         .or_else(|| self.pick_garbage(self.garbage_max()))
+        .or_else(|| self.pick_sweep())
     }
 
     /// Compacts tombstones without the usual delay. Used when disk space is low.
@@ -123,6 +130,14 @@ impl<'a> Picker<'a> {
     /// Records whether more flushes are coming.
     pub(crate) fn while_written(self, is_written: bool) -> Self {
         Self { is_written, ..self }
+    }
+
+    /// Records whether a memtable is waiting for its flush.
+    pub(crate) fn while_flushing(self, is_flushing: bool) -> Self {
+        Self {
+            is_flushing,
+            ..self
+        }
     }
 
     /// Limits a compaction's output to `space_left` bytes.
@@ -316,7 +331,11 @@ impl<'a> Picker<'a> {
         self.first_from_l0(kind, |table| free(0, table))
     }
 
-    fn in_place(&self, table: &Arc<Table>, kind: CompactionKind) -> Option<CompactionPlan> {
+    pub(super) fn in_place(
+        &self,
+        table: &Arc<Table>,
+        kind: CompactionKind,
+    ) -> Option<CompactionPlan> {
         let kind = match kind {
             CompactionKind::Tombstones => CompactionKind::Bottom,
             other => other,
@@ -331,7 +350,8 @@ impl<'a> Picker<'a> {
         let is_older_than = |ms| self.is_older_than(table, ms);
         if level < BOTTOM {
             let is_old_enough = is_older_than(self.min_age_ms);
-            return many && (is_old_enough || self.is_clearing(level, table))
+            let is_due = || is_old_enough && self.repays_rewrite(level, table);
+            return many && (is_due() || self.is_clearing(level, table))
                 || table.range_deletes > 0 && is_old_enough;
         }
         // In the bottom level they are dropped immediately, unless a snapshot or an expiry filter
@@ -341,6 +361,20 @@ impl<'a> Picker<'a> {
         let is_held = holds_deletes && !is_older_than(ASK_AGAIN_MS);
         let can_go = table.range_deletes > 0 || (many && !is_held);
         can_go && table.last_seq <= self.oldest_snapshot
+    }
+
+    /// Whether a table has enough tombstones to justify rewriting the tables below it. Any number
+    /// is enough if space is low, or if those tables mainly point to values, which stay in place.
+    fn repays_rewrite(&self, level: usize, table: &Table) -> bool {
+        let next = if level == 0 {
+            self.shape.base
+        } else {
+            level + 1
+        };
+        let below = self.overlapping(next, Span::of(table));
+        let inline = below.filter(|below| below.references.len() < below.len);
+        self.space_left.is_some()
+            || inline.map(|below| below.entries).sum::<u64>() / DELETES_ONE_IN <= table.deletes
     }
 
     /// Whether a table's tombstones clear much of a key range for all readers.
@@ -495,7 +529,7 @@ impl Picker<'_> {
         });
         let step = match above {
             Some(0) => self.first_from_l0(CompactionKind::Manual, wanted),
-            Some(level) => self.manual_level(level, wanted),
+            Some(level) => self.first_from_level(level, CompactionKind::Manual, wanted),
             None => {
                 let stale = |table: &Table| {
                     let old = table.number < request.since;
@@ -513,15 +547,17 @@ impl Picker<'_> {
         step.map_or(ManualStep::Wait, ManualStep::Run)
     }
 
-    fn manual_level(
+    /// Plans to compact the first table of L1 to L5 that is `wanted` and available.
+    pub(super) fn first_from_level(
         &self,
         level: usize,
+        kind: CompactionKind,
         wanted: impl Fn(&Table) -> bool,
     ) -> Option<CompactionPlan> {
         let tables = self.version.level(level).tables().iter().enumerate();
         tables
             .filter(|(_, table)| wanted(table))
-            .find_map(|(at, _)| self.down(level, at, CompactionKind::Manual))
+            .find_map(|(at, _)| self.down(level, at, kind))
     }
 }
 

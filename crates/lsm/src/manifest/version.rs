@@ -176,6 +176,11 @@ impl Version {
         self.runs_of(level).iter().map(|run| run.len()).sum()
     }
 
+    /// [Weight](crate::sstable::TableMeta::weight) of all tables.
+    pub(crate) fn weight(&self) -> u64 {
+        self.runs().map(|run| run.len()).sum()
+    }
+
     fn runs_of(&self, level: usize) -> &[Arc<SortedRun>] {
         match level {
             0 => &self.sublevels,

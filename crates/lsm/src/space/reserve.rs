@@ -81,11 +81,14 @@ impl Reserve {
 
     /// Sets the target size for a store of `store_len` bytes with `in_memory_len` unflushed bytes.
     pub(crate) fn measure(&self, store_len: u64, in_memory_len: u64) {
-        let least = (store_len / SMALL_STORE_PARTS).min(SMALL_LEN_MAX);
-        let wanted = (store_len / STORE_PARTS).max(in_memory_len).max(least);
-        // Round to a power of two, so that the file is rarely resized.
-        let wanted = wanted.clamp(FIRST_LEN, LEN_MAX).next_power_of_two();
+        let wanted = target_len(store_len, in_memory_len);
         self.wanted.store(wanted, Ordering::Relaxed);
+    }
+
+    /// Whether [`fit`](Self::fit) would shrink the file after a [`measure`](Self::measure) with
+    /// these sizes.
+    pub(crate) fn is_oversized(&self, store_len: u64, in_memory_len: u64) -> bool {
+        self.len() > 2 * target_len(store_len, in_memory_len)
     }
 
     /// Resizes the file to its target size, unless it is within a factor of two above it.
@@ -153,4 +156,11 @@ impl Reserve {
             opened => opened,
         }
     }
+}
+
+fn target_len(store_len: u64, in_memory_len: u64) -> u64 {
+    let least = (store_len / SMALL_STORE_PARTS).min(SMALL_LEN_MAX);
+    let wanted = (store_len / STORE_PARTS).max(in_memory_len).max(least);
+    // Round to a power of two, so that the file is rarely resized.
+    wanted.clamp(FIRST_LEN, LEN_MAX).next_power_of_two()
 }

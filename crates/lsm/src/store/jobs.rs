@@ -36,11 +36,15 @@ pub(crate) enum Work {
     PrepareLog,
     /// Release log space that the current write rate does not need.
     TrimLog,
+    /// Release the log of a store at rest, and the part of the disk reserve that is not needed.
+    ReleaseSpace,
     /// On a full disk, release space that is kept only for performance.
     ReclaimSpace,
     /// Flush a keyspace's sealed memtables.
     Flush(Arc<OpenKeyspace>),
     Compact(Arc<OpenKeyspace>, CompactionPlan),
+    /// Estimate the dead data of these keyspaces.
+    Survey(Vec<Arc<OpenKeyspace>>),
     /// Delete obsolete tables that have no readers.
     RemoveTables,
     /// Persist a new expiry bound before readers need it.
@@ -86,6 +90,7 @@ pub(crate) struct JobState {
     pub(crate) preparing: bool,
     pub(crate) removing: bool,
     pub(crate) persisting_time: bool,
+    pub(crate) surveying: bool,
     pub(crate) flushing: BTreeSet<KeyspaceNumber>,
     pub(crate) compacting: BTreeMap<KeyspaceNumber, InProgress>,
     /// Monotonic times until which jobs back off after a failure. Compactions have their own time,
@@ -97,6 +102,9 @@ pub(crate) struct JobState {
     pub(crate) keyspace_backoff: BTreeMap<KeyspaceNumber, Duration>,
     /// Backoff for reclaiming space, because the last attempt released everything that it could.
     pub(crate) reclaim_backoff: Duration,
+    /// Monotonic times of the next checks for dead data and for unused space.
+    pub(crate) next_survey: Duration,
+    pub(crate) next_space_check: Duration,
     /// The failure count and the last error of each kind of work.
     failures: BTreeMap<WorkKind, (u64, Error)>,
     /// The kinds whose last job failed, each with the value of `failure_count` at that time.
@@ -151,6 +159,7 @@ pub(crate) enum ClaimKind {
     Preparing,
     Removing,
     PersistingTime,
+    Surveying,
     Flushing(KeyspaceNumber),
     Compacting(KeyspaceNumber, JobId),
 }
@@ -248,7 +257,9 @@ impl Work {
             Self::WriteLog
             | Self::PrepareLog
             | Self::TrimLog
+            | Self::ReleaseSpace
             | Self::ReclaimSpace
+            | Self::Survey(_)
             | Self::RemoveTables
             | Self::PersistTime => WorkKind::Other,
         }
@@ -373,6 +384,7 @@ impl Drop for Claim {
             ClaimKind::Preparing => job_state.preparing = false,
             ClaimKind::Removing => job_state.removing = false,
             ClaimKind::PersistingTime => job_state.persisting_time = false,
+            ClaimKind::Surveying => job_state.surveying = false,
             ClaimKind::Flushing(id) => {
                 job_state.flushing.remove(id);
             }
@@ -391,6 +403,8 @@ impl fmt::Debug for Job {
             Work::WriteLog => write!(f, "write the log"),
             Work::PrepareLog => write!(f, "prepare a log segment"),
             Work::TrimLog => write!(f, "give back room of the log"),
+            Work::ReleaseSpace => write!(f, "release unused space"),
+            Work::Survey(_) => write!(f, "survey for dead data"),
             Work::ReclaimSpace => write!(f, "make room on a full disk"),
             Work::Flush(keyspace) => write!(f, "flush {:?}", keyspace.name),
             Work::Compact(keyspace, plan) => write!(f, "compact {:?}: {plan:?}", keyspace.name),

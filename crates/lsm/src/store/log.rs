@@ -5,6 +5,7 @@
 //! - log-2: as far as possible, a writer waits only for the I/O of its own write. Segments are
 //!   prepared in advance, and the sync that a flush needs runs concurrently with writes.
 
+mod rest;
 mod segments;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -107,10 +108,7 @@ impl Store {
             )
         };
         match noted {
-            Ok(()) => {
-                let unwanted = lock(&self.log.segments).shrink();
-                self.discard_logs(unwanted);
-            }
+            Ok(()) => self.shrink_segments(),
             Err(error) => {
                 tracing::warn!(%error, "the log was closed, but its end could not be recorded in the manifest");
             }

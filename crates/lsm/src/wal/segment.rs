@@ -44,6 +44,8 @@ const GROWTH_MAX: u64 = 4;
 const SHARE_OF_LIVE: u64 = 16;
 /// After this long in one segment, the space kept for a higher write rate is released.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
+/// After this long in one segment, the store is at rest and may release its live segments too.
+const REST_AFTER: Duration = Duration::from_secs(30);
 
 /// The size of the smallest segment that holds a payload of `payload_len` bytes.
 pub(crate) fn segment_len_for(payload_len: usize) -> u64 {
@@ -331,6 +333,11 @@ impl SegmentPool {
     /// Whether the log has grown so slowly that [`shrink`](Self::shrink) would do no harm.
     pub(crate) fn is_idle(&self, now: Duration) -> bool {
         self.can_shrink() && now.saturating_sub(self.begun_at) >= IDLE_AFTER
+    }
+
+    /// Whether writes have stopped, or have slowed to a trickle.
+    pub(crate) fn is_at_rest(&self, now: Duration) -> bool {
+        now.saturating_sub(self.begun_at) >= REST_AFTER
     }
 
     /// Whether [`shrink`](Self::shrink) would change anything.

@@ -74,7 +74,8 @@ fn one_far_deadline_does_not_hold_the_room_of_what_has_expired() {
         work(&db);
         let before = table_bytes(&db);
         clock.advance(HOUR / 2);
-        assert_eq!(work(&db), 0, "nothing has expired");
+        work(&db);
+        assert_eq!(db.statistics().compactions, 0, "nothing has expired");
         clock.advance(HOUR);
         work(&db);
         let after = table_bytes(&db);
@@ -129,7 +130,12 @@ fn a_get_of_a_newly_expired_key_waits_for_no_disk() {
     };
     for in_a_table in [false, true] {
         let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));
-        let db = Db::open(options(&disk, &clock)).unwrap();
+        // With small segments, the store would flush at rest and the reads would find a closed table.
+        let roomy = Options {
+            log_segment_len: 1 << 20,
+            ..options(&disk, &clock)
+        };
+        let db = Db::open(roomy).unwrap();
         let space = db
             .create_keyspace("data", KeyspaceOptions::default())
             .unwrap();

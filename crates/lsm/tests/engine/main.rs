@@ -26,6 +26,7 @@ mod model;
 mod opening;
 mod power;
 mod range_deletes;
+mod reclaim;
 mod recovery;
 mod refusals;
 mod repair;

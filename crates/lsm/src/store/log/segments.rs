@@ -1,8 +1,8 @@
 //! Segment management for the write-ahead log: preparing the next segment, rotating, bounding the
 //! log's size, and releasing space when the store is idle or the disk is full.
 
+use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use ringwood_env::Clock;
 
@@ -64,7 +64,7 @@ impl Store {
 
     /// Total size of the live segments. Writers call this, so it avoids the manifest lock, which is
     /// held during syncs.
-    fn live_log_len(&self) -> u64 {
+    pub(super) fn live_log_len(&self) -> u64 {
         lock(&self.log.segments).live_len()
     }
 
@@ -120,11 +120,24 @@ impl Store {
 
     /// Releases the log space that only a higher write rate needed.
     pub(crate) fn trim_log(&self) -> Result<()> {
+        self.shrink_segments();
+        if !self.has_long_segment(&lock(&self.log.segments)) {
+            return Ok(());
+        }
+        self.restart_log()
+    }
+
+    /// Deletes the segments that are kept for recycling, and resets the segment size.
+    pub(super) fn shrink_segments(&self) {
         let unwanted = lock(&self.log.segments).shrink();
         self.discard_logs(unwanted);
+    }
+
+    /// Moves to a new segment and seals the memtables, so that all older segments are released.
+    pub(super) fn restart_log(&self) -> Result<()> {
         let segment = {
             let mut segments = lock(&self.log.segments);
-            if segments.is_preparing() || !self.has_long_segment(&segments) {
+            if segments.is_preparing() {
                 return Ok(());
             }
             segments.begin(self.contents.numbers.issue(), 0)
@@ -147,13 +160,15 @@ impl Store {
 
     /// Recomputes the target size of the disk reserve.
     pub(crate) fn measure_reserve(&self) {
+        let reserve = &self.limits.reserve;
+        reserve.measure(self.store_len(), self.in_memory_len());
+    }
+
+    /// The size of the tables, the values that they point to, and the live log.
+    pub(super) fn store_len(&self) -> u64 {
         let keyspaces = self.contents.keyspaces.all();
-        let tables = |one: &Arc<OpenKeyspace>| -> u64 {
-            let view = one.view();
-            view.version.tables().map(|(_, table)| table.weight()).sum()
-        };
-        let store_len = keyspaces.values().map(tables).sum::<u64>() + self.live_log_len();
-        self.limits.reserve.measure(store_len, self.in_memory_len());
+        let tables = keyspaces.values().map(|one| one.view().version.weight());
+        tables.sum::<u64>() + self.live_log_len()
     }
 
     /// Resizes the disk reserve to its target, if the disk has space.
@@ -194,9 +209,7 @@ impl Store {
             let leader = self.commit.become_leader().ok_or(Error::Closed)?;
             self.check_writable()?;
             for keyspace in self.contents.keyspaces.all().values() {
-                if sealing_frees_space(keyspace) {
-                    self.seal_memtable(keyspace, &leader);
-                }
+                self.seal_to_free_space(keyspace, &leader);
             }
         }
         if self.keeps_logs_for_feeds() {
@@ -207,6 +220,13 @@ impl Store {
             // flushed.
             Err(error) if error.is_disk_full() => Ok(()),
             trimmed => trimmed,
+        }
+    }
+
+    /// Seals the keyspace's memtable, unless it is empty or another one is waiting for its flush.
+    pub(crate) fn seal_to_free_space(&self, keyspace: &OpenKeyspace, leader: &LeaderGuard<'_>) {
+        if sealing_frees_space(keyspace) {
+            self.seal_memtable(keyspace, leader);
         }
     }
 
@@ -228,8 +248,7 @@ impl Store {
     /// INVARIANT reserve-2: on a full disk, checks that there is space for a small new segment of
     /// at least `len` bytes.
     pub(super) fn check_space_for_segment(&self, len: u64) -> Result<()> {
-        let unwanted = lock(&self.log.segments).shrink();
-        self.discard_logs(unwanted);
+        self.shrink_segments();
         // Space for the segment, for flushing its future contents, and for flushing the memtables.
         let wanted = 2 * len.max(FIRST_LEN) + self.unflushed_len() as u64;
         let has_spare = lock(&self.log.segments).has_spare(len);

@@ -17,7 +17,7 @@ type Walked = (u64, Option<Vec<u8>>);
 type Letter = fn(&mut World) -> Kept;
 
 /// The operations with their base weights, which each seed scales.
-pub const ALPHABET: [(u64, Letter); 22] = [
+pub const ALPHABET: [(u64, Letter); 23] = [
     (420, World::write),
     (80, World::submit),
     (20, World::update),
@@ -40,6 +40,7 @@ pub const ALPHABET: [(u64, Letter); 22] = [
     (3, World::drop_keyspace),
     (4, World::checkpoint),
     (4, World::drop_iters),
+    (10, World::rest),
 ];
 
 impl World {
@@ -189,8 +190,10 @@ impl World {
     }
 
     fn run(&mut self, job: ringwood_lsm::Job) -> Kept {
-        let what: String = format!("{job:?}").chars().take(30).collect();
-        self.say(format!("run: {what}"));
+        let what = format!("{job:?}");
+        self.say(format!("run: {what:.30}"));
+        let sweeps = what.contains("kind: Sweep");
+        let releases = what.starts_with("release");
         let compacts = what.starts_with("compact");
         let flushes = what.starts_with("flush");
         self.plan_interlude();
@@ -201,6 +204,12 @@ impl World {
             .note_if(crashed && compacts, "crashes in a compaction");
         self.coverage
             .note_if(crashed && flushes, "crashes in a flush");
+        self.coverage.note_if(sweeps, "sweeps");
+        self.coverage
+            .note_if(crashed && sweeps, "crashes in a sweep");
+        self.coverage.note_if(releases, "releases of unused space");
+        self.coverage
+            .note_if(crashed && releases, "crashes in a release of unused space");
         self.coverage.note_if(
             ran.is_err() && !crashed && (compacts || flushes),
             "background work failed",
@@ -509,6 +518,30 @@ impl World {
             self.check_all(None)?;
         }
         Ok(())
+    }
+
+    /// Writes nothing for long enough that the store surveys its tables and releases its log. The
+    /// last jobs are left to later steps, so that they also meet writes.
+    fn rest(&mut self) -> Kept {
+        if self.random.chance(0.5) {
+            // Leave dead data in the tables that only the memtable hides.
+            self.flush()?;
+            let mut write = self.draw_write();
+            let (_, end) = self.data.range(&self.random);
+            write.changes.push(Change {
+                space: self.some_space().1,
+                key: Vec::new(),
+                kind: ChangeKind::DeleteRange { end },
+            });
+            self.say(format!("write {:?} {}", write.durability, summary(&write)));
+            self.write_now(write)?;
+        }
+        self.say("rest");
+        for _ in 0..2 + self.random.below(2) {
+            self.run_all_jobs()?;
+            self.clock.advance_monotonic(Duration::from_secs(16));
+        }
+        self.run_a_job()
     }
 
     fn create_keyspace(&mut self) -> Kept {

@@ -478,6 +478,21 @@ fn spans_that_touch_at_an_excluded_end_do_not_overlap() {
 }
 
 #[test]
+fn few_deletes_do_not_rewrite_a_large_level_unless_space_is_low() {
+    let (mut upper, mut lower) = (meta(1, [b"a", b"z"], [2, 2]), meta(2, [b"a", b"z"], [1, 1]));
+    upper.deletes = upper.entries;
+    for (times, is_due) in [(DELETES_ONE_IN, true), (2 * DELETES_ONE_IN, false)] {
+        lower.entries = times * upper.deletes;
+        let upper = of(upper.clone());
+        let version = version(&[(5, &upper), (6, &of(lower.clone()))]);
+        let (options, running) = (small_tables(), InProgress::default());
+        let picker = Picker::new(&version, &options, &running, MIN_AGE_MS, SeqNo::MAX);
+        assert_eq!(picker.has_many_tombstones(5, &upper), is_due);
+        assert!(picker.within(u64::MAX).has_many_tombstones(5, &upper));
+    }
+}
+
+#[test]
 fn deletes_that_clear_an_eighth_of_what_lies_below_do_not_rest() {
     let (mut upper, mut lower) = (meta(1, [b"a", b"z"], [2, 2]), meta(2, [b"a", b"z"], [1, 1]));
     (upper.deletes, upper.entries) = (CLEARING_DELETES, CLEARING_DELETES);
