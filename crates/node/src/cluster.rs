@@ -223,6 +223,9 @@ impl Cluster {
         }
         self.moves.advance(cx, &mut self.anti_entropy, now);
         self.moves.clean_up_leftovers(cx, &self.clock_skew);
+        let store = &cx.node.shared.store;
+        let due = (store.garbage).take_due(store.db().now(), now.since(Time::ZERO));
+        self.schedule(now, scheduler::Input::GarbageDue(&due));
         self.schedule(now, scheduler::Input::Tick);
         self.offer_hints(now);
     }

@@ -12,7 +12,7 @@
 //!   `siblings` (multi-value keys, counters and sets), `increment_ids`.
 //! - Anti-entropy: `export` (source side), `import` and `stream_session` (destination side),
 //!   `reconcile_clock`, and `restore` (versions that a scrub found missing).
-//! - Tombstone GC: `purge` and `expiry`.
+//! - Tombstone GC: `purge`, `expiry`, and `garbage_forecast` (when a purge is worthwhile).
 //! - Other records: `catalog` (namespaces) and `hint_store` (hinted handoff).
 
 pub(crate) mod catalog;
@@ -21,6 +21,7 @@ mod entry;
 mod expiry;
 mod export;
 mod future_versions;
+mod garbage_forecast;
 pub(crate) mod hint_store;
 mod import;
 mod increment_ids;

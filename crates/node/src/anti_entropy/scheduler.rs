@@ -6,7 +6,7 @@
 //! | Work | Module | Starts |
 //! |---|---|---|
 //! | Streaming to a joining or rebuilding replica | `inbound` | when the control plane asks |
-//! | Anti-entropy repair | `repairs` | periodically, and after a replica was unreachable |
+//! | Anti-entropy repair | `repairs` | periodically, after an outage, and after many deletes |
 //! | Scrub | `scrubs` | daily, after a repair |
 //! | Tombstone GC | `tombstone_gc` | when a repair has the status of every replica |
 //! | Hinted handoff | `ringwood_protocol::handoff` | when the target of a hint is reachable |
@@ -108,6 +108,7 @@ impl Scheduler {
             }
             Input::Unhealthy(nodes) => self.inbound.avoid(now, nodes),
             Input::PeerRecovered(node) => self.repairs.expedite(cx, Some(node)),
+            Input::GarbageDue(partitions) => self.repairs.on_garbage(now, partitions),
             Input::Chunk {
                 partition,
                 number,

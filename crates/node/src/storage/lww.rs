@@ -10,6 +10,7 @@ use ringwood_lsm::{Batch, Durability, Found, ReadOptions, ReadTier, Ticket};
 use ringwood_protocol::causality::{Answer, Delivery};
 use ringwood_types::{Epoch, Hlc, NamespaceId, PartitionId, RecordHead, Version};
 
+use super::garbage_forecast::Lifetime;
 use super::partition_store::{Change, DeleteMode, PartitionStore, Write};
 use super::replica_write::{Rejection, ReplicatedVersion, StoreOutcome, check_epoch, is_near};
 use super::stored_key::StoredKey;
@@ -189,7 +190,10 @@ impl PartitionStore {
             if stored.is_written {
                 let record = &[arrival.record];
                 batch.put_parts(self.data.id(), key.as_ref(), record, arrival.deadline)?;
-                namespace.count_bytes(key.as_ref().len() + arrival.record.len());
+                let len = key.as_ref().len() + arrival.record.len();
+                namespace.count_bytes(len);
+                let lifetime = Lifetime::of_record(is_tombstone(arrival), arrival.deadline);
+                self.forecast(partition, len, lifetime);
             }
         }
         if !is_new {

@@ -22,6 +22,7 @@ use crate::namespace::{Namespace, State};
 
 use super::clock_skew::PeerTime;
 use super::entry::Entry;
+use super::garbage_forecast::{GarbageForecast, Lifetime};
 use super::stored_key::{StoredKey, namespace_range};
 use super::versioning::{ReplicaState, VersionAllocator};
 
@@ -89,6 +90,7 @@ pub(crate) struct PartitionStore {
     pub(super) allocator: VersionAllocator,
     /// Counts replicated writes that were discarded because a later version was already stored.
     pub(crate) discarded: Counter,
+    pub(crate) garbage: GarbageForecast,
     /// Allows one clock reconciliation at a time, because each one scans a whole partition.
     pub(super) reconciling: Mutex<()>,
     /// Monotonic time of the last flush that was started to reclaim space.
@@ -104,6 +106,7 @@ impl PartitionStore {
         allocator: VersionAllocator,
     ) -> Self {
         Self {
+            garbage: GarbageForecast::new(ring.partitions()),
             db,
             system,
             data,
@@ -288,7 +291,11 @@ impl PartitionStore {
                 let parts = [&head[..], content_type.as_bytes(), value];
                 batch.put_parts(self.data.id(), key.as_ref(), &parts, deadline)?;
                 let len: usize = parts.iter().map(|part| part.len()).sum();
-                namespace.count_bytes(key.as_ref().len() + len);
+                let len = key.as_ref().len() + len;
+                namespace.count_bytes(len);
+                if deletes == DeleteMode::LeaveTombstone {
+                    self.forecast(write.partition, len, Lifetime::of_record(false, deadline));
+                }
                 Ok(Written::Put { version, deadline })
             }
             Change::Delete => {
@@ -297,6 +304,8 @@ impl PartitionStore {
                     DeleteMode::LeaveTombstone => {
                         let tombstone = Record::tombstone(version);
                         batch.put(self.data.id(), key.as_ref(), &tombstone)?;
+                        let len = key.as_ref().len() + tombstone.len();
+                        self.forecast(write.partition, len, Lifetime::Ended);
                     }
                 }
                 namespace.count_bytes(key.as_ref().len());

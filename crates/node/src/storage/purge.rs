@@ -19,6 +19,7 @@ use ringwood_lsm::{Batch, Durability, Iter, ReadOptions};
 use ringwood_types::{DotSet, Epoch, Hlc, Object, PartitionId, RecordHead, Version};
 
 use super::export::partition_range;
+use super::garbage_forecast::{Amount, Lifetime};
 use super::increment_ids::increment_id_range;
 use super::partition_store::PartitionStore;
 use super::stored_key::{PREFIX_LEN, StoredKey};
@@ -54,11 +55,19 @@ pub struct PurgeProgress {
     pub keys: u64,
     /// Bytes scanned.
     pub len: u64,
+    /// The part of those bytes that belonged to purged keys.
+    pub purged_len: u64,
     /// The key after which the next step continues. `None` if the scan is finished.
     pub up_to: Option<PartitionKey>,
 }
 
 impl PartitionStore {
+    /// Counts a written record of `len` bytes towards the partition's next purge.
+    #[inline]
+    pub(super) fn forecast(&self, partition: PartitionId, len: usize, lifetime: Lifetime) {
+        (self.garbage).on_write(partition, (len, lifetime), || self.db.now());
+    }
+
     /// Scans one span of a partition, starting after `after`, and purges the versions that `stable`
     /// allows. Blocks on disk I/O.
     pub(crate) fn purge(
@@ -69,28 +78,24 @@ impl PartitionStore {
         after: Option<&PartitionKey>,
         now: UnixMillis,
     ) -> Result<PurgeProgress, NodeError> {
+        if after.is_none() {
+            self.garbage.reset(partition);
+        }
         let snapshot = self.db.snapshot();
         let (mut dead, mut purged) = (Vec::new(), PurgeProgress::default());
+        let mut removed = Amount::default();
         let visit = |namespace: &Arc<Namespace>, iter: &Iter| -> Result<_, NodeError> {
-            let is_candidate = match Object::is_stored(iter.value()) {
-                true => {
-                    let stored = Bytes::from_owner(iter.pin_value());
-                    let object = decode(partition, &stored)?;
-                    object.siblings().iter().any(|one| one.is_dead(now))
-                }
-                false => self
-                    .is_dead(partition, iter.value(), iter.deadline(), now)?
-                    .is_some(),
-            };
+            let (is_candidate, lifetime) = self.inspect(partition, iter, now)?;
+            let len = iter.key().len() + iter.value().len();
+            self.garbage.on_scan(partition, (len, lifetime), now);
             let key = &iter.key()[PREFIX_LEN..];
             if is_candidate {
                 dead.push(StoredKey::new(namespace.id(), partition, key));
             }
             if dead.len() == KEYS_PER_RECORD {
-                purged.keys +=
-                    self.purge_keys(partition, std::mem::take(&mut dead), stable, now)?;
+                removed.add(self.purge_keys(partition, std::mem::take(&mut dead), stable, now)?);
             }
-            purged.len += (iter.key().len() + iter.value().len()) as u64;
+            purged.len += len as u64;
             if purged.len < SPAN_LEN {
                 return Ok(ControlFlow::Continue(()));
             }
@@ -103,8 +108,13 @@ impl PartitionStore {
             Ok(ControlFlow::Break(()))
         };
         self.walk(namespaces, partition, after, &snapshot, visit)?;
-        purged.keys += self.purge_keys(partition, dead, stable, now)?;
-        Ok(purged)
+        removed.add(self.purge_keys(partition, dead, stable, now)?);
+        self.garbage.on_purge(partition, removed);
+        Ok(PurgeProgress {
+            keys: removed.records,
+            purged_len: removed.len,
+            ..purged
+        })
     }
 
     /// Deletes all local data of a partition. Durable on return.
@@ -119,6 +129,7 @@ impl PartitionStore {
         if !guard.is_removed(partition) {
             return Ok(false);
         }
+        self.garbage.reset(partition);
         let mut is_empty = true;
         // If the partition cannot be read, delete it all the same.
         let read = self.walk(namespaces, partition, None, &self.db.snapshot(), |_, _| {
@@ -149,18 +160,35 @@ impl PartitionStore {
         Ok(true)
     }
 
+    /// Returns whether the record at `iter` holds a dead version, and when all of it is dead.
+    fn inspect(
+        &self,
+        partition: PartitionId,
+        iter: &Iter,
+        now: UnixMillis,
+    ) -> Result<(bool, Lifetime), NodeError> {
+        if Object::is_stored(iter.value()) {
+            let object = decode(partition, &Bytes::from_owner(iter.pin_value()))?;
+            let has_dead = object.siblings().iter().any(|one| one.is_dead(now));
+            return Ok((has_dead, Lifetime::of_object(&object)));
+        }
+        let is_dead = (self.is_dead(partition, iter.value(), iter.deadline(), now)?).is_some();
+        Ok((is_dead, Lifetime::of_record(is_dead, iter.deadline())))
+    }
+
     fn purge_keys(
         &self,
         partition: PartitionId,
         keys: Vec<StoredKey>,
         stable: &StableClocks,
         now: UnixMillis,
-    ) -> Result<u64, NodeError> {
+    ) -> Result<Amount, NodeError> {
+        let mut purged = Amount::default();
         let mut guard = self.allocator.lock(&[partition]);
         // INVARIANT purge-1: a replica that joined in a later epoch may lack any version.
         if guard.replica_state(partition).epoch != stable.epoch {
             sometimes!(PurgeOutdated);
-            return Ok(0);
+            return Ok(purged);
         }
         let seen = guard.seen(partition);
         let mut batch = Batch::new().allow_on_full_disk();
@@ -173,6 +201,7 @@ impl PartitionStore {
             let Some(found) = self.data.get_with(key.as_ref(), &options)? else {
                 continue;
             };
+            let record = Amount::record(key.as_ref().len() + found.value.len());
             if Object::is_stored(&found.value) {
                 // INVARIANT siblings-1.
                 if seen.later_write(key.as_ref(), None).is_none() {
@@ -187,8 +216,12 @@ impl PartitionStore {
                         continue;
                     }
                     let clocks = seen.known().clocks();
-                    let purged = self.purge_object(&key, clocks, stable, &held, now, &mut batch)?;
-                    changed.extend(purged.map(|version| (key, version)));
+                    if let Some(version) =
+                        self.purge_object(&key, clocks, stable, &held, now, &mut batch)?
+                    {
+                        purged.add(record);
+                        changed.push((key, version));
+                    }
                 }
                 continue;
             }
@@ -200,10 +233,10 @@ impl PartitionStore {
                 && seen.later_write(key.as_ref(), Some(version)).is_none()
             {
                 batch.delete(self.data.id(), key.as_ref())?;
+                purged.add(record);
             }
         }
-        let purged = batch.len() as u64;
-        if purged > 0 {
+        if purged.records > 0 {
             let known = seen.known().purged(&stable.seen);
             known.write(&self.system, partition, &mut batch)?;
             seen.set_known(known);

@@ -20,12 +20,13 @@ use ringwood_types::{
     Epoch, Incarnation, Kind, Object, PartitionId, Record, RecordHead, Sibling, Version, counter,
 };
 
+use super::garbage_forecast::Lifetime;
 use super::increment_ids::{RETENTION_MS, increment_id_key};
 use super::partition_store::PartitionStore;
 use super::purge::StableClocks;
 use super::replica_write::{Rejection, ReplicatedVersion, StoreOutcome, check_epoch};
 use super::seen_clock::SeenClock;
-use super::stored_key::StoredKey;
+use super::stored_key::{StoredKey, split};
 use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::injected_bugs::{Plant, is_planted};
@@ -275,6 +276,10 @@ impl PartitionStore {
         }
         let record = object.to_vec();
         batch.put_parts(self.data.id(), key.as_ref(), &[&record], object.deadline())?;
+        if let Some((_, partition, _)) = split(key.as_ref()) {
+            let len = key.as_ref().len() + record.len();
+            self.forecast(partition, len, Lifetime::of_object(object));
+        }
         Ok(())
     }
 }

@@ -8,6 +8,7 @@ mod clock_skew;
 mod cluster_world;
 mod control_plane;
 mod convergence;
+mod disk_space;
 mod future_versions;
 mod hints;
 mod incarnation_gc;

@@ -31,6 +31,8 @@ pub(crate) enum Input<'a> {
     Unhealthy(&'a [NodeId]),
     /// A peer is healthy again. Either side may have missed writes.
     PeerRecovered(NodeId),
+    /// These partitions hold many tombstones or expired versions.
+    GarbageDue(&'a [PartitionId]),
     /// The result of [`Effect::PullChunk`].
     Chunk {
         partition: PartitionId,

@@ -1,9 +1,9 @@
 //! Schedules anti-entropy repair: this node pulls the versions that it lacks from the other
 //! replicas of each of its partitions.
 //!
-//! Every partition is repaired periodically, and soon after this node or a peer was unreachable.
-//! Hinted handoff goes first, because a repair need not search for a write that a hint delivers.
-//! A repair has three phases:
+//! Every partition is repaired periodically, soon after this node or a peer was unreachable, and
+//! when much of it is waiting for tombstone GC. Hinted handoff goes first, because a repair need
+//! not search for a write that a hint delivers. A repair has three phases:
 //!
 //! 1. The precheck (`repair_precheck`) compares seen-clocks. A replica that has nothing new is
 //!    skipped, so replicas that are in sync exchange small messages and read no data.
@@ -133,6 +133,13 @@ impl Repairs {
         for partition in shared_partitions(cx.topology, cx.me, peer) {
             let start = cx.now.after(HINTS_GRACE);
             self.expedited.entry(partition).or_insert(start);
+        }
+    }
+
+    /// Expedites partitions that hold many dead records, so that tombstone GC can follow.
+    pub(super) fn on_garbage(&mut self, now: Time, partitions: &[PartitionId]) {
+        for &partition in partitions {
+            self.expedited.entry(partition).or_insert(now);
         }
     }
 

@@ -16,7 +16,7 @@ use crate::storage::PartitionKey;
 /// The time until the next scrub of a partition in which nothing was restored.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Scrubs and tombstone GC each read at the streaming throughput divided by this number.
-const THROUGHPUT_DIVISOR: u32 = 8;
+pub(super) const THROUGHPUT_DIVISOR: u32 = 8;
 
 /// Returns how long to pause after reading `len` bytes.
 pub(super) fn pause_after(len: u64, throughput: u64) -> Duration {

@@ -2,7 +2,8 @@
 //!
 //! A repair establishes how much all replicas of a partition have seen. After a delay for reads in
 //! flight, the partition joins a round-robin queue. A purge reads every record, so it runs one span
-//! at a time and at a low rate.
+//! at a time and at a low rate. Records that it removes are read only once, so they count at the
+//! full streaming rate.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use ringwood_protocol::Time;
 use ringwood_types::PartitionId;
 
 use super::interface::Effect;
-use super::scrubs::pause_after;
+use super::scrubs::{THROUGHPUT_DIVISOR, pause_after};
 use crate::storage::{PartitionKey, PurgeProgress, StableClocks};
 
 /// How long a tombstone is kept after all replicas have seen it, so that earlier reads can finish.
@@ -83,7 +84,9 @@ impl TombstoneGc {
     /// Records the result of a span.
     pub(super) fn on_span(&mut self, now: Time, span: PurgeProgress, throughput: u64) {
         self.is_running = false;
-        self.paused_until = now.after(pause_after(span.len, throughput));
+        let kept = pause_after(span.len.saturating_sub(span.purged_len), throughput);
+        let purged = pause_after(span.purged_len, throughput) / THROUGHPUT_DIVISOR;
+        self.paused_until = now.after(kept + purged);
         self.after = span.up_to;
     }
 }
@@ -125,8 +128,9 @@ mod tests {
         gc.on_span(
             at(30),
             PurgeProgress {
-                keys: 0,
-                len: 1000,
+                keys: 1,
+                len: 2750,
+                purged_len: 2000,
                 up_to: up_to.clone(),
             },
             1000,

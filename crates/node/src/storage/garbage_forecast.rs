@@ -1,0 +1,281 @@
+//! Forecasts when a replicated partition holds enough dead records to be worth an early tombstone
+//! GC.
+//!
+//! Tombstones and expired versions can be purged only after a repair, and periodic repairs are ten
+//! minutes apart. Each write of a tombstone or of an expiring value is therefore counted here. When
+//! a quarter of a partition is dead, the scheduler repairs it ahead of its turn.
+//!
+//! The counts are estimates and are not stored. A purge reads every record and replaces them with
+//! exact ones, and every partition is repaired and purged after a start. They affect only the time
+//! of a repair, never the versions that may be purged.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ringwood_env::UnixMillis;
+use ringwood_types::{Kind, Object, PartitionCount, PartitionId};
+
+/// A partition is due when one record or byte in this many is dead.
+const DEAD_ONE_IN: u64 = 4;
+/// No partition is due until all due partitions together have this many dead bytes.
+const DEAD_LEN_MIN: u64 = 64 << 10;
+/// The minimum time between two searches for partitions that are due.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
+/// The time between two requests for one partition. It doubles while they purge nothing.
+const REQUEST_INTERVAL: Duration = Duration::from_secs(60);
+const DOUBLINGS_MAX: u32 = 6;
+/// Expiry times are grouped to within their time to live divided by this, and at least a second.
+const TTL_PARTS: u64 = 8;
+
+/// The time at which a record becomes garbage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Lifetime {
+    Ended,
+    Until(UnixMillis),
+    Unlimited,
+}
+
+impl Lifetime {
+    pub(super) fn of_record(is_tombstone: bool, deadline: Option<UnixMillis>) -> Self {
+        match is_tombstone {
+            true => Self::Ended,
+            false => deadline.map_or(Self::Unlimited, Self::Until),
+        }
+    }
+
+    /// An object lives as long as its last sibling.
+    pub(super) fn of_object(object: &Object) -> Self {
+        let siblings = object.siblings().iter();
+        let each = siblings.map(|one| Self::of_record(one.kind == Kind::Tombstone, one.deadline));
+        each.max().unwrap_or(Self::Ended)
+    }
+}
+
+/// A number of records, and the size of their keys and values in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Amount {
+    pub(super) records: u64,
+    pub(super) len: u64,
+}
+
+impl Amount {
+    pub(super) fn record(len: usize) -> Self {
+        Self {
+            records: 1,
+            len: len as u64,
+        }
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        self.records += other.records;
+        self.len += other.len;
+    }
+}
+
+/// The forecasts of all partitions.
+#[derive(Debug)]
+pub(crate) struct GarbageForecast {
+    partitions: Box<[Mutex<Forecast>]>,
+    /// The monotonic time of the next search for partitions that are due.
+    next_search: Mutex<Duration>,
+}
+
+#[derive(Debug, Default)]
+struct Forecast {
+    /// All records that the last purge found.
+    scanned: Amount,
+    dead: Amount,
+    /// Records that will expire, grouped by rounded expiry time, with the latest time of each group.
+    expiring: BTreeMap<UnixMillis, (UnixMillis, Amount)>,
+    /// The monotonic time of the last request for a repair.
+    requested_at: Option<Duration>,
+    /// The number of requests since a purge last removed a record.
+    futile_requests: u32,
+}
+
+impl GarbageForecast {
+    pub(super) fn new(partitions: PartitionCount) -> Self {
+        Self {
+            partitions: partitions.iter().map(|_| Mutex::default()).collect(),
+            next_search: Mutex::default(),
+        }
+    }
+
+    /// Counts a record that was written. `now` is called only for a record that expires.
+    #[inline]
+    pub(super) fn on_write(
+        &self,
+        partition: PartitionId,
+        (len, lifetime): (usize, Lifetime),
+        now: impl FnOnce() -> UnixMillis,
+    ) {
+        if lifetime != Lifetime::Unlimited {
+            self.lock(partition).count(len, lifetime, now);
+        }
+    }
+
+    /// Discards the counts of a partition, before a purge counts all of its records again.
+    pub(super) fn reset(&self, partition: PartitionId) {
+        let mut forecast = self.lock(partition);
+        (forecast.scanned, forecast.dead) = Default::default();
+        forecast.expiring.clear();
+    }
+
+    /// Counts a record that a purge has read.
+    pub(super) fn on_scan(
+        &self,
+        partition: PartitionId,
+        (len, lifetime): (usize, Lifetime),
+        now: UnixMillis,
+    ) {
+        let mut forecast = self.lock(partition);
+        forecast.scanned.add(Amount::record(len));
+        forecast.count(len, lifetime, || now);
+    }
+
+    /// Subtracts the records that a purge has removed.
+    pub(super) fn on_purge(&self, partition: PartitionId, purged: Amount) {
+        let forecast = &mut *self.lock(partition);
+        for amount in [&mut forecast.scanned, &mut forecast.dead] {
+            amount.records = amount.records.saturating_sub(purged.records);
+            amount.len = amount.len.saturating_sub(purged.len);
+        }
+        if purged.records > 0 {
+            forecast.futile_requests = 0;
+        }
+    }
+
+    /// Returns the partitions that need a repair and a purge, and records that they were requested.
+    /// `time` is monotonic.
+    pub(crate) fn take_due(&self, now: UnixMillis, time: Duration) -> Vec<PartitionId> {
+        let next_search = self.next_search.lock();
+        let mut next_search = next_search.unwrap_or_else(PoisonError::into_inner);
+        if time < *next_search {
+            return Vec::new();
+        }
+        *next_search = time + SEARCH_INTERVAL;
+        let (mut due, mut dead_len) = (Vec::new(), 0);
+        for partition in (0..=u16::MAX)
+            .take(self.partitions.len())
+            .map(PartitionId::new)
+        {
+            let mut forecast = self.lock(partition);
+            forecast.expire(now);
+            if !forecast.is_worth_purging() {
+                forecast.futile_requests = 0;
+                continue;
+            }
+            dead_len += forecast.dead.len;
+            due.extend(forecast.may_request(time).then_some(partition));
+        }
+        if dead_len < DEAD_LEN_MIN {
+            return Vec::new();
+        }
+        for &partition in &due {
+            let mut forecast = self.lock(partition);
+            forecast.requested_at = Some(time);
+            forecast.futile_requests += 1;
+        }
+        due
+    }
+
+    fn lock(&self, partition: PartitionId) -> MutexGuard<'_, Forecast> {
+        let forecast = self.partitions[partition.index()].lock();
+        forecast.unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Forecast {
+    fn count(&mut self, len: usize, lifetime: Lifetime, now: impl FnOnce() -> UnixMillis) {
+        let deadline = match lifetime {
+            Lifetime::Ended => return self.dead.add(Amount::record(len)),
+            Lifetime::Until(deadline) => deadline,
+            Lifetime::Unlimited => return,
+        };
+        let now = now();
+        if deadline <= now {
+            return self.dead.add(Amount::record(len));
+        }
+        let width = ((deadline - now) / TTL_PARTS).max(1000).next_power_of_two();
+        let rounded = deadline | (width - 1);
+        // Bound the number of groups on a node that never asks for the partitions that are due.
+        if !self.expiring.contains_key(&rounded) {
+            self.expire(now);
+        }
+        let (latest, amount) = self.expiring.entry(rounded).or_default();
+        *latest = deadline.max(*latest);
+        amount.add(Amount::record(len));
+    }
+
+    fn expire(&mut self, now: UnixMillis) {
+        for (_, (_, amount)) in (self.expiring).extract_if(.., |_, (latest, _)| *latest <= now) {
+            self.dead.add(amount);
+        }
+    }
+
+    /// Records count as well as bytes, because a tombstone is smaller than the value it replaces.
+    fn is_worth_purging(&self) -> bool {
+        let Self { dead, scanned, .. } = self;
+        dead.records > 0
+            && (dead.records * DEAD_ONE_IN >= scanned.records
+                || dead.len * DEAD_ONE_IN >= scanned.len)
+    }
+
+    fn may_request(&self, time: Duration) -> bool {
+        let doublings = self.futile_requests.saturating_sub(1).min(DOUBLINGS_MAX);
+        let interval = REQUEST_INTERVAL * (1 << doublings);
+        self.requested_at.is_none_or(|last| time >= last + interval)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PARTITION: PartitionId = PartitionId::new(1);
+    const LEN: usize = 1 << 10;
+
+    /// A partition in which a purge has found 1000 live records.
+    fn scanned() -> GarbageForecast {
+        let forecast = GarbageForecast::new(PartitionCount::new(64).unwrap());
+        (0..1000).for_each(|_| forecast.on_scan(PARTITION, (LEN, Lifetime::Unlimited), 0));
+        forecast
+    }
+
+    fn write(forecast: &GarbageForecast, count: u32, lifetime: Lifetime) {
+        (0..count).for_each(|_| forecast.on_write(PARTITION, (LEN, lifetime), || 0));
+    }
+
+    /// The seconds at which the partition is requested.
+    fn requests(forecast: &GarbageForecast, seconds: std::ops::Range<u64>) -> Vec<u64> {
+        let due = |at: &u64| forecast.take_due(at * 1000, Duration::from_secs(*at));
+        seconds.filter(|at| due(at) == [PARTITION]).collect()
+    }
+
+    #[test]
+    fn partition_is_due_when_a_quarter_is_deleted_or_has_expired() {
+        let forecast = scanned();
+        write(&forecast, 249, Lifetime::Ended);
+        write(&forecast, 1, Lifetime::Until(100_000));
+        write(&forecast, 1000, Lifetime::Until(u64::MAX));
+        assert_eq!(requests(&forecast, 0..120), [100]);
+    }
+
+    #[test]
+    fn little_garbage_requests_no_repair() {
+        let forecast = scanned();
+        forecast.reset(PARTITION);
+        write(&forecast, 63, Lifetime::Ended);
+        assert!(requests(&forecast, 0..10).is_empty());
+    }
+
+    #[test]
+    fn requests_back_off_until_a_purge_removes_records() {
+        let forecast = scanned();
+        write(&forecast, 500, Lifetime::Ended);
+        assert_eq!(requests(&forecast, 0..500), [0, 60, 180, 420]);
+        forecast.on_purge(PARTITION, Amount::record(LEN));
+        assert_eq!(requests(&forecast, 500..600), [500, 560]);
+    }
+}
