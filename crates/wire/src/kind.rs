@@ -75,8 +75,8 @@ kinds! {
     49 Pulled, Bulk, since 2: "One page of a partition.";
     50 AskReport => Report, Background, since 2: "A request for a node's report.";
     51 Report, Background, since 2: "A node's problems, inbound streams and quota usage.";
-    52 BootstrapPoll => BootstrapStatus, Requests, since 2: "The bootstrap status of a node without a cluster, sent only to another such node.";
-    53 BootstrapStatus, Requests, since 2: "The bootstrap status of the polled node.";
+    52 BootstrapPoll => BootstrapStatus, Requests, since 3: "The bootstrap status of a node without a cluster, sent only to another such node.";
+    53 BootstrapStatus, Requests, since 3: "The bootstrap status of the polled node.";
     54 BackupRequest => BackupReport, Background, since 3: "A check of a backup target, or the assignment of a partition in a backup job.";
     55 BackupReport, Background, since 3: "The progress or the result of that check or partition.";
 }
@@ -320,8 +320,8 @@ mod tests {
         49 Pulled Bulk 2
         50 AskReport Background 2
         51 Report Background 2
-        52 BootstrapPoll Requests 2
-        53 BootstrapStatus Requests 2
+        52 BootstrapPoll Requests 3
+        53 BootstrapStatus Requests 3
         54 BackupRequest Background 3
         55 BackupReport Background 3
     ";

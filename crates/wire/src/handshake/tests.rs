@@ -98,7 +98,8 @@ fn handshake_1_two_members_meet() {
             meet(with(1), Some(NodeId::new(2)), with(2)).unwrap();
         assert_eq!(seen_by_dialler.identity, node(2).identity);
         assert_eq!(seen_by_other.identity, node(1).identity);
-        assert_eq!((seen_by_dialler.version, seen_by_other.version), (2, 2));
+        let versions = [seen_by_dialler.version, seen_by_other.version];
+        assert_eq!(versions, [Versions::OURS.newest(); 2]);
     }
 }
 
@@ -126,12 +127,12 @@ fn newest_common_version_is_negotiated() {
     };
     let (one, other) = meet(with(1, 1, 4), None, with(2, 3, 9)).unwrap();
     assert_eq!((one.version, other.version), (4, 4));
-    let (refuser, refused_versions) = (Versions::new(3, 9).unwrap(), Versions::OURS);
+    let (refuser, refused_versions) = (Versions::new(8, 9).unwrap(), Versions::OURS);
     let expected = Refusal::Versions {
         refuser,
         refused: refused_versions,
     };
-    assert_eq!(refused(node(1), None, with(2, 3, 9)), expected);
+    assert_eq!(refused(node(1), None, with(2, 8, 9)), expected);
 }
 
 #[test]
@@ -383,8 +384,12 @@ proptest! {
 
 #[test]
 fn hello_encoding_is_stable() {
+    let versions = Versions::new(2, 2).unwrap();
     let (_, hello) = Handshake::dial(
-        node(1),
+        Local {
+            versions,
+            ..node(1)
+        },
         None,
         Challenge(core::array::from_fn(|at| u8::try_from(at).unwrap())),
     );
