@@ -25,7 +25,6 @@ fn injected_bugs_are_detected() {
         (Bug::Election(Plant::WipedNodeCountedTwice), "bootstrap-1"),
         (Bug::Election(Plant::MemberIgnored), "liveness"),
         (Bug::Election(Plant::NoWithdrawal), "liveness"),
-        (Bug::Election(Plant::AttemptIgnored), "bootstrap-1"),
         (Bug::SentBeforeStored, "bootstrap-1"),
     ] {
         let is_detected = |&seed: &u64| {

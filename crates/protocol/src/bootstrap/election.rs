@@ -206,12 +206,8 @@ impl Election {
 
     /// Lets a candidate win or withdraw.
     fn campaign(&self, seeds: &[Seed], next: &mut Record) {
-        let is_voter = |peer: &&Status| match peer.phase {
-            Phase::Voted { candidate, attempt } if candidate == self.node.id => {
-                attempt == self.record.attempt || self.planted.has(Plant::AttemptIgnored)
-            }
-            _ => false,
-        };
+        // The votes of an earlier attempt have been released, and may count for another candidate.
+        let is_voter = |peer: &&Status| peer.phase == self.record.phase;
         let voters: Vec<&Status> = self.electors().filter(is_voter).collect();
         let rival = self.lowest_candidate();
         if self.is_quorum(&voters, seeds) {
@@ -278,4 +274,53 @@ impl Election {
 
 fn holds_for_most<T>(items: &[T], condition: impl Fn(&T) -> bool) -> bool {
     2 * items.iter().filter(|item| condition(item)).count() > items.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::{String, ToString};
+    use alloc::vec;
+
+    use super::*;
+
+    fn node(id: u64) -> NewNode {
+        NewNode {
+            id: NodeId::new(id),
+            name: id.to_string(),
+            peer_address: id.to_string(),
+            client_address: String::new(),
+            zone: String::new(),
+            weight: 100,
+            start: 0,
+        }
+    }
+
+    /// The simulator rarely reaches a second candidacy with a late vote for the first.
+    #[test]
+    fn bootstrap_1_vote_for_a_withdrawn_candidacy_does_not_count() {
+        let candidate = NodeId::new(1);
+        let record = Record {
+            attempt: 1,
+            phase: Phase::Voted {
+                candidate,
+                attempt: 1,
+            },
+            ..Record::new(candidate, 0)
+        };
+        let mut election = Election::new(node(1), 2, record);
+        let founding = Phase::Founding {
+            voters: vec![node(2)],
+        };
+        for (attempt, next) in [(0, None), (1, Some(founding))] {
+            let voter = Status {
+                node: node(2),
+                expect: 2,
+                attempt: 0,
+                phase: Phase::Voted { candidate, attempt },
+            };
+            let v4 = vec![Answer::Own, Answer::Empty(voter)];
+            let record = election.on_round(Time::ZERO, &[Seed { v4, v6: vec![] }]);
+            assert_eq!(record.map(|record| record.phase), next);
+        }
+    }
 }

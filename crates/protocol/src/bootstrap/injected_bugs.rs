@@ -8,8 +8,6 @@ pub enum Plant {
     SeedMajorityIgnored,
     /// A node takes its vote back when it loses sight of its candidate.
     VoteTakenBack,
-    /// A vote for a candidacy that was withdrawn counts for the next one.
-    AttemptIgnored,
     /// A node stays in the election although it has reached a member.
     MemberIgnored,
     /// A node that has lost its disk is counted under both of its ids.

@@ -1,7 +1,9 @@
 //! Nodes with empty disks: founding a cluster together, and returning at a new address.
 
 use ringwood_env::faulty::FaultyDisk;
-use ringwood_node::{Cluster, ClusterParams, JoinRequest, JoinResponse, Node, NodeInfo};
+use ringwood_node::{
+    Cluster, ClusterInput, ClusterParams, JoinRequest, JoinResponse, Node, NodeInfo,
+};
 use ringwood_protocol::topology::{NewNode, Refused};
 use ringwood_types::{Epoch, Incarnation, NodeId};
 
@@ -87,6 +89,11 @@ fn cluster_3_name_is_taken_over_from_a_new_address_only_when_its_node_is_down() 
 
     join(&mut world, at, &node);
     assert_eq!(world.id(at), old);
+    // On a real network, the node's handshakes announce its address.
+    for peer in 0..2 {
+        let address = moved.peer_address.clone();
+        world.handle(peer, ClusterInput::PeerAddress { node: old, address });
+    }
     world.steps(8000, |world| {
         let known = world.topology(0).unwrap().node(old).unwrap();
         world.serves(at) && known.peer_address == moved.peer_address
