@@ -100,6 +100,9 @@ enum Command {
     Import(commands::import_export::Import),
     #[command(subcommand)]
     Export(commands::import_export::Export),
+    #[command(subcommand)]
+    Backup(commands::backup::Backup),
+    Restore(commands::backup::Restore),
     Status(commands::status::Status),
     #[command(subcommand)]
     Cluster(commands::cluster::Cluster),
@@ -173,6 +176,8 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Namespace(namespace) => namespace.run(&target.client()?, output),
         Command::Import(import) => import.run(&target.client()?, output),
         Command::Export(export) => export.run(&target.client()?, output),
+        Command::Backup(backup) => backup.run(&target, output),
+        Command::Restore(restore) => restore.run(target.client()?, output),
         Command::Status(status) => status.run(&target.client()?, output),
         Command::Cluster(cluster) => cluster.run(&target.client()?, output),
         Command::Repl(repl) => repl.run(&target, output, &Arguments::command()),

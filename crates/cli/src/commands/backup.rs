@@ -1,0 +1,210 @@
+//! The `backup` and `restore` commands.
+//!
+//! The cluster runs each backup, verification, prune and restore as a job. A command only starts
+//! the job and follows it, so the job survives the command.
+//!
+//! `job` starts and follows jobs, and `progress` displays them meanwhile. `describe` and `rows`
+//! format responses as text. `restore`, `schedule` and `rescue` each implement one command.
+
+pub(super) mod describe;
+mod job;
+mod progress;
+mod rescue;
+mod restore;
+mod rows;
+mod schedule;
+
+use anyhow::Result;
+use clap::{ArgGroup, Args, Subcommand};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use ringwood_api::json::{BackupBody, BackupList, JobReply, PruneBody, VerifyBackupBody};
+use serde_json::json;
+
+use crate::client::{Client, Reply};
+use crate::config::target::Target;
+use crate::config::units::Seconds;
+use crate::outcome::Outcome;
+use crate::ui::output::{self, Format};
+
+pub(crate) use restore::Restore;
+
+use job::{Detach, Throttle};
+
+/// Back up a whole cluster to an object store or a shared directory.
+///
+/// URL is the backup target: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or
+/// file:///PATH. The nodes access it with the credentials in their own environment. The option
+/// --url selects the server, as in every command. To restore a backup, see `ringwood restore`.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Backup {
+    Create(Create),
+    /// List the backups in a target, oldest first.
+    #[command(visible_alias = "ls")]
+    List {
+        /// Backup target, such as s3://bucket/prefix or file:///mnt/backups.
+        #[arg(value_name = "URL")]
+        target: String,
+    },
+    Verify(Verify),
+    Prune(Prune),
+    /// Show the running job, the recent jobs and the schedule.
+    Status {
+        /// Wait until the latest job has ended, and fail unless it has succeeded.
+        #[arg(short, long)]
+        wait: bool,
+    },
+    /// Cancel the running backup, verification, prune or restore.
+    Cancel,
+    Schedule(schedule::Schedule),
+    Rescue(rescue::Rescue),
+}
+
+/// Back up all namespaces and the cluster settings.
+///
+/// The backup holds every write that a quorum acknowledged before it began. If the target has an
+/// earlier backup of this cluster, only the changes are uploaded. The cluster keeps serving.
+#[derive(Args, Debug)]
+pub(crate) struct Create {
+    /// Backup target, such as s3://bucket/prefix or file:///mnt/backups.
+    #[arg(value_name = "URL")]
+    target: String,
+    /// Upload all data, and share no object with earlier backups.
+    #[arg(long)]
+    full: bool,
+    #[command(flatten)]
+    throttle: Throttle,
+    #[command(flatten)]
+    detach: Detach,
+}
+
+/// Download a backup and check all its objects.
+#[derive(Args, Debug)]
+pub(crate) struct Verify {
+    /// Backup target, such as s3://bucket/prefix or file:///mnt/backups.
+    #[arg(value_name = "URL")]
+    target: String,
+    /// Backup to check. The default is the latest.
+    id: Option<String>,
+    #[command(flatten)]
+    throttle: Throttle,
+    #[command(flatten)]
+    detach: Detach,
+}
+
+/// Remove old backups, and delete the objects that no other backup needs.
+///
+/// A backup stays if --keep or --keep-within keeps it. Both apply to the backups of each cluster
+/// separately, and always keep its latest one.
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("retention").required(true).multiple(true))]
+pub(crate) struct Prune {
+    /// Backup target, such as s3://bucket/prefix or file:///mnt/backups.
+    #[arg(value_name = "URL")]
+    target: String,
+    /// Keep this many of the latest backups.
+    #[arg(long, value_name = "COUNT", group = "retention")]
+    keep: Option<u32>,
+    /// Keep the backups that are younger than this, such as 30d.
+    #[arg(long, value_name = "AGE", group = "retention")]
+    keep_within: Option<Seconds>,
+    /// Remove this backup, whatever its age and state. Can be repeated.
+    #[arg(long = "id", value_name = "ID", group = "retention")]
+    ids: Vec<String>,
+    #[command(flatten)]
+    detach: Detach,
+}
+
+impl Backup {
+    /// Runs the subcommand.
+    ///
+    /// # Errors
+    /// If a request fails, or a job that the command follows does not succeed.
+    pub(crate) fn run(self, target: &Target, format: Format) -> Result<Outcome> {
+        let client = || anyhow::Ok(job::with_patience(target.client()?));
+        match self {
+            Self::Create(create) => create.run(&client()?, format)?,
+            Self::List { target: url } => list(&client()?, &url, format)?,
+            Self::Verify(verify) => verify.run(&client()?, format)?,
+            Self::Prune(prune) => prune.run(&client()?, format)?,
+            Self::Status { wait } => status(&client()?, wait, format)?,
+            Self::Cancel => cancel(&client()?, format)?,
+            Self::Schedule(schedule) => schedule.run(&client()?, format)?,
+            Self::Rescue(rescue) => rescue.run(format)?,
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+impl Create {
+    fn run(self, client: &Client, format: Format) -> Result<()> {
+        let body = BackupBody {
+            url: self.target,
+            full: self.full,
+            rate: self.throttle.bytes_per_second(),
+        };
+        job::run(client, "/v1/backups", &body, self.detach, format)
+    }
+}
+
+impl Verify {
+    fn run(self, client: &Client, format: Format) -> Result<()> {
+        let body = VerifyBackupBody {
+            url: self.target,
+            id: self.id,
+            rate: self.throttle.bytes_per_second(),
+        };
+        job::run(client, "/v1/backups/verify", &body, self.detach, format)
+    }
+}
+
+impl Prune {
+    fn run(self, client: &Client, format: Format) -> Result<()> {
+        let body = PruneBody {
+            url: self.target,
+            keep: self.keep,
+            keep_within: self.keep_within.map(|Seconds(seconds)| seconds),
+            ids: self.ids,
+        };
+        job::run(client, "/v1/backups/prune", &body, self.detach, format)
+    }
+}
+
+fn list(client: &Client, url: &str, format: Format) -> Result<()> {
+    let url = utf8_percent_encode(url, NON_ALPHANUMERIC);
+    let list: Reply<BackupList> = client
+        .get_json(&format!("/v1/backups?url={url}"))
+        .map_err(job::explain)?;
+    if list.backups.is_empty() && format == Format::Table {
+        output::note(format, "the target holds no backups");
+        return Ok(());
+    }
+    output::show(format, &list, |list| rows::backups(&list.backups))?;
+    for backup in &list.backups {
+        if let Some(problem) = &backup.problem {
+            let warning = format!("backup {} is unreadable: {problem}", backup.id);
+            output::warn(format, &output::single_line(&warning));
+        }
+    }
+    Ok(())
+}
+
+fn status(client: &Client, wait: bool, format: Format) -> Result<()> {
+    let show = |status: &job::Status| output::show(format, status, |status| rows::status(status));
+    let status = job::status(client)?;
+    match status.jobs.first().filter(|_| wait) {
+        None => Ok(show(&status)?),
+        Some(latest) => {
+            let ended = job::follow(client, latest, format)?;
+            show(&ended.status)?;
+            ended.require_success()
+        }
+    }
+}
+
+fn cancel(client: &Client, format: Format) -> Result<()> {
+    let job: Reply<JobReply> = client
+        .post("/v1/backups/cancel", &json!({}))
+        .map_err(job::explain)?;
+    let text = format!("{}. {}", describe::job(&job), describe::consequence(&job));
+    job::print(format, &job, &text)
+}

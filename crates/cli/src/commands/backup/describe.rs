@@ -1,0 +1,188 @@
+//! Describes jobs, the schedule and the last backup in words, for the `backup` commands and for
+//! `status`.
+//!
+//! The texts include names and errors from a backup target. The caller escapes them.
+
+use std::time::Duration;
+
+use ringwood_api::json::{JobReply, LastBackup, ScheduleReply};
+
+use crate::config::units::Span;
+use crate::ui::human;
+
+/// The rate that stands for `--rate 0`: the largest integer that every JSON parser reads exactly.
+pub(super) const UNLIMITED: u64 = (1 << 53) - 1;
+
+pub(crate) fn is_running(job: &JobReply) -> bool {
+    job.state == "running"
+}
+
+pub(super) fn has_succeeded(job: &JobReply) -> bool {
+    job.state == "succeeded"
+}
+
+/// Returns the number and the kind of a job, such as `job 3 (restore)`.
+pub(super) fn name(job: &JobReply) -> String {
+    let origin = match (job.scheduled, job.resumed) {
+        (true, _) => "scheduled ",
+        (_, true) => "resumed ",
+        _ => "",
+    };
+    format!("job {} ({origin}{})", job.number, job.kind)
+}
+
+/// Describes a job with its progress, its result or the cause of its failure.
+pub(crate) fn job(job: &JobReply) -> String {
+    let name = name(job);
+    match (job.state.as_str(), &job.error) {
+        ("running", _) => format!("{name} is {}", progress(job)),
+        ("succeeded", _) => {
+            let millis = job.finished_at.unwrap_or(0).saturating_sub(job.started_at);
+            let took = human::duration(Duration::from_millis(millis));
+            format!("{name} succeeded in {took}: {}", result(job))
+        }
+        ("cancelled", _) => format!("{name} was cancelled"),
+        (_, Some(error)) => format!("{name} failed: {}", error.trim_end_matches('.')),
+        (state, None) => format!("{name} is in the state {state}"),
+    }
+}
+
+/// Describes the phase of a running job, with its rate and the time that is left.
+pub(super) fn progress(job: &JobReply) -> String {
+    let activity = match job.phase.as_str() {
+        "upload" => "uploading",
+        "verify" => "verifying",
+        "clear" => "deleting keys",
+        "load" => "writing keys",
+        "commit" => return "writing the manifest".to_owned(),
+        "prune" => return "removing old backups".to_owned(),
+        "prepare" => return "creating namespaces".to_owned(),
+        "finish" => return "applying policies and settings".to_owned(),
+        other => return format!("in the phase {other}"),
+    };
+    let percent = u64::from(job.partitions_done) * 100 / u64::from(job.partitions.max(1));
+    let mut text = format!("{activity}: {percent} %, {}", human::bytes(job.bytes));
+    if job.bytes_per_second > 0 {
+        text += &format!(" at {}/s", human::bytes(job.bytes_per_second));
+    }
+    if let Some(seconds) = job.seconds_left {
+        text += &format!(", {} left", human::duration(Duration::from_secs(seconds)));
+    }
+    text
+}
+
+fn result(job: &JobReply) -> String {
+    let id = job.backup.as_deref().unwrap_or_default();
+    let data = format!("{} ({})", count(job.keys, "key"), human::bytes(job.bytes));
+    let pruned = job.backups_removed.map(|backups| {
+        let objects = count(job.objects_deleted.unwrap_or(0), "object");
+        format!("removed {} and {objects}", count(backups, "backup"))
+    });
+    let work = match job.kind.as_str() {
+        "backup" => {
+            let uploaded = human::bytes(job.uploaded_bytes);
+            Some(format!("backup {id} holds {data}; uploaded {uploaded}"))
+        }
+        "verify" => Some(format!("backup {id} is intact and holds {data}")),
+        "restore" => {
+            let namespaces = job.namespaces.join(", ");
+            Some(format!("restored {data} of backup {id} into {namespaces}"))
+        }
+        _ => None,
+    };
+    Vec::from_iter(work.into_iter().chain(pruned)).join("; ")
+}
+
+/// Describes what a failed or cancelled job leaves behind, and the next action.
+pub(crate) fn consequence(job: &JobReply) -> String {
+    let id = job.backup.as_deref().unwrap_or_default();
+    let has_failed = job.error.is_some();
+    match (job.kind.as_str(), job.phase.as_str()) {
+        ("backup", "prune") => {
+            format!("Backup {id} is complete, but older backups may remain in the target.")
+        }
+        ("backup", _) if job.scheduled && has_failed => {
+            "No backup was made, and earlier backups are intact. The schedule tries again."
+                .to_owned()
+        }
+        ("backup", _) => "No backup was made, and earlier backups are intact.".to_owned(),
+        ("prune", _) => "The kept backups are intact. Run the prune again to finish it.".to_owned(),
+        ("verify", _) if has_failed => format!(
+            "Backup {id} is not verified. If it is damaged, make a new one with `ringwood backup \
+             create --full`."
+        ),
+        ("verify", _) => format!("Backup {id} is not verified."),
+        ("restore", "verify") => "Nothing was changed.".to_owned(),
+        ("restore", "prepare" | "clear") if !job.resumed => {
+            "No key was restored, and replaced namespaces may have lost their data. Run the same \
+             command again."
+                .to_owned()
+        }
+        ("restore", _) => format!(
+            "The restore is incomplete. To resume it, run the same command with `--id {id}` and \
+             without --overwrite."
+        ),
+        _ => "See the log of the metadata leader.".to_owned(),
+    }
+}
+
+pub(crate) fn schedule(schedule: &ScheduleReply) -> String {
+    let every = Span(schedule.every.saturating_mul(1000));
+    let keep = schedule
+        .keep
+        .map_or("all".to_owned(), |keep| keep.to_string());
+    let rate = match schedule.rate {
+        UNLIMITED.. => "unthrottled".to_owned(),
+        rate => format!("at {}/s", human::bytes(rate)),
+    };
+    let (url, next) = (&schedule.url, human::timestamp(schedule.next_at));
+    format!("every {every} to {url}, keeping {keep}, {rate}; next at {next}")
+}
+
+pub(crate) fn last_backup(last: &LastBackup) -> String {
+    let age = human::duration(Duration::from_secs(last.age_seconds));
+    format!("{}, {age} old, in {}", last.id, last.url)
+}
+
+/// Returns a number with its noun, such as `1 key` or `1,000 keys`.
+pub(super) fn count(number: u64, noun: &str) -> String {
+    let ending = if number == 1 { "" } else { "s" };
+    format!("{} {noun}{ending}", human::count(number))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn failed(kind: &str, phase: &str) -> JobReply {
+        JobReply {
+            kind: kind.to_owned(),
+            phase: phase.to_owned(),
+            state: "failed".to_owned(),
+            backup: Some("ID".to_owned()),
+            error: Some("the disk is full".to_owned()),
+            ..JobReply::default()
+        }
+    }
+
+    #[test]
+    fn consequence_depends_on_the_phase_that_failed() {
+        for (kind, phase, expected) in [
+            ("backup", "upload", "No backup was made"),
+            ("backup", "commit", "No backup was made"),
+            ("backup", "prune", "Backup ID is complete"),
+            ("restore", "verify", "Nothing was changed"),
+            ("restore", "clear", "Run the same command again"),
+            ("restore", "load", "`--id ID` and without --overwrite"),
+            ("restore", "finish", "To resume it"),
+        ] {
+            let text = consequence(&failed(kind, phase));
+            assert!(text.contains(expected), "{kind} in {phase}: {text}");
+        }
+        let resumed = JobReply {
+            resumed: true,
+            ..failed("restore", "prepare")
+        };
+        assert!(consequence(&resumed).contains("To resume it"));
+    }
+}

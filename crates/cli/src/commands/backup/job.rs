@@ -1,0 +1,183 @@
+//! Starts a job of the cluster, and follows it until it ends.
+//!
+//! Any node reports the job, so the command polls whichever server responds. The job does not
+//! depend on the command: an interruption or a lost server ends only the polling.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow, bail};
+use clap::Args;
+use ringwood_api::error::Code;
+use ringwood_api::json::{BackupStatus, JobReply};
+use serde::Serialize;
+
+use super::describe;
+use super::progress::Progress;
+use crate::client::{Client, ClientError, Reply};
+use crate::config::units::ByteRate;
+use crate::interrupt::Interrupts;
+use crate::ui::output::{self, Format};
+
+/// The time limit of a request that waits for the target and for the checks of all nodes.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time limit of one poll. It also bounds the delay of Ctrl-C.
+const POLL_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long polling continues while no server reports the job. It covers a restart.
+const SILENCE_MAX: Duration = Duration::from_secs(120);
+
+const STATUS_PATH: &str = "/v1/backups/status";
+const HOW_TO_FOLLOW: &str =
+    "Follow it with `ringwood backup status --wait`, or stop it with `ringwood backup cancel`";
+
+/// The jobs and the schedule, as a server reports them.
+pub(super) type Status = Reply<BackupStatus>;
+
+/// The `--detach` flag.
+#[derive(Args, Clone, Copy, Debug)]
+pub(super) struct Detach {
+    /// Return as soon as the job has started. `backup status --wait` follows it later.
+    #[arg(short, long)]
+    pub(super) detach: bool,
+}
+
+/// The `--rate` option.
+#[derive(Args, Clone, Copy, Debug)]
+pub(super) struct Throttle {
+    /// Bytes of keys and values that each node may process per second. The default is 20MiB, the
+    /// minimum is 64KiB, and 0 removes the limit.
+    #[arg(long, value_name = "SIZE")]
+    rate: Option<ByteRate>,
+}
+
+impl Throttle {
+    /// Returns the `rate` of a request.
+    pub(super) fn bytes_per_second(self) -> Option<u64> {
+        self.rate.map(|ByteRate(rate)| match rate {
+            0 => describe::UNLIMITED,
+            rate => rate,
+        })
+    }
+}
+
+/// The first status in which a followed job had ended.
+pub(super) struct Ended {
+    pub(super) status: Status,
+    /// The position of the job in `status`.
+    index: usize,
+}
+
+impl Ended {
+    pub(super) fn job(&self) -> &JobReply {
+        &self.status.jobs[self.index]
+    }
+
+    /// Fails with the cause and its consequence, unless the job has succeeded.
+    pub(super) fn require_success(&self) -> Result<()> {
+        let job = self.job();
+        if describe::has_succeeded(job) {
+            return Ok(());
+        }
+        let message = format!("{}. {}", describe::job(job), describe::consequence(job));
+        bail!(output::single_line(&message))
+    }
+}
+
+/// Returns a client that waits long enough for the start of a job.
+pub(super) fn with_patience(client: Client) -> Client {
+    client.with_timeout(START_TIMEOUT)
+}
+
+/// Starts a job with a `POST` request, follows it unless `detach` is set, and prints the result.
+pub(super) fn run(
+    client: &Client,
+    path: &str,
+    body: &impl Serialize,
+    Detach { detach }: Detach,
+    format: Format,
+) -> Result<()> {
+    let started: Reply<JobReply> = client.post(path, body).map_err(explain)?;
+    if detach {
+        let text = format!("{} has started. {HOW_TO_FOLLOW}.", describe::name(&started));
+        return print(format, &started, &text);
+    }
+    let ended = follow(client, &started, format)?;
+    // In a table, the error alone describes a failed job.
+    if format == Format::Json || describe::has_succeeded(ended.job()) {
+        let json = &ended.status.json["jobs"][ended.index];
+        print(format, json, &describe::job(ended.job()))?;
+    }
+    ended.require_success()
+}
+
+/// Fetches the jobs and the schedule.
+pub(super) fn status(client: &Client) -> Result<Status> {
+    client.get_json(STATUS_PATH).map_err(explain)
+}
+
+/// Displays the progress of a job until it has ended.
+///
+/// # Errors
+/// If the user interrupts the command, or no server reports the job for [`SILENCE_MAX`].
+pub(super) fn follow(client: &Client, job: &JobReply, format: Format) -> Result<Ended> {
+    let (client, name) = (
+        client.clone().with_timeout(POLL_TIMEOUT),
+        describe::name(job),
+    );
+    // The start time tells the job from one with the same number in another cluster.
+    let is_job = |one: &JobReply| (one.number, one.started_at) == (job.number, job.started_at);
+    let interrupts = Interrupts::listen()?;
+    let mut progress = Progress::new(format);
+    let mut last_seen = Instant::now();
+    loop {
+        let missing = match client.get_json::<Status>(STATUS_PATH) {
+            Ok(status) => match status.jobs.iter().position(is_job) {
+                Some(index) if !describe::is_running(&status.jobs[index]) => {
+                    return Ok(Ended { status, index });
+                }
+                Some(index) => {
+                    progress.show(&status.jobs[index]);
+                    last_seen = Instant::now();
+                    None
+                }
+                // A node lists a new job only after it has applied the change.
+                None => Some(anyhow!("{} does not list the job", client.base())),
+            },
+            Err(error) if error.is_transient() => {
+                progress.warn(&format!("{error}; still waiting for {name}"));
+                Some(error.into())
+            }
+            Err(error) => return Err(lost_track(error.into(), &name)),
+        };
+        if let Some(error) = missing.filter(|_| last_seen.elapsed() > SILENCE_MAX) {
+            return Err(lost_track(error, &name));
+        }
+        if interrupts.wait(POLL_INTERVAL) {
+            bail!("interrupted; {name} continues in the cluster. {HOW_TO_FOLLOW}");
+        }
+    }
+}
+
+fn lost_track(error: anyhow::Error, name: &str) -> anyhow::Error {
+    error.context(format!(
+        "cannot follow {name}, which may still be running (see `ringwood backup status`)"
+    ))
+}
+
+/// Adds the meaning that the failure of a request has for a backup command.
+pub(super) fn explain(error: ClientError) -> anyhow::Error {
+    if error.is(Code::RouteNotFound) {
+        return anyhow!("this server's version has no cluster backup; upgrade all nodes first");
+    }
+    error.into()
+}
+
+/// Prints a result as JSON, or as one line of text.
+pub(super) fn print(format: Format, json: &impl Serialize, text: &str) -> Result<()> {
+    match format {
+        Format::Json => output::json(&mut io::stdout(), json)?,
+        Format::Table => output::text(format_args!("{}\n", output::single_line(text)))?,
+    }
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! The `backup rescue` command, which makes a backup from data directories without a server.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use clap::Args;
+use ringwood_lsm::Options;
+use ringwood_service::backup::{Rescued, rescue};
+use serde_json::json;
+
+use super::progress::Progress;
+use super::{describe, job, rows};
+use crate::client::ClientError;
+use crate::config::paths;
+use crate::outcome::unreadable;
+use crate::ui::human;
+use crate::ui::output::{self, Format};
+
+/// The memory budget of each directory. All are open at once, and each is read only once.
+const MEMORY_BUDGET: usize = 32 << 20;
+
+/// Make a backup from the data directories of a stopped cluster.
+///
+/// Give one directory for each node: a checkpoint, or the disk of a stopped node. The command needs
+/// no server, and accesses the target with the credentials in its own environment. Restore the
+/// result into a new cluster with `ringwood restore`.
+#[derive(Args, Debug)]
+pub(crate) struct Rescue {
+    /// Backup target, such as s3://bucket/prefix or file:///mnt/backups.
+    #[arg(value_name = "URL")]
+    target: String,
+    /// Data directories or checkpoints, at most one of each node.
+    #[arg(value_name = "DIR", required = true)]
+    directories: Vec<PathBuf>,
+    /// Continue if a partition has no replica in the directories. Its keys are lost.
+    #[arg(long)]
+    allow_missing: bool,
+}
+
+impl Rescue {
+    /// Writes the backup, and warns about the partitions that may be incomplete.
+    pub(super) fn run(self, format: Format) -> Result<()> {
+        let directories = self.directories.iter().map(|path| options(path));
+        let directories: Vec<Options> = directories.collect::<Result<_>>()?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let mut progress = Progress::new(format);
+        // The closure owns the display, so the bar is gone before the result is printed.
+        let show = move |done, all| {
+            progress.update(done, all, &format!("uploaded {done} of {all} partitions"));
+        };
+        let rescued = runtime
+            .block_on(rescue(&directories, &self.target, self.allow_missing, show))
+            .map_err(|error| ClientError::rejected_locally(error.code(), error.detail()))?;
+        report(&rescued, format)
+    }
+}
+
+fn options(path: &Path) -> Result<Options> {
+    let path = paths::expand(path);
+    fs::read_dir(&path).map_err(|error| unreadable(&path, error))?;
+    Ok(Options {
+        memory_budget: MEMORY_BUDGET,
+        ..Options::new(path)
+    })
+}
+
+fn report(rescued: &Rescued, format: Format) -> Result<()> {
+    let Rescued {
+        backup,
+        partitions,
+        missing,
+        below_quorum,
+    } = rescued;
+    if *missing > 0 {
+        let warning = format!(
+            "{missing} of {partitions} partitions have no replica in these directories, so the \
+             backup has none of their keys"
+        );
+        output::warn(format, &warning);
+    }
+    if *below_quorum > 0 {
+        let warning = format!(
+            "{below_quorum} of {partitions} partitions have fewer replicas in these directories \
+             than a read quorum, so the backup may lack acknowledged writes and contain deleted \
+             keys. If the directories of other nodes exist, repeat the rescue with them"
+        );
+        output::warn(format, &warning);
+    }
+    let json = json!({
+        "backup": backup,
+        "partitions": partitions,
+        "partitions_missing": missing,
+        "partitions_below_quorum": below_quorum,
+    });
+    let (keys, bytes) = rows::totals(backup);
+    let (keys, bytes) = (describe::count(keys, "key"), human::bytes(bytes));
+    let text = format!("backup {} holds {keys} ({bytes})", backup.id);
+    job::print(format, &json, &text)
+}

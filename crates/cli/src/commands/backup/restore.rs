@@ -1,0 +1,117 @@
+//! The `restore` command, which writes a backup into the running cluster.
+
+use anyhow::Result;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
+use ringwood_api::json::RestoreBody;
+
+use super::job::{self, Detach, Throttle};
+use crate::client::Client;
+use crate::outcome::{Outcome, UsageError};
+use crate::ui::confirm;
+use crate::ui::output::{self, Format};
+
+/// Restore a backup into the running cluster.
+///
+/// The cluster may have any size. By default, all namespaces and the cluster settings are restored.
+/// With -n NAME on the command line, only that namespace is restored; RINGWOOD_NAMESPACE is
+/// ignored. The command refuses to replace a namespace that has data, unless --overwrite is given.
+///
+/// To resume a failed or cancelled restore, run the same command without --overwrite.
+#[derive(Args, Debug)]
+pub(crate) struct Restore {
+    /// Backup target, such as s3://bucket/prefix or file:///mnt/backups.
+    #[arg(value_name = "URL")]
+    target: String,
+    /// Backup to restore, from `backup list`. The default is the latest.
+    #[arg(long)]
+    id: Option<String>,
+    #[command(flatten)]
+    only: TypedNamespace,
+    /// Restore the namespace given by -n under this name.
+    #[arg(long = "as", value_name = "NEW")]
+    new_name: Option<String>,
+    /// Delete the data that the restored namespaces have now. Asks for confirmation on a terminal
+    /// and requires --yes otherwise.
+    #[arg(long)]
+    overwrite: bool,
+    /// Skip the confirmation prompt.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    throttle: Throttle,
+    #[command(flatten)]
+    detach: Detach,
+}
+
+impl Restore {
+    /// Starts the restore, and follows it unless `--detach` is given.
+    ///
+    /// # Errors
+    /// If the cluster refuses the restore, or the job does not succeed.
+    pub(crate) fn run(self, client: Client, format: Format) -> Result<Outcome> {
+        if self.new_name.is_some() && self.only.0.is_none() {
+            let error = UsageError::new("--as needs the namespace that gets the new name");
+            let help = "add -n NAME to the command; `restore` ignores RINGWOOD_NAMESPACE";
+            return Err(error.with_help(help).into());
+        }
+        if self.overwrite && !self.yes && !self.confirm()? {
+            output::info(format, "nothing was restored");
+            return Ok(Outcome::Error);
+        }
+        let body = RestoreBody {
+            url: self.target,
+            id: self.id,
+            namespace: self.only.0,
+            new_name: self.new_name,
+            overwrite: self.overwrite,
+            rate: self.throttle.bytes_per_second(),
+        };
+        let client = job::with_patience(client);
+        job::run(&client, "/v1/backups/restore", &body, self.detach, format)?;
+        Ok(Outcome::Done)
+    }
+
+    fn confirm(&self) -> Result<bool> {
+        let replaced = match self.new_name.as_ref().or(self.only.0.as_ref()) {
+            Some(name) => format!("namespace {name:?}"),
+            None => "every namespace that is also in the backup".to_owned(),
+        };
+        let cost = format!("--overwrite deletes all current keys of {replaced}");
+        confirm::ask(
+            &format!("{cost}. Continue?"),
+            &format!("{cost}; nothing was restored"),
+        )
+    }
+}
+
+/// The global option `--namespace`, if it is on the command line.
+///
+/// A namespace from the environment, or from `use` at the prompt, would silently turn the restore
+/// of a whole cluster into the restore of one namespace.
+#[derive(Debug)]
+struct TypedNamespace(Option<String>);
+
+impl FromArgMatches for TypedNamespace {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let is_typed = matches.value_source("namespace") == Some(ValueSource::CommandLine);
+        let name = matches.get_one::<String>("namespace");
+        Ok(Self(name.filter(|_| is_typed).cloned()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+// The option is already defined on the root command.
+impl Args for TypedNamespace {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
+    }
+}

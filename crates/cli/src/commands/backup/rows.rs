@@ -1,0 +1,68 @@
+//! Formats the list of backups and the status of the jobs as table rows.
+
+use ringwood_api::json::{BackupRow, BackupStatus};
+
+use super::describe;
+use crate::ui::human;
+
+/// The number of characters of a cluster's tag that the list shows.
+const TAG_LEN: usize = 8;
+
+pub(super) fn backups(backups: &[BackupRow]) -> Vec<Vec<String>> {
+    let head = [
+        "id", "state", "cluster", "keys", "data", "stored", "uploaded",
+    ];
+    let rows = backups.iter().map(|backup| {
+        let tag = backup.cluster.as_deref().unwrap_or_default();
+        let tag = tag.chars().take(TAG_LEN).collect();
+        let mut row = vec![backup.id.clone(), backup.state.clone(), tag];
+        if backup.finished_at.is_some() {
+            let (keys, bytes) = totals(backup);
+            row.push(human::count(keys));
+            row.extend([bytes, backup.stored_bytes, backup.uploaded_bytes].map(human::bytes));
+        }
+        row
+    });
+    let head = head.map(str::to_owned).to_vec();
+    std::iter::once(head).chain(rows).collect()
+}
+
+/// Returns the number of keys in a backup, and their size with the values before compression.
+pub(super) fn totals(backup: &BackupRow) -> (u64, u64) {
+    let namespaces = backup.namespaces.iter();
+    namespaces.fold((0, 0), |(keys, bytes), one| {
+        (
+            one.keys.saturating_add(keys),
+            one.bytes.saturating_add(bytes),
+        )
+    })
+}
+
+pub(super) fn schedule(status: &BackupStatus) -> Vec<Vec<String>> {
+    let none = || "none".to_owned();
+    let schedule = status
+        .schedule
+        .as_ref()
+        .map_or_else(none, describe::schedule);
+    let last = status.last_backup.as_ref();
+    let mut last = last.map_or_else(none, describe::last_backup);
+    if status.overdue {
+        last += "; a backup is overdue";
+    }
+    vec![
+        vec!["schedule".to_owned(), schedule],
+        vec!["last backup".to_owned(), last],
+    ]
+}
+
+/// Returns the schedule, and then each job under its start time, latest first.
+pub(super) fn status(status: &BackupStatus) -> Vec<Vec<String>> {
+    let mut rows = schedule(status);
+    for job in &status.jobs {
+        rows.push(vec![human::timestamp(job.started_at), describe::job(job)]);
+        if let Some(problem) = &job.problem {
+            rows.push(vec![String::new(), format!("retrying after: {problem}")]);
+        }
+    }
+    rows
+}
