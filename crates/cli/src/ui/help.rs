@@ -19,6 +19,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Monitor and explore", &["status", "repl", "bench"]),
     ("Cluster", &["cluster"]),
     ("Namespaces and data", &["namespace", "import", "export"]),
+    ("Backups", &["backup", "restore"]),
     (
         "Data directory maintenance",
         &[
