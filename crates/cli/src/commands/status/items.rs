@@ -1,7 +1,9 @@
-//! The resource section of the status page: data, disk, memory, cache, levels, log and clients.
+//! The resource section of the status page: data, disk, memory, cache, levels, log, clients and
+//! backups.
 
-use ringwood_api::json::NodeState;
+use ringwood_api::json::{BackupStatus, NodeState};
 
+use crate::commands::backup::describe;
 use crate::ui::human;
 use crate::ui::terminal::{Line, Style, wrap};
 
@@ -93,7 +95,28 @@ fn items(now: &Reading, figures: &Figures) -> Vec<Item> {
             bar: Some(share(checkpoint.bytes_done, lossy(checkpoint.bytes))),
         });
     }
+    items.extend(now.backups.iter().flat_map(backups));
     items
+}
+
+/// Returns the running backup job, the last backup and the schedule, as far as they exist.
+fn backups(status: &BackupStatus) -> impl Iterator<Item = Item> {
+    let running = status.jobs.first().filter(|job| describe::is_running(job));
+    let texts = [
+        ("backup job", running.map(describe::job)),
+        (
+            "last backup",
+            status.last_backup.as_ref().map(describe::last_backup),
+        ),
+        ("schedule", status.schedule.as_ref().map(describe::schedule)),
+    ];
+    texts.into_iter().filter_map(|(name, text)| {
+        Some(Item {
+            name,
+            text: text?,
+            bar: None,
+        })
+    })
 }
 
 fn data(now: &Reading, tables: u64) -> String {

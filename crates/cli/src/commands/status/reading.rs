@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ringwood_api::json::{
-    ClusterReply, MovesReply, NodeReply, NodeRow, NodeState, NodesReply, Progress,
+    BackupStatus, ClusterReply, MovesReply, NodeReply, NodeRow, NodeState, NodesReply, Progress,
 };
 use serde::Serialize;
 
@@ -25,6 +25,9 @@ pub(super) struct Reading {
     pub(super) namespaces: Vec<String>,
     pub(super) cluster: Cluster,
     pub(super) members: Vec<NodeRow>,
+    /// The backup jobs and the schedule, if the server reports them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) backups: Option<BackupStatus>,
     /// Samples from `/metrics`, keyed by name and labels, without histogram buckets.
     pub(super) metrics: BTreeMap<String, f64>,
     /// The histogram buckets, keyed in the same way.
@@ -104,6 +107,11 @@ impl Reading {
             Err(error) => return Err(error),
         };
         let (cluster, members) = fetch_cluster(client)?;
+        let backups = match client.get_json("/v1/backups/status") {
+            // Releases up to 0.3.0 lack the route, and a joining node has no record of jobs yet.
+            Err(ClientError::Rejected(_)) => None,
+            backups => Some(backups?),
+        };
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let unix_ms = now.unwrap_or_default().as_millis();
         let mut reading = Self {
@@ -116,6 +124,7 @@ impl Reading {
             namespaces,
             cluster,
             members,
+            backups,
             metrics: BTreeMap::new(),
             buckets: BTreeMap::new(),
             at: Instant::now(),

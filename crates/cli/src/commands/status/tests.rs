@@ -1,5 +1,6 @@
 //! Tests of the status page in every server state, at 80 and 120 columns.
 
+mod backups;
 mod cluster;
 
 use std::collections::BTreeMap;
@@ -74,6 +75,7 @@ fn reading(state: NodeState, metrics: &str) -> Reading {
         namespaces: ["default", "pets"].map(str::to_owned).to_vec(),
         cluster: Cluster::default(),
         members: Vec::new(),
+        backups: None,
         metrics: BTreeMap::new(),
         buckets: BTreeMap::new(),
         at: Instant::now(),

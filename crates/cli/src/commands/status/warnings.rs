@@ -1,7 +1,9 @@
 //! Detects conditions that need an operator, and gives the next action for each.
 //!
-//! This file covers the node itself, and `cluster` covers its peers and partitions.
+//! This file covers the node itself, `cluster` its peers and partitions, and `backups` the backup
+//! jobs.
 
+mod backups;
 mod cluster;
 
 use std::time::Duration;
@@ -42,6 +44,7 @@ pub(super) fn detect(now: &Reading, before: Option<&Reading>) -> Vec<Warning> {
     ];
     let mut warnings: Vec<_> = states.into_iter().flatten().collect();
     warnings.extend(cluster::detect(now));
+    warnings.extend(now.backups.iter().flat_map(backups::detect));
     if let Some(before) = before.filter(|before| before.node.started_at == now.node.started_at) {
         warnings.extend(counter_increases(now, before));
     }
