@@ -13,6 +13,7 @@ from ringwood_client import Client
 from ringwood_client.api.default import get_get_v_1_kv_key, metrics_get_metrics
 
 import admin
+from backups import use_backups
 from contract import Contract
 from data import use_data
 from metrics import check_metrics
@@ -27,6 +28,7 @@ def main(binary: Path) -> None:
         contract = Contract(httpx.get(f"{url}/openapi.json", trust_env=False).json())
         with connect(url, contract) as client:
             use_any_node(client)
+            use_backups(client)
             check_metrics(scrape(client))
     print("standalone node: ok")
 
