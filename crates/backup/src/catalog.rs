@@ -12,10 +12,13 @@ use ringwood_types::Ring;
 
 use crate::document;
 use crate::error::{Error, Result};
-use crate::id::{BackupId, ClusterTag};
+use crate::id::BackupId;
 use crate::layout;
 use crate::manifest::{Manifest, NamespaceEntry, PartIndex, Plan};
 use crate::store::{self, Store};
+
+/// The number of backups among which the latest one, and the base of a new one, are sought.
+const RECENT: usize = 64;
 
 /// One backup in a target.
 #[derive(Clone, Debug)]
@@ -61,15 +64,32 @@ impl Entry {
 /// # Errors
 /// Fails if the store fails. A damaged backup is listed as [`State::Unreadable`].
 pub async fn list(store: &impl Store) -> Result<Vec<Entry>> {
-    read_entries(store, &store::list(store, layout::CATALOG).await?).await
+    read_entries(store, &ids(store).await?).await
 }
 
-/// Reads the backups whose plans are among `names`. A backup that has been removed since the
-/// listing is left out.
-pub(crate) async fn read_entries(store: &impl Store, names: &[String]) -> Result<Vec<Entry>> {
+/// Returns the ids of all backups, oldest first, without reading any object.
+///
+/// # Errors
+/// Fails if the store fails.
+pub async fn ids(store: &impl Store) -> Result<Vec<BackupId>> {
+    Ok(plan_ids(&store::list(store, layout::CATALOG).await?))
+}
+
+/// Returns the latest backups, oldest first. The time does not grow with the number of backups.
+async fn recent(store: &impl Store) -> Result<Vec<Entry>> {
+    let ids = ids(store).await?;
+    read_entries(store, &ids[ids.len().saturating_sub(RECENT)..]).await
+}
+
+/// Returns the ids of the plans among the names of the catalog.
+pub(crate) fn plan_ids(names: &[String]) -> Vec<BackupId> {
     let id_of_plan = |name: &String| layout::owner(name).filter(|id| layout::plan(id) == *name);
-    let reads = names.iter().filter_map(id_of_plan);
-    let reads: Vec<_> = reads.map(|id| read_entry(store, id)).collect();
+    names.iter().filter_map(id_of_plan).collect()
+}
+
+/// Reads backups. One that has been removed since the listing is left out.
+pub(crate) async fn read_entries(store: &impl Store, ids: &[BackupId]) -> Result<Vec<Entry>> {
+    let reads: Vec<_> = ids.iter().map(|id| read_entry(store, id.clone())).collect();
     let mut entries = Vec::from_iter(store::run_all(reads).await?.into_iter().flatten());
     // Ids order backups by the second. The plan has the exact time.
     entries.sort_by_key(|entry| {
@@ -112,21 +132,29 @@ pub async fn read_plan(store: &impl Store, id: &BackupId) -> Result<Plan> {
 /// Returns a complete backup: the one with this id, or else the latest.
 ///
 /// # Errors
-/// Fails if there is no such backup. It also fails if the latest backup is unreadable, because
-/// restoring an older one must be the operator's decision.
+/// Fails if there is no such backup. It also fails if the latest backup is unreadable, or the
+/// recent ones come from several clusters, because the choice is then the operator's.
 pub async fn find(store: &impl Store, id: Option<&BackupId>) -> Result<(Plan, Manifest)> {
     let entry = match id {
         Some(id) => {
             let entry = read_entry(store, id.clone()).await?;
             entry.ok_or_else(|| Error::UnknownBackup(id.clone()))?
         }
-        None => {
-            let is_finished = |entry: &Entry| !matches!(entry.state, State::Incomplete(_));
-            let latest = list(store).await?.into_iter().rfind(is_finished);
-            latest.ok_or(Error::NoBackups)?
-        }
+        None => latest(recent(store).await?)?,
     };
     entry.into_complete()
+}
+
+fn latest(mut entries: Vec<Entry>) -> Result<Entry> {
+    entries.retain(|entry| !matches!(entry.state, State::Incomplete(_)));
+    let plans = entries.iter().filter_map(Entry::plan);
+    let by_cluster: BTreeMap<_, _> = plans.map(|plan| (&plan.cluster, plan.id.clone())).collect();
+    if by_cluster.len() > 1 {
+        let mut latest: Vec<BackupId> = by_cluster.into_values().collect();
+        latest.sort_unstable();
+        return Err(Error::SeveralClusters(latest));
+    }
+    entries.pop().ok_or(Error::NoBackups)
 }
 
 /// Begins a backup of the cluster that has this ring, by writing its plan.
@@ -142,15 +170,8 @@ pub async fn begin(
     now: UnixMillis,
     full: bool,
 ) -> Result<Plan> {
-    let mut plan = Plan {
-        id,
-        cluster: ClusterTag::of(ring),
-        partitions: ring.partitions().get(),
-        started_at: now,
-        base: None,
-        base_parts: Vec::new(),
-    };
-    let earlier = list(store).await?.into_iter();
+    let mut plan = Plan::new(id, ring, now);
+    let earlier = recent(store).await?.into_iter();
     let mut earlier = earlier.filter_map(|entry| entry.into_complete().ok());
     if let Some((_, base)) = earlier.rfind(|(base, _)| !full && base.cluster == plan.cluster) {
         (plan.base, plan.base_parts) = (Some(base.id), base.parts);
@@ -166,6 +187,25 @@ pub async fn begin(
         (plan.base, plan.base_parts) = (None, Vec::new());
         store::put(store, &name, document::encode(&plan)).await?;
     }
+    Ok(plan)
+}
+
+/// Begins a full backup of a stopped cluster, of which `missing_partitions` are lost.
+///
+/// # Errors
+/// The same as for [`begin`].
+pub async fn begin_offline(
+    store: &impl Store,
+    id: BackupId,
+    ring: Ring,
+    stopped_at: UnixMillis,
+    missing_partitions: u32,
+) -> Result<Plan> {
+    let plan = Plan {
+        missing_partitions,
+        ..Plan::new(id, ring, stopped_at)
+    };
+    store::put(store, &layout::plan(&plan.id), document::encode(&plan)).await?;
     Ok(plan)
 }
 

@@ -54,6 +54,25 @@ pub enum Error {
     #[error("the target holds no complete backup")]
     NoBackups,
 
+    /// The target holds backups of several clusters. These are the latest of each.
+    #[error(
+        "the target holds backups of several clusters, so name one by its id; the latest of each are {}",
+        .0.iter().map(BackupId::to_string).collect::<Vec<_>>().join(", ")
+    )]
+    SeveralClusters(Vec<BackupId>),
+
+    /// The backup has a value that the restoring cluster would refuse.
+    #[error(
+        "the backup has a value of {len} bytes, and this node accepts at most {limit}; raise \
+         `limits.value_len` on all nodes"
+    )]
+    ValueTooLarge {
+        /// The size of the value.
+        len: usize,
+        /// The limit of the node.
+        limit: usize,
+    },
+
     /// The target holds no backup with this id.
     #[error("the target holds no backup {0}")]
     UnknownBackup(BackupId),

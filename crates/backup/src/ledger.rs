@@ -99,6 +99,9 @@ impl Ledger {
                 url: job.url.clone(),
                 started_at: job.started_at,
             });
+            if let Some(schedule) = self.schedule.as_mut().filter(|one| one.url == job.url) {
+                schedule.satisfied_at = schedule.satisfied_at.max(job.started_at);
+            }
         }
         if !job.advance() {
             self.end(now, Outcome::Succeeded);
@@ -122,20 +125,28 @@ impl Ledger {
         self.finished.first()
     }
 
-    /// Returns the latest restore and its progress, if it stopped after it had begun to write the
-    /// backup's keys.
+    /// Returns the latest restore with its progress and its end, if it stopped after it had begun to
+    /// write the backup's keys.
     #[must_use]
-    pub fn interrupted_restore(&self) -> Option<(&Restore, &Progress)> {
+    pub fn interrupted_restore(&self) -> Option<(&Restore, &Progress, UnixMillis)> {
         let (job, restore) = self.finished.iter().find_map(|job| match &job.work {
             Work::Restore(restore) => Some((job, restore)),
             _ => None,
         })?;
-        let is_interrupted = job.ending.as_ref()?.outcome != Outcome::Succeeded;
+        let ending = job.ending.as_ref()?;
         let progress = match job.phase >= Phase::Load {
             true => &job.progress,
             false => restore.resumes.as_ref()?,
         };
-        is_interrupted.then_some((restore, progress))
+        (ending.outcome != Outcome::Succeeded).then_some((restore, progress, ending.at))
+    }
+
+    /// Returns when the latest job that was stopped while it wrote keys ended. Its tasks may write
+    /// until their leases lapse.
+    #[must_use]
+    pub fn writes_interrupted_at(&self) -> Option<UnixMillis> {
+        let job = self.finished.iter().find(|job| job.phase.writes_keys())?;
+        job.ending.as_ref().map(|ending| ending.at)
     }
 
     /// Returns whether a scheduled backup should start now.
@@ -148,12 +159,11 @@ impl Ledger {
                 .is_some_and(|one| one.next_at() <= now)
     }
 
-    /// Returns whether the schedule has gone for two periods without a complete backup.
+    /// Returns whether the schedule has gone for two periods without a complete backup in its target.
     #[must_use]
     pub fn is_overdue(&self, now: UnixMillis) -> bool {
         self.schedule.as_ref().is_some_and(|schedule| {
-            let last = self.last_backup.as_ref().map_or(0, |last| last.started_at);
-            now.saturating_sub(last.max(schedule.set_at)) > schedule.every.saturating_mul(2)
+            now.saturating_sub(schedule.satisfied_at) > schedule.every.saturating_mul(2)
         })
     }
 }

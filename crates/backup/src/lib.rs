@@ -62,4 +62,4 @@ pub use replicas::{Replicas, RequestError};
 pub use restore::{clear_partition, restore_partition};
 pub use store::{Fetched, Store, StoreError};
 pub use upload::{Source, upload_partition};
-pub use verify::verify_partition;
+pub use verify::{verify_partition, verify_restorable};

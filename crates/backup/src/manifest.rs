@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use ringwood_env::UnixMillis;
-use ringwood_types::PartitionId;
+use ringwood_types::{PartitionId, Ring};
 use serde::{Deserialize, Serialize};
 
 use crate::document;
@@ -29,6 +29,24 @@ pub struct Plan {
     pub base: Option<BackupId>,
     /// The part indexes of the base, by partition. They stay pinned if the base is pruned.
     pub base_parts: Vec<String>,
+    /// The number of partitions whose keys a rescue could not find.
+    #[serde(default)]
+    pub missing_partitions: u32,
+}
+
+impl Plan {
+    /// Returns the plan of a full backup.
+    pub(crate) fn new(id: BackupId, ring: Ring, started_at: UnixMillis) -> Self {
+        Self {
+            id,
+            cluster: ClusterTag::of(ring),
+            partitions: ring.partitions().get(),
+            started_at,
+            base: None,
+            base_parts: Vec::new(),
+            missing_partitions: 0,
+        }
+    }
 }
 
 /// The last object of a backup.

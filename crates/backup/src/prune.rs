@@ -32,6 +32,9 @@ use crate::store::{self, Store};
 /// cluster runs one job at a time, so only a backup that is about to start can be younger.
 const ABANDONED_AFTER: u64 = 3_600_000;
 
+/// How often the catalog is read before prune gives up waiting for it to stay the same.
+const MARK_ATTEMPTS: usize = 10;
+
 /// Selects the backups that prune removes.
 ///
 /// A complete backup is kept if either limit keeps it. The limits apply to the backups of each
@@ -44,6 +47,9 @@ pub struct Retention {
     pub keep_within: Option<u64>,
     /// Remove these backups, whatever their state.
     pub remove: Vec<BackupId>,
+    /// Apply the limits only to the backups of the cluster that prunes.
+    #[serde(default)]
+    pub own_only: bool,
 }
 
 /// The result of a prune.
@@ -65,6 +71,7 @@ impl Retention {
         for entry in entries.iter().rev() {
             let is_removed = match &entry.state {
                 _ if self.remove.contains(&entry.id) => true,
+                State::Complete(plan, _) if self.own_only && plan.cluster != *own => false,
                 State::Complete(plan, _) => {
                     let newer = newer.entry(&plan.cluster).or_default();
                     *newer += 1;
@@ -133,18 +140,24 @@ struct Needed {
 /// Finds the needed objects for a catalog that did not change in the meantime.
 async fn mark(store: &impl Store) -> Result<Needed> {
     let mut names = store::list(store, layout::CATALOG).await?;
-    loop {
+    for _ in 0..MARK_ATTEMPTS {
         let needed = needed_by(store, &names).await;
         let before = std::mem::replace(&mut names, store::list(store, layout::CATALOG).await?);
         if names == before {
             return needed;
         }
     }
+    Err(Error::Store {
+        action: "list",
+        object: format!("{}/", layout::CATALOG),
+        cause: "other clusters keep changing it".to_owned(),
+        is_transient: true,
+    })
 }
 
 async fn needed_by(store: &impl Store, catalog_names: &[String]) -> Result<Needed> {
     let mut needed = Needed::default();
-    for entry in catalog::read_entries(store, catalog_names).await? {
+    for entry in catalog::read_entries(store, &catalog::plan_ids(catalog_names)).await? {
         let (parts, is_complete) = match entry.state {
             State::Complete(_, manifest) => (manifest.parts, true),
             State::Incomplete(plan) => (plan.base_parts, false),

@@ -24,8 +24,8 @@ pub trait Replicas: Sync {
 
     /// Records progress of `bytes`, and waits as long as the throttle requires.
     ///
-    /// Fails with [`Error::Revoked`] if this node must not continue with the partition. Every write
-    /// directly follows a call of this function.
+    /// Fails with [`Error::Revoked`] if this node must not continue with the partition. It is called
+    /// before each batch of writes and before each retry.
     fn pace(&self, bytes: u64) -> impl Future<Output = Result<()>> + Send;
 
     /// Waits before a retry.

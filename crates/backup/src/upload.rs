@@ -41,7 +41,8 @@ pub trait Source: Sync {
 
 /// Stores one partition of the backup that `plan` describes.
 ///
-/// If an object of the base is missing or corrupt, the whole partition is uploaded.
+/// If an object of the base is missing or truncated, or its keys are corrupt, the whole partition
+/// is uploaded. The values of the base are not read, so only a verification finds damage to them.
 ///
 /// # Errors
 /// Fails if the source or the store fails. The call can be repeated, on any node.

@@ -15,7 +15,7 @@ use crate::store::Store;
 /// The number of bytes between two calls of the throttle.
 const STEP: u64 = 256 << 10;
 
-/// Checks that a partition of a backup can be restored. `replicas` is used only as the throttle.
+/// Checks that a partition of a backup is intact. `replicas` is used only as the throttle.
 ///
 /// # Errors
 /// Names the first object that is missing or corrupt.
@@ -25,11 +25,31 @@ pub async fn verify_partition(
     manifest: &Manifest,
     partition: PartitionId,
 ) -> Result<Tally> {
+    verify_restorable(store, replicas, manifest, partition, |_| usize::MAX).await
+}
+
+/// Like [`verify_partition`], and also checks each value against the limit that `value_len_max`
+/// returns for the id of its namespace.
+///
+/// # Errors
+/// [`Error::ValueTooLarge`], or the errors of [`verify_partition`].
+pub async fn verify_restorable(
+    store: &impl Store,
+    replicas: &impl Replicas,
+    manifest: &Manifest,
+    partition: PartitionId,
+    value_len_max: impl Fn(u32) -> usize,
+) -> Result<Tally> {
     let index = manifest.part(store, partition).await?;
     let mut records = Merged::new(store, &index.layers, Sections::All, |_| true);
     let mut found = BTreeMap::<u32, Usage>::new();
     let mut unpaced = 0;
     while let Some(record) = records.next().await? {
+        let limit = value_len_max(record.key.namespace);
+        if let Some(value) = record.values.iter().find(|value| value.data.len() > limit) {
+            let len = value.data.len();
+            return Err(Error::ValueTooLarge { len, limit });
+        }
         let usage = found.entry(record.key.namespace).or_default();
         usage.add_key(record.bytes());
         unpaced += record.bytes();

@@ -67,6 +67,10 @@ pub struct RestoreBody {
     /// Delete the data that the restored namespaces have now.
     #[serde(default)]
     pub overwrite: bool,
+    /// Continue the interrupted restore of this backup, even if it stopped more than an hour ago.
+    /// It overwrites keys that clients have written since.
+    #[serde(default)]
+    pub resume: bool,
     /// The bytes of keys and values that each node may write per second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate: Option<u64>,
@@ -102,7 +106,7 @@ pub struct BackupRow {
     pub id: String,
     /// `complete`, `incomplete` (running or interrupted) or `unreadable`.
     pub state: String,
-    /// The reason why the backup is unreadable.
+    /// The reason why the backup is unreadable, or why a complete one lacks data.
     pub problem: Option<String>,
     /// A tag that identifies the cluster that was backed up.
     pub cluster: Option<String>,

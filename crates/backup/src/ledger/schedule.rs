@@ -20,8 +20,8 @@ pub struct Schedule {
     pub keep: Option<u32>,
     /// The throttle of each node, in bytes per second.
     pub rate: u64,
-    /// When the schedule was set. The first period begins then.
-    pub set_at: UnixMillis,
+    /// The cut of the latest backup to this target, or else the time when the schedule was set.
+    pub(super) satisfied_at: UnixMillis,
     /// The start of the first period that has no backup yet.
     due_at: UnixMillis,
     retry_at: Option<UnixMillis>,
@@ -36,7 +36,7 @@ impl Schedule {
             every,
             keep,
             rate,
-            set_at: now,
+            satisfied_at: now,
             due_at: now,
             retry_at: None,
         }

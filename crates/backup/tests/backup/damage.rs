@@ -1,7 +1,8 @@
 //! A missing or altered object is reported by name, and is not passed on to later backups.
 
 use bytes::Bytes;
-use ringwood_backup::{Error, catalog};
+use ringwood_backup::{Error, catalog, verify_restorable};
+use ringwood_types::PartitionId;
 
 use crate::support::{Memory, Single, restored, run};
 
@@ -47,6 +48,30 @@ fn next_backup_does_not_depend_on_a_missing_or_truncated_object() {
             assert_eq!(restored(&damaged, &next.id), source.contents(), "{name}");
         }
     }
+}
+
+#[test]
+fn value_above_the_limit_of_the_restoring_node_fails_the_check_before_a_restore() {
+    let (source, store) = (Single::new(1), Memory::default());
+    source.put("default", "large", [0; 100]);
+    let manifest = run(source.back_up(&store)).unwrap();
+    let check = |limit| {
+        run(verify_restorable(
+            &store,
+            &source,
+            &manifest,
+            PartitionId::new(0),
+            |_| limit,
+        ))
+    };
+    check(100).unwrap();
+    assert_eq!(
+        check(99),
+        Err(Error::ValueTooLarge {
+            len: 100,
+            limit: 99
+        })
+    );
 }
 
 #[test]

@@ -74,6 +74,21 @@ fn retention_applies_to_each_cluster_and_spares_running_backups_of_others() {
 }
 
 #[test]
+fn shared_target_needs_an_id_and_a_schedule_prunes_only_its_own_backups() {
+    let (old, new, store) = (Single::new(1), Single::new(1), Memory::default());
+    let backups = [&old, &old, &new, &new].map(|node| run(node.back_up(&store)).unwrap().id);
+    let scheduled = Retention {
+        own_only: true,
+        ..keep(1)
+    };
+    run(prune(&store, &scheduled, &new.tag(), 0)).unwrap();
+    let is_kept = backups.map(|id| ids(&store).contains(&id));
+    assert_eq!(is_kept, [true, true, false, true]);
+    let found = run(catalog::find(&store, None));
+    assert!(matches!(found, Err(Error::SeveralClusters(latest)) if latest.len() == 2));
+}
+
+#[test]
 fn prune_deletes_no_data_while_a_kept_backup_is_unreadable() {
     let (source, store) = (Single::new(1), Memory::default());
     source.fill();

@@ -10,6 +10,7 @@ use tracing_subscriber::filter::LevelFilter;
 const TARGETS: &[&str] = &[
     "ringwood",
     "ringwood_api",
+    "ringwood_backup",
     "ringwood_env",
     "ringwood_lsm",
     "ringwood_node",
@@ -22,6 +23,9 @@ const TARGETS: &[&str] = &[
     "hyper",
     "hyper_util",
     "mio",
+    "object_store",
+    "reqwest",
+    "rustls",
     "tokio",
     "tokio_util",
 ];

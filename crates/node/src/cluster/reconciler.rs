@@ -129,7 +129,8 @@ fn abort_stuck_moves(topology: &Topology) -> impl Iterator<Item = Command> + '_ 
 /// - The node is a replica of no partition. Its moves have passed the barrier that allows the
 ///   deletion of its copies (invariants 5 and 21), and the new replicas fence its epochs (3 and 11).
 /// - Its demotion from voter is committed, so the metadata group does not need its vote.
-/// - All staying nodes are healthy, so anti-entropy repair can replace the hints that it holds.
+/// - All staying nodes are healthy and no replica is rebuilding, so anti-entropy repair can replace
+///   the hints that it holds.
 fn remove_dead_leavers(
     topology: &Topology,
     status: &Status,
@@ -141,7 +142,8 @@ fn remove_dead_leavers(
     }
     let is_needed = |node: &Node| {
         let mut replicas = topology.partitions().iter().flat_map(Partition::members);
-        status.members.has_voter(node.id) || replicas.any(|one| one.node == node.id)
+        status.members.has_voter(node.id)
+            || replicas.any(|one| one.node == node.id || one.rebuilding)
     };
     in_state(NodeState::Leaving)
         .filter(|node| !is_healthy(node.id) && !is_needed(node))

@@ -255,8 +255,8 @@ impl HintedHandoff<'_> {
                     deferred.run(now)
                 }
                 ReplicaExecution::Blocking(deferred) => deferred.run(now),
-                // This node has applied the holder's epoch. A namespace that it does not know was
-                // therefore created and dropped while it was away.
+                // This node has applied the holder's epoch. It does not know the namespace if that
+                // was dropped, or if the holder lags too. In the latter case repair brings the write.
                 ReplicaExecution::Early(_) => return (None, PeerReply::Failed(Failure::Refused)),
             };
         }

@@ -123,6 +123,16 @@ impl StoppedCluster {
         self.nodes[0].identity.ring
     }
 
+    /// Returns the last time that the oldest directory has recorded, if any has recorded one.
+    #[must_use]
+    pub fn stopped_at(&self) -> Option<UnixMillis> {
+        let times = self
+            .nodes
+            .iter()
+            .map(|node| node.db.open_report().known_time);
+        times.filter(|&time| time > 0).min()
+    }
+
     /// Returns the cluster settings, or `None` for a standalone node.
     #[must_use]
     pub fn settings(&self) -> Option<&Settings> {

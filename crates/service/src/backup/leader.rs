@@ -58,11 +58,14 @@ async fn lead(runtime: &BackupRuntime) -> Result<()> {
             runtime.ledger.update(|_| Ok(())).await?;
         } else if let Some(job) = known.ledger.running() {
             let is_taken_over = known.epoch.is_some() && continued != Some(job.number);
+            let now = runtime.backend.node.now();
+            let pause = pause_for_old_tasks(&known.ledger, job, is_taken_over, now);
             let phase = PhaseRunner { runtime, job };
             continued = tokio::select! {
                 result = async {
                     runtime.backend.wait_for_epoch(known.epoch).await;
-                    phase.run(is_taken_over).await
+                    sleep(pause).await;
+                    phase.run().await
                 } => Some(phase.conclude(result).await?),
                 () = phase.superseded() => None,
             };
@@ -74,6 +77,18 @@ async fn lead(runtime: &BackupRuntime) -> Result<()> {
     }
 }
 
+/// Returns how long a phase waits, because tasks of the previous leader or of an interrupted job may
+/// still write keys.
+fn pause_for_old_tasks(ledger: &Ledger, job: &Job, is_taken_over: bool, now: u64) -> Duration {
+    let since = match ledger.writes_interrupted_at() {
+        _ if !job.phase.writes_keys() => return Duration::ZERO,
+        _ if is_taken_over => 0,
+        Some(ended_at) => now.saturating_sub(ended_at),
+        None => return Duration::ZERO,
+    };
+    (2 * LEASE).saturating_sub(Duration::from_millis(since))
+}
+
 /// The current phase of the running job.
 struct PhaseRunner<'a> {
     runtime: &'a BackupRuntime,
@@ -82,15 +97,9 @@ struct PhaseRunner<'a> {
 
 impl PhaseRunner<'_> {
     /// Runs the phase. Returns the job with the results of the phase, or the cause of its failure.
-    async fn run(&self, is_taken_over: bool) -> Result<Job, String> {
+    async fn run(&self) -> Result<Job, String> {
         match self.job.phase {
-            Phase::Upload | Phase::Verify | Phase::Clear | Phase::Load => {
-                if is_taken_over && self.job.phase.writes_keys() {
-                    // Tasks of the previous leader may still be writing.
-                    sleep(2 * LEASE).await;
-                }
-                self.dispatch().await
-            }
+            Phase::Upload | Phase::Verify | Phase::Clear | Phase::Load => self.dispatch().await,
             Phase::Commit | Phase::Prune | Phase::Prepare | Phase::Finish => {
                 let began = Instant::now();
                 loop {
@@ -190,6 +199,7 @@ impl PhaseRunner<'_> {
             (_, Work::Backup { keep, .. }) => {
                 let retention = Retention {
                     keep: *keep,
+                    own_only: true,
                     ..Retention::default()
                 };
                 job.pruned = Some(prune(&target, &retention, &own, now).await?);

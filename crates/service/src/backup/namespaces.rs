@@ -20,6 +20,10 @@ use crate::backend::Backend;
 use crate::data::Kv;
 use crate::error::{Result, ServiceError};
 
+/// The time in milliseconds within which a repeated request resumes an interrupted restore. Later,
+/// clients have probably used the namespaces, and a resumed restore would overwrite their keys.
+const RESUME_WITHIN: u64 = 3_600_000;
+
 /// The namespaces of one backup, and their counterparts in this cluster.
 pub(super) struct RestoredNamespaces<'a> {
     backend: &'a Backend,
@@ -48,8 +52,13 @@ impl<'a> RestoredNamespaces<'a> {
             clears: None,
             resumes: None,
         };
-        if !request.overwrite && self.resume(&mut restore, ledger) {
+        if !request.overwrite && self.resume(&mut restore, ledger, request.resume) {
             return Ok(restore);
+        }
+        if request.resume {
+            let detail = "there is nothing to resume: the latest restore was not interrupted, had \
+                          another backup or other namespaces, or `overwrite` is set";
+            return Err(ServiceError::new(Code::BackupJobNotFound, detail));
         }
         for target in &mut restore.targets {
             let (name, policy) = (&target.name, self.policy(target)?);
@@ -104,9 +113,9 @@ impl<'a> RestoredNamespaces<'a> {
     }
 
     /// Makes `restore` continue the latest restore, if that one was interrupted while it wrote the
-    /// same backup into the same namespaces.
-    fn resume(&self, restore: &mut Restore, ledger: &Ledger) -> bool {
-        let Some((earlier, progress)) = ledger.interrupted_restore() else {
+    /// same backup into the same namespaces. Unless `at_any_age` is set, it must be recent.
+    fn resume(&self, restore: &mut Restore, ledger: &Ledger, at_any_age: bool) -> bool {
+        let Some((earlier, progress, ended_at)) = ledger.interrupted_restore() else {
             return false;
         };
         let is_same = |(old, new): (&RestoreTarget, &RestoreTarget)| {
@@ -114,7 +123,9 @@ impl<'a> RestoredNamespaces<'a> {
             (old.source, &old.name) == (new.source, &new.name)
                 && existing.is_some_and(|one| Some(one.id().get()) == old.id)
         };
-        let continues = earlier.id == restore.id
+        let is_recent = self.backend.node.now().saturating_sub(ended_at) <= RESUME_WITHIN;
+        let continues = (is_recent || at_any_age)
+            && earlier.id == restore.id
             && earlier.targets.len() == restore.targets.len()
             && earlier.targets.iter().zip(&restore.targets).all(is_same);
         if continues {

@@ -123,6 +123,7 @@ impl<'a> Backups<'a> {
                 .iter()
                 .map(|id| parse_id(id))
                 .collect::<Result<_>>()?,
+            own_only: false,
         };
         if retention == Retention::default() {
             return Err(invalid(
@@ -130,15 +131,11 @@ impl<'a> Backups<'a> {
             ));
         }
         self.check_idle().await?;
-        let entries = promptly(catalog::list(&self.open(&url)?)).await?;
-        let is_listed = |id: &&BackupId| entries.iter().any(|entry| entry.id == **id);
-        if let Some(unknown) = retention.remove.iter().find(|id| !is_listed(id)) {
+        let ids = promptly(catalog::ids(&self.open(&url)?)).await?;
+        if let Some(unknown) = retention.remove.iter().find(|id| !ids.contains(id)) {
             return Err(Error::UnknownBackup(unknown.clone()).into());
         }
-        let shared = entries.iter().rev().find_map(catalog::Entry::plan);
-        Members(self.runtime)
-            .probe(&url, shared.map(|plan| &plan.id))
-            .await?;
+        Members(self.runtime).probe(&url, ids.last()).await?;
         self.start(&url, DEFAULT_RATE, Work::Prune(retention)).await
     }
 

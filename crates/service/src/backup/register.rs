@@ -12,6 +12,7 @@ use ringwood_backup::ledger::Ledger;
 use ringwood_node::Cluster;
 use ringwood_protocol::topology::Command;
 use ringwood_types::Epoch;
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep};
 
 use super::job_context;
@@ -23,13 +24,15 @@ const NAME: &str = "backup";
 /// The pause before a change is built again from a ledger that has changed in the meantime.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(20);
 
+type Cached = Option<(u64, Arc<Ledger>)>;
+
 /// This node's access to the ledger.
 pub(super) struct LedgerRegister {
     backend: Arc<Backend>,
     /// The last ledger that was decoded, with its revision. Revision 0 is the local ledger.
-    cached: Mutex<Option<(u64, Arc<Ledger>)>>,
+    cached: Arc<Mutex<Cached>>,
     /// Serializes the changes of this node.
-    changing: tokio::sync::Mutex<()>,
+    changing: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The ledger as this node knows it.
@@ -47,8 +50,8 @@ impl LedgerRegister {
     pub(super) fn new(backend: Arc<Backend>) -> Self {
         Self {
             backend,
-            cached: Mutex::default(),
-            changing: tokio::sync::Mutex::default(),
+            cached: Arc::default(),
+            changing: Arc::default(),
         }
     }
 
@@ -91,7 +94,7 @@ impl LedgerRegister {
         &self,
         mut change: impl FnMut(&mut Ledger) -> Result<T>,
     ) -> Result<T> {
-        let _changing = self.changing.lock().await;
+        let changing = Arc::clone(&self.changing).lock_owned().await;
         let context = job_context();
         loop {
             let known = self.read().await?;
@@ -99,7 +102,7 @@ impl LedgerRegister {
             let result = change(&mut ledger)?;
             let value = serde_json::to_vec(&ledger).expect("a ledger is JSON");
             if self.backend.member().is_none() {
-                self.write_local(ledger, value).await?;
+                self.write_local(changing, ledger, value).await?;
                 return Ok(result);
             }
             let command = Command::SetRegister {
@@ -131,16 +134,24 @@ impl LedgerRegister {
         Ok(Arc::clone(&cached.get_or_insert((0, Arc::new(ledger))).1))
     }
 
-    async fn write_local(&self, ledger: Ledger, value: Vec<u8>) -> Result<()> {
-        let node = self.backend.node.clone();
-        // The write has no deadline, because the cache must follow its outcome.
-        let write = tokio::task::spawn_blocking(move || node.set_local_register(NAME, &value));
+    async fn write_local(
+        &self,
+        changing: OwnedMutexGuard<()>,
+        ledger: Ledger,
+        value: Vec<u8>,
+    ) -> Result<()> {
+        let (node, cached) = (self.backend.node.clone(), Arc::clone(&self.cached));
+        // The cache and the next change must follow this write even if the caller stops waiting.
+        let write = tokio::task::spawn_blocking(move || {
+            let _changing = changing;
+            node.set_local_register(NAME, &value)?;
+            *cached.lock().unwrap_or_else(PoisonError::into_inner) = Some((0, Arc::new(ledger)));
+            Ok(())
+        });
         write.await.map_err(|_| {
             let detail = "the record of backup jobs could not be stored; see the server log";
             ServiceError::new(Code::Internal, detail).with_outcome(Outcome::Unknown)
-        })??;
-        self.remember(0, ledger);
-        Ok(())
+        })?
     }
 
     fn remember(&self, revision: u64, ledger: Ledger) -> Arc<Ledger> {
@@ -149,7 +160,7 @@ impl LedgerRegister {
         ledger
     }
 
-    fn cached(&self) -> std::sync::MutexGuard<'_, Option<(u64, Arc<Ledger>)>> {
+    fn cached(&self) -> std::sync::MutexGuard<'_, Cached> {
         self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

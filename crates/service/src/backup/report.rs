@@ -29,7 +29,10 @@ pub(super) fn backup(entry: &Entry) -> BackupRow {
             row.problem = Some(error.to_string());
             "unreadable"
         }
-        State::Complete(_, manifest) => {
+        State::Complete(plan, manifest) => {
+            let (missing, all) = (plan.missing_partitions, plan.partitions);
+            row.problem = (missing > 0)
+                .then(|| format!("it was rescued without {missing} of {all} partitions"));
             let namespaces = manifest.namespaces.iter().map(|one| BackupNamespace {
                 name: one.name.clone(),
                 keys: one.keys,
@@ -151,6 +154,8 @@ impl From<Error> for ServiceError {
             | Error::UnknownBackup(_)
             | Error::Incomplete(_)
             | Error::Withdrawn(_) => Code::BackupNotFound,
+            Error::SeveralClusters(_) => Code::ParameterInvalid,
+            Error::ValueTooLarge { .. } => Code::ValueTooLarge,
             _ if error.is_transient() => Code::Unavailable,
             Error::Cluster { .. } => Code::ClusterRefused,
             _ => Code::BackupUnreadable,

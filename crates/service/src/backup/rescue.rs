@@ -68,7 +68,9 @@ pub async fn rescue(
     }
     let paths: Vec<&Path> = directories.iter().map(|one| &*one.path).collect();
     let target = Target::create(&url, &paths)?;
-    let plan = catalog::begin(&target, new_backup_id(now), ring, now, true).await?;
+    let cut = cluster.stopped_at().unwrap_or(now).min(now);
+    let lost = u32::try_from(missing).unwrap_or(partitions);
+    let plan = catalog::begin_offline(&target, new_backup_id(cut), ring, cut, lost).await?;
     let source = Directories { cluster, now };
     for (done, partition) in (1..).zip(ring.partitions().iter()) {
         upload_partition(&target, &source, &plan, partition).await?;

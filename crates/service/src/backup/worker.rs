@@ -11,7 +11,7 @@ use ringwood_api::error::Code;
 use ringwood_backup::ledger::{Job, Phase, Restore, Work};
 use ringwood_backup::{
     Error, Manifest, Plan, Report, Request, Tally, Task, catalog, clear_partition,
-    restore_partition, upload_partition, verify_partition,
+    restore_partition, upload_partition, verify_partition, verify_restorable,
 };
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
 use tokio::time::{sleep, timeout};
@@ -76,8 +76,12 @@ impl Worker {
     async fn probe(&self, url: &str, backup: Option<String>) -> Result<Tally> {
         let target = Target::open(&TargetUrl::parse(url)?, &[self.backend.node.data_dir()])?;
         match backup.and_then(|id| id.parse().ok()) {
-            Some(id) => drop(promptly(target.shared_plan(&id)).await?),
-            None => drop(promptly(catalog::list(&target)).await?),
+            Some(id) => match promptly(target.shared_plan(&id)).await {
+                // A damaged plan is visible too, and a prune may be about to remove it.
+                Err(error) if error.code() != Code::BackupUnreadable => return Err(error),
+                _ => {}
+            },
+            None => drop(promptly(catalog::ids(&target)).await?),
         }
         Ok(Tally::default())
     }
@@ -141,6 +145,13 @@ impl Worker {
         Ok(match (task.phase, &session.manifest, &job.work) {
             (Phase::Upload, ..) => {
                 upload_partition(target, &replicas, &session.plan, partition).await?
+            }
+            (Phase::Verify, Some(manifest), Work::Restore(restore)) => {
+                let limit = |id| match restore.targets.iter().any(|one| one.source == id) {
+                    true => self.backend.admission.limits.value_len,
+                    false => usize::MAX,
+                };
+                verify_restorable(target, &replicas, manifest, partition, limit).await?
             }
             (Phase::Verify, Some(manifest), _) => {
                 verify_partition(target, &replicas, manifest, partition).await?
