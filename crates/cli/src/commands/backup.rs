@@ -181,7 +181,7 @@ fn list(client: &Client, url: &str, format: Format) -> Result<()> {
     output::show(format, &list, |list| rows::backups(&list.backups))?;
     for backup in &list.backups {
         if let Some(problem) = &backup.problem {
-            let warning = format!("backup {} is unreadable: {problem}", backup.id);
+            let warning = format!("backup {}: {problem}", backup.id);
             output::warn(format, &output::single_line(&warning));
         }
     }

@@ -99,7 +99,7 @@ fn get(node: &Server, path: &str) -> Value {
 
 /// Returns the running job, or else the latest.
 fn latest_job(node: &Server) -> Value {
-    get(node, "/v1/backups/status")["jobs"][0].take()
+    get(node, "/v1/backups/status")["jobs"][0].clone()
 }
 
 /// Returns the `status` page as one line.

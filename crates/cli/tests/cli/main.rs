@@ -15,7 +15,6 @@ mod config;
 mod csv;
 mod damage;
 mod data_dir;
-mod disk_space;
 mod exit_codes;
 mod hangup;
 mod import_export;

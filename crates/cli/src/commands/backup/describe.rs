@@ -108,8 +108,8 @@ pub(crate) fn consequence(job: &JobReply) -> String {
         ("backup", _) => "No backup was made, and earlier backups are intact.".to_owned(),
         ("prune", _) => "The kept backups are intact. Run the prune again to finish it.".to_owned(),
         ("verify", _) if has_failed => format!(
-            "Backup {id} is not verified. If it is damaged, make a new one with `ringwood backup \
-             create --full`."
+            "Backup {id} is not verified. If it is damaged, take the next backup with `ringwood \
+             backup create URL --full`, because an incremental one can inherit the damage."
         ),
         ("verify", _) => format!("Backup {id} is not verified."),
         ("restore", "verify") => "Nothing was changed.".to_owned(),
@@ -119,8 +119,8 @@ pub(crate) fn consequence(job: &JobReply) -> String {
                 .to_owned()
         }
         ("restore", _) => format!(
-            "The restore is incomplete. To resume it, run the same command with `--id {id}` and \
-             without --overwrite."
+            "The restore is incomplete. To resume it, run the same command with `--id {id} \
+             --resume` and without --overwrite."
         ),
         _ => "See the log of the metadata leader.".to_owned(),
     }
@@ -173,7 +173,7 @@ mod tests {
             ("backup", "prune", "Backup ID is complete"),
             ("restore", "verify", "Nothing was changed"),
             ("restore", "clear", "Run the same command again"),
-            ("restore", "load", "`--id ID` and without --overwrite"),
+            ("restore", "load", "`--id ID --resume` and without"),
             ("restore", "finish", "To resume it"),
         ] {
             let text = consequence(&failed(kind, phase));

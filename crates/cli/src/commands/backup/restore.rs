@@ -16,8 +16,6 @@ use crate::ui::output::{self, Format};
 /// The cluster may have any size. By default, all namespaces and the cluster settings are restored.
 /// With -n NAME on the command line, only that namespace is restored; RINGWOOD_NAMESPACE is
 /// ignored. The command refuses to replace a namespace that has data, unless --overwrite is given.
-///
-/// To resume a failed or cancelled restore, run the same command without --overwrite.
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
     /// Backup target, such as s3://bucket/prefix or file:///mnt/backups.
@@ -35,6 +33,10 @@ pub(crate) struct Restore {
     /// and requires --yes otherwise.
     #[arg(long)]
     overwrite: bool,
+    /// Continue a failed or cancelled restore. Within an hour, repeating the command without
+    /// --overwrite does the same. Keys that clients have written since may be overwritten.
+    #[arg(long, conflicts_with = "overwrite")]
+    resume: bool,
     /// Skip the confirmation prompt.
     #[arg(short, long)]
     yes: bool,
@@ -65,6 +67,7 @@ impl Restore {
             namespace: self.only.0,
             new_name: self.new_name,
             overwrite: self.overwrite,
+            resume: self.resume,
             rate: self.throttle.bytes_per_second(),
         };
         let client = job::with_patience(client);

@@ -163,7 +163,10 @@ fn checkpoints_of_five_nodes_give_back_all_keys() {
     assert_eq!(all.json()["partitions_below_quorum"], 0);
 
     let new = site.node("new");
-    site.run(&new, "restore URL");
+    let list = site.run(&new, "backup list URL");
+    assert!(list.err.contains("rescued without"), "{list:?}");
+    let id = all.json()["backup"]["id"].take();
+    site.run(&new, &format!("restore URL --id {}", id.as_str().unwrap()));
     let expected = (0..KEYS).map(|number| (key(number), value(number, 20)));
     assert_eq!(values(&new), expected.collect());
 }

@@ -85,15 +85,16 @@ fn restore_survives_a_restart_and_resumes_after_a_cancel() {
     wait_until("the job continues", || done() > at_restart);
     site.run(&new, "backup cancel");
     let restore = Ran::from(restore.wait_with_output().unwrap());
-    let advice = format!("run the same command with `--id {id}` and without --overwrite");
+    let advice = format!("run the same command with `--id {id} --resume` and without --overwrite");
     assert!(
         restore.code == 1 && restore.err.contains(&advice),
         "{restore:?}"
     );
 
-    let resumed = site.json(&new, &format!("restore URL --id {id}"));
+    let resumed = site.json(&new, &format!("restore URL --id {id} --resume"));
     assert_eq!(resumed["resumed"], true, "{resumed}");
     assert_eq!(contents(&new), contents(&old));
+    site.fails(&new, "restore URL --resume", 3, "nothing to resume");
 }
 
 #[test]

@@ -82,7 +82,12 @@ fn incremental_backup_survives_the_prune_of_its_base() {
     site.run(&new, "restore URL");
     assert_eq!(entries(&new, "default"), entries(&old, "default"));
 
-    site.run(&old, &format!("backup prune URL --id {second}"));
+    let third = site.back_up(&new);
+    site.fails(&new, "backup verify URL", 2, "several clusters");
+    site.run(
+        &old,
+        &format!("backup prune URL --id {second} --id {third}"),
+    );
     let left = files(&site.path("target"));
     assert!(left.is_empty(), "{left:?}");
     site.fails(&new, "backup verify URL", 3, "no complete backup");
