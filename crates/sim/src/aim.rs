@@ -30,6 +30,10 @@ impl Plant {
             Self::Coordinator(_) | Self::ReadNotMonotonic => {
                 (mix.ttl, mix.levels, mix.batches) = (0.0, 0.0, 0.0);
             }
+            Self::Backup(_) => {
+                mix = mix.with_backups();
+                mix.store_failures = 0.15;
+            }
             _ => {}
         }
         mix

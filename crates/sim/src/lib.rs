@@ -14,6 +14,9 @@
 //! - `promises` determines which writes a read at each consistency level must observe.
 //! - `layout` checks the topologies that the metadata group commits.
 //!
+//! [`Mix::with_backups`] adds backups, prunes and restores to a run. Their checks use a standalone
+//! node, which is outside the simulation and has its own threads.
+//!
 //! [`bootstrap`] is a separate, smaller simulation of the election that founds a cluster.
 
 #[cfg(feature = "plant")]

@@ -17,12 +17,16 @@ struct Arguments {
     /// Number of consecutive seeds to run.
     #[arg(long, default_value_t = 1)]
     count: u64,
-    /// Simulated seconds of fault injection in each run.
-    #[arg(long, default_value_t = 60)]
-    seconds: u64,
+    /// Simulated seconds of fault injection in each run. The default is 60.
+    #[arg(long)]
+    seconds: Option<u64>,
     /// Initial number of nodes, instead of the number drawn from the seed.
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..))]
     nodes: Option<u8>,
+    /// Also run backups, prunes and restores. This changes the defaults to five nodes and 40
+    /// seconds.
+    #[arg(long)]
+    backups: bool,
     /// Print the configuration, the events and the report of each run.
     #[arg(long)]
     explain: bool,
@@ -34,7 +38,10 @@ struct Arguments {
 impl Arguments {
     fn world(&self, seed: u64) -> World {
         let mut mix = Mix::draw(seed);
-        mix.faults_for = self.seconds * SECOND;
+        if self.backups {
+            mix = mix.with_backups();
+        }
+        mix.faults_for = self.seconds.map_or(mix.faults_for, |count| count * SECOND);
         mix.members = self.nodes.map_or(mix.members, usize::from);
         if !self.explain {
             return World::new(mix);

@@ -201,6 +201,15 @@ impl Member {
         });
     }
 
+    /// Opens a node that belongs to no cluster. It has fewer partitions than the clusters have.
+    ///
+    /// Its engine has threads, because a standalone node blocks until its writes are durable.
+    pub(crate) fn into_standalone(mut self) -> Node {
+        self.config.engine.threads = 1;
+        self.config.partitions = PartitionCount::new(PARTITIONS / 2);
+        Node::open(self.config).expect("its disk has no faults")
+    }
+
     /// Simulates a power failure. `mode` determines which unsynced writes are lost.
     pub(crate) fn crash(&mut self, mode: CrashMode) {
         self.disk_fails = false;

@@ -98,6 +98,11 @@ pub struct Mix {
     pub zones: u64,
     /// Whether nodes have different weights.
     pub weights: bool,
+    /// Whether the cluster runs backups and prunes. It is never drawn from the seed; see
+    /// [`Mix::with_backups`].
+    pub backups: bool,
+    /// Probability that a write to the object store fails. Reads fail a tenth as often.
+    pub store_failures: f64,
     /// A rare event to provoke. Only tests set it; it is never drawn from the seed.
     pub aim: Option<Aim>,
     /// The bug to inject, if any.
@@ -144,6 +149,52 @@ impl Mix {
         (self.given_up_after, self.hints_kept_for) = (0, 0);
         (self.reshapes, self.zones, self.weights) = (false, 0, false);
         self
+    }
+
+    /// Returns this configuration with five nodes that run one backup after another.
+    #[must_use]
+    pub fn with_backups(self) -> Self {
+        let random = SeededRandom::new(self.seed ^ 0x6261_636b_7570);
+        Self {
+            backups: true,
+            store_failures: *random.pick(&[0.0, 0.03, 0.15]),
+            members: 5,
+            faults_for: 40 * SECOND,
+            // Some keys must stay unchanged between backups, so that backups share objects.
+            keys: 8,
+            // A backup need not hold the writes that a sloppy quorum acknowledged.
+            sloppy: false,
+            ..self
+        }
+    }
+
+    /// Returns the configuration of the cluster onto which a backup of this run is restored.
+    ///
+    /// It has no clients and no periodic faults. The restore itself triggers the crashes.
+    pub(crate) fn restore_target(&self) -> Self {
+        Self {
+            seed: !self.seed,
+            members: 3,
+            spares: 0,
+            faults_for: 20 * SECOND,
+            clients: 0,
+            keys: 0,
+            backups: false,
+            crash_every: 0,
+            cut_every: 0,
+            pause_every: 0,
+            wipe_every: 0,
+            restore_every: 0,
+            change_every: 0,
+            audit_every: 0,
+            fill_every: 0,
+            rot_every: 0,
+            leap_every: 0,
+            death_every: 0,
+            compact_every: 0,
+            fail_every: 0,
+            ..self.clone().plain()
+        }
     }
 
     /// Draws the configuration for a seed.
@@ -208,6 +259,8 @@ impl Mix {
             reshapes: random.chance(0.5),
             zones: often(&random, 0.4, 2, 5),
             weights: random.chance(0.4),
+            backups: false,
+            store_failures: 0.0,
             aim: None,
             #[cfg(feature = "plant")]
             plant: None,

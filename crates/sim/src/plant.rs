@@ -1,5 +1,6 @@
 //! Bugs that tests inject on purpose, to show that the simulator detects them.
 
+use ringwood_backup::plant::InjectedBug as BackupBug;
 use ringwood_node::plant::Plant as NodePlant;
 use ringwood_protocol::quorum::plant::Plant as CoordinatorPlant;
 
@@ -46,4 +47,6 @@ pub enum Plant {
     Node(NodePlant),
     /// A bug in a coordinator.
     Coordinator(CoordinatorPlant),
+    /// A bug in the logic of backup or prune.
+    Backup(BackupBug),
 }

@@ -55,4 +55,16 @@ pub struct Report {
     pub audited: u64,
     /// Records that the simulator silently deleted or corrupted on a replica.
     pub spoiled: u64,
+    /// Backups that were completed.
+    pub backups: u64,
+    /// Tasks of backups and prunes that a crash interrupted.
+    pub tasks_crashed: u64,
+    /// Requests to the object store that failed.
+    pub store_failures: u64,
+    /// Partitions that were uploaded or restored again after they had succeeded.
+    pub partitions_repeated: u64,
+    /// Power failures in the cluster onto which a backup was restored.
+    pub restore_crashes: u64,
+    /// Siblings that the restore onto that cluster stored more than once.
+    pub duplicate_siblings: u64,
 }

@@ -5,6 +5,7 @@
 //! The submodules handle the individual events.
 
 mod audits;
+mod backup;
 mod batches;
 mod changes;
 mod cluster;
@@ -43,6 +44,7 @@ use crate::promises::Promises;
 use crate::queue::{MILLI, Moment, Queue, SECOND};
 use crate::report::Report;
 
+use backup::{BackupEvent, Backups};
 use cluster::{Asked, CHANGES_WITHIN, Letter};
 use epochs::Epochs;
 use minting::Minting;
@@ -142,6 +144,8 @@ enum Event {
     Propose(Command),
     /// The next fault of this kind is injected.
     Next(FaultKind),
+    /// A step of a backup or a restore.
+    Backup(BackupEvent),
 }
 
 #[derive(Clone, Copy)]
@@ -252,6 +256,7 @@ pub struct World {
     dead: Option<NodeId>,
     /// The last node that was told to leave even if only two nodes would remain.
     leaves_fewer: Option<NodeId>,
+    backups: Backups,
     healing: bool,
     finishing: bool,
     report: Report,
@@ -307,6 +312,7 @@ impl World {
             next_call: 0,
             dead: None,
             leaves_fewer: None,
+            backups: Backups::default(),
             healing: true,
             finishing: false,
             report: Report::default(),
@@ -331,6 +337,7 @@ impl World {
 
     fn live_on(&mut self) -> Result<Report, (u8, String)> {
         self.form()?;
+        self.start_backups();
         self.live_until(self.began + self.mix.faults_for);
         if let Some(broken) = self.broken.take() {
             return Err(broken);
@@ -348,6 +355,7 @@ impl World {
         }
         self.promises.well = Some(self.now + WELL_AFTER);
         self.live_until(self.now + WELL_AFTER + WELL_FOR);
+        self.finish_backups()?;
         self.finish();
         self.live_until(self.now + LAST_READS_FOR);
         self.look()
@@ -405,6 +413,19 @@ impl World {
         if let Some(broken) = self.broken.take() {
             return Err(broken);
         }
+        self.check_history()?;
+        if let Some(lacks) = self.lacks() {
+            return Err((27, format!("what was whole is not any more: {lacks}")));
+        }
+        self.check_liveness()?;
+        self.check_replicas()?;
+        self.check_audits()?;
+        self.check_backups()?;
+        Ok(self.sum_up())
+    }
+
+    /// Checks the result of every read in the history.
+    fn check_history(&self) -> Result<(), (u8, String)> {
         check(&self.history, &self.lifetimes, &self.promises)?;
         let from = match self.mix.sloppy {
             true => self.promises.well.expect("it was lived through"),
@@ -418,14 +439,7 @@ impl World {
             kept,
             sloppy,
             from,
-        )?;
-        if let Some(lacks) = self.lacks() {
-            return Err((27, format!("what was whole is not any more: {lacks}")));
-        }
-        self.check_liveness()?;
-        self.check_replicas()?;
-        self.check_audits()?;
-        Ok(self.sum_up())
+        )
     }
 
     /// Invariant 27: every request that began after recovery, and had time to finish, succeeded.
@@ -582,6 +596,7 @@ impl World {
             Event::Propose(command) => self.propose(command),
             Event::Remove { node } => self.remove(node),
             Event::Next(kind) => self.strike(kind),
+            Event::Backup(event) => self.on_backup_event(event),
         }
     }
 }

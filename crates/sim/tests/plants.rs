@@ -4,6 +4,7 @@
 //! how often a bug is triggered.
 #![allow(clippy::unwrap_used)]
 
+use ringwood_backup::plant::InjectedBug as Backup;
 use ringwood_node::plant::Plant as Node;
 use ringwood_protocol::quorum::plant::Plant as Coordinator;
 use ringwood_sim::plant::Plant;
@@ -89,6 +90,20 @@ fn a_defect_is_found_as_what_it_is() {
             .take(wanted());
         let told = finds.inspect(|found| println!("{plant:?}: {found}"));
         assert!(told.count() > 0, "{plant:?}");
+    }
+}
+
+#[test]
+fn injected_backup_bugs_violate_invariant_26() {
+    for (bug, budget) in [
+        (Backup::OneReplicaRead, 200),
+        (Backup::ManifestBeforeData, 200),
+        (Backup::SharedObjectPruned, 200),
+    ] {
+        let finds = (0..budget).filter_map(|seed| find(seed, Plant::Backup(bug)));
+        let finds = finds.filter(|found| found.invariant == 26).take(wanted());
+        let found = finds.inspect(|found| println!("{bug:?}: {found}"));
+        assert!(found.count() > 0, "{bug:?}");
     }
 }
 

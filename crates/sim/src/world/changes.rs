@@ -41,7 +41,7 @@ impl World {
         if self.reshapes(0.5) {
             self.add_spare();
         }
-        self.running.retain(|_, running| running.at.0 != member);
+        self.drop_work(member);
         self.members[member].crash(CrashMode::LoseAll);
         self.members[member].is_spare = true;
         self.dead = Some(node);

@@ -552,7 +552,7 @@ impl World {
 
     /// Handles a node that stops itself.
     fn stopped(&mut self, at: usize, why: StopReason) {
-        self.running.retain(|_, running| running.at.0 != at);
+        self.drop_work(at);
         self.tell(|| format!("n{at} stops: {why}"));
         self.members[at].crash(CrashMode::LoseAll);
         match why {
@@ -574,7 +574,7 @@ impl World {
             id: NodeId::new(self.random.next_u64()),
             start: self.random.next_u64(),
         };
-        self.running.retain(|_, running| running.at.0 != at);
+        self.drop_work(at);
         self.tell(|| format!("n{at} has an empty disk"));
         self.members[at].begin_anew(self.random.next_u64(), newcomer);
         let life = self.members[at].life;

@@ -150,7 +150,7 @@ impl World {
             if by_files.is_some() && other != member {
                 self.crash(other, self.random.below(15 * SECOND));
             }
-            self.running.retain(|_, running| running.at.0 != member);
+            self.drop_work(member);
             self.members[member].put_disk_back(by_files);
             self.start(member);
         }
@@ -285,7 +285,7 @@ impl World {
             .pick(&[CrashMode::LoseAll, CrashMode::Prefix, CrashMode::Subset]);
         self.tell(|| format!("n{member} crashes ({mode:?}), for {down_for} µs"));
         self.members[member].crash(mode);
-        self.running.retain(|_, running| running.at.0 != member);
+        self.drop_work(member);
         self.queue
             .push(self.now + down_for, Event::Start { member });
     }

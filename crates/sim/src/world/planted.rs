@@ -1,5 +1,6 @@
 //! The effects of injected bugs on requests, hints and streamed pages.
 
+use ringwood_backup::plant::inject;
 use ringwood_lsm::{Batch, Durability};
 use ringwood_node::plant::plant;
 use ringwood_node::{
@@ -21,6 +22,10 @@ impl World {
     pub(super) fn plant_in_nodes(&self) {
         plant(match self.mix.plant {
             Some(Plant::Node(defect)) => Some(defect),
+            _ => None,
+        });
+        inject(match self.mix.plant {
+            Some(Plant::Backup(bug)) => Some(bug),
             _ => None,
         });
     }

@@ -14,6 +14,7 @@ use ringwood_protocol::quorum::{Failure, Level, Nodes, ReplicaTargets, read, wri
 use ringwood_protocol::quorum::{Read, Write};
 use ringwood_types::{Epoch, Hlc, NodeId, PartitionId, RecordHead, Routing, Version};
 
+use super::backup::is_task_request;
 use super::{Call, Drive, Event, Message, NAMESPACE, Running, World, group, key_name, key_of};
 use crate::client;
 use crate::history::{Kind, OpId, Page, Terms, Told};
@@ -73,6 +74,12 @@ impl World {
         self.drive(op);
     }
 
+    /// Drops the coordinators and the backup tasks of a member that has stopped.
+    pub(super) fn drop_work(&mut self, member: usize) {
+        self.running.retain(|_, running| running.at.0 != member);
+        self.drop_tasks(member);
+    }
+
     /// Executes the effects of a request's coordinator.
     pub(super) fn drive(&mut self, op: OpId) {
         let Some(mut running) = self.running.remove(&op) else {
@@ -84,6 +91,9 @@ impl World {
                 None => break,
                 Some(Wanted::Ask { to, tag, request }) => self.question(op, at, to, tag, request),
                 Some(Wanted::Told(told)) => self.end(op, told),
+                Some(Wanted::Answered(reply)) if is_task_request(op) => {
+                    self.reply_to_task(op, reply);
+                }
                 Some(Wanted::Answered(reply)) if self.history.batches.contains_key(&op) => {
                     self.answered_batch(at.0, op, reply);
                 }
@@ -150,8 +160,12 @@ impl World {
     ) {
         self.next_call += 1;
         let call = CallId(self.next_call);
-        self.note_minting(call, op, &request);
-        let stores = group::stored(&request);
+        // The history, which these checks need, has only the requests of clients.
+        let mut stores = None;
+        if !is_task_request(op) {
+            self.note_minting(call, op, &request);
+            stores = group::stored(&request);
+        }
         #[cfg(feature = "plant")]
         let request = self.planted_question(op, request);
         self.calls.insert(

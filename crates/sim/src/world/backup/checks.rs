@@ -1,0 +1,270 @@
+//! The checks of invariant 26.
+//!
+//! 1. After every write to the object store, each backup that is listed as complete must verify.
+//! 2. Each backup is restored onto a standalone node when it is first listed. Every key must hold a
+//!    result that a quorum read may return, if that read lasts from the start of the backup to its
+//!    end. The checkers of the clients' history decide that.
+//! 3. One backup is also restored onto a second cluster of three nodes, with faults. That cluster
+//!    must then hold the same values as the standalone node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringwood_backup::catalog::{self, State};
+use ringwood_backup::{BackupId, Manifest, Source};
+use ringwood_env::UnixMillis;
+use ringwood_protocol::quorum::Level;
+
+use super::jobs::Phase;
+use super::objects::Objects;
+use super::port::Port;
+use super::restored::{Contents, Standalone, immediately, read_contents};
+use super::tasks::Output;
+use super::{INVARIANT, World};
+use crate::history::{FIRST_KEPT, Kept, Kind, OpId, Shown, Terms, Told};
+use crate::member::wall;
+use crate::queue::{Moment, SECOND};
+use crate::world::{kept, key_name};
+
+/// How long a job may take once the faults have stopped.
+const JOB_WITHIN: Moment = 60 * SECOND;
+/// How far the time of a restoring node may be ahead, through skew and restarts (`expiry-1`).
+const CLOCK_AHEAD_MAX: Moment = 10 * SECOND;
+
+/// The backups of a run, including those that were pruned.
+#[derive(Default)]
+pub(super) struct Records {
+    /// The start of each backup, in simulated time.
+    pub(super) began: BTreeMap<BackupId, Moment>,
+    completed: Vec<Arc<Completed>>,
+    standalone: Option<Standalone>,
+}
+
+/// A backup, as it was when it was first listed as complete.
+struct Completed {
+    manifest: Arc<Manifest>,
+    began: Moment,
+    ended: Moment,
+    objects: Objects,
+    /// The result of its restore onto the standalone node.
+    contents: Contents,
+}
+
+impl World {
+    /// Verifies all complete backups, and restores the new ones onto the standalone node.
+    pub(super) fn check_listed_backups(&mut self) {
+        let entries = immediately(catalog::list(&self.backups.objects));
+        for entry in entries.expect("a snapshot does not fail") {
+            let checked = match entry.state {
+                State::Complete(_, manifest) => self.check_complete(manifest),
+                State::Incomplete(_) => Ok(()),
+                State::Unreadable(error) => Err(error),
+            };
+            if let Err(error) = checked {
+                let what = format!("backup {} is listed, but {error}", entry.id);
+                self.broken.get_or_insert((INVARIANT, what));
+            }
+        }
+    }
+
+    fn check_complete(&mut self, manifest: Manifest) -> ringwood_backup::Result<()> {
+        let (objects, records) = (&self.backups.objects, &mut self.backups.records);
+        let standalone = records.standalone.get_or_insert_with(Standalone::new);
+        standalone.verify(objects, &manifest)?;
+        let is_same = |known: &Arc<Completed>| *known.manifest == manifest;
+        if !records.completed.iter().any(is_same) {
+            self.report.backups += 1;
+            records.completed.push(Arc::new(Completed {
+                began: records.began[&manifest.id],
+                ended: self.now,
+                objects: objects.clone(),
+                contents: standalone.restore(objects, &manifest)?,
+                manifest: Arc::new(manifest),
+            }));
+        }
+        Ok(())
+    }
+
+    /// Waits for a backup that began after the recovery (invariant 27), and then starts no more.
+    pub(in crate::world) fn finish_backups(&mut self) -> Result<(), (u8, String)> {
+        if !self.mix.backups {
+            return Ok(());
+        }
+        let has_succeeded = self.run_until(JOB_WITHIN, |world| {
+            let mut completed = world.backups.records.completed.iter();
+            world.broken.is_some() || completed.any(|one| Some(one.began) >= world.promises.well)
+        });
+        self.backups.job = None;
+        match has_succeeded {
+            true => Ok(()),
+            false => Err((27, "no backup completes after the recovery".to_owned())),
+        }
+    }
+
+    /// Checks the contents of all backups, and restores one onto a second cluster.
+    ///
+    /// The clients' own history must have passed its checks, so that a backup is the cause of any
+    /// violation here.
+    pub(in crate::world) fn check_backups(&mut self) -> Result<(), (u8, String)> {
+        let completed = std::mem::take(&mut self.backups.records.completed);
+        if completed.is_empty() {
+            return Ok(());
+        }
+        let recorded = completed.iter().try_for_each(|one| self.record_reads(one));
+        recorded.map_err(|what| (INVARIANT, what))?;
+        self.check_history().map_err(|(_, what)| {
+            let what = format!("a restored key does not match the cut: {what}");
+            (INVARIANT, what)
+        })?;
+        let mut target = Self::new(self.mix.restore_target());
+        target.story = self.story;
+        target.check_restore(&completed[self.random.index(completed.len())])?;
+        self.report.restore_crashes = target.report.crashes;
+        self.report.partitions_repeated += target.report.partitions_repeated;
+        self.report.duplicate_siblings = target.report.duplicate_siblings;
+        Ok(())
+    }
+
+    /// Adds one quorum read for each key to the history, with the restored values as its result.
+    fn record_reads(&mut self, backup: &Completed) -> Result<(), String> {
+        let mut contents = backup.contents.clone();
+        let terms = Terms::of(Level::Quorum);
+        for key in 0..self.mix.keys {
+            let values = contents.remove(&key_name(key)).unwrap_or_default();
+            let told = self.last_write_wins_result(key, &values)?;
+            let read = self.history.begin(key, Kind::Get, terms, backup.began);
+            self.history.end(read, told, backup.ended);
+
+            let key = FIRST_KEPT + key;
+            let values = contents.remove(&kept::name(key)).unwrap_or_default();
+            let read = self.history.begin(key, Kind::Get, terms, backup.began);
+            let details = Kept {
+                shown: Some(self.multi_value_result(&values)),
+                ..Kept::read(read)
+            };
+            self.history.kept.insert(read, details);
+            self.history.end(read, Told::Shown, backup.ended);
+        }
+        match contents.is_empty() {
+            true => Ok(()),
+            false => Err(format!("no client wrote the restored keys {contents:?}")),
+        }
+    }
+
+    /// A backup stores no versions, so this returns the latest version of the restored write.
+    fn last_write_wins_result(
+        &self,
+        key: u64,
+        values: &[(Bytes, Option<UnixMillis>)],
+    ) -> Result<Told, String> {
+        let Some((value, deadline)) = values.first() else {
+            return Ok(Told::Read(None));
+        };
+        let write = writer_of(value);
+        let mut versions = self.history.versions(key).iter();
+        match versions.rfind(|(_, op)| **op == write) {
+            Some((version, _)) if self.lifetimes.deadlines.get(&write) == deadline.as_ref() => {
+                Ok(Told::Read(Some(*version)))
+            }
+            _ => Err(format!(
+                "key {key} is restored as {write:?} until {deadline:?}, which no client wrote"
+            )),
+        }
+    }
+
+    fn multi_value_result(&self, values: &[(Bytes, Option<UnixMillis>)]) -> Shown {
+        let values = values.iter().map(|(value, _)| value);
+        let total = |value: &Bytes| String::from_utf8_lossy(value).parse::<i64>();
+        match self.mix.kept.counts() {
+            true => Shown::Sum(values.map(|value| total(value).expect("a number")).sum()),
+            false => Shown::Writes(values.map(|value| writer_of(value)).collect()),
+        }
+    }
+
+    /// Forms this cluster, restores a backup onto it, and compares the keys.
+    fn check_restore(&mut self, backup: &Completed) -> Result<(), (u8, String)> {
+        self.form()?;
+        // Create the namespaces before any fault strikes.
+        self.healing = true;
+        self.run_until(JOB_WITHIN, |world| {
+            (0..world.members.len()).all(|member| world.is_ready(member))
+        });
+        self.healing = false;
+        self.backups.objects = backup.objects.clone();
+        self.start_job(Phase::Load(Arc::clone(&backup.manifest)));
+        let has_ended = |world: &mut Self| world.backups.job.is_none();
+        self.run_until(self.mix.faults_for, has_ended);
+        self.heal();
+        if !self.run_until(JOB_WITHIN, |world| has_ended(world) && world.is_whole()) {
+            return Err((27, "the restore does not end after the faults".to_owned()));
+        }
+        let found = self.read_all_keys();
+        if let Some(broken) = self.broken.take() {
+            return Err(broken);
+        }
+        let found = found.map_err(|cause| (27, format!("cannot read restored keys: {cause}")))?;
+        self.report.duplicate_siblings =
+            value_count(&found).saturating_sub(value_count(&backup.contents));
+        let horizon = wall(self.now + CLOCK_AHEAD_MAX);
+        let [found, expected] = [found, backup.contents.clone()].map(|one| lasting(one, horizon));
+        match found == expected {
+            true => Ok(()),
+            false => {
+                let what = format!("three nodes restore {found:?}, and one node {expected:?}");
+                Err((INVARIANT, what))
+            }
+        }
+    }
+
+    fn read_all_keys(&mut self) -> Result<Contents, String> {
+        let task = self.spawn_task(0, async |port: Port| {
+            let contents = read_contents(&port, port.namespaces()).await?;
+            Ok(Output::Contents(contents))
+        });
+        let mut result = None;
+        self.run_until(JOB_WITHIN, |world| {
+            result = world.backups.tasks.take_result(task);
+            result.is_some()
+        });
+        match result {
+            Some(Ok(Output::Contents(contents))) => Ok(contents),
+            Some(Err(error)) => Err(error.to_string()),
+            _ => Err("the read timed out".to_owned()),
+        }
+    }
+
+    /// Runs until `is_done` holds, for at most `limit`. Returns whether it holds.
+    fn run_until(&mut self, limit: Moment, mut is_done: impl FnMut(&mut Self) -> bool) -> bool {
+        let end = self.now + limit;
+        while !is_done(self) {
+            if self.now >= end {
+                return false;
+            }
+            self.live_until(self.now + SECOND / 10);
+        }
+        true
+    }
+}
+
+/// Returns the request that wrote a value. Clients use the id of the request as the value.
+fn writer_of(value: &[u8]) -> OpId {
+    OpId(u64::from_le_bytes(value.try_into().expect("a request id")))
+}
+
+fn value_count(contents: &Contents) -> u64 {
+    contents.values().map(|values| values.len() as u64).sum()
+}
+
+/// Returns the distinct values that do not expire by `horizon`.
+///
+/// A sibling may be stored twice: the read that precedes a repeated put can miss an earlier put
+/// whose outcome is unknown.
+fn lasting(mut contents: Contents, horizon: UnixMillis) -> Contents {
+    contents.retain(|_, values| {
+        values.retain(|(_, deadline)| deadline.is_none_or(|deadline| deadline > horizon));
+        values.dedup();
+        !values.is_empty()
+    });
+    contents
+}
