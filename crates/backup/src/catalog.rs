@@ -132,8 +132,8 @@ pub async fn read_plan(store: &impl Store, id: &BackupId) -> Result<Plan> {
 /// Returns a complete backup: the one with this id, or else the latest.
 ///
 /// # Errors
-/// Fails if there is no such backup. It also fails if the latest backup is unreadable, or the
-/// recent ones come from several clusters, because the choice is then the operator's.
+/// Fails if there is no such backup. It also fails if the latest backup is unreadable or lacks
+/// partitions, or the recent ones come from several clusters. The choice is then the operator's.
 pub async fn find(store: &impl Store, id: Option<&BackupId>) -> Result<(Plan, Manifest)> {
     let entry = match id {
         Some(id) => {
@@ -154,7 +154,14 @@ fn latest(mut entries: Vec<Entry>) -> Result<Entry> {
         latest.sort_unstable();
         return Err(Error::SeveralClusters(latest));
     }
-    entries.pop().ok_or(Error::NoBackups)
+    let latest = entries.pop().ok_or(Error::NoBackups)?;
+    match latest
+        .plan()
+        .is_some_and(|plan| plan.missing_partitions > 0)
+    {
+        true => Err(Error::Partial(latest.id)),
+        false => Ok(latest),
+    }
 }
 
 /// Begins a backup of the cluster that has this ring, by writing its plan.

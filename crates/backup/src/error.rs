@@ -61,6 +61,10 @@ pub enum Error {
     )]
     SeveralClusters(Vec<BackupId>),
 
+    /// The latest backup is a rescue that lacks partitions.
+    #[error("the latest backup, {0}, was rescued without some partitions; name a backup by its id")]
+    Partial(BackupId),
+
     /// The backup has a value that the restoring cluster would refuse.
     #[error(
         "the backup has a value of {len} bytes, and this node accepts at most {limit}; raise \

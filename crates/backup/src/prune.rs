@@ -66,14 +66,16 @@ impl Retention {
     /// that prunes.
     #[must_use]
     pub fn select(&self, entries: &[Entry], own: &ClusterTag, now: UnixMillis) -> Vec<BackupId> {
-        let mut newer = BTreeMap::<&ClusterTag, u32>::new();
+        let mut newer = BTreeMap::<(&ClusterTag, bool), u32>::new();
         let mut removed = Vec::new();
         for entry in entries.iter().rev() {
             let is_removed = match &entry.state {
                 _ if self.remove.contains(&entry.id) => true,
                 State::Complete(plan, _) if self.own_only && plan.cluster != *own => false,
                 State::Complete(plan, _) => {
-                    let newer = newer.entry(&plan.cluster).or_default();
+                    // A rescue that lacks partitions must not displace a whole backup.
+                    let is_whole = plan.missing_partitions == 0;
+                    let newer = newer.entry((&plan.cluster, is_whole)).or_default();
                     *newer += 1;
                     !self.keeps(*newer, now.saturating_sub(plan.started_at))
                 }

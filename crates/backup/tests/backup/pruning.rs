@@ -4,8 +4,9 @@ use std::future::Future;
 use std::pin::Pin;
 
 use ringwood_backup::catalog::{self, State};
-use ringwood_backup::{BackupId, Error, Retention, prune};
+use ringwood_backup::{BackupId, Error, Retention, prune, upload_partition};
 use ringwood_env::SeededRandom;
+use ringwood_types::PartitionId;
 
 use crate::support::{Memory, Single, restored, run, step};
 
@@ -89,6 +90,28 @@ fn shared_target_needs_an_id_and_a_schedule_prunes_only_its_own_backups() {
 }
 
 #[test]
+fn partial_rescue_is_never_chosen_and_displaces_no_whole_backup() {
+    let (source, store) = (Single::new(1), Memory::default());
+    let whole = run(source.back_up(&store)).unwrap().id;
+    let (id, ring) = (BackupId::new(5000, 0), source.node.identity().ring);
+    let plan = run(catalog::begin_offline(&store, id.clone(), ring, 5000, 1)).unwrap();
+    run(upload_partition(
+        &store,
+        &source,
+        &plan,
+        PartitionId::new(0),
+    ))
+    .unwrap();
+    run(catalog::commit(&store, &id, &[], None, 5000)).unwrap();
+    assert_eq!(
+        run(catalog::find(&store, None)),
+        Err(Error::Partial(id.clone()))
+    );
+    run(prune(&store, &keep(1), &source.tag(), 0)).unwrap();
+    assert_eq!(ids(&store), [whole, id]);
+}
+
+#[test]
 fn prune_deletes_no_data_while_a_kept_backup_is_unreadable() {
     let (source, store) = (Single::new(1), Memory::default());
     source.fill();
@@ -111,8 +134,8 @@ fn backup_3_backups_survive_any_interleaving_with_prunes_that_remove_their_bases
     for seed in 0..400 {
         let (store, random) = (Memory::with(before.objects()), SeededRandom::new(seed));
         let mut jobs: Vec<Pin<Box<dyn Future<Output = ()> + '_>>> = vec![
-            Box::pin(async { drop(prune(&store, &without_base, &tag, 0).await.unwrap()) }),
-            Box::pin(async { drop(prune(&store, &latest_only, &tag, 0).await.unwrap()) }),
+            Box::pin(async { _ = prune(&store, &without_base, &tag, 0).await.unwrap() }),
+            Box::pin(async { _ = prune(&store, &latest_only, &tag, 0).await.unwrap() }),
             Box::pin(async { drop(source.back_up(&store).await.unwrap()) }),
         ];
         while !jobs.is_empty() {

@@ -154,7 +154,7 @@ impl From<Error> for ServiceError {
             | Error::UnknownBackup(_)
             | Error::Incomplete(_)
             | Error::Withdrawn(_) => Code::BackupNotFound,
-            Error::SeveralClusters(_) => Code::ParameterInvalid,
+            Error::SeveralClusters(_) | Error::Partial(_) => Code::ParameterInvalid,
             Error::ValueTooLarge { .. } => Code::ValueTooLarge,
             _ if error.is_transient() => Code::Unavailable,
             Error::Cluster { .. } => Code::ClusterRefused,
