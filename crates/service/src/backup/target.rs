@@ -3,6 +3,7 @@
 //! A request names only a bucket and a prefix, or a directory. The endpoint and the credentials
 //! come from the node's own environment.
 
+mod aws;
 mod client;
 mod failure;
 mod location;

@@ -12,6 +12,8 @@ use url::Url;
 
 /// The text that precedes an HTTP status in the library's messages. It has no accessor for it.
 const STATUS_MARKER: &str = "status code: ";
+/// The text that precedes an error that S3 sends in the body of a response with status 200.
+const LATE_ERROR_MARKER: &str = "returned error response: ";
 /// The addresses from which the library fetches credentials if none are configured.
 const METADATA_HOSTS: [&str; 2] = ["169.254.169.254", "metadata.google.internal"];
 /// The maximum number of characters in a cause.
@@ -46,59 +48,54 @@ pub(super) fn is_bad_range(error: &object_store::Error) -> bool {
     status(&text).map_or_else(|| text.contains("range"), |(code, _)| code == 416)
 }
 
+/// Returns the cause, and whether it is transient.
 fn describe(text: &str, root: &str, root_kind: Option<io::ErrorKind>) -> (String, bool) {
-    let server = text.split_whitespace().find_map(|word| {
-        Url::parse(word)
-            .ok()
-            .filter(|url| url.scheme().starts_with("http"))
-    });
-    let Some(server) = server else {
-        use io::ErrorKind::{
-            IsADirectory, NotADirectory, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem,
-            StorageFull,
-        };
-        let needs_operator = matches!(
-            root_kind,
-            Some(
-                StorageFull
-                    | QuotaExceeded
-                    | ReadOnlyFilesystem
-                    | PermissionDenied
-                    | NotADirectory
-                    | IsADirectory
-            )
-        );
-        return (root.to_owned(), !needs_operator);
-    };
-    if server
-        .host_str()
-        .is_some_and(|host| METADATA_HOSTS.contains(&host))
-    {
+    // The library omits a URL that contains a credential.
+    let request = text.split(STATUS_MARKER).next().unwrap_or(text);
+    let mut urls = request.split_whitespace().flat_map(Url::parse);
+    let url = urls.find(|url| url.scheme().starts_with("http"));
+    let host = url.as_ref().and_then(Url::host_str);
+    if host.is_some_and(|host| METADATA_HOSTS.contains(&host)) {
         let cause = "no credentials are configured in the environment of this node, and the \
                      instance metadata service supplied none";
-        return (
-            cause.to_owned(),
-            status(text).is_some_and(|(code, _)| code >= 500),
-        );
+        let is_transient = status(text).is_some_and(|(code, _)| code >= 500);
+        return (cause.to_owned(), is_transient);
     }
-    let server = server.origin().ascii_serialization();
+    let origin = url.as_ref().map(|url| url.origin().ascii_serialization());
+    let server = origin.as_deref().unwrap_or("the server");
     if text.contains("redirect without LOCATION") {
-        return (
-            format!("{server} has no such bucket in this region; set AWS_REGION"),
-            false,
-        );
+        let cause = format!("{server} has no such bucket in this region; set AWS_REGION");
+        return (cause, false);
     }
-    let Some((code, reason)) = status(text) else {
-        return (format!("no response from {server}: {root}"), true);
+    let (reason, is_transient) = match status(text) {
+        // S3 reports a stalled upload with status 400.
+        Some((400, reason)) => (reason, xml_element(text, "Code") == Some("RequestTimeout")),
+        Some((code, reason)) => (reason, matches!(code, 408 | 429 | 500 | 502..=504)),
+        None if text.contains(LATE_ERROR_MARKER) => ("with an error", true),
+        None if origin.is_some() => return (format!("no response from {server}: {root}"), true),
+        None => return (root.to_owned(), !root_kind.is_some_and(needs_operator)),
     };
     let details = ["Code", "Message"]
         .into_iter()
         .filter_map(|tag| xml_element(text, tag));
     let parts: Vec<&str> = std::iter::once(reason).chain(details).collect();
-    let is_transient = matches!(code, 408 | 429 | 500 | 502..=504);
-    (
-        format!("{server} responded {}", parts.join(": ")),
-        is_transient,
+    let cause = format!("{server} responded {}", parts.join(": "));
+    (cause, is_transient)
+}
+
+fn needs_operator(kind: io::ErrorKind) -> bool {
+    use io::ErrorKind::{
+        IsADirectory, NotADirectory, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem,
+        StorageFull,
+    };
+    matches!(
+        kind,
+        StorageFull
+            | QuotaExceeded
+            | ReadOnlyFilesystem
+            | PermissionDenied
+            | NotADirectory
+            | IsADirectory
     )
 }
 
@@ -131,10 +128,12 @@ mod tests {
     use super::*;
 
     fn response(status: &str, body: &str) -> StoreError {
-        let source = format!(
-            "Error performing PUT http://user:hunter2@127.0.0.1:9/b/k?sig=hunter2 in 1ms - Server \
-             returned non-2xx status code: {status}: {body}"
-        );
+        let url = "http://user:hunter2@127.0.0.1:9/b/k?sig=hunter2";
+        failed(url, &format!("non-2xx status code: {status}: {body}"))
+    }
+
+    fn failed(url: &str, response: &str) -> StoreError {
+        let source = format!("Error performing PUT {url} in 1ms - Server returned {response}");
         let error = object_store::Error::Generic {
             store: "S3",
             source: source.into(),
@@ -155,10 +154,29 @@ mod tests {
     }
 
     #[test]
+    fn response_is_understood_without_its_url_or_its_status() {
+        let body = "<Code>Failed</Code><Detail>hunter2</Detail>";
+        assert_eq!(
+            failed(
+                "REDACTED",
+                &format!("non-2xx status code: 403 Forbidden: {body}")
+            ),
+            StoreError::Refused("the server responded 403 Forbidden: Failed".into())
+        );
+        assert_eq!(
+            failed("http://127.0.0.1:9/b/k", &format!("error response: {body}")),
+            StoreError::Unavailable("http://127.0.0.1:9 responded with an error: Failed".into())
+        );
+    }
+
+    #[test]
     fn only_failures_that_may_pass_are_transient() {
         let is_transient = |error| matches!(error, StoreError::Unavailable(_));
         assert!(is_transient(response("503 Service Unavailable", "")));
         assert!(is_transient(response("429 Too Many Requests", "")));
+        let stalled = "<Code>RequestTimeout</Code>";
+        assert!(is_transient(response("400 Bad Request", stalled)));
+        assert!(!is_transient(response("400 Bad Request", "")));
         assert!(!is_transient(response("507 Insufficient Storage", "")));
         let full = object_store::Error::Generic {
             store: "LocalFileSystem",
