@@ -21,6 +21,7 @@ mod import_export;
 mod input_files;
 mod limits;
 mod operations;
+mod s3;
 mod settings;
 mod shortcuts;
 mod siblings;

@@ -1,0 +1,218 @@
+//! A `ringwood` process that can reach only the test's store, and a client for its HTTP routes.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+use std::{array, thread};
+
+use serde_json::Value;
+use ureq::Agent;
+use ureq::http::Request;
+
+use super::store::{SECRET_MARK, Store, URL, Variables, print_tail};
+use crate::cluster::{free_address, wait_until};
+use crate::support::ringwood;
+
+const SETTINGS: [&str; 4] = [
+    "log.filter=trace",
+    "limits.value_len=13MiB",
+    "storage.log_segment_len=32MiB",
+    "storage.memory_budget=256MiB",
+];
+
+/// A node. On drop, it is killed and its log is searched for credentials.
+pub(super) struct Node {
+    child: Child,
+    url: String,
+    log: PathBuf,
+    agent: Agent,
+}
+
+impl Node {
+    /// Starts a standalone node. `credentials` must supply static keys.
+    pub(super) fn start(store: &Store, name: &str, credentials: Variables<'_>) -> Self {
+        let node = Self::spawn(store, name, credentials, &[]);
+        node.wait_until_ready();
+        node
+    }
+
+    /// Starts a cluster of the nodes `n0`, `n1` and `n2`.
+    pub(super) fn cluster(store: &Store, credentials: [Variables<'_>; 3]) -> [Self; 3] {
+        let peers = [(); 3].map(|()| free_address());
+        let join = peers.join(",");
+        let nodes: [Self; 3] = array::from_fn(|at| {
+            let name = format!("n{at}");
+            let flags = [
+                "--name",
+                &name,
+                "--peer-listen",
+                &peers[at],
+                "--join",
+                &join,
+                "--bootstrap-expect=3",
+            ];
+            Self::spawn(store, &name, credentials[at], &flags)
+        });
+        for node in &nodes {
+            node.wait_until_ready();
+            wait_until("the cluster is idle and has three voters", || {
+                let members = node.get("/v1/cluster/nodes")["nodes"].take();
+                let members = members.as_array().into_iter().flatten();
+                let cluster = node.get("/v1/cluster");
+                members.filter(|one| one["votes"] == true).count() == 3
+                    && cluster["moves"] == 0
+                    && cluster["partitions_under_replicated"] == 0
+            });
+        }
+        nodes
+    }
+
+    fn spawn(store: &Store, name: &str, credentials: Variables<'_>, flags: &[&str]) -> Self {
+        let (listen, log) = (free_address(), store.path(&format!("{name}.log")));
+        let endpoint = format!("http://{}", store.proxy.address);
+        let mut command = ringwood(&["dev", "--listen", &listen]);
+        command.arg("--data-dir").arg(store.path(name)).args(flags);
+        command.args(SETTINGS.iter().flat_map(|setting| ["--set", setting]));
+        command.env_clear().env("HOME", store.path("home"));
+        command.envs(credentials.iter().copied());
+        command.env("AWS_ENDPOINT_URL", &endpoint);
+        // Even a node that overlooks its credentials must not contact a cloud's metadata address.
+        command.env("AWS_METADATA_ENDPOINT", &endpoint);
+        command
+            .stdout(Stdio::null())
+            .stderr(File::create(&log).unwrap());
+        Self {
+            child: command.spawn().unwrap(),
+            url: format!("http://{listen}"),
+            agent: store.agent.clone(),
+            log,
+        }
+    }
+
+    fn wait_until_ready(&self) {
+        wait_until("the node is ready", || {
+            let response = self.agent.get(format!("{}/readyz", self.url)).call();
+            response.is_ok_and(|one| one.status() == 200)
+        });
+    }
+
+    pub(super) fn log(&self) -> String {
+        fs::read_to_string(&self.log).unwrap()
+    }
+
+    /// Sends a request, and returns the status and the body.
+    fn send(&self, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
+        let request = Request::builder().method(method);
+        let request = request.uri(format!("{}{path}", self.url));
+        let response = match body {
+            [] => self.agent.run(request.body(()).unwrap()),
+            _ => self.agent.run(request.body(body).unwrap()),
+        };
+        let (mut response, mut body) = (response.unwrap(), Vec::new());
+        response
+            .body_mut()
+            .as_reader()
+            .read_to_end(&mut body)
+            .unwrap();
+        (response.status().as_u16(), body)
+    }
+
+    /// Like [`Self::send`], but repeats the request if a loaded machine has missed a deadline.
+    fn send_patiently(&self, method: &str, key: &str, body: &[u8]) -> (u16, Vec<u8>) {
+        let mut response = (0, Vec::new());
+        wait_until("the request is served", || {
+            response = self.send(method, &format!("/kv/{key}"), body);
+            !matches!(response.0, 503 | 504)
+        });
+        response
+    }
+
+    pub(super) fn put(&self, key: &str, value: &[u8]) {
+        let (status, body) = self.send_patiently("PUT", key, value);
+        assert!(status < 300, "{}", body.escape_ascii());
+    }
+
+    pub(super) fn delete(&self, key: &str) {
+        let (status, body) = self.send_patiently("DELETE", key, &[]);
+        assert!(status < 300, "{}", body.escape_ascii());
+    }
+
+    pub(super) fn value(&self, key: &str) -> Option<Vec<u8>> {
+        match self.send_patiently("GET", key, &[]) {
+            (200, value) => Some(value),
+            (404, _) => None,
+            (status, body) => panic!("{status}: {}", body.escape_ascii()),
+        }
+    }
+
+    pub(super) fn get(&self, path: &str) -> Value {
+        parse(&self.send("GET", path, &[]).1)
+    }
+
+    pub(super) fn post(&self, path: &str, body: &Value) -> (u16, Value) {
+        let (status, body) = self.send("POST", path, body.to_string().as_bytes());
+        (status, parse(&body))
+    }
+
+    /// Lists the backups in [`URL`].
+    pub(super) fn backups(&self) -> Vec<Value> {
+        let list = self.get(&format!("/v1/backups?url={URL}"));
+        let backups = list["backups"].as_array();
+        backups.unwrap_or_else(|| panic!("{list}")).clone()
+    }
+
+    /// Runs a job that must succeed, and returns its final state.
+    #[track_caller]
+    pub(super) fn run(&self, path: &str, body: &Value) -> Value {
+        let job = self.finish(&self.begin(path, body));
+        assert_eq!(job["state"], "succeeded", "{job}");
+        job
+    }
+
+    /// Starts a job. This node may not know yet that the previous job has ended.
+    #[track_caller]
+    pub(super) fn begin(&self, path: &str, body: &Value) -> Value {
+        wait_until("no job is running", || {
+            self.get("/v1/backups/status")["jobs"][0]["state"] != "running"
+        });
+        let (status, job) = self.post(path, body);
+        assert_eq!(status, 202, "{job}");
+        job
+    }
+
+    /// Waits for the end of a job, and returns its final state.
+    pub(super) fn finish(&self, job: &Value) -> Value {
+        wait_until("the job ends", || self.job(job)["finished_at"].is_u64());
+        self.job(job)
+    }
+
+    /// Returns the current state of a job, or null if this node does not know it yet.
+    pub(super) fn job(&self, job: &Value) -> Value {
+        let status = self.get("/v1/backups/status");
+        let mut jobs = status["jobs"].as_array().unwrap().iter();
+        let found = jobs.find(|one| one["number"] == job["number"]);
+        found.cloned().unwrap_or_default()
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        match thread::panicking() {
+            true => print_tail(&self.log),
+            false => assert_no_secret(&self.log()),
+        }
+    }
+}
+
+fn parse(body: &[u8]) -> Value {
+    assert_no_secret(&String::from_utf8_lossy(body));
+    serde_json::from_slice(body).unwrap()
+}
+
+fn assert_no_secret(text: &str) {
+    let leak = text.lines().find(|line| line.contains(SECRET_MARK));
+    assert_eq!(leak, None, "a credential was revealed");
+}

@@ -1,0 +1,160 @@
+//! A SeaweedFS process on loopback, with one bucket and one set of credentials.
+
+use std::fs::{self, File};
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::time::Duration;
+use std::{env, thread};
+
+use serde_json::json;
+use tempfile::TempDir;
+use ureq::Agent;
+
+use super::proxy::Proxy;
+use crate::cluster::wait_until;
+
+/// The target of all backups.
+pub(super) const URL: &str = "s3://backups/site";
+/// Every credential of these tests contains this text, and no log or response may.
+pub(super) const SECRET_MARK: &str = "hunter2";
+pub(super) const KEY_ID: &str = "hunter2-id";
+pub(super) const SECRET_KEY: &str = "hunter2-secret";
+/// The variables with the credentials that the store accepts.
+pub(super) const KEYS: Variables<'_> = &[
+    ("AWS_ACCESS_KEY_ID", KEY_ID),
+    ("AWS_SECRET_ACCESS_KEY", SECRET_KEY),
+];
+/// Credentials that the store rejects.
+pub(super) const OTHER_KEYS: Variables<'_> = &[
+    ("AWS_ACCESS_KEY_ID", "hunter2-other-id"),
+    ("AWS_SECRET_ACCESS_KEY", "hunter2-other-secret"),
+];
+
+/// The servers in the process. Each has an HTTP port and a gRPC port.
+const SERVERS: [&str; 4] = ["master", "volume", "filer", "s3"];
+
+/// Environment variables with their values.
+pub(super) type Variables<'a> = &'a [(&'a str, &'a str)];
+
+/// The store, its proxy, and a directory for the files of the test. It is killed on drop.
+pub(super) struct Store {
+    pub(super) proxy: Proxy,
+    pub(super) agent: Agent,
+    child: Child,
+    /// The HTTP and gRPC ports of `SERVERS`.
+    ports: [[u16; 2]; 4],
+    directory: TempDir,
+}
+
+impl Store {
+    pub(super) fn start() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let bind = || TcpListener::bind("127.0.0.1:0").unwrap();
+        let listeners = SERVERS.map(|_| [bind(), bind()]);
+        let port = |listener: &TcpListener| listener.local_addr().unwrap().port();
+        let ports = listeners.each_ref().map(|pair| pair.each_ref().map(port));
+        let proxy = Proxy::start(ports[3][0]);
+        drop(listeners);
+        let config = Agent::config_builder().proxy(None);
+        let config = config.http_status_as_error(false);
+        let config = config.timeout_global(Some(Duration::from_secs(60)));
+        let store = Self {
+            child: spawn(&directory, ports),
+            agent: config.build().into(),
+            proxy,
+            ports,
+            directory,
+        };
+        wait_until("the store rejects anonymous requests", || {
+            let response = store.agent.get(format!("http://127.0.0.1:{}", ports[3][0]));
+            response.call().is_ok_and(|one| one.status() == 403)
+        });
+        let created = store.agent.post(store.filer_url("")).send_empty();
+        assert_eq!(created.unwrap().status(), 201);
+        store
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    /// Creates an empty object below [`URL`].
+    pub(super) fn create_empty(&self, name: &str) {
+        let request = self.agent.put(self.filer_url(&format!("site/{name}")));
+        let mut response = request.send_empty().unwrap();
+        let body = response.body_mut().read_to_string().unwrap();
+        assert_eq!(response.status(), 201, "{body}");
+    }
+
+    /// Returns the URL of a path in the bucket at the filer, which needs no signature.
+    fn filer_url(&self, path: &str) -> String {
+        let port = self.ports[2][0];
+        format!("http://127.0.0.1:{port}/buckets/backups/{path}")
+    }
+}
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        // SeaweedFS has no option for the place of these sockets.
+        for (server, [_, grpc]) in SERVERS.iter().zip(self.ports) {
+            let _ = fs::remove_file(format!("/tmp/seaweedfs-{server}-grpc-{grpc}.sock"));
+        }
+        if thread::panicking() {
+            print_tail(&self.path("weed.log"));
+        }
+    }
+}
+
+/// Prints the end of a log, to explain a failed test.
+pub(super) fn print_tail(log: &Path) {
+    let text = fs::read_to_string(log).unwrap_or_default();
+    let lines = text
+        .lines()
+        .filter(|line| !line.contains("TRACE") && !line.contains("DEBUG"));
+    let lines: Vec<&str> = lines.collect();
+    let tail = lines[lines.len().saturating_sub(10)..].join("\n");
+    eprintln!("The end of {}:\n{tail}", log.display());
+}
+
+fn spawn(directory: &TempDir, ports: [[u16; 2]; 4]) -> Child {
+    let weed = env::var_os("RINGWOOD_TEST_WEED").expect("RINGWOOD_TEST_WEED must name `weed`");
+    let home = directory.path().join("weed");
+    fs::create_dir(&home).unwrap();
+    let identity = json!({
+        "name": "backup",
+        "credentials": [{ "accessKey": KEY_ID, "secretKey": SECRET_KEY }],
+        "actions": ["Read", "Write", "List"],
+    });
+    let identities = json!({ "identities": [identity] });
+    fs::write(home.join("s3.json"), identities.to_string()).unwrap();
+    let mut command = Command::new(weed);
+    command.current_dir(&home).env_clear();
+    command.env("HOME", &home).env("TMPDIR", &home);
+    // A new master delays every volume after the first, so the bucket must need only one.
+    command.env("WEED_MASTER_VOLUME_GROWTH_COPY_1", "1");
+    command.args([
+        "server",
+        "-dir=.",
+        "-ip=127.0.0.1",
+        "-ip.bind=127.0.0.1",
+        "-master.telemetry=false",
+        "-master.peers=none",
+        "-volume.minFreeSpace=0",
+        "-filer.localSocket=filer.sock",
+        "-s3",
+        "-s3.config=s3.json",
+        "-s3.iam=false",
+        "-s3.localSocket=s3.sock",
+        "-s3.port.iceberg=0",
+    ]);
+    for (server, [http, grpc]) in SERVERS.iter().zip(ports) {
+        command.arg(format!("-{server}.port={http}"));
+        command.arg(format!("-{server}.port.grpc={grpc}"));
+    }
+    let log = File::create(directory.path().join("weed.log")).unwrap();
+    command.stdout(log.try_clone().unwrap()).stderr(log);
+    command.spawn().unwrap()
+}
