@@ -1,8 +1,8 @@
 //! Generates `docs/reference/metrics.md` from the `/metrics` output of running nodes.
 //!
-//! Some metrics appear only after an event, such as a scrub or a quorum failure. The test causes
-//! those events, and scrapes until every metric name in the source code has a sample. A new metric
-//! therefore cannot be missing from the page.
+//! Some metrics appear only after an event, such as a scrub, a backup or a quorum failure. The
+//! test causes those events, and scrapes until every metric name in the source code has a sample. A
+//! new metric therefore cannot be missing from the page.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -134,6 +134,10 @@ async fn scrape_member(names: &BTreeSet<String>) -> Families {
     first.must("repair", json!({})).await;
 
     let mut client = Client::connect(first.address).await;
+    let target = tempfile::tempdir().unwrap();
+    let backup = json!({"url": format!("file://{}", target.path().display())});
+    let started = client.json("POST", "/v1/backups", &backup).await;
+    assert_eq!(started.status, 202, "{}", started.json());
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
         // The first put calls the peer. The second one fails for lack of a third replica.
