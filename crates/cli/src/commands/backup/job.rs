@@ -97,7 +97,11 @@ pub(super) fn run(
     Detach { detach }: Detach,
     format: Format,
 ) -> Result<()> {
-    let started: Reply<JobReply> = client.post(path, body).map_err(explain)?;
+    let not_started = |error: ClientError| match error.had_no_effect() {
+        true => explain(error),
+        false => explain(error).context("the job may have started (see `ringwood backup status`)"),
+    };
+    let started: Reply<JobReply> = client.post(path, body).map_err(not_started)?;
     if detach {
         let text = format!("{} has started. {HOW_TO_FOLLOW}.", describe::name(&started));
         return print(format, &started, &text);
