@@ -10,6 +10,7 @@ pub(super) fn parameter(name: &str, place: ParameterIn) -> Parameter {
     let (required, (kind, about)) = match place {
         ParameterIn::Path => (Required::True, path_segment(name)),
         ParameterIn::Header => (Required::False, (Type::String, request_header(name))),
+        _ if name == "url" => (Required::True, query_parameter(name)),
         _ => (Required::False, query_parameter(name)),
     };
     ParameterBuilder::new()
@@ -54,7 +55,7 @@ fn query_parameter(name: &str) -> (Type, &'static str) {
         "cursor" => (String, "The cursor from the previous page"),
         "reverse" => (Boolean, "Scan in descending key order"),
         "namespace" => (String, "The namespace, if not the default one"),
-        "url" => (String, "The backup target. It is required."),
+        "url" => (String, "The backup target"),
         "versions" => (Boolean, "Read the stored version from each replica"),
         "keys_only" => (Boolean, "Omit the values"),
         _ => unreachable!("the query parameter {name} has no description"),
