@@ -175,7 +175,7 @@ impl ClientError {
             }
             Self::Lost { access, .. } => Some(match access {
                 Access::Read => "check that the server is running, and try again",
-                Access::Write => "read the key to check its state before you repeat a write",
+                Access::Write => "check whether the change took effect before you repeat it",
             }),
             Self::BadUrl { .. } | Self::BadToken(_) => None,
             Self::Rejected(problem) => match Code::from_name(&problem.code)? {
