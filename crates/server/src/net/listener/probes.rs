@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{BACKLOG, BindError, BoundListener};
+use crate::http::request::request_id::REQUEST_ID;
 use crate::http::response::problem::Problem;
 use crate::http::transport::response_body::ResponseBody;
 
@@ -95,18 +96,23 @@ impl Drop for Connections {
 
 fn respond(request: &Request<Incoming>) -> Response<ResponseBody> {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+    let request_id = format!("{:016x}", SystemRandom.next_u64());
     let mut response = if is_read && request.uri().path() == "/livez" {
         let mut response = Response::new(ResponseBody::from(Bytes::from_static(b"ok\n")));
         let text = HeaderValue::from_static("text/plain; charset=utf-8");
         response.headers_mut().insert(header::CONTENT_TYPE, text);
         response
     } else {
-        let request_id = format!("{:016x}", SystemRandom.next_u64());
         Problem::new(Code::Unavailable, DETAIL).into_response(&request_id, !is_read)
     };
-    let no_cache = HeaderValue::from_static("no-cache");
-    response
-        .headers_mut()
-        .insert(header::CACHE_CONTROL, no_cache);
+    let headers = response.headers_mut();
+    // Clients fail over only if this header shows that a node, and not a proxy, has refused.
+    let request_id = HeaderValue::from_str(&request_id).expect("digits are valid in a header");
+    headers.insert(REQUEST_ID, request_id);
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    headers.insert(
+        header::X_CONTENT_TYPE_OPTIONS,
+        HeaderValue::from_static("nosniff"),
+    );
     response
 }
