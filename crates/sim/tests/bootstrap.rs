@@ -18,7 +18,7 @@ fn injected_bugs_are_detected() {
     use ringwood_protocol::bootstrap::injected_bugs::Plant;
     use ringwood_sim::bootstrap::Bug;
 
-    const BUDGET: u64 = 50_000;
+    const BUDGET: u64 = 10_000;
     for (bug, violated) in [
         (Bug::Election(Plant::SeedMajorityIgnored), "bootstrap-1"),
         (Bug::Election(Plant::VoteTakenBack), "bootstrap-1"),

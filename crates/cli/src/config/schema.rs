@@ -43,7 +43,7 @@ pub(crate) struct RawCluster {
     pub(super) peer_listen: OptionalText,
     /// Address (`host:port`) at which other nodes reach this one, if it differs from
     /// `cluster.peer_listen`. Required when listening on all addresses (`0.0.0.0`), except with
-    /// `cluster.bootstrap_expect`, where it defaults to the address on the route to `cluster.join`.
+    /// `cluster.bootstrap_expect`, where it is derived from `cluster.join`.
     pub(super) peer_advertise: OptionalText,
     /// Peer addresses of existing members, as a list or a comma-separated string. A member does not
     /// join again; it only uses these addresses to find peers that have moved.

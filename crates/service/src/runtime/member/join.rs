@@ -91,9 +91,10 @@ impl Joining {
         let listener = PeerListener::bind(address).await.map_err(listen)?;
         let bound = listener.address().map_err(listen)?;
         let mut seeds = Seeds::new(config.join.clone(), bound, config.advertise.as_deref());
+        let expect = config.bootstrap_expect.map_or(0, NonZeroU32::get);
         let peer_address = match &config.advertise {
             Some(address) => address.clone(),
-            None => seeds.own_address().await.to_string(),
+            None => seeds.own_address(expect).await,
         };
         let file = RecordFile::new(&store.engine);
         let discovers = is_new && !seeds.is_empty();
@@ -118,7 +119,6 @@ impl Joining {
             founders: None,
         };
         if discovers && !progress.is_complete() {
-            let expect = config.bootstrap_expect.map_or(0, NonZeroU32::get);
             let peers = joining.peer_config(None, None, 1);
             let discovery = Discovery::new(me.clone(), expect, progress.record, peers);
             let (seeds, file) = (&mut joining.seeds, &joining.file);

@@ -64,18 +64,27 @@ impl Seeds {
         self.names.is_empty()
     }
 
-    /// Returns the address of the peer port. For a wildcard, waits until a seed resolves and
-    /// returns the local address on the route to it.
-    pub(super) async fn own_address(&mut self) -> SocketAddr {
+    /// Returns the address to advertise in a cluster that starts with `expect` nodes.
+    ///
+    /// For a wildcard, this is the seed that names this node, because containers may swap their IP
+    /// addresses at a restart. Without such a seed, it is the local address on the route to a seed.
+    pub(super) async fn own_address(&mut self, expect: u32) -> String {
+        // In a shorter list, a name stands for several nodes even if it resolves to one so far.
+        let names_each_node = u32::try_from(self.names.len()).is_ok_and(|len| len >= expect.max(2));
         while self.bound.ip().is_unspecified() {
             let resolved = self.look_up().await;
+            let mut seeds = self.names.iter().zip(&resolved);
+            let own = seeds.find(|(name, addresses)| self.is_own_name(name, addresses));
+            if let Some((name, _)) = own.filter(|_| names_each_node) {
+                return name.clone();
+            }
             let is_complete = !resolved.iter().any(BTreeSet::is_empty);
             let addresses = resolved.into_iter().flatten();
             let usable = addresses.filter(|seed| self.bound.is_ipv6() || seed.is_ipv4());
             // This machine's own name may resolve to loopback, which other machines cannot use.
             let best = usable.filter_map(source_ip).min_by_key(IpAddr::is_loopback);
             if let Some(ip) = best.filter(|ip| is_complete || !ip.is_loopback()) {
-                return SocketAddr::new(ip, self.bound.port());
+                return SocketAddr::new(ip, self.bound.port()).to_string();
             }
             self.report(
                 "no --join address is reachable yet, so this node does not know which of its \
@@ -84,7 +93,7 @@ impl Seeds {
             );
             sleep(PAUSE).await;
         }
-        self.bound
+        self.bound.to_string()
     }
 
     /// Exchanges `status` with every address of every seed, except this node's own.
@@ -149,10 +158,7 @@ impl Seeds {
         config: PeerConfig,
         mut has_topology: watch::Receiver<bool>,
     ) {
-        while timeout(PAUSE, has_topology.wait_for(|has| *has))
-            .await
-            .is_err()
-        {
+        loop {
             let mut handshakes = JoinSet::new();
             for address in self.look_up().await.into_iter().flatten() {
                 if !self.is_own(address) {
@@ -161,6 +167,12 @@ impl Seeds {
                 }
             }
             handshakes.join_all().await;
+            if timeout(PAUSE, has_topology.wait_for(|has| *has))
+                .await
+                .is_ok()
+            {
+                return;
+            }
         }
     }
 
@@ -203,6 +215,16 @@ impl Seeds {
             })));
         }
         resolved
+    }
+
+    /// Returns whether a seed is a host name that leads other machines to this node alone.
+    fn is_own_name(&self, name: &str, addresses: &BTreeSet<SocketAddr>) -> bool {
+        let is_usable = |address: &&SocketAddr| self.bound.is_ipv6() || address.is_ipv4();
+        let mut usable = addresses.iter().filter(is_usable).peekable();
+        name.parse::<SocketAddr>().is_err()
+            && !name.starts_with("localhost")
+            && usable.peek().is_some()
+            && usable.all(|address| self.is_own(*address))
     }
 
     fn is_own(&self, address: SocketAddr) -> bool {

@@ -91,7 +91,7 @@ async fn every_address_of_a_name_is_polled_except_the_own() {
     tokio::spawn(listener.serve(config(Some(NodeId::new(2))), Arc::new(Idle)));
     for bound in [own, (Ipv4Addr::UNSPECIFIED, own.port()).into()] {
         let mut seeds = seeds(format!("{own} {closed} {member}"), bound);
-        assert_eq!(seeds.own_address().await, own);
+        assert_eq!(seeds.own_address(3).await, own.to_string());
         let round = seeds.poll(&config(None), &status()).await;
         assert_eq!(round.members, [member]);
         // A connection to the own address would have been refused.
@@ -114,4 +114,17 @@ async fn failed_lookup_is_reported_once() {
         problem.contains("missing:7410 cannot be resolved"),
         "{problem}"
     );
+}
+
+#[tokio::test]
+async fn wildcard_advertises_its_seed_name_if_each_node_has_one() {
+    for (expect, advertised) in [(2, "n1:7410"), (3, "127.0.0.1:7410")] {
+        let names = vec!["n2:7411".to_owned(), "n1:7410".to_owned()];
+        let mut seeds = Seeds::new(names, (Ipv4Addr::UNSPECIFIED, 7410).into(), None);
+        seeds.resolve = |name| {
+            let port = name[3..].parse::<u16>().map_err(io::Error::other)?;
+            Ok(vec![SocketAddr::from((Ipv4Addr::LOCALHOST, port))])
+        };
+        assert_eq!(seeds.own_address(expect).await, advertised);
+    }
 }
