@@ -37,7 +37,7 @@ const CLOCK_AHEAD_MAX: Moment = 10 * SECOND;
 pub(super) struct Records {
     /// The start of each backup, in simulated time.
     pub(super) began: BTreeMap<BackupId, Moment>,
-    completed: Vec<Arc<Completed>>,
+    completed: Vec<Completed>,
     standalone: Option<Standalone>,
 }
 
@@ -72,16 +72,16 @@ impl World {
         let (objects, records) = (&self.backups.objects, &mut self.backups.records);
         let standalone = records.standalone.get_or_insert_with(Standalone::new);
         standalone.verify(objects, &manifest)?;
-        let is_same = |known: &Arc<Completed>| *known.manifest == manifest;
+        let is_same = |known: &Completed| *known.manifest == manifest;
         if !records.completed.iter().any(is_same) {
             self.report.backups += 1;
-            records.completed.push(Arc::new(Completed {
+            records.completed.push(Completed {
                 began: records.began[&manifest.id],
                 ended: self.now,
                 objects: objects.clone(),
                 contents: standalone.restore(objects, &manifest)?,
                 manifest: Arc::new(manifest),
-            }));
+            });
         }
         Ok(())
     }
