@@ -20,6 +20,9 @@ pub(crate) struct Arguments {
     /// Initial number of nodes, instead of the number drawn from the seed.
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..))]
     nodes: Option<u8>,
+    /// Also take, prune and restore backups, on five nodes.
+    #[arg(long)]
+    backups: bool,
     /// Print the configuration, the events and the report of each run.
     #[arg(long)]
     explain: bool,
@@ -44,6 +47,9 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     command.args(["--seconds", &arguments.seconds.to_string()]);
     if let Some(nodes) = arguments.nodes {
         command.args(["--nodes", &nodes.to_string()]);
+    }
+    if arguments.backups {
+        command.arg("--backups");
     }
     if arguments.explain {
         command.arg("--explain");

@@ -1,10 +1,11 @@
-//! Writes restored keys so that a repeated write changes nothing.
+//! Writes restored keys so that a repeated write does not change the result of a read.
 //!
 //! A write is repeated after an unknown outcome, and when a partition is restored again after an
 //! interruption. Each kind of namespace needs its own method:
 //!
 //! - A last-write-wins put, and the addition of a set element, are idempotent already.
-//! - A put of a sibling would add another sibling, so the key is read first.
+//! - A put of a sibling would add another sibling, so the key is read first. If the read misses an
+//!   earlier put that arrives later, the value is stored twice, and reads show it once.
 //! - A counter is read first too. An earlier increment may be invisible to that read and still
 //!   arrive later, so the increment also carries an idempotency id.
 
