@@ -5,7 +5,7 @@
 //! lease. A node stops a task whose lease has lapsed, so the partition of a silent node can be
 //! assigned again after that time without two nodes writing the same keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringwood_protocol::Time;
@@ -38,6 +38,8 @@ pub struct Dispatcher {
     assigned: BTreeMap<PartitionId, (NodeId, u64)>,
     /// The most bytes that any attempt has reported for each unfinished partition.
     furthest: BTreeMap<PartitionId, u64>,
+    /// The unfinished partitions of which an attempt has failed.
+    failed: BTreeSet<PartitionId>,
     paused_nodes: BTreeMap<NodeId, Time>,
     /// The time and the finished bytes at which this dispatcher began.
     began: (Time, u64),
@@ -54,6 +56,7 @@ impl Dispatcher {
             waiting: progress.unfinished().map(|one| (one, now)).collect(),
             assigned: BTreeMap::new(),
             furthest: BTreeMap::new(),
+            failed: BTreeSet::new(),
             paused_nodes: BTreeMap::new(),
             began: (now, progress.tally.bytes),
             last_progress: now,
@@ -76,9 +79,8 @@ impl Dispatcher {
             return None;
         }
         let ready = self.waiting.iter().filter(|&(_, &from)| from <= now);
-        let mut ready = ready.map(|(&partition, _)| partition).peekable();
-        let first = *ready.peek()?;
-        let partition = ready.find(|&one| is_local(one)).unwrap_or(first);
+        // The longest wait goes first, so that failing partitions do not starve the others.
+        let (&partition, _) = ready.min_by_key(|&(&one, &from)| (from, !is_local(one)))?;
         self.waiting.remove(&partition);
         self.assigned.insert(partition, (node, 0));
         Some(partition)
@@ -104,7 +106,9 @@ impl Dispatcher {
                 self.assigned.remove(&partition);
                 self.furthest.remove(&partition);
                 self.progress.finish(partition, tally);
-                (self.progress.problem, self.last_progress) = (None, now);
+                self.last_progress = now;
+                self.failed.remove(&partition);
+                self.progress.problem.take_if(|_| self.failed.is_empty());
             }
             Report::Failed {
                 cause,
@@ -125,6 +129,7 @@ impl Dispatcher {
         if let Some((node, _)) = self.assigned.remove(&partition) {
             self.waiting.insert(partition, now.after(pause));
             self.paused_nodes.insert(node, now.after(NODE_PAUSE));
+            self.failed.insert(partition);
             self.progress.problem = Some(cause);
         }
     }
@@ -206,6 +211,19 @@ mod tests {
         dispatcher.on_silence(at(1), partition, "timed out".into());
         assert_eq!(dispatcher.assign(at(1).after(LEASE), B, |_| true), None);
         assert_eq!(dispatcher.assign(at(11), B, |_| true), Some(partition));
+    }
+
+    #[test]
+    fn failing_partition_waits_its_turn_and_stays_reported_until_it_succeeds() {
+        let mut dispatcher = Dispatcher::new(Progress::new(2), at(0));
+        let failing = dispatcher.assign(at(0), A, |_| true).unwrap();
+        dispatcher.on_silence(at(0), failing, "timed out".into());
+        for (is_failing, has_problem) in [(false, true), (true, false)] {
+            let partition = dispatcher.assign(at(60), B, |one| one == failing).unwrap();
+            assert_eq!(partition == failing, is_failing);
+            dispatcher.on_report(at(60), partition, done(1));
+            assert_eq!(dispatcher.progress(at(60)).problem.is_some(), has_problem);
+        }
     }
 
     #[test]

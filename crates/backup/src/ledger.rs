@@ -103,6 +103,10 @@ impl Ledger {
                 schedule.satisfied_at = schedule.satisfied_at.max(job.started_at);
             }
         }
+        if let Work::Prune(retention) = &job.work {
+            self.last_backup
+                .take_if(|last| retention.remove.contains(&last.id));
+        }
         if !job.advance() {
             self.end(now, Outcome::Succeeded);
         }

@@ -68,15 +68,33 @@ impl RequestError {
 }
 
 /// Exponential backoff between the attempts of one request.
-#[derive(Default)]
 pub(crate) struct Backoff {
     retries: u32,
+    retries_max: u32,
+}
+
+impl Default for Backoff {
+    fn default() -> Self {
+        Self::up_to(RETRIES_MAX)
+    }
 }
 
 impl Backoff {
+    pub(crate) fn up_to(retries_max: u32) -> Self {
+        Self {
+            retries: 0,
+            retries_max,
+        }
+    }
+
+    /// Starts again after an attempt that made progress.
+    pub(crate) fn reset(&mut self) {
+        self.retries = 0;
+    }
+
     /// Waits before the next attempt, or returns `error` if there should be none.
     pub(crate) async fn after(&mut self, replicas: &impl Replicas, error: Error) -> Result<()> {
-        if !error.is_transient() || self.retries == RETRIES_MAX {
+        if !error.is_transient() || self.retries == self.retries_max {
             return Err(error);
         }
         let pause = (FIRST_PAUSE * (1 << self.retries)).min(PAUSE_MAX);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use ringwood_node::Namespace;
 use ringwood_types::PartitionId;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::layers::Merged;
 use crate::manifest::{Manifest, SegmentRef};
 use crate::progress::Tally;
@@ -51,6 +51,8 @@ pub async fn restore_partition(
     let mut records = Merged::new(store, &index.layers, Sections::All, is_wanted);
     let mut next = records.next().await?;
     let mut tally = Tally::default();
+    // Counters that wait for a replica do not hold up the other namespaces.
+    let mut deferred = Ok(());
     let items_max = BATCH_ITEMS.min(replicas.node().batch_items_max());
     while let Some(namespace) = next.as_ref().map(|record| record.key.namespace) {
         let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -67,14 +69,21 @@ pub async fn restore_partition(
                 batch.push(record);
             }
         }
-        if let Some(namespace) = into.get(&namespace) {
+        let counts = |namespace: &Namespace| namespace.policy().conflicts.counts();
+        let destination = into.get(&namespace);
+        if let Some(namespace) = destination.filter(|one| deferred.is_ok() || !counts(one)) {
             tally.keys += batch.len() as u64;
             tally.bytes += bytes;
             replicas.pace(bytes).await?;
-            Writer::new(replicas, namespace, token).write(batch).await?;
+            match Writer::new(replicas, namespace, token).write(batch).await {
+                Err(error @ Error::Cluster { .. }) if error.is_transient() && counts(namespace) => {
+                    deferred = Err(error);
+                }
+                written => written?,
+            }
         }
     }
-    Ok(tally)
+    deferred.map(|()| tally)
 }
 
 /// Deletes all keys that a last-write-wins namespace has in one partition of this cluster.

@@ -62,10 +62,16 @@ pub async fn verify_restorable(
         let why = "its segments do not contain the keys that it counts";
         return Err(Error::corrupt(&manifest.parts[partition.index()], why));
     }
-    let Usage { keys, bytes } = index.total();
+    // The segments may also hold a namespace that was dropped during the backup.
+    let listed = || {
+        manifest
+            .namespaces
+            .iter()
+            .filter_map(|one| found.get(&one.id))
+    };
     Ok(Tally {
-        keys,
-        bytes,
+        keys: listed().map(|usage| usage.keys).sum(),
+        bytes: listed().map(|usage| usage.bytes).sum(),
         uploaded_bytes: 0,
     })
 }

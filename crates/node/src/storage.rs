@@ -53,4 +53,6 @@ pub(crate) use siblings::LEN_MAX as SIBLINGS_LEN_MAX;
 pub(crate) use stored_key::{PREFIX_LEN, StoredKey, split};
 pub use stream_session::PartitionKey;
 pub(crate) use stream_session::StreamSession;
-pub(crate) use versioning::{ReplicaState, VersionAllocator, group_versions, reset_time_mark};
+pub(crate) use versioning::{
+    ReplicaState, VersionAllocator, group_versions, reset_time_mark, time_reached,
+};

@@ -1,5 +1,7 @@
 //! Bodies of `/v1/backups`: backups, restores, their jobs and the schedule.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -148,6 +150,15 @@ pub struct BackupStatus {
     pub overdue: bool,
 }
 
+impl BackupStatus {
+    /// Returns the failed jobs that no finished job of the same kind has followed, latest first.
+    pub fn unresolved_failures(&self) -> impl Iterator<Item = &JobReply> {
+        let mut kinds = BTreeSet::new();
+        let finished = self.jobs.iter().filter(|job| job.state != "running");
+        finished.filter(move |job| kinds.insert(&job.kind) && job.error.is_some())
+    }
+}
+
 /// The schedule of regular backups.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ScheduleReply {
@@ -224,4 +235,31 @@ pub struct JobReply {
     pub problem: Option<String>,
     /// The reason why the job failed.
     pub error: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failure_is_resolved_only_by_a_later_job_of_its_kind() {
+        let job = |(kind, state): (&str, &str)| JobReply {
+            kind: kind.to_owned(),
+            state: state.to_owned(),
+            error: (state == "failed").then(String::new),
+            ..JobReply::default()
+        };
+        let jobs = [
+            ("backup", "running"),
+            ("verify", "succeeded"),
+            ("backup", "failed"),
+            ("verify", "failed"),
+        ];
+        let status = BackupStatus {
+            jobs: jobs.map(job).into(),
+            ..BackupStatus::default()
+        };
+        let kinds = status.unresolved_failures().map(|job| &*job.kind);
+        assert_eq!(kinds.collect::<Vec<_>>(), ["backup"]);
+    }
 }

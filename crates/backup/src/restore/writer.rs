@@ -50,7 +50,12 @@ impl<'a, R: Replicas> Writer<'a, R> {
 
     /// Writes all records, and retries those that fail. A record without values deletes its key.
     pub(super) async fn write(&self, mut records: Vec<Record>) -> Result<()> {
-        let mut backoff = Backoff::default();
+        // A counter waits for one particular replica, which may be down for long. Give up early, so
+        // that the other keys are restored in the meantime.
+        let mut backoff = match self.namespace.policy().conflicts.counts() {
+            true => Backoff::up_to(1),
+            false => Backoff::default(),
+        };
         loop {
             let mut failures = self.attempt(&records).await;
             let worst = failures.iter().min_by_key(|(_, error)| error.is_transient);
@@ -63,7 +68,7 @@ impl<'a, R: Replicas> Writer<'a, R> {
             failures.sort_by_key(|(at, _)| *at);
             failures.dedup_by_key(|(at, _)| *at);
             if failures.len() < records.len() {
-                backoff = Backoff::default();
+                backoff.reset();
             }
             records = Vec::from_iter(failures.iter().map(|(at, _)| records[*at].clone()));
             backoff.after(self.replicas, error.during(action)).await?;
@@ -163,7 +168,13 @@ impl<'a, R: Replicas> Writer<'a, R> {
             actor: None,
             durability: Some(Durability::Synced),
         };
-        self.execute(request).await
+        self.execute(request).await.map_err(|mut error| {
+            if error.is_transient {
+                error.cause += ". A counter is restored through one fixed replica, so that it is \
+                                never counted twice; start, replace or remove any node that is down";
+            }
+            error
+        })
     }
 
     async fn execute(&self, request: Request) -> Result<Reply, RequestError> {

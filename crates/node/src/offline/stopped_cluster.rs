@@ -31,7 +31,7 @@ use crate::node::{DATA, SYSTEM};
 use crate::offline::reset_clock::expiry_filters;
 use crate::request::{Page, PageEntry};
 use crate::storage::catalog::Catalog;
-use crate::storage::{PREFIX_LEN, StoredKey, partition_range};
+use crate::storage::{PREFIX_LEN, StoredKey, partition_range, time_reached};
 
 /// A page ends once the records that were read for it reach this many bytes.
 const PAGE_LEN: usize = 1 << 20;
@@ -50,6 +50,7 @@ struct StoppedNode {
     data: Keyspace,
     identity: Identity,
     catalog: Catalog,
+    time_reached: Option<UnixMillis>,
     /// `None` for a standalone node.
     topology: Option<Topology>,
 }
@@ -123,14 +124,11 @@ impl StoppedCluster {
         self.nodes[0].identity.ring
     }
 
-    /// Returns the last time that the oldest directory has recorded, if any has recorded one.
+    /// Returns a time at which all directories were still in use, shortly before the last write of
+    /// the oldest one. `None` if no directory has recorded a time.
     #[must_use]
     pub fn stopped_at(&self) -> Option<UnixMillis> {
-        let times = self
-            .nodes
-            .iter()
-            .map(|node| node.db.open_report().known_time);
-        times.filter(|&time| time > 0).min()
+        self.nodes.iter().filter_map(|node| node.time_reached).min()
     }
 
     /// Returns the cluster settings, or `None` for a standalone node.
@@ -247,6 +245,7 @@ impl StoppedNode {
             data: db.keyspace(DATA).map_err(|_| not_a_node())?,
             identity: Identity::load(&system, &path)?.ok_or_else(not_a_node)?,
             catalog: Catalog::load(&system)?,
+            time_reached: time_reached(&system)?,
             topology: Metadata::replay(system)?,
             path,
             db,

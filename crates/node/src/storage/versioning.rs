@@ -362,6 +362,13 @@ pub(crate) fn group_versions(last: Version, count: usize) -> impl Iterator<Item 
     })
 }
 
+/// Returns a time that a stopped node had certainly reached, if it has ever stored a time mark.
+/// Unlike the engine's time, this does not advance when a tool opens the store.
+pub(crate) fn time_reached(system: &Keyspace) -> Result<Option<UnixMillis>, OpenError> {
+    let mark = system.get(TIME)?.map(|stored| read_mark(TIME, &stored));
+    Ok((mark.transpose()?).map(|mark| mark.saturating_sub(TIME_RESERVED_MS_MAX)))
+}
+
 /// Resets the time mark to `now` if it is further ahead than normal operation can explain, which
 /// means that a wrong clock raised it. Returns the old mark in that case.
 ///

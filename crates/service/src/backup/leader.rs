@@ -194,7 +194,10 @@ impl PhaseRunner<'_> {
                     None => None,
                 };
                 let namespaces = backend.node.namespace_admin().all();
-                catalog::commit(&target, id, &namespaces, settings, now).await?;
+                let manifest = catalog::commit(&target, id, &namespaces, settings, now).await?;
+                // The workers also counted the namespaces that were dropped in the meantime.
+                job.progress.tally.keys = manifest.namespaces.iter().map(|one| one.keys).sum();
+                job.progress.tally.bytes = manifest.namespaces.iter().map(|one| one.bytes).sum();
             }
             (_, Work::Backup { keep, .. }) => {
                 let retention = Retention {

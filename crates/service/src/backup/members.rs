@@ -105,7 +105,7 @@ impl Members<'_> {
                 Err(failure) if is_first_job => {
                     let cause = format!(
                         "{failure}. The first backup job of a cluster must check the version of \
-                         every member; start the node, or wait until it is permanently failed"
+                         every member; start the node or remove it"
                     );
                     (Code::NodeFailed, cause)
                 }

@@ -140,8 +140,8 @@ pub(super) fn render_metrics(status: &BackupStatus, page: &mut Page) {
     page.single(
         "ringwood_backup_job_failed",
         "gauge",
-        "1 if the latest backup, verification, prune or restore has failed.",
-        u8::from(latest.is_some_and(|job| job.error.is_some())),
+        "1 if the latest finished backup, verification, prune or restore has failed. Each kind counts separately.",
+        u8::from(status.unresolved_failures().next().is_some()),
     );
 }
 

@@ -120,7 +120,8 @@ pub(crate) fn consequence(job: &JobReply) -> String {
         }
         ("restore", _) => format!(
             "The restore is incomplete. To resume it, run the same command with `--id {id} \
-             --resume` and without --overwrite."
+             --resume` and without --overwrite. If the backup is damaged, restore an older one with \
+             --overwrite instead."
         ),
         _ => "See the log of the metadata leader.".to_owned(),
     }

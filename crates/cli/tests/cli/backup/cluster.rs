@@ -161,6 +161,13 @@ fn checkpoints_of_five_nodes_give_back_all_keys() {
     let all = rescue("", &checkpoints);
     assert!(all.code == 0 && all.err.is_empty(), "{all:?}");
     assert_eq!(all.json()["partitions_below_quorum"], 0);
+    let cut = |rescued: &serde_json::Value| rescued["backup"]["started_at"].as_u64().unwrap();
+    let again = rescue(" --allow-missing", &checkpoints[..1]);
+    assert_eq!(
+        cut(&again.json()),
+        cut(&partial.json()),
+        "a rescue moves no cut"
+    );
 
     let new = site.node("new");
     let list = site.run(&new, "backup list URL");

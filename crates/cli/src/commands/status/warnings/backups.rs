@@ -6,15 +6,11 @@ use crate::commands::backup::describe;
 
 use super::Warning;
 
-/// Returns the warnings about the schedule and the latest job.
+/// Returns the warnings about the schedule and the recent jobs.
 pub(super) fn detect(status: &BackupStatus) -> impl Iterator<Item = Warning> {
-    let latest = status.jobs.first();
-    let warnings = [
-        overdue(status),
-        latest.and_then(failed),
-        latest.and_then(retrying),
-    ];
-    warnings.into_iter().flatten()
+    let failures = status.unresolved_failures().map(failed);
+    let warnings = overdue(status).into_iter().chain(failures);
+    warnings.chain(status.jobs.first().and_then(retrying))
 }
 
 fn overdue(status: &BackupStatus) -> Option<Warning> {
@@ -27,12 +23,12 @@ fn overdue(status: &BackupStatus) -> Option<Warning> {
     })
 }
 
-fn failed(job: &JobReply) -> Option<Warning> {
-    job.error.is_some().then(|| Warning {
+fn failed(job: &JobReply) -> Warning {
+    Warning {
         severe: false,
         message: format!("Backup {}.", describe::job(job)),
         action: describe::consequence(job),
-    })
+    }
 }
 
 fn retrying(job: &JobReply) -> Option<Warning> {
