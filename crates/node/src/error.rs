@@ -329,6 +329,8 @@ impl fmt::Display for QuorumError {
                 write!(f, "only {answered} of {of} replicas confirmed the write")?;
             }
             QuorumFailure::Write(why @ write::WriteFailure::NobodyMints) => write!(f, "{why}")?,
+            // No replica was asked.
+            QuorumFailure::Read(why @ read::ReadFailure::TooFewUp(_)) => write!(f, "{why}")?,
             QuorumFailure::Read(why) => write!(f, "{why}; {answered} of {of} replicas answered")?,
             QuorumFailure::Write(why) => {
                 write!(f, "{why}; {answered} of {of} replicas confirmed the write")?;

@@ -10,10 +10,10 @@ use core::time::Duration;
 
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
-use super::command::{Command, TargetPlacement};
+use super::command::{Command, NewNode, Refused, TargetPlacement};
 use super::model::{NodeState, Partition, Stage};
 use super::placement::{self, Candidate, Goal, Placement, Shortage};
-use super::state::Topology;
+use super::state::{Origin, Topology};
 
 /// The reason for a replica move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -209,6 +209,17 @@ impl Plan {
 }
 
 impl Topology {
+    /// Creates a cluster whose partitions are balanced over the origin's node and `others`. All of
+    /// these nodes must be empty.
+    ///
+    /// # Errors
+    /// [`Refused`] if a node is invalid, or has the name or address of another.
+    pub fn found(origin: Origin, others: &[NewNode]) -> Result<Self, Refused> {
+        Self::found_with(origin, others, |topology| {
+            Plan::new(topology, Goal::Balance, &[]).wanted
+        })
+    }
+
     /// Returns the shortages of the current replicas, ignoring moves in progress.
     #[must_use]
     pub fn shortages(&self) -> Vec<(PartitionId, Shortage)> {

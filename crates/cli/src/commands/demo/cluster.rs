@@ -296,9 +296,13 @@ impl Cluster {
                 .process
                 .as_mut()
                 .context("the node was not started")?;
-            process.ready(&member.node).await?;
+            // A node on a minority side becomes ready only after a `heal`, which must not wait.
+            let remark = match &self.partition {
+                Some(_) => "; it may not be ready until the network partition is healed",
+                None => process.ready(&member.node).await.map(|()| "")?,
+            };
             message.push(format!(
-                "{} is running as process {}",
+                "{} is running as process {}{remark}",
                 member.node.name,
                 process.id()
             ));

@@ -5,19 +5,17 @@
 
 use alloc::vec::Vec;
 
-use super::super::command::{NewNode, Refused};
+use super::super::command::{NewNode, Refused, TargetPlacement};
 use super::super::model::Replica;
-use super::super::placement::Goal;
-use super::super::plan::Plan;
 use super::{Origin, Topology};
 
 impl Topology {
-    /// Creates a cluster whose partitions are balanced over the origin's node and `others`. All of
-    /// these nodes must be empty.
-    ///
-    /// # Errors
-    /// [`Refused`] if a node is invalid, or has the name or address of another.
-    pub fn found(origin: Origin, others: &[NewNode]) -> Result<Self, Refused> {
+    /// Creates a cluster of the origin's node and `others`, with the placement that `place` chooses.
+    pub(in crate::topology) fn found_with(
+        origin: Origin,
+        others: &[NewNode],
+        place: impl FnOnce(&Self) -> Vec<TargetPlacement>,
+    ) -> Result<Self, Refused> {
         let mut topology = Self::bootstrap(origin);
         let since = topology.epoch;
         for node in others {
@@ -27,7 +25,7 @@ impl Topology {
             .nodes
             .values_mut()
             .for_each(|one| one.since = since);
-        for target in Plan::new(&topology, Goal::Balance, &[]).wanted {
+        for target in place(&topology) {
             let replica = |node| Replica {
                 node,
                 incarnation: topology.issue(),
@@ -48,6 +46,8 @@ mod tests {
     use ringwood_types::{ClusterId, Incarnation, NamespaceId, NodeId, PartitionCount, Ring};
 
     use super::*;
+    use crate::topology::Plan;
+    use crate::topology::placement::Goal;
 
     fn node(id: u64) -> NewNode {
         NewNode {
