@@ -1,7 +1,7 @@
 //! Builds the `ringwood` binary and example programs for the tests that run them.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -40,10 +40,9 @@ pub(crate) fn build_example(root: &Path, package: &str, example: &str) -> Result
 
 /// Runs cargo with `arguments` and returns the path of the non-test executable called `name`.
 fn run_cargo(root: &Path, arguments: &[&str], name: &str) -> Result<PathBuf> {
-    let built = Command::new("cargo")
+    let built = crate::cargo::command(root)
         .args(arguments)
         .args(["--message-format", "json-render-diagnostics"])
-        .current_dir(root)
         .stderr(Stdio::inherit())
         .output()
         .context("cargo does not start")?;

@@ -10,6 +10,15 @@ use cargo_metadata::{Metadata, MetadataCommand};
 pub(crate) fn command(directory: &Path) -> Command {
     let mut command = Command::new("cargo");
     command.current_dir(directory);
+    // `cargo xtask` sets these for this program. Some build scripts watch them, so passing them on
+    // would rebuild dependencies whenever a direct call of cargo alternates with a task.
+    let is_inherited =
+        |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(is_inherited) {
+            command.env_remove(name);
+        }
+    }
     command
 }
 

@@ -1,7 +1,6 @@
 //! `cargo xtask consensus`: runs the Raft simulations and the exhaustive search at length.
 
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
@@ -20,7 +19,7 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let status = Command::new("cargo")
+    let status = crate::cargo::command(root)
         .args(["test", "--release", "--package", "ringwood-protocol"])
         .args([
             "--features",
@@ -34,7 +33,6 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         .env("RINGWOOD_CONSENSUS_SEEDS", arguments.seeds.to_string())
         .env("RINGWOOD_CONSENSUS_FIRST", arguments.first.to_string())
         .env("RINGWOOD_CONSENSUS_STATES", arguments.states.to_string())
-        .current_dir(root)
         .status()
         .context("cargo does not start")?;
     ensure!(

@@ -3,7 +3,6 @@
 //! Each task sets the size of the run through environment variables and shows the test output.
 
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
@@ -85,13 +84,12 @@ pub(crate) fn threads(root: &Path, arguments: &Threads) -> Result<()> {
 
 /// Runs the integration tests in `modules`, with further cargo `flags` and environment `variables`.
 fn test(root: &Path, flags: &[&str], modules: &[&str], variables: &[(&str, String)]) -> Result<()> {
-    let status = Command::new("cargo")
+    let status = crate::cargo::command(root)
         .args(["test", "--package", "ringwood-lsm", "--test", "engine"])
         .args(flags)
         .args(["--", "--nocapture"])
         .args(modules)
         .envs(variables.iter().map(|(name, value)| (name, value)))
-        .current_dir(root)
         .status()
         .context("cargo does not start")?;
     ensure!(

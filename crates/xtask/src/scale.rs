@@ -3,7 +3,6 @@
 mod plot;
 
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
@@ -29,7 +28,7 @@ enum Part {
 }
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let mut command = Command::new("cargo");
+    let mut command = crate::cargo::command(root);
     command.args([
         "test",
         "--release",
@@ -47,7 +46,6 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     };
     let status = command
         .args(["--", "--nocapture", "--include-ignored", "--test-threads=1"])
-        .current_dir(root)
         .status()
         .context("cargo does not start")?;
     ensure!(status.success(), "a limit was passed; the report is above");

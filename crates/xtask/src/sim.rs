@@ -1,7 +1,6 @@
 //! `cargo xtask sim`: runs the deterministic cluster simulator in a release build.
 
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
@@ -32,7 +31,7 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let mut command = Command::new("cargo");
+    let mut command = crate::cargo::command(root);
     command
         .args([
             "run",
@@ -57,10 +56,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     if let Some(key) = arguments.key {
         command.args(["--key", &key.to_string()]);
     }
-    let status = command
-        .current_dir(root)
-        .status()
-        .context("cargo does not start")?;
+    let status = command.status().context("cargo does not start")?;
     ensure!(
         status.success(),
         "a promise was broken; `--seed` runs the same world again"

@@ -25,9 +25,8 @@ fn has_nextest() -> bool {
 }
 
 fn cargo(root: &Path, arguments: &[&str]) -> Result<()> {
-    let status = Command::new("cargo")
+    let status = crate::cargo::command(root)
         .args(arguments)
-        .current_dir(root)
         .status()
         .context("cargo does not start")?;
     ensure!(status.success(), "cargo {} failed", arguments.join(" "));
