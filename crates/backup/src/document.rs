@@ -41,6 +41,7 @@ pub(crate) fn decode<T: DeserializeOwned>(name: &str, stored: &[u8]) -> Result<T
         Some((found, _)) if found > FORMAT => Err(Error::NewerFormat {
             object: name.to_owned(),
             found,
+            supported: FORMAT,
         }),
         _ => Err(Error::corrupt(name, "it has no valid format version")),
     }

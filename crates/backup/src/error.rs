@@ -40,14 +40,15 @@ pub enum Error {
 
     /// A newer version of Ringwood wrote the object.
     #[error(
-        "{object} has backup format {found}, and this version reads format {supported}; upgrade Ringwood",
-        supported = crate::document::FORMAT
+        "{object} has backup format {found}, and this version reads format {supported}; upgrade Ringwood"
     )]
     NewerFormat {
         /// The name of the object.
         object: String,
         /// The format of the object.
         found: u32,
+        /// The newest format that this version reads.
+        supported: u32,
     },
 
     /// The target holds no complete backup.
