@@ -13,6 +13,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The number of retries in a row, about 15 seconds, after which the partition is given back.
 const RETRIES_MAX: u32 = 12;
 
+const REQUEST_LEN_MIN: usize = 32 << 10;
+const REQUEST_LEN_MAX: usize = 1 << 20;
+
 /// The cluster, as seen from the node that works on a partition.
 pub trait Replicas: Sync {
     /// Returns the node that coordinates the requests.
@@ -28,8 +31,21 @@ pub trait Replicas: Sync {
     /// before each batch of writes and before each retry.
     fn pace(&self, bytes: u64) -> impl Future<Output = Result<()>> + Send;
 
+    /// Returns the throttle in bytes per second. A slower job makes smaller requests, which delay
+    /// the requests of clients less.
+    fn rate(&self) -> u64 {
+        u64::MAX
+    }
+
     /// Waits before a retry.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;
+}
+
+/// Returns the size of one page or batch: the bytes that the throttle allows in 5 ms, within limits.
+pub(crate) fn request_len(replicas: &impl Replicas) -> usize {
+    usize::try_from(replicas.rate() / 200).map_or(REQUEST_LEN_MAX, |len| {
+        len.clamp(REQUEST_LEN_MIN, REQUEST_LEN_MAX)
+    })
 }
 
 /// The reason why a read or a write failed.

@@ -15,16 +15,15 @@ use crate::error::{Error, Result};
 use crate::layers::Merged;
 use crate::manifest::{Manifest, SegmentRef};
 use crate::progress::Tally;
-use crate::replicas::Replicas;
+use crate::replicas::{Replicas, request_len};
 use crate::segment::{Key, Record, Sections};
 use crate::store::Store;
 use crate::upload::read_page;
 
 use writer::Writer;
 
-/// The limits on one batch. A larger batch has more keys per partition and costs less per key.
+/// The maximum number of keys in a batch.
 const BATCH_ITEMS: usize = 2048;
-const BATCH_LEN: u64 = 1 << 20;
 
 /// Writes the keys of one partition of a backup to the cluster. Expired values are left out.
 ///
@@ -58,7 +57,7 @@ pub async fn restore_partition(
         let (mut batch, mut bytes) = (Vec::new(), 0);
         let now = replicas.node().now();
         while batch.len() < items_max
-            && bytes < BATCH_LEN
+            && bytes < request_len(replicas) as u64
             && let Some(mut record) = next.take_if(|record| record.key.namespace == namespace)
         {
             next = records.next().await?;

@@ -17,13 +17,12 @@ use crate::layers::{self, Merged};
 use crate::layout;
 use crate::manifest::{Layer, PartIndex, Plan};
 use crate::progress::Tally;
-use crate::replicas::{Backoff, Replicas, RequestError};
+use crate::replicas::{Backoff, Replicas, RequestError, request_len};
 use crate::segment::{Key, Record, Sections, SegmentWriter, ValueList};
 use crate::store::{self, Store};
 
-/// The limits on one page. Small pages keep the delay of client requests low.
+/// The maximum number of keys in a page.
 const PAGE_ENTRIES: usize = 1000;
-const PAGE_LEN: usize = 256 << 10;
 
 /// The data that is backed up: a running cluster, or the directories of a stopped one.
 pub trait Source: Sync {
@@ -234,7 +233,7 @@ pub(crate) async fn read_page(
     loop {
         let scan = Scan {
             limit: PAGE_ENTRIES.min(node.page_entries_max()),
-            len_max: Some(PAGE_LEN),
+            len_max: Some(request_len(replicas)),
             cursor: cursor.clone(),
             keys_only,
             ..Scan::default()

@@ -15,7 +15,7 @@ use super::register::LedgerRegister;
 use crate::backend::Backend;
 
 /// The unused time that the throttle lets a task make up, for example after a slow upload.
-const BURST: Duration = Duration::from_millis(500);
+const BURST: Duration = Duration::from_millis(100);
 
 /// The state of a task, shared with the requests that renew it.
 pub(super) struct Assignment {
@@ -137,6 +137,10 @@ impl Replicas for TaskReplicas<'_> {
             true => Ok(()),
             false => Err(Error::Revoked),
         }
+    }
+
+    fn rate(&self) -> u64 {
+        self.throttle.bytes_per_second
     }
 
     async fn sleep(&self, duration: Duration) {
