@@ -115,7 +115,7 @@ pub use request::{
     Ttl,
 };
 pub use ringwood_lsm::Durability;
-pub use ringwood_types::Routing;
+pub use ringwood_types::{PartitionCount, Routing};
 pub use storage::catalog::DEFAULT_NAMESPACE;
 pub use storage::hint_store::HintBacklog;
 pub use storage::{Draft, Entry, PartitionKey, PurgeProgress, StableClocks};

@@ -85,6 +85,8 @@ kinds! {
     59 HotKeysReport, Background, since 4: "Those keys, with their estimated request rates.";
     60 VersionRequest => VersionReport, Background, since 4: "A request for the newest protocol version that a node supports.";
     61 VersionReport, Background, since 4: "That version.";
+    62 AskPartitions => Partitions, Requests, since 4: "A new node asks a member for the number of partitions before it joins.";
+    63 Partitions, Requests, since 4: "The number of partitions of the cluster.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -336,6 +338,8 @@ mod tests {
         59 HotKeysReport Background 4
         60 VersionRequest Background 4
         61 VersionReport Background 4
+        62 AskPartitions Requests 4
+        63 Partitions Requests 4
     ";
 
     #[test]

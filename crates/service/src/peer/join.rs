@@ -13,7 +13,8 @@ use super::connection::{self, Connection, ConnectionError};
 
 /// Sends one request to `address` (`host:port`) over a new connection.
 ///
-/// `config` has no cluster id and no node id yet, so the peer accepts only [`Kind::Join`].
+/// `config` has no cluster id and no node id yet, so the peer accepts only [`Kind::Join`] and
+/// [`Kind::AskPartitions`].
 ///
 /// # Errors
 /// [`ConnectionError`] if no response arrives. Unless the error occurred while connecting or during
@@ -70,6 +71,9 @@ async fn call<Q: RpcRequest>(
         mut write,
         peer,
     } = connection;
+    if !Q::KIND.is_known_in(peer.version) {
+        return Err(ConnectionError::Unsupported);
+    }
     let mut bytes = Vec::new();
     Q::KIND.head(1, false).write(&question.to_vec(), &mut bytes);
     connection::write(&mut write, &mut bytes).await?;

@@ -7,7 +7,7 @@ use ringwood_node::{
     ClusterInput as Input, ClusterMessage, HintDelivery, JoinRequest, Node, PeerRequest,
     ProposeRequest, PullRequest, ReportRequest, ScrubRequest, StatusRequest,
 };
-use ringwood_types::NodeId;
+use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::handshake::{Identity, Refusal};
 use ringwood_wire::{Encoded, Kind};
 use tokio::sync::{mpsc, oneshot};
@@ -140,6 +140,10 @@ impl RpcHandler for MemberRpcHandler {
                 tracing::warn!(%from, %kind, %cause, "dropping a malformed peer message")
             }
         }
+    }
+
+    fn partitions(&self) -> Option<PartitionCount> {
+        Some(self.node.identity().ring.partitions())
     }
 
     async fn handle_join(&self, _: &Identity, payload: Vec<u8>) -> Option<Vec<u8>> {
