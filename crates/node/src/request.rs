@@ -266,6 +266,8 @@ pub struct Scan {
     /// The page ends once its keys and values reach this many bytes. The node's own limit also
     /// applies.
     pub len_max: Option<usize>,
+    /// The page ends early once the clock of the engine reaches this time.
+    pub until: Option<UnixMillis>,
     /// The cursor of the previous page. The range and direction must be unchanged.
     pub cursor: Option<String>,
 }

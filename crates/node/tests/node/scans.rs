@@ -338,6 +338,7 @@ impl Question {
         let bytes = |text: &Option<String>| text.as_ref().map(bytes);
         Scan {
             len_max: None,
+            until: None,
             start: bytes(&self.start),
             end: bytes(&self.end),
             prefix: bytes(&self.prefix),
