@@ -274,7 +274,7 @@ fn candidates(topology: &Topology) -> Vec<Candidate<'_>> {
             node: node.id,
             weight: node.weight,
             zone: &node.zone,
-            holds: node.state == NodeState::Joined,
+            holds: node.accepts_replicas(),
         })
         .collect()
 }

@@ -14,7 +14,7 @@ use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId};
 
 use super::super::command::{Attestation, Refused, TargetPlacement};
 use super::super::injected_bugs::Plant;
-use super::super::model::{Partition, REPLICAS_MAX, Replica, Stage, Transition};
+use super::super::model::{Node, Partition, REPLICAS_MAX, Replica, Stage, Transition};
 use super::{Change, Changed, Topology, count, distinct, enough, meets_quorum, stays};
 
 /// The next move of a partition towards its target placement.
@@ -37,7 +37,7 @@ impl Topology {
             let at = self.find_partition(*partition)?;
             let may_hold = |node: &NodeId| {
                 let member = at.members().any(|replica| replica.node == *node);
-                member || self.nodes.get(node).is_some_and(|node| stays(node.state))
+                member || self.nodes.get(node).is_some_and(Node::accepts_replicas)
             };
             let valid = (1..=usize::from(REPLICAS_MAX)).contains(&nodes.len())
                 && distinct(nodes)
@@ -290,7 +290,7 @@ impl Topology {
             self.want(id, nodes);
             changed = Changed::Layout;
         }
-        Ok(changed)
+        Ok(self.clear_due_rebalance(changed))
     }
 
     pub(super) fn abort(&mut self, id: PartitionId, began: Epoch) -> Change {
