@@ -38,7 +38,9 @@ impl Write {
 
     /// Handles a replica's acknowledgement of a store request.
     pub(super) fn stored(&mut self, now: Time, from: NodeId, attempt: Attempt, answer: Answer) {
-        if let Answer::Older(time) = answer {
+        if let Answer::Older(time) = answer
+            && !self.planted.has(Plant::FinalBelowAnswers)
+        {
             self.floor = self.floor.max(time);
         }
         let last = self.attempt == attempt || self.planted.has(Plant::AnyMintingAcknowledged);
@@ -164,18 +166,27 @@ impl Write {
             self.reply(Outcome::Applied { version, copies });
             return self.evaluate(now);
         }
-        // An unresponsive replica may still respond with `Held`. Do not wait for it after the
-        // timeout if a later version is known to exist.
-        let may_hold = match older && patience.is_none() {
-            true => hinting,
-            false => open,
-        };
-        if !self.is_durable(durable.union(open)) || !older && !self.is_ordered(held.union(open)) {
-            match self.fenced {
+        let possible = durable.union(open);
+        if !self.is_durable(possible) || !self.is_ordered(possible) {
+            return match self.fenced {
                 Some(epoch) => self.renew(epoch),
                 None => self.end(now, WriteFailure::TooFewAnswered),
-            }
-        } else if !self.is_ordered(held.union(may_hold)) {
+            };
+        }
+        // An outstanding replica may still respond with `Held` and save the second version. Wait
+        // for it only while it is healthy and has not timed out.
+        let awaited = match patience {
+            Some(_) => self.copies.asked.and(self.request.targets.healthy),
+            None => Members::default(),
+        };
+        let may_pass = self.is_ordered(held.union(hinting).union(awaited));
+        let has_enough_responses =
+            self.is_ordered(durable) || older && self.planted.has(Plant::SecondUnchecked);
+        if !may_pass && has_enough_responses {
+            // A hint does not reveal the timestamp on its replica, so it does not count here.
+            let is_known = self.is_ordered(self.copies.durable);
+            self.is_final = is_known && !self.planted.has(Plant::NeverFinal)
+                || self.planted.has(Plant::SecondUnchecked);
             self.mint_again(now);
         }
     }
@@ -190,11 +201,11 @@ impl Write {
         self.needs.is_durable(self.replicas(), copies)
     }
 
+    /// Returns whether the replicas in `held` suffice for the order check. A final version needs
+    /// none.
     fn is_ordered(&self, held: Members) -> bool {
         let replicas = self.replicas();
-        let unchecked = self.planted.has(Plant::MintedAgainBehind)
-            || self.planted.has(Plant::SecondUnchecked) && self.rounds > 1;
-        if unchecked {
+        if self.is_final || self.planted.has(Plant::MintedAgainBehind) {
             return true;
         }
         if self.planted.has(Plant::RebuildingVouches) {
