@@ -81,6 +81,8 @@ pub struct NodeConfig {
     pub page_entries_max: usize,
     /// A scan page ends once its keys and values reach this size. Default: 8 MiB.
     pub page_len_max: usize,
+    /// A scan page ends once it has skipped this many deleted or expired keys. Default: 10,000.
+    pub page_skips_max: usize,
     /// The total memory for scans that are parked between two pages, in addition to the engine's
     /// budget. Default: 16 MiB.
     pub parked_scans_len: usize,
@@ -109,6 +111,7 @@ impl NodeConfig {
             namespaces_max: 1024,
             page_entries_max: 10_000,
             page_len_max: 8 << 20,
+            page_skips_max: 10_000,
             parked_scans_len: 16 << 20,
             parked_scans_time: Duration::from_secs(10),
             on_idle: || {},
