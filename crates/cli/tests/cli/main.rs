@@ -17,6 +17,7 @@ mod damage;
 mod data_dir;
 mod exit_codes;
 mod hangup;
+mod hot_key;
 mod import_export;
 mod input_files;
 mod limits;
