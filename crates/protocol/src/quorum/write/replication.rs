@@ -14,6 +14,23 @@ use super::{Phase, Write};
 use crate::time::Time;
 
 impl Write {
+    /// Returns whether the first version can reach its quorum without the replica `node`. The
+    /// caller may delay such a store request briefly in order to batch it.
+    ///
+    /// The quorum consists of the origin and the healthy replicas in cyclic order of their ids,
+    /// starting at this node. A coordinator thus always prefers the same peers.
+    #[must_use]
+    pub fn is_spare(&self, node: NodeId) -> bool {
+        let (replicas, me) = (self.replicas(), self.request.me);
+        let distance = |node: NodeId| node.get().wrapping_sub(me.get());
+        let is_preferred = |&index: &usize| {
+            distance(replicas.node(index)) < distance(node) && self.failures[index].is_none()
+        };
+        let preferred = self.request.targets.healthy.iter().filter(is_preferred);
+        let quorum = self.copies.held.union(preferred.collect());
+        self.rounds == 1 && node != me && self.is_durable(quorum) && self.is_ordered(quorum)
+    }
+
     /// Sends the version to every replica that lacks it, including leaving, joining and rebuilding
     /// ones.
     pub(super) fn store_all(&mut self, now: Time, version: Version) {
@@ -173,11 +190,11 @@ impl Write {
                 None => self.end(now, WriteFailure::TooFewAnswered),
             };
         }
-        // An outstanding replica may still respond with `Held` and save the second version. Wait
-        // for it only while it is healthy and has not timed out.
+        // An outstanding replica may still respond with `Held`, but it may also be slow. Wait for
+        // it only if the conflict is so far ahead that replicas may reject a version above it.
         let awaited = match patience {
-            Some(_) => self.copies.asked.and(self.request.targets.healthy),
-            None => Members::default(),
+            Some(_) if self.is_far_ahead(now) => self.copies.asked,
+            _ => Members::default(),
         };
         let may_pass = self.is_ordered(held.union(hinting).union(awaited));
         let has_enough_responses =

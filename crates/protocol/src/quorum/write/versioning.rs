@@ -135,6 +135,15 @@ impl Write {
         Hlc::at(base.millis().saturating_add(slack))
     }
 
+    /// Returns whether the next version would be more than `slack` ahead of this node's time.
+    pub(super) fn is_far_ahead(&self, now: Time) -> bool {
+        let near = self
+            .hybrid(now)
+            .millis()
+            .saturating_add(millis(self.tuning.slack));
+        self.floor.millis() > near
+    }
+
     /// Estimates this node's hybrid time from the time elapsed since the request began.
     fn hybrid(&self, now: Time) -> Hlc {
         let passed = millis(now.since(self.started));

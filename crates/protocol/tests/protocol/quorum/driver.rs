@@ -203,6 +203,12 @@ impl Script {
         self.write.is_over()
     }
 
+    /// Returns those of `nodes` whose store requests the quorum does not need.
+    pub fn spares(&self, nodes: &[u64]) -> Vec<u64> {
+        let is_spare = |&node: &u64| self.write.is_spare(NodeId::new(node));
+        nodes.iter().copied().filter(is_spare).collect()
+    }
+
     pub fn mintings(&self) -> u8 {
         self.write.mintings()
     }

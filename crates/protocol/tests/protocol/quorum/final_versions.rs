@@ -40,12 +40,13 @@ fn a_final_version_still_needs_its_durable_copies() {
 }
 
 #[test]
-fn a_suspicious_replica_does_not_delay_the_final_version() {
-    let mut plan = Plan::new(1, settled(1, &[1, 2, 3]));
-    plan.health = vec![(3, Health::Suspicious)];
-    let mut write = minted(plan);
-    write.older(2, 1, 1100);
-    write.expect("mint n1 #2 e1 (1100, 1350]");
+fn the_third_replica_is_awaited_only_for_a_conflict_far_ahead() {
+    let mut write = minted(Plan::new(1, settled(1, &[1, 2, 3])));
+    write.older(2, 1, 1250);
+    write.expect("mint n1 #2 e1 (1250, 1500]");
+    let mut write = minted(Plan::new(1, settled(1, &[1, 2, 3])));
+    write.older(2, 1, 1251);
+    write.expect("");
 }
 
 #[test]

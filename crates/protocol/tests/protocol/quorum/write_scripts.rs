@@ -453,3 +453,30 @@ fn duplicate_and_foreign_responses_are_ignored() {
     write.failed(9, 1, Failure::Overloaded);
     write.expect("store n2 #1 e1 1001; store n3 #1 e1 1001");
 }
+
+#[test]
+fn a_replica_is_spare_if_the_preferred_ones_complete_the_first_quorum() {
+    let spares = |plan: Plan, nodes: &[u64]| {
+        let mut write = plan.write();
+        write.minted(1, 1001);
+        write.spares(nodes)
+    };
+    let on = |me| Plan::new(me, settled(1, &[1, 2, 3]));
+    assert_eq!(spares(on(1), &[2, 3]), [3]);
+    assert_eq!(spares(on(2), &[1, 3]), [1]);
+    assert_eq!(spares(on(9), &[2, 3]), [3]);
+    assert_eq!(spares(on(1).level(Level::One), &[1, 2, 3]), [2, 3]);
+    assert_eq!(spares(on(1).level(Level::All), &[2, 3]), []);
+    let mut plan = on(1);
+    plan.health = vec![(2, Health::Suspicious)];
+    assert_eq!(spares(plan, &[3]), []);
+    // The new replica set needs two of n2, n3 and n4.
+    let plan = Plan::new(1, moving(3, Stage::WriteBoth));
+    assert_eq!(spares(plan, &[2, 3, 4]), [4]);
+
+    let mut write = on(1).write();
+    write.minted(1, 1001);
+    write.older(2, 1, 1100);
+    write.minted(2, 1101);
+    assert_eq!(write.spares(&[2, 3]), []);
+}
