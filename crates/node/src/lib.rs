@@ -24,7 +24,6 @@
 //! | `namespace` | Namespace policies, rate limits and storage quotas |
 //! | `scan`, `cursor` | The ordered merge of partitions, and signed scan cursors |
 //! | `identity` | The node's identity, boot ids and durability watermarks |
-//! | `traffic` | Counts client requests by route, and samples them to find hot keys |
 //! | `offline` | Tools for the directory of a stopped node |
 
 #[cfg(fuzzing)]
@@ -51,7 +50,6 @@ mod replica_acks;
 mod request;
 mod scan;
 mod storage;
-mod traffic;
 mod validate;
 
 /// Bugs that tests inject on purpose, to check that the simulator detects them.
@@ -99,7 +97,7 @@ pub use local::PendingWrite;
 pub use metadata::{
     Effect as MetadataEffect, Input as MetadataInput, Metadata, MetadataLog, ProposalResult,
 };
-pub use namespace::{ConflictPolicy, DefaultLevel, Mode, Namespace, Policy, PolicyChange, TTL_SECONDS_MAX};
+pub use namespace::{ConflictPolicy, Mode, Namespace, Policy, PolicyChange, TTL_SECONDS_MAX};
 pub use node::Node;
 pub use node::maintenance::Maintenance;
 pub use node::namespace_admin::NamespaceAdmin;
@@ -113,12 +111,11 @@ pub use offline::user_key::{UserKey, UserKeys};
 pub use replica_acks::ReplicaAcks;
 pub use request::limits::KEY_LEN_MAX;
 pub use request::{
-    BatchItem, Consistency, KeyReply, NamespacePage, Page, PageEntry, Put, Reply, Request, RequestedConsistency, Scan,
+    BatchItem, Consistency, KeyReply, NamespacePage, Page, PageEntry, Put, Reply, Request, Scan,
     Ttl,
 };
 pub use ringwood_lsm::Durability;
 pub use ringwood_types::{PartitionCount, Routing};
 pub use storage::catalog::DEFAULT_NAMESPACE;
 pub use storage::hint_store::HintBacklog;
-pub use traffic::{HotKey, HotKeysReport, HotKeysRequest, KeyRate, Routed, merge_hot_keys};
 pub use storage::{Draft, Entry, PartitionKey, PurgeProgress, StableClocks};
