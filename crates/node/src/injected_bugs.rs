@@ -10,6 +10,12 @@
 pub enum Plant {
     /// The replica executes requests from earlier epochs.
     FenceIgnored,
+    /// A replica answers a batch before its writes are durable.
+    BatchAnsweredEarly,
+    /// The responses to a batch go to the wrong coordinators.
+    BatchRepliesReversed,
+    /// The requests of a batch are sent again although their outcome is unknown.
+    UnansweredBatchResent,
     /// Row 17: compaction drops expired values.
     ExpiredDropped,
     /// Row 54: a replica applies an increment that was addressed to another incarnation.

@@ -86,6 +86,9 @@ pub use eventual::coordinator::{
     RangeQuery, ScanCoordinator, Tag,
 };
 pub use eventual::handoff::{HintDelivery, HintDeliveryResponse, HintPage, HintedHandoff};
+pub use eventual::replica::stream::{
+    BatchExecution, Delivery, ReplyBatch, RequestBatch, RequestStream, SentBatch, StreamTuning,
+};
 pub use eventual::replica::{
     Deferred, GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, RangePart, RangeRequest,
     ReplicaExecution, ReplicaHandler, ReplicaRecord, ReplicaRequest, ReplyEnvelope, StoreHint,

@@ -89,6 +89,7 @@ pub struct Tag {
     kind: RequestKind,
     /// In a batch, the number of the part that sent the request.
     part: usize,
+    is_spare: bool,
 }
 
 impl Tag {
@@ -98,7 +99,21 @@ impl Tag {
             attempt,
             kind,
             part: 0,
+            is_spare: false,
         }
+    }
+
+    /// Sets the result of [`Self::is_spare`].
+    #[must_use]
+    pub const fn spare(self, is_spare: bool) -> Self {
+        Self { is_spare, ..self }
+    }
+
+    /// Returns whether the quorum is expected to be complete without this request. The driver may
+    /// then delay the request briefly, to send it in a batch.
+    #[must_use]
+    pub const fn is_spare(&self) -> bool {
+        self.is_spare
     }
 
     /// Returns whether the request is a read or a write.

@@ -122,7 +122,8 @@ impl Peers {
         let link = node.link(Q::KIND);
         let began = Instant::now();
         let answer = link.call(Q::KIND, question.to_vec(), deadline).await;
-        if Q::KIND == Kind::Replica && matches!(answer, Ok(_) | Err(Failure::NoResponse)) {
+        let is_timed = matches!(Q::KIND, Kind::Replica | Kind::ReplicaBatch);
+        if is_timed && matches!(answer, Ok(_) | Err(Failure::NoResponse)) {
             node.latency.add(began.elapsed());
         }
         Q::Answer::decode(&answer?).map_err(|cause| {
@@ -130,6 +131,13 @@ impl Peers {
             // The node received the request, but its outcome is unknown.
             Failure::NoResponse
         })
+    }
+
+    /// Returns whether the latest connection to a node had a protocol version with this kind of
+    /// message. It is `false` until the first connection for the kind's class is established.
+    pub fn supports(&self, node: NodeId, kind: Kind) -> bool {
+        let node = self.node(node);
+        node.is_some_and(|node| kind.is_known_in(node.link(kind).version()))
     }
 
     /// Sends a one-way message without waiting. The message is silently dropped if there is no
@@ -145,7 +153,7 @@ impl Peers {
         page.family(
             "ringwood_peer_request_duration_seconds",
             "histogram",
-            "Latency of replica requests to other nodes, including requests that timed out.",
+            "Latency of replica requests to other nodes, including requests that timed out. A batch counts once.",
         );
         for member in view.nodes().iter().filter(|one| one.state.is_active()) {
             if let Some(node) = self.node(member.id) {

@@ -399,7 +399,7 @@ async fn send_responses(
     let mut bytes = Vec::new();
     while let Some(first) = pending.recv().await {
         first.frame.write(&mut bytes);
-        connection::yield_for_batching().await;
+        connection::yield_for_batching(&first.frame.head).await;
         while bytes.len() < WRITE_LEN
             && let Ok(next) = pending.try_recv()
         {

@@ -63,6 +63,12 @@ impl RpcHandler for MemberRpcHandler {
                 let reply = self.driver.serve(request, until).await;
                 Some(self.node.replica().wrap_reply(reply).to_vec())
             }
+            Kind::ReplicaBatch => {
+                let batch = Encoded::decode(&payload).ok()?;
+                drop(payload);
+                let until = Instant::now() + REPLICA_DEADLINE;
+                Some(self.driver.serve_batch(batch, until).await.to_vec())
+            }
             Kind::Propose => {
                 let propose = ProposeRequest::decode(&payload).ok()?;
                 let command = |answer| ClusterCommand::ForwardedProposal(from, propose, answer);
