@@ -126,9 +126,8 @@ fn write_1_a_late_version_is_not_used_after_a_later_one_was_minted() {
     write.minted(2, 1251);
     write.minted(1, 1001);
     write.older(1, 2, 1300);
-    write.older(3, 2, 1300);
     write.failed(2, 3, Failure::Overloaded);
     write.skip_effects();
     write.failed(3, 4, Failure::Overloaded);
-    write.expect("unknown [1, 2, 3]/3: NobodyMints; over");
+    write.expect("unknown [1, 2]/3: NobodyMints; over");
 }
