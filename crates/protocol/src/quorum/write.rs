@@ -65,6 +65,8 @@ pub struct Write {
     request: Request,
     /// The only node that may mint this write, if the origin is fixed.
     minter: Option<NodeId>,
+    /// Whether this node may store hints.
+    stores_hints: bool,
     tuning: Tuning,
     started: Time,
     needs: WriteQuorum,
@@ -154,6 +156,14 @@ impl Write {
         Self::planted(request, tuning, now, (Some(minter), Planted::default()))
     }
 
+    /// Sets whether this node may store hints. The default is true. A coordinator-only node must
+    /// not, because it may be removed at any time.
+    #[must_use]
+    pub const fn storing_hints(mut self, stores_hints: bool) -> Self {
+        self.stores_hints = stores_hints;
+        self
+    }
+
     /// Builds an instance with an injected bug.
     #[cfg(feature = "plant")]
     #[must_use]
@@ -169,6 +179,7 @@ impl Write {
     ) -> Self {
         let mut write = Self {
             minter,
+            stores_hints: true,
             floor: request.context,
             random: Random::new(request.seed),
             request,

@@ -197,13 +197,10 @@ impl Write {
             _ => Members::default(),
         };
         let may_pass = self.is_ordered(held.union(hinting).union(awaited));
-        let has_enough_responses =
-            self.is_ordered(durable) || older && self.planted.has(Plant::SecondUnchecked);
-        if !may_pass && has_enough_responses {
+        if !may_pass && self.is_ordered(durable) {
             // A hint does not reveal the timestamp on its replica, so it does not count here.
-            let is_known = self.is_ordered(self.copies.durable);
-            self.is_final = is_known && !self.planted.has(Plant::NeverFinal)
-                || self.planted.has(Plant::SecondUnchecked);
+            self.is_final =
+                self.is_ordered(self.copies.durable) && !self.planted.has(Plant::NeverFinal);
             self.mint_again(now);
         }
     }
@@ -222,7 +219,9 @@ impl Write {
     /// none.
     fn is_ordered(&self, held: Members) -> bool {
         let replicas = self.replicas();
-        if self.is_final || self.planted.has(Plant::MintedAgainBehind) {
+        let unchecked = self.planted.has(Plant::MintedAgainBehind)
+            || self.planted.has(Plant::SecondUnchecked) && self.rounds > 1;
+        if self.is_final || unchecked {
             return true;
         }
         if self.planted.has(Plant::RebuildingVouches) {
@@ -237,9 +236,14 @@ impl Write {
     /// Ends the write and stores a hint for every replica that may lack it.
     ///
     /// These hints are stored locally, because the coordinator could not react if another node
-    /// failed to store them.
+    /// failed to store them. A node that stores no data sends them to a replica that has the write.
     pub(super) fn finish(&mut self) {
-        if let Phase::Storing { version, .. } = self.phase {
+        let holder = match self.stores_hints {
+            true => Some(self.request.me),
+            false => self.copies().nodes.as_slice().first().copied(),
+        };
+        if let (Phase::Storing { version, .. }, Some(holder)) = (&self.phase, holder) {
+            let version = *version;
             let kept = self.copies.hinting.iter().map(|&(_, index)| index);
             let kept = kept.chain(self.copies.hinted.iter()).collect();
             let missing = self
@@ -248,7 +252,7 @@ impl Write {
                 .without(self.copies.durable)
                 .without(kept);
             for index in missing.iter() {
-                self.hint(index, self.request.me, version);
+                self.hint(index, holder, version);
             }
         }
         self.phase = Phase::Over;

@@ -480,3 +480,15 @@ fn a_replica_is_spare_if_the_preferred_ones_complete_the_first_quorum() {
     write.minted(2, 1101);
     assert_eq!(write.spares(&[2, 3]), []);
 }
+
+#[test]
+fn a_node_without_data_leaves_its_hints_on_a_replica_that_has_the_write() {
+    let mut plan = Plan::new(9, settled(1, &[1, 2, 3]));
+    plan.health = vec![(1, Health::Down)];
+    plan.stores_hints = false;
+    let mut write = plan.write();
+    write.minted(1, 1001);
+    write.skip_effects();
+    write.held(3, 1);
+    write.expect("applied 1001 [2, 3]/3; hint n1 at n2 #1; over");
+}
