@@ -279,6 +279,8 @@ impl Loaded {
         let bottom = compression("storage.bottom_compression", &storage.bottom_compression)?;
         let mut node = NodeConfig::new(self.raw.data_dir.clone());
         node.engine.memory_budget = storage.memory_budget.len();
+        node.partitions = self.partitions()?;
+        node.engine.memtable_len = Some(storage.memtable_len.len()).filter(|len| *len > 0);
         node.engine.threads = storage.background_threads;
         node.engine.background_rate = Some(storage.background_rate.0).filter(|rate| *rate > 0);
         node.engine.log_segment_len = storage.log_segment_len.0;
@@ -359,7 +361,8 @@ fn key_of(option: &str) -> &str {
         "garbage_percent" => "storage.value_garbage_percent",
         "table_len" => "storage.table_len",
         "log_segment_len" => "storage.log_segment_len",
-        "memory_budget" | "memtable_len" => "storage.memory_budget",
+        "memory_budget" => "storage.memory_budget",
+        "memtable_len" => "storage.memtable_len",
         "open_tables_max" => "storage.open_tables_max",
         "clock_leap_max" => "storage.clock_leap_max",
         "background_rate" => "storage.background_rate",

@@ -55,6 +55,8 @@ const _: () = assert!(
 );
 /// Log space reserved beside a value for its key and metadata, in bytes.
 const VALUE_OVERHEAD: usize = 4 << 10;
+/// Log space that a snapshot of the topology may need for each partition, in bytes.
+const TOPOLOGY_LEN_PER_PARTITION: u64 = 1 << 10;
 
 /// The options for [`Node::open`](crate::Node::open). Sizes are in bytes.
 #[derive(Clone, Debug)]
@@ -147,6 +149,17 @@ impl NodeConfig {
             return fail(
                 "value_len_max",
                 "must be at most 16776933 bytes, which is 16 MiB minus 283 bytes",
+            );
+        }
+        let joined = self.joins.as_ref().map(|joins| joins.ring.partitions());
+        let partitions = joined.or(self.partitions).unwrap_or_default().get();
+        // The default number is exempt, because earlier releases accept any segment size for it.
+        if partitions > PartitionCount::DEFAULT.get()
+            && self.engine.log_segment_len < u64::from(partitions) * TOPOLOGY_LEN_PER_PARTITION
+        {
+            return fail(
+                "log_segment_len",
+                "must be at least 1 KiB for each partition, to hold the cluster's topology",
             );
         }
         if self.batch_items_max == 0 {

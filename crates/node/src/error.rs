@@ -377,7 +377,8 @@ pub enum OpenError {
 
     /// The configured number of partitions differs from the store's, which cannot be changed.
     #[error(
-        "this store has {stored} partitions, fixed when it was made; the configuration asks for {asked}"
+        "the store has {stored} partitions, but the configuration asks for {asked}; the number \
+         cannot be changed, so remove --partitions (cluster.partitions) or set it to {stored}"
     )]
     PartitionsMismatch {
         /// The number in the store.

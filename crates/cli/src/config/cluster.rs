@@ -7,12 +7,14 @@
 use std::num::NonZeroU32;
 use std::path::Path;
 
+use ringwood_node::PartitionCount;
 use ringwood_server::PeerSecret;
 use ringwood_service::runtime::MemberConfig;
 
 use super::address::{self, PEER_PORT};
 use super::error::ConfigError;
 use super::paths;
+use super::ranges::PARTITIONS_MAX;
 use super::sources::Loaded;
 
 /// The limits of the topology, in bytes.
@@ -57,6 +59,25 @@ impl Loaded {
                 .map_err(|why| self.invalid("cluster.peer_secret_file", why))?,
             insecure: self.raw.insecure,
         }))
+    }
+
+    /// Returns the configured number of partitions, or `None` if the node accepts any.
+    pub(super) fn partitions(&self) -> Result<Option<PartitionCount>, ConfigError> {
+        let given = self.raw.cluster.partitions;
+        let why = match PartitionCount::new(given) {
+            _ if given > PARTITIONS_MAX => {
+                format!("{given} is too large; use a power of two up to {PARTITIONS_MAX}")
+            }
+            None if given > 0 => {
+                let above = given.next_power_of_two();
+                format!(
+                    "{given} is not a power of two; use {} or {above}",
+                    above / 2
+                )
+            }
+            count => return Ok(count),
+        };
+        Err(self.invalid("cluster.partitions", why))
     }
 
     fn check_names_and_peers(&self, warnings: &mut Vec<String>) -> Result<(), ConfigError> {

@@ -52,6 +52,10 @@ pub(crate) struct RawCluster {
     /// cluster together. Give all nodes the same value. With 0, a node with `cluster.join` only joins
     /// an existing cluster.
     pub(super) bootstrap_expect: u32,
+    /// Number of partitions of a new cluster or standalone node, a power of two. It cannot be
+    /// changed later. With 0, the node takes the number of its data directory or of the cluster that
+    /// it joins, and otherwise creates 256.
+    pub(super) partitions: u32,
     /// Name of the node: up to 63 lower-case letters, digits, `.`, `_` and `-`, starting with a
     /// letter or a digit. The default is derived from the host name if
     /// `cluster.bootstrap_expect` is set, and otherwise from the node's id.
@@ -82,6 +86,9 @@ pub(crate) struct RawStorage {
     /// Total memory of the storage engine: memtables, block cache, open tables and compactions.
     /// The default is at most 3/8 of the cgroup memory limit.
     pub(super) memory_budget: Bytes,
+    /// Size at which a memtable is flushed, at most half of `storage.memory_budget`. The
+    /// write-ahead log can grow to four times this size. 0 derives the size from the budget.
+    pub(super) memtable_len: Bytes,
     /// Number of threads for flushes and compactions.
     pub(super) background_threads: usize,
     /// Combined write rate of flushes and compactions, such as `20MiB/s`. 0 means no limit.
@@ -190,6 +197,7 @@ impl Default for RawCluster {
             peer_advertise: OptionalText::default(),
             join: Names::default(),
             bootstrap_expect: 0,
+            partitions: 0,
             name: OptionalText::default(),
             zone: OptionalText::default(),
             weight: 100,
@@ -202,6 +210,7 @@ impl Default for RawStorage {
     fn default() -> Self {
         Self {
             memory_budget: Bytes(512 << 20),
+            memtable_len: Bytes(0),
             background_threads: 2,
             background_rate: ByteRate(0),
             block_len: Bytes(4 << 10),

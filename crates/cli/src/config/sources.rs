@@ -80,6 +80,11 @@ pub(crate) struct ClusterFlags {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) bootstrap_expect: Option<u32>,
 
+    /// Number of partitions of a new cluster, a power of two. The default is 256. It cannot be
+    /// changed later, and a node that joins takes the number of its cluster.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) partitions: Option<u32>,
+
     /// Name of the node.
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<String>,
@@ -201,6 +206,7 @@ impl Sources {
             peer_advertise,
             join,
             bootstrap_expect,
+            partitions,
             name,
             zone,
             weight,
@@ -217,6 +223,7 @@ impl Sources {
                 "cluster.bootstrap_expect",
                 bootstrap_expect.map(Value::from),
             ),
+            ("cluster.partitions", partitions.map(Value::from)),
             ("cluster.name", text(name)),
             ("cluster.zone", text(zone)),
             ("cluster.weight", weight.map(Value::from)),

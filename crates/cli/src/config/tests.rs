@@ -49,6 +49,34 @@ fn defaults_match_those_of_node_and_server() {
 }
 
 #[test]
+fn partition_count_must_be_a_power_of_two() {
+    let count = |text: &str| {
+        let config = set(&[&format!("cluster.partitions={text}")])?.check()?;
+        Ok::<_, ConfigError>(config.node.partitions.map(|count| count.get()))
+    };
+    assert_eq!(count("0").unwrap(), None);
+    assert_eq!(count("4_096").unwrap(), Some(4096));
+    for (bad, advice) in [
+        ("1000", "use 512 or 1024"),
+        ("32768", "up to 16384"),
+        ("4294967295", "up to 16384"),
+        ("-1", "whole number"),
+    ] {
+        let error = count(bad).unwrap_err().to_string();
+        assert!(error.starts_with("cluster.partitions in flag"), "{error}");
+        assert!(error.contains(advice), "{error}");
+    }
+}
+
+#[test]
+fn log_segment_must_hold_the_topology_of_all_partitions() {
+    let check = |segment| set(&["cluster.partitions=4096", segment]).unwrap().check();
+    assert!(check("storage.log_segment_len=4MiB").is_ok());
+    let error = check("storage.log_segment_len=1MiB").unwrap_err();
+    assert!(error.to_string().contains("for each partition"), "{error}");
+}
+
+#[test]
 fn hosts_are_given_as_a_list_as_text_or_one_by_one() {
     let hosts = |sources: Sources| {
         sources

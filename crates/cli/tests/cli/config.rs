@@ -187,3 +187,16 @@ fn server_starts_with_values_of_release_0_1_and_warns() {
         }
     }
 }
+
+#[test]
+fn empty_variable_of_a_global_option_counts_as_unset() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = crate::support::Server::start(&directory.path().join("data"));
+    assert_eq!(server.run(&["put", "k", "v"]).code, 0);
+    for name in ["NAMESPACE", "OUTPUT", "CONSISTENCY"] {
+        let mut get = server.command(&["get", "k"]);
+        let ran = run(get.env(format!("RINGWOOD_{name}"), ""));
+        assert_eq!((ran.code, ran.out.as_str()), (0, "v"), "{name}: {ran:?}");
+    }
+    assert_eq!(server.run(&["get", "k", "--namespace="]).code, 2);
+}

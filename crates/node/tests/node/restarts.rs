@@ -38,7 +38,8 @@ fn different_partition_count_is_refused_and_unset_keeps_the_stored_one() {
     let refused = world.open().unwrap_err();
     assert_eq!(
         refused.to_string(),
-        "this store has 16 partitions, fixed when it was made; the configuration asks for 32"
+        "the store has 16 partitions, but the configuration asks for 32; the number cannot be \
+         changed, so remove --partitions (cluster.partitions) or set it to 16"
     );
     world.config.partitions = None;
     world.start();

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use ringwood_node::{BootstrapState, JoinRequest, JoinResponse};
 use ringwood_protocol::Time;
-use ringwood_protocol::bootstrap::{Election, Phase, Record, Status, Wait};
+use ringwood_protocol::bootstrap::{Election, PartitionsRequest, Phase, Record, Status, Wait};
 use ringwood_protocol::topology::NewNode;
-use ringwood_types::NodeId;
+use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::handshake::{Identity, Refusal};
 use ringwood_wire::{Encoded, Kind};
 use tokio::time::{Instant, sleep};
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::error::{JOIN_TIMEOUT, JoinError};
 use super::record_file::{Progress, RecordFile};
 use super::seeds::Seeds;
-use crate::peer::{PeerConfig, PeerListener, RpcHandler, join_call};
+use crate::peer::{ConnectionError, PeerConfig, PeerListener, RpcHandler, join_call};
 
 /// Timeout of one join request.
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,17 +35,27 @@ pub(super) struct Discovery {
     me: NewNode,
     /// The number of nodes that found a cluster together, or 0 if this node only joins.
     expect: u32,
+    /// The configured number of partitions. With `None`, the node joins a cluster of any number.
+    partitions: Option<PartitionCount>,
     config: PeerConfig,
     election: Mutex<Election>,
     started: Instant,
 }
 
 impl Discovery {
-    pub(super) fn new(me: NewNode, expect: u32, record: Record, config: PeerConfig) -> Self {
+    pub(super) fn new(
+        me: NewNode,
+        expect: u32,
+        partitions: Option<PartitionCount>,
+        record: Record,
+        config: PeerConfig,
+    ) -> Self {
+        let election = Election::new(me.clone(), expect, record);
         Self {
-            election: Mutex::new(Election::new(me.clone(), expect, record)),
+            election: Mutex::new(election.with_partitions(partitions.unwrap_or_default())),
             me,
             expect,
+            partitions,
             config,
             started: Instant::now(),
         }
@@ -66,7 +76,11 @@ impl Discovery {
             found = this.search(seeds, file) => found,
             never = listener.serve_until_dropped(this.config.clone(), Arc::clone(&this)) => match never {},
         };
-        if matches!(found, Err(JoinError::Refused(_))) && this.expect == 0 {
+        let is_refused = matches!(
+            found,
+            Err(JoinError::Refused(_) | JoinError::Partitions { .. })
+        );
+        if is_refused && this.expect == 0 {
             // The refusal may concern the stored id, so the next start draws another.
             file.remove()?;
         }
@@ -88,7 +102,9 @@ impl Discovery {
                 }
             }
             for &member in &round.members {
-                if let Some(welcome) = self.request_join(member, seeds).await? {
+                if self.check_partitions(member, seeds).await?
+                    && let Some(welcome) = self.request_join(member, seeds).await?
+                {
                     let record = self.election().record().clone();
                     return self.store(file, record, Some(welcome)).await;
                 }
@@ -107,6 +123,32 @@ impl Discovery {
                 return Err(JoinError::TimedOut { last: last.into() });
             }
             sleep((waited / 20).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+        }
+    }
+
+    /// Compares the configured number of partitions with that of a member, before a join request
+    /// changes the cluster. Returns `false` if the member did not answer.
+    async fn check_partitions(
+        &self,
+        member: SocketAddr,
+        seeds: &mut Seeds,
+    ) -> Result<bool, JoinError> {
+        let Some(asked) = self.partitions else {
+            return Ok(true);
+        };
+        let (address, deadline) = (member.to_string(), Instant::now() + RPC_TIMEOUT);
+        let cluster = match join_call(&address, &self.config, &PartitionsRequest, deadline).await {
+            Ok(cluster) => cluster,
+            // A release without this request creates only clusters of the default number.
+            Err(ConnectionError::Unsupported) => PartitionCount::DEFAULT,
+            Err(error) => {
+                seeds.report(unanswered(&address, &error));
+                return Ok(false);
+            }
+        };
+        match cluster == asked {
+            true => Ok(true),
+            false => Err(JoinError::Partitions { cluster, asked }),
         }
     }
 
@@ -132,10 +174,7 @@ impl Discovery {
                 }
                 Ok(JoinResponse::RetryLater | JoinResponse::Redirect(..)) => break,
                 Err(error) => {
-                    seeds.report(format!(
-                        "the member at {address} did not answer the join request ({error}); check \
-                         that it is running and reachable from this node"
-                    ));
+                    seeds.report(unanswered(&address, &error));
                     return Ok(None);
                 }
             }
@@ -192,6 +231,13 @@ impl Discovery {
     fn now(&self) -> Time {
         Time::ZERO.after(self.started.elapsed())
     }
+}
+
+fn unanswered(address: &str, error: &ConnectionError) -> String {
+    format!(
+        "the member at {address} did not answer the join request ({error}); check that it is \
+         running and reachable from this node"
+    )
 }
 
 impl RpcHandler for Discovery {

@@ -57,6 +57,7 @@ fn status() -> Status {
         expect: 3,
         attempt: 0,
         phase: Phase::Undecided {},
+        partitions: ringwood_types::PartitionCount::DEFAULT,
     }
 }
 
