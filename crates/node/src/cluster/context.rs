@@ -99,12 +99,12 @@ impl Context {
             let effect = match effect {
                 scheduler::Effect::RequestStatus {
                     to,
-                    partition,
+                    partitions,
                     precheck,
                 } => {
                     let purpose =
                         precheck.map_or(StatusPurpose::Replication, StatusPurpose::Precheck);
-                    self.outbox.request_status(purpose, to, [partition]);
+                    self.outbox.request_status(purpose, to, partitions);
                     continue;
                 }
                 scheduler::Effect::PullChunk {

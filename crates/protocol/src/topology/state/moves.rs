@@ -33,6 +33,7 @@ impl Topology {
             });
         }
         let ids: Vec<_> = wanted.iter().map(|one| one.partition).collect();
+        let are_distinct = distinct(&ids);
         for TargetPlacement { partition, nodes } in wanted {
             let at = self.find_partition(*partition)?;
             let may_hold = |node: &NodeId| {
@@ -41,7 +42,7 @@ impl Topology {
             };
             let valid = (1..=usize::from(REPLICAS_MAX)).contains(&nodes.len())
                 && distinct(nodes)
-                && distinct(&ids)
+                && are_distinct
                 && nodes.iter().all(may_hold);
             if !valid {
                 let partition = *partition;
