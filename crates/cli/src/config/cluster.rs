@@ -15,6 +15,7 @@ use super::address::{self, PEER_PORT};
 use super::error::ConfigError;
 use super::paths;
 use super::ranges::PARTITIONS_MAX;
+use super::schema::Role;
 use super::sources::Loaded;
 
 /// The limits of the topology, in bytes.
@@ -31,6 +32,7 @@ impl Loaded {
     ) -> Result<Option<MemberConfig>, ConfigError> {
         let cluster = &self.raw.cluster;
         self.check_names_and_peers(warnings)?;
+        self.check_role()?;
         if cluster.bootstrap_expect > 0 && cluster.join.0.is_empty() {
             let why = "the nodes need each other's addresses; list the peer addresses of all of \
                 them in cluster.join (--join)";
@@ -52,7 +54,10 @@ impl Loaded {
             join: cluster.join.0.clone(),
             name: cluster.name.0.clone(),
             zone: cluster.zone.or_empty(),
-            weight: cluster.weight,
+            weight: match cluster.role {
+                Role::Data => cluster.weight,
+                Role::Coordinator => MemberConfig::COORDINATOR_WEIGHT,
+            },
             bootstrap_expect: NonZeroU32::new(cluster.bootstrap_expect),
             secret: secret
                 .transpose()
@@ -78,6 +83,23 @@ impl Loaded {
             count => return Ok(count),
         };
         Err(self.invalid("cluster.partitions", why))
+    }
+
+    /// Rejects a coordinator that would have to store data, as a founder or a standalone node.
+    fn check_role(&self) -> Result<(), ConfigError> {
+        let cluster = &self.raw.cluster;
+        let may_be_member = cluster.peer_listen.0.is_some() && paths::holds_store(&self.raw.data_dir);
+        let advice = match cluster.role {
+            Role::Coordinator if cluster.bootstrap_expect > 0 => {
+                "remove cluster.bootstrap_expect (--bootstrap-expect) from this node"
+            }
+            Role::Coordinator if cluster.join.0.is_empty() && !may_be_member => {
+                "set cluster.join (--join) to the peer address of a member"
+            }
+            Role::Coordinator | Role::Data => return Ok(()),
+        };
+        let why = format!("a coordinator stores no data, so it can only join a cluster; {advice}");
+        Err(self.invalid("cluster.role", why))
     }
 
     fn check_names_and_peers(&self, warnings: &mut Vec<String>) -> Result<(), ConfigError> {

@@ -62,7 +62,10 @@ pub(crate) struct RawCluster {
     pub(super) name: OptionalText,
     /// Failure domain of the node, such as a rack or a building. At most 255 bytes.
     pub(super) zone: OptionalText,
-    /// Share of the data that the node stores, relative to other nodes.
+    /// Role of the node: `data`, or `coordinator` for a node that serves clients and stores no
+    /// partitions. A coordinator must join an existing cluster. The role cannot be changed later.
+    pub(super) role: Role,
+    /// Share of the data that the node stores, relative to other nodes. A coordinator ignores it.
     pub(super) weight: u32,
     /// File with the secret that all nodes of the cluster share, at least 16 bytes long. A
     /// `cluster.peer_listen` beyond loopback requires it or `insecure`.
@@ -163,6 +166,16 @@ pub(crate) struct RawLog {
     pub(super) format: LogFormat,
 }
 
+/// The role of a cluster member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Role {
+    /// Stores partitions and serves clients.
+    Data,
+    /// Serves clients and stores no partitions.
+    Coordinator,
+}
+
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -200,6 +213,7 @@ impl Default for RawCluster {
             partitions: 0,
             name: OptionalText::default(),
             zone: OptionalText::default(),
+            role: Role::Data,
             weight: 100,
             peer_secret_file: OptionalText::default(),
         }

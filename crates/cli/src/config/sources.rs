@@ -10,7 +10,7 @@ use figment::{Figment, Metadata, Profile, Provider};
 use super::environment::Environment;
 use super::error::{ConfigError, explain};
 use super::keys::{Kind, defaults, variable};
-use super::schema::Raw;
+use super::schema::{Raw, Role};
 use super::units::Bytes;
 use super::{cgroup, file, paths};
 
@@ -92,6 +92,10 @@ pub(crate) struct ClusterFlags {
     /// Failure domain of the node, such as a rack or a building.
     #[arg(long, value_name = "ZONE")]
     pub(crate) zone: Option<String>,
+
+    /// Role of the node. The default is data. It cannot be changed later.
+    #[arg(long, value_name = "ROLE", value_enum)]
+    pub(crate) role: Option<Role>,
 
     /// Share of the data that the node stores, relative to other nodes. The default is 100.
     #[arg(long, value_name = "WEIGHT")]
@@ -209,6 +213,7 @@ impl Sources {
             partitions,
             name,
             zone,
+            role,
             weight,
             peer_secret_file,
         } = self.cluster.clone();
@@ -226,6 +231,7 @@ impl Sources {
             ("cluster.partitions", partitions.map(Value::from)),
             ("cluster.name", text(name)),
             ("cluster.zone", text(zone)),
+            ("cluster.role", role.and_then(|role| Value::serialize(role).ok())),
             ("cluster.weight", weight.map(Value::from)),
             ("cluster.peer_secret_file", text(peer_secret_file)),
             ("data_dir", path(self.data_dir.as_ref())),

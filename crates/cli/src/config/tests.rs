@@ -77,6 +77,24 @@ fn log_segment_must_hold_the_topology_of_all_partitions() {
 }
 
 #[test]
+fn coordinator_can_only_join_a_cluster() {
+    let check = |more: &[&str]| set(&[&["cluster.role=coordinator"], more].concat())?.check();
+    let (peers, join) = ("cluster.peer_listen=127.0.0.1:0", "cluster.join=n1:7410");
+    let member = check(&[peers, join]).unwrap().member.unwrap();
+    assert_eq!(member.weight, MemberConfig::COORDINATOR_WEIGHT);
+    for (more, advice) in [
+        (&[][..], "set cluster.join"),
+        (&[peers], "set cluster.join"),
+        (&[peers, join, "cluster.bootstrap_expect=3"], "remove"),
+        (&["cluster.role=proxy"], "expected data or coordinator"),
+    ] {
+        let error = check(more).unwrap_err().to_string();
+        assert!(error.starts_with("cluster.role in flag"), "{error}");
+        assert!(error.contains(advice), "{error}");
+    }
+}
+
+#[test]
 fn hosts_are_given_as_a_list_as_text_or_one_by_one() {
     let hosts = |sources: Sources| {
         sources

@@ -1,6 +1,7 @@
 //! Nodes with identical flags found one cluster, and nodes with empty disks join it.
 
 mod partitions;
+mod roles;
 
 use std::fs;
 use std::path::{Path, PathBuf};

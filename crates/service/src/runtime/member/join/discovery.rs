@@ -11,7 +11,7 @@ use std::time::Duration;
 use ringwood_node::{BootstrapState, JoinRequest, JoinResponse};
 use ringwood_protocol::Time;
 use ringwood_protocol::bootstrap::{Election, PartitionsRequest, Phase, Record, Status, Wait};
-use ringwood_protocol::topology::NewNode;
+use ringwood_protocol::topology::{Feature, NewNode, NodeRole, Refused};
 use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::handshake::{Identity, Refusal};
 use ringwood_wire::{Encoded, Kind};
@@ -164,6 +164,13 @@ impl Discovery {
             let deadline = Instant::now() + RPC_TIMEOUT;
             match join_call(&address, &self.config, &join, deadline).await {
                 Ok(JoinResponse::Accepted(welcome)) => return Ok(Some(*welcome)),
+                // A leader of an earlier release takes a coordinator's weight for a mistake.
+                Ok(JoinResponse::Refused(Refused::InvalidNode))
+                    if NodeRole::of_weight(self.me.weight) == NodeRole::Coordinator =>
+                {
+                    let feature = Feature::CoordinatorRole;
+                    return Err(JoinError::Refused(Refused::NotUpgraded { feature }));
+                }
                 Ok(JoinResponse::Refused(refused)) => return Err(JoinError::Refused(refused)),
                 Ok(JoinResponse::MemberRunning(node)) => {
                     return Err(JoinError::AlreadyRunning(node));
