@@ -88,7 +88,8 @@ impl Loaded {
     /// Rejects a coordinator that would have to store data, as a founder or a standalone node.
     fn check_role(&self) -> Result<(), ConfigError> {
         let cluster = &self.raw.cluster;
-        let may_be_member = cluster.peer_listen.0.is_some() && paths::holds_store(&self.raw.data_dir);
+        let may_be_member =
+            cluster.peer_listen.0.is_some() && paths::holds_store(&self.raw.data_dir);
         let advice = match cluster.role {
             Role::Coordinator if cluster.bootstrap_expect > 0 => {
                 "remove cluster.bootstrap_expect (--bootstrap-expect) from this node"

@@ -231,7 +231,10 @@ impl Sources {
             ("cluster.partitions", partitions.map(Value::from)),
             ("cluster.name", text(name)),
             ("cluster.zone", text(zone)),
-            ("cluster.role", role.and_then(|role| Value::serialize(role).ok())),
+            (
+                "cluster.role",
+                role.and_then(|role| Value::serialize(role).ok()),
+            ),
             ("cluster.weight", weight.map(Value::from)),
             ("cluster.peer_secret_file", text(peer_secret_file)),
             ("data_dir", path(self.data_dir.as_ref())),

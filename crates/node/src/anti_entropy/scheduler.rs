@@ -242,7 +242,8 @@ impl Scheduler {
     fn tick(&mut self, cx: &Context<'_>) {
         self.survey(cx);
         let is_streaming = |partition| self.inbound.is_streaming(partition);
-        self.repairs.tick(cx, &mut self.outbox, &self.shared, is_streaming);
+        self.repairs
+            .tick(cx, &mut self.outbox, &self.shared, is_streaming);
         self.route_repair_events(cx.now);
         if let Some((partition, after)) = self.scrubs.next(cx.now) {
             self.outbox.push(Effect::Scrub { partition, after });

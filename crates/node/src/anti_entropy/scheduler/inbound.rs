@@ -79,7 +79,8 @@ impl InboundStreams {
 
     /// Drops the streams of all partitions that are not in `moving`, which is sorted.
     pub(super) fn retain(&mut self, now: Time, moving: &[PartitionId]) {
-        self.streams.retain(|id, _| moving.binary_search(id).is_ok());
+        self.streams
+            .retain(|id, _| moving.binary_search(id).is_ok());
         if moving.is_empty() {
             self.meter.on_idle(now);
         }
