@@ -15,7 +15,8 @@
 //! | every node | `view_publisher` | passes the committed topology to the data path |
 //! | every node | `moves` | advances the moves and rebuilds in which this node takes part |
 //! | the leader | `admission` | admits new nodes, and readmits members that have lost data |
-//! | the leader | `reconciler` | chooses voters, places replicas, runs incarnation GC |
+//! | the leader | `reconciler` | chooses voters, places replicas, rebalances, runs incarnation GC |
+//! | the leader | `feature_gate` | records the protocol version that all members support |
 //!
 //! # Invariants
 //! - `cluster-1`: a command is applied once, however often it is retried, and its proposer is given
@@ -31,6 +32,7 @@ mod admission;
 mod bootstrap;
 mod clock_skew;
 mod context;
+mod feature_gate;
 mod health;
 mod incarnation_gc;
 mod interface;
@@ -58,7 +60,9 @@ use ringwood_protocol::Time;
 use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::streaming::{Failure, Page};
 use ringwood_protocol::swim::{self, State};
-use ringwood_protocol::topology::{Command, CommandId, Outcome, Refused, Settings, View};
+use ringwood_protocol::topology::{
+    Command, CommandId, Outcome, Refused, Request, Settings, Topology, View,
+};
 use ringwood_types::{NodeId, PartitionId};
 
 use crate::anti_entropy::scheduler::{self, Scheduler};
@@ -67,7 +71,9 @@ use crate::metadata::{self, ProposalResult};
 use crate::node::slow_peers::OpClass;
 
 pub use interface::{Effect, Input, Message, StopReason};
-pub use message::{JoinRequest, JoinResponse, ProposeRequest, ProposeResponse};
+pub use message::{
+    JoinRequest, JoinResponse, ProposeRequest, ProposeResponse, VersionReport, VersionRequest,
+};
 pub use node_info::NodeInfo;
 pub use quotas::{ClusterQuotas, Usage};
 pub use report::{NodeReport, ReportRequest};
@@ -76,6 +82,7 @@ pub use rollback_check::StartupBlocker;
 use admission::Admission;
 use clock_skew::ClockSkew;
 use context::Context;
+use feature_gate::FeatureGate;
 use moves::Moves;
 use outbox::{PendingRpc, Purpose, StatusPurpose};
 use reconciler::Reconciler;
@@ -95,6 +102,7 @@ pub struct Cluster {
     moves: Moves,
     admission: Admission,
     reconciler: Reconciler,
+    feature_gate: FeatureGate,
     anti_entropy: Scheduler,
     /// Commands that peers have forwarded to this node, each with the request that awaits it.
     forwarded: BTreeMap<CommandId, u64>,
@@ -142,6 +150,10 @@ impl Cluster {
             Input::StatusReplied { number, response } => {
                 self.on_status_response(now, number, response)
             }
+            Input::VersionReplied { number, report } => {
+                self.feature_gate.on_report(cx, number, report);
+            }
+            Input::RebalancePlanned(plan) => self.reconciler.on_planned(*plan),
             Input::ChunkPulled {
                 partition,
                 number,
@@ -214,12 +226,15 @@ impl Cluster {
         self.registration.tick(cx, now);
         self.clock_skew.tick(cx, now);
         self.publish_view();
+        let own_version = self.version_report();
         let cx = &mut self.cx;
         self.admission
             .tick(cx, now, self.registration.is_leader(cx));
-        match self.registration.is_leader(cx) {
-            true => (self.reconciler).tick(cx, now, self.admission.is_readmitting()),
-            false => self.reconciler.reset(),
+        if self.registration.is_leader(cx) {
+            self.feature_gate.tick(cx, now, own_version);
+            (self.reconciler).tick(cx, now, self.admission.is_readmitting());
+        } else {
+            self.reconciler.reset();
         }
         self.moves.advance(cx, &mut self.anti_entropy, now);
         self.moves.clean_up_leftovers(cx, &self.clock_skew);
@@ -245,6 +260,17 @@ impl Cluster {
                 return;
             }
             for request in due {
+                self.submit(now, request);
+            }
+        }
+    }
+
+    /// Submits a proposal, or refuses it here if a member might be unable to decode it.
+    fn submit(&mut self, now: Time, request: Request) {
+        let check = |topology: &Topology| topology.check_supported(&request.command).err();
+        match self.topology().and_then(check) {
+            Some(refused) => self.on_committed(now, request.id, Err(refused)),
+            None => {
                 let is_leader = self.is_leader();
                 self.cx.submit(now, request, is_leader);
             }
@@ -355,6 +381,7 @@ impl Cluster {
         let cx = &mut self.cx;
         cx.health.detector.handle(now, members);
         cx.outbox.push(Effect::Addresses);
+        self.feature_gate.on_topology(cx);
         self.registration.tick(cx, now);
         self.clock_skew.tick(cx, now);
         self.view_publisher.stage(view);
@@ -414,7 +441,10 @@ impl Cluster {
                 (self.admission).on_probe_response(cx, now, &probe, response, is_leader);
             }
             Some(PendingRpc::Readmit) => self.registration.on_readmission(cx, now, response),
-            Some(PendingRpc::Propose(_) | PendingRpc::Status { .. }) | None => {}
+            Some(
+                PendingRpc::Propose(_) | PendingRpc::Status { .. } | PendingRpc::Version { .. },
+            )
+            | None => {}
         }
     }
 

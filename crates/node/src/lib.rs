@@ -72,7 +72,7 @@ pub use bootstrap_state::BootstrapState;
 pub use cluster::{
     Cluster, ClusterQuotas, Effect as ClusterEffect, Input as ClusterInput, JoinRequest,
     JoinResponse, Message as ClusterMessage, NodeInfo, NodeReport, ProposeRequest, ProposeResponse,
-    ReportRequest, StartupBlocker, StopReason, Usage,
+    ReportRequest, StartupBlocker, StopReason, Usage, VersionReport, VersionRequest,
 };
 pub use config::{ClusterParams, NodeConfig};
 pub use coverage::CoverageProbe;

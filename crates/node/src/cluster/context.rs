@@ -4,7 +4,7 @@
 use ringwood_lsm::{Batch, Durability, Ticket};
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Tuning;
-use ringwood_protocol::topology::{self, Request};
+use ringwood_protocol::topology::{self, Command, Request};
 use ringwood_types::NodeId;
 
 use super::health::PeerHealth;
@@ -85,6 +85,13 @@ impl Context {
                 });
             }
         }
+    }
+
+    /// Appends a command to this leader's log at once. The command is not retried or forwarded.
+    pub(super) fn append_once(&mut self, now: Time, command: Command) {
+        let id = self.outbox.proposals.next_id();
+        let propose = metadata::Input::Propose(Request { id, command });
+        self.metadata.handle(now, propose);
     }
 
     /// Passes an input to the anti-entropy scheduler, and queues the effects that result.

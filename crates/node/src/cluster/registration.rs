@@ -105,6 +105,13 @@ impl Registration {
         if self.is_leader(cx) {
             cx.peers.on_leader_contact(now);
         }
+        if let Some(me) = cx.member(cx.me)
+            && me.state != NodeState::Removed
+            && me.role() != cx.info.role()
+        {
+            let joined_as = me.role();
+            return cx.outbox.stop(StopReason::RoleChanged { joined_as });
+        }
         let record = cx.member(cx.me).map(|me| (me.state, me.start));
         // No leader contacts a removed node, and the removal can precede the node's first topology.
         // The node finds out by registering its boot id again, which changes nothing.

@@ -111,6 +111,12 @@ impl PlacementView<'_> {
         self.shared.unhealthy.store(Arc::new(unhealthy));
     }
 
+    /// Returns the health of a node. This node is always healthy.
+    pub(crate) fn health(self, node: NodeId) -> Health {
+        let unhealthy = self.shared.unhealthy.load();
+        unhealthy.get(&node).copied().unwrap_or(Health::Healthy)
+    }
+
     /// Marks a node, which may be this one, as slow or not slow for a class of operations.
     /// Coordinators try slow nodes last. Returns whether the mark changed.
     pub fn set_slow(self, node: NodeId, class: OpClass, is_slow: bool) -> bool {
@@ -125,6 +131,14 @@ impl PlacementView<'_> {
     #[must_use]
     pub fn is_known(self) -> bool {
         self.shared.is_standalone() || self.shared.view.load().is_some()
+    }
+
+    /// Returns whether this node may store hints and other data. A coordinator may not.
+    #[must_use]
+    pub fn stores_data(self) -> bool {
+        let view = self.shared.view.load();
+        let me = (view.as_ref()).and_then(|view| view.node(self.shared.identity.node));
+        me.is_none_or(|me| me.role == NodeRole::Data)
     }
 
     /// Returns the current replicas of a partition with their health, or `None` if this node has
@@ -181,7 +195,7 @@ impl PlacementView<'_> {
         Ok(owners.filter_map(actor).collect())
     }
 
-    /// Returns the healthy nodes that are not replicas of a partition and can store its hints.
+    /// Returns the healthy data nodes that are not replicas of a partition and can store its hints.
     /// The order is rotated by partition to spread the load.
     pub(crate) fn fallbacks(self, partition: PartitionId) -> Nodes {
         let Some(view) = self.shared.view.load_full() else {

@@ -190,12 +190,13 @@ pub enum Command {
         /// The new target placements.
         wanted: Vec<TargetPlacement>,
     },
-    /// Cancels optional moves, and an automatic rebalance that is due.
+    /// Cancels optional moves.
     ///
     /// A move continues if it restores a missing replica, drains a departing node, or has already
     /// switched reads to the new set.
     Cancel {
-        /// If set, cancels only moves away from this node.
+        /// If set, cancels only moves away from this node. Otherwise an automatic rebalance that is
+        /// due is cancelled too.
         from: Option<NodeId>,
     },
     /// Starts the next move of a partition towards its target placement (rule 13, join).

@@ -214,6 +214,10 @@ impl Topology {
                 fence,
             } => self.rebuilt(*partition, *incarnation, compared, fence),
             Command::AcceptLoss { partitions } => self.accept_loss(partitions),
+            Command::Cancel { from: None } => {
+                let changed = self.cancel(None)?;
+                Ok(self.clear_due_rebalance(changed))
+            }
             Command::Cancel { from } => self.cancel(*from),
             Command::ApplyPlan { based_on, wanted } => self.apply_plan(*based_on, wanted),
             Command::Begin { partition } => self.begin(*partition),
@@ -304,7 +308,7 @@ impl Topology {
     }
 
     /// Returns the layout epoch: the epoch of the last change to nodes, zones, weights or target
-    /// placements. The progress of a move does not change it.
+    /// placements. The progress of a move and an automatic rebalance do not change it.
     #[must_use]
     pub const fn layout(&self) -> Epoch {
         self.layout

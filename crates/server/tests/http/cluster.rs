@@ -8,7 +8,7 @@ use std::time::Duration;
 use ringwood_env::{Clock, SystemClock, SystemRandom, UnixMillis};
 use ringwood_node::{ClusterParams, Node, PeerRequest};
 use ringwood_protocol::topology::{NewNode, Origin, View, settled};
-use ringwood_server::peers::{PeerConfig, PeerListener, Peers, RpcHandler};
+use ringwood_server::peers::{PeerConfig, PeerListener, Peers, RpcHandler, VersionFloor};
 use ringwood_server::{ReplicationDriver, ServerConfig};
 use ringwood_types::{ClusterId, NamespaceId, NodeId, PartitionCount};
 use ringwood_wire::handshake::{Identity, Local, Refusal};
@@ -211,5 +211,6 @@ fn peer_config(at: usize, node: NodeId) -> PeerConfig {
             secret: None,
         },
         random: Arc::new(SystemRandom),
+        floor: VersionFloor::default(),
     }
 }

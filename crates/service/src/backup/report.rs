@@ -8,7 +8,7 @@ use ringwood_backup::Error;
 use ringwood_backup::catalog::{Entry, State};
 use ringwood_backup::ledger::{Job, Ledger, Outcome, Work};
 use ringwood_env::UnixMillis;
-use ringwood_protocol::topology::Settings;
+use ringwood_protocol::topology::{Feature, Topology};
 
 use crate::admin::describe_settings;
 use crate::error::ServiceError;
@@ -111,8 +111,16 @@ pub(super) fn job(job: &Job) -> JobReply {
 }
 
 /// Returns the cluster settings as a manifest stores them.
-pub(super) fn settings_json(settings: &Settings) -> serde_json::Value {
-    serde_json::to_value(describe_settings(settings)).expect("settings are JSON")
+pub(super) fn settings_json(topology: &Topology) -> serde_json::Value {
+    let settings = describe_settings(topology.settings(), topology.auto_rebalance().is_on());
+    let mut json = serde_json::to_value(settings).expect("settings are JSON");
+    // A member of an earlier release must be able to restore the settings.
+    if !topology.supports(Feature::AutoRebalance)
+        && let Some(fields) = json.as_object_mut()
+    {
+        fields.remove("auto_rebalance");
+    }
+    json
 }
 
 pub(super) fn render_metrics(status: &BackupStatus, page: &mut Page) {

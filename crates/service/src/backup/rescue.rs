@@ -78,7 +78,7 @@ pub async fn rescue(
     }
     let (namespaces, settings) = (
         source.namespaces(),
-        source.cluster.settings().map(settings_json),
+        source.cluster.topology().map(settings_json),
     );
     source.cluster.close()?;
     let manifest =

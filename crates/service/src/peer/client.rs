@@ -11,8 +11,8 @@ use ringwood_wire::{Encoded, Kind, RpcRequest};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::PeerConfig;
 use super::link::Link;
+use super::{PeerConfig, VersionFloor};
 use crate::telemetry::{Histogram, Page, label};
 
 /// The addresses of the other nodes and the outgoing connections to them.
@@ -49,6 +49,13 @@ impl Peers {
             replaced: watch::Sender::new(None),
             nodes: RwLock::default(),
         }
+    }
+
+    /// Returns the lower limit on the protocol version. A listener that has a clone of this client's
+    /// configuration shares it.
+    #[must_use]
+    pub const fn version_floor(&self) -> &VersionFloor {
+        &self.config.floor
     }
 
     /// Sets the address (`host:port`) of a node. Connections are opened on demand, and the host

@@ -26,7 +26,7 @@ pub async fn join_call<Q: RpcRequest>(
     deadline: Instant,
 ) -> Result<Q::Answer, ConnectionError> {
     let call = async {
-        let (handshake, hello) = Handshake::dial(config.local.clone(), None, config.challenge());
+        let (handshake, hello) = Handshake::dial(config.local(), None, config.challenge());
         call(connection::dial(address, handshake, hello).await?, question).await
     };
     timeout_at(deadline, call)
@@ -43,7 +43,7 @@ pub(crate) async fn poll_seed(
     deadline: Instant,
 ) -> Result<Option<Status>, ConnectionError> {
     let poll = async {
-        let (handshake, hello) = Handshake::dial_seed(config.local.clone(), config.challenge());
+        let (handshake, hello) = Handshake::dial_seed(config.local(), config.challenge());
         let connection = connection::dial(address, handshake, hello).await?;
         match connection.peer.identity.cluster {
             Some(_) => Ok(None),
@@ -57,9 +57,17 @@ pub(crate) async fn poll_seed(
 
 /// Performs a handshake with `address` and returns the id of the node there.
 pub async fn node_at(address: &str, config: &PeerConfig) -> Option<NodeId> {
-    let (handshake, hello) = Handshake::dial(config.local.clone(), None, config.challenge());
+    let (handshake, hello) = Handshake::dial(config.local(), None, config.challenge());
     let connection = connection::dial(address, handshake, hello).await.ok()?;
     connection.peer.identity.node
+}
+
+/// Performs a handshake with `address`, where a node may have no cluster yet, and returns the newest
+/// protocol version that both nodes support.
+pub(crate) async fn version_at(address: &str, config: &PeerConfig) -> Option<u16> {
+    let (handshake, hello) = Handshake::dial_seed(config.local(), config.challenge());
+    let connection = connection::dial(address, handshake, hello).await.ok()?;
+    Some(connection.peer.version)
 }
 
 async fn call<Q: RpcRequest>(

@@ -270,7 +270,7 @@ async fn dial(
     node: NodeId,
     address: &str,
 ) -> Result<Connection, ConnectionError> {
-    let (handshake, hello) = Handshake::dial(config.local.clone(), Some(node), config.challenge());
+    let (handshake, hello) = Handshake::dial(config.local(), Some(node), config.challenge());
     connection::dial(address, handshake, hello).await
 }
 

@@ -187,7 +187,7 @@ async fn serve_connection<O: RpcHandler>(
     handler: &Arc<O>,
     generations: &Generations,
 ) -> ConnectionError {
-    let handshake = Handshake::accept(config.local.clone(), config.challenge());
+    let handshake = Handshake::accept(config.local(), config.challenge());
     let admit = |peer: &Identity| {
         if let Some(node) = member(peer) {
             generations.record(node, peer.generation);

@@ -6,6 +6,7 @@ use ringwood_node::{
 };
 use ringwood_protocol::topology::{NewNode, Refused};
 use ringwood_types::{Epoch, Incarnation, NodeId};
+use ringwood_wire::Versions;
 
 use crate::cluster_world::{Packet, World, site};
 
@@ -39,7 +40,13 @@ fn founding_members_stay_in_sync_when_they_crash_before_serving() {
         config.joins = Some(Cluster::founding_params(&config, &nodes[0]));
         let founder = Node::open(config).unwrap();
         assert!(!founder.placement().is_known(), "it must not serve alone");
-        Cluster::found(&founder, nodes[0].clone(), &nodes[1..]).unwrap();
+        Cluster::found(
+            &founder,
+            nodes[0].clone(),
+            &nodes[1..],
+            Versions::OURS.newest(),
+        )
+        .unwrap();
         drop(founder);
         for _ in 1..3 {
             world.add_machine();

@@ -44,8 +44,11 @@ impl Topology {
         if self.auto_rebalance != AutoRebalance::Due {
             return Ok(Changed::Nothing);
         }
-        let changed = self.apply_plan(based_on, wanted)?;
-        Ok(self.clear_due_rebalance(changed))
+        self.apply_plan(based_on, wanted)?;
+        self.auto_rebalance = AutoRebalance::Idle;
+        // The layout epoch stays, so that an operator can still apply a plan for it. Planning is
+        // deterministic, so that plan has the same targets.
+        Ok(Changed::Something)
     }
 
     /// Makes a rebalance due, if the setting is on.

@@ -291,7 +291,7 @@ impl Topology {
             self.want(id, nodes);
             changed = Changed::Layout;
         }
-        Ok(self.clear_due_rebalance(changed))
+        Ok(changed)
     }
 
     pub(super) fn abort(&mut self, id: PartitionId, began: Epoch) -> Change {

@@ -46,9 +46,10 @@ impl Topology {
             return Err(Refused::AddressTaken { by: other.id });
         }
         self.insert_node(new.clone(), self.next_epoch());
-        if role == NodeRole::Data {
-            self.request_rebalance();
+        if role == NodeRole::Coordinator {
+            return Ok(Changed::Something);
         }
+        self.request_rebalance();
         Ok(Changed::Layout)
     }
 

@@ -118,6 +118,10 @@ impl RpcHandler for MemberRpcHandler {
                 self.backup_requests.send((request, answer)).ok()?;
                 Some(answered.await.ok()?.to_vec())
             }
+            Kind::VersionRequest => {
+                let report = self.call_cluster_task(ClusterCommand::VersionRequest);
+                Some(report.await?.to_vec())
+            }
             Kind::StatusRequest => {
                 let ask = StatusRequest::decode(&payload).ok()?;
                 let node = self.node.clone();

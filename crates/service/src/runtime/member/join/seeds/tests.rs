@@ -39,7 +39,11 @@ fn config(member: Option<NodeId>) -> PeerConfig {
         secret: None,
     };
     let random = Arc::new(SystemRandom);
-    PeerConfig { local, random }
+    PeerConfig {
+        local,
+        random,
+        floor: crate::peer::VersionFloor::default(),
+    }
 }
 
 fn status() -> Status {
