@@ -188,7 +188,8 @@ impl PhaseRunner<'_> {
         );
         match (job.phase, &mut job.work) {
             (Phase::Commit, Work::Backup { id, .. }) => {
-                let look = |cluster: &Cluster| cluster.topology().map(settings_json);
+                let look =
+                    |cluster: &Cluster| Some(settings_json(cluster.topology()?.settings(), None));
                 let settings = match backend.member() {
                     Some(member) => member.inspect(look).await.flatten(),
                     None => None,

@@ -78,7 +78,10 @@ pub async fn rescue(
     }
     let (namespaces, settings) = (
         source.namespaces(),
-        source.cluster.topology().map(settings_json),
+        source
+            .cluster
+            .settings()
+            .map(|settings| settings_json(settings, None)),
     );
     source.cluster.close()?;
     let manifest =
