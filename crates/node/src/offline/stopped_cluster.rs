@@ -131,6 +131,12 @@ impl StoppedCluster {
         self.nodes.iter().filter_map(|node| node.time_reached).min()
     }
 
+    /// Returns the newest topology, or `None` for a standalone node.
+    #[must_use]
+    pub fn topology(&self) -> Option<&Topology> {
+        self.nodes[0].topology.as_ref()
+    }
+
     /// Returns the cluster settings, or `None` for a standalone node.
     #[must_use]
     pub fn settings(&self) -> Option<&Settings> {
