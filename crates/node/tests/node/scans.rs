@@ -11,6 +11,8 @@ use ringwood_node::{
 
 use crate::world::{World, bytes, put};
 
+mod short_pages;
+
 fn scan(limit: usize) -> Scan {
     Scan {
         limit,

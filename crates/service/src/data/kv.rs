@@ -14,6 +14,7 @@ use ringwood_node::{
     BatchItem, Consistency, DEFAULT_NAMESPACE, Durability, Execution, Namespace, Put, Reply,
     Request, Scan,
 };
+use tokio::time::Instant;
 
 use super::results::{BatchResults, ItemResult, Lookup, ScanPage, Written};
 use crate::admission::{Admission, Deadline};
@@ -146,7 +147,8 @@ impl<'a> Kv<'a> {
         Written::from_reply(reply)
     }
 
-    /// Reads one page of a key range.
+    /// Reads one page of a key range. The page may be short or empty; only a missing cursor marks
+    /// the end of the range.
     ///
     /// # Errors
     /// Fails if the range, limit or cursor is invalid, or if a part of the range has no read quorum.
@@ -154,11 +156,16 @@ impl<'a> Kv<'a> {
         self,
         context: &RequestContext<'_>,
         namespace: Arc<Namespace>,
-        scan: Scan,
+        mut scan: Scan,
         consistency: Consistency,
     ) -> Result<ScanPage> {
         let node = &self.backend.node;
         let now = node.now();
+        // End the page in time to send it. A coordinator applies the same rule to its own deadline.
+        let expires_at = context.deadline.expires_at();
+        let half_left = expires_at.saturating_duration_since(Instant::now()) / 2;
+        let half_left = u64::try_from(half_left.as_millis()).ok();
+        scan.until = half_left.map(|millis| node.engine().now().saturating_add(millis));
         let step = node.execute(now, consistency, Request::Scan { namespace, scan });
         match self.backend.complete(step, &context.deadline).await? {
             Reply::Page(page) => Ok(ScanPage { page, now }),
