@@ -105,6 +105,12 @@ impl BatchExecution {
         self.replies[index] = Some(reply);
     }
 
+    /// Returns the responses so far, by position. They must not be sent before the batch is finished.
+    #[must_use]
+    pub fn replies(&self) -> &[Option<PeerReply>] {
+        &self.replies
+    }
+
     /// Returns the last write of the batch that has not completed.
     #[must_use]
     pub fn pending_write(&self) -> Option<Ticket> {
