@@ -7,6 +7,8 @@
 //! [`Execution`] that tells the caller how to complete the request: await a durable write, move to
 //! a blocking thread, or drive a coordinator.
 
+pub(crate) mod coalesce;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -182,7 +184,8 @@ pub enum Execution {
     Pending(PendingWrite),
     /// The request must continue on a thread that may wait for the disk.
     Blocking(Blocking),
-    /// A coordinator must run the operation on the replicas of one partition.
+    /// A coordinator must run the operation on the replicas of one partition. Concurrent reads can
+    /// share one through [`PreparedKeyOp::coalesce`].
     ReplicatedKey(Box<PreparedKeyOp>),
     /// A coordinator must read the page from the replicas of all partitions in the range.
     ReplicatedScan(Box<PreparedScan>),

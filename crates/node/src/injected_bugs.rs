@@ -27,6 +27,8 @@ pub enum Plant {
     AheadIgnored,
     /// After a restart, the dot counter starts from zero instead of its stored high-water mark.
     CountsFromZero,
+    /// A read shares the result of a quorum read that was already in flight when it arrived.
+    ReadJoinsInFlight,
 }
 
 #[cfg(feature = "plant")]

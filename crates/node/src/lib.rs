@@ -78,6 +78,7 @@ pub use config::{ClusterParams, NodeConfig};
 pub use coverage::CoverageProbe;
 pub use cursor::CursorError;
 pub use deprecated::*;
+pub use dispatch::coalesce::{ReadyOp, RoundCoordinator, Turn, WaitingRead};
 pub use dispatch::{Blocking, Execution};
 pub use error::{NodeError, OpenError, Outcome, QuorumError, QuorumFailure};
 pub use eventual::coordinator::{

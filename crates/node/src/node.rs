@@ -9,6 +9,7 @@ pub(crate) mod maintenance;
 pub(crate) mod namespace_admin;
 mod open;
 pub(crate) mod placement;
+pub(crate) mod read_rounds;
 mod registers;
 pub(crate) mod slow_peers;
 pub(crate) mod statistics;
@@ -39,6 +40,7 @@ use crate::storage::hint_store::HintStore;
 use crate::storage::{PartitionStore, Rejection};
 
 use idle::IdleTracker;
+use read_rounds::ReadRounds;
 use slow_peers::SlowPeers;
 use statistics::{Counters, NodeStatistics};
 
@@ -98,6 +100,7 @@ pub(crate) struct NodeInner {
     /// The peers that are not healthy.
     unhealthy: ArcSwap<BTreeMap<NodeId, Health>>,
     slow_peers: SlowPeers,
+    pub(crate) read_rounds: ReadRounds,
     pub(crate) disk_marks: Watermarks,
     pub(crate) catalog: Catalog,
     pub(crate) parked: ScanCache,

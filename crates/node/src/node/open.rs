@@ -11,6 +11,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, KeyspaceOptions, OpenReport};
 
 use super::idle::IdleTracker;
+use super::read_rounds::ReadRounds;
 use super::slow_peers::SlowPeers;
 use super::statistics::Counters;
 use super::{DATA, HINTS, Node, NodeInner, SYSTEM};
@@ -91,6 +92,7 @@ impl Node {
                 is_standalone: AtomicBool::new(is_standalone),
                 unhealthy: ArcSwap::default(),
                 slow_peers: SlowPeers::default(),
+                read_rounds: ReadRounds::default(),
                 disk_marks,
                 view_lock: Mutex::default(),
                 catalog,

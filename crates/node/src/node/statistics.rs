@@ -46,6 +46,8 @@ counters! {
     keys_read,
     /// Keys read that had a value.
     keys_found,
+    /// Reads that shared the result of a concurrent read of the same key.
+    reads_coalesced,
     /// Requests that moved to a blocking thread to wait for the disk.
     requests_blocked,
     /// Keys set.

@@ -6,6 +6,7 @@ mod batches;
 mod cleanup;
 mod clock_skew;
 mod cluster_world;
+mod coalescing;
 mod control_plane;
 mod convergence;
 mod disk_space;

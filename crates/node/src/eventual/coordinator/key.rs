@@ -23,6 +23,7 @@ use crate::error::NodeError;
 use crate::eventual::replica::PeerReply;
 use crate::namespace::Namespace;
 use crate::node::Node;
+use crate::node::read_rounds::ReadKey;
 use crate::node::slow_peers::OpClass;
 use crate::request::siblings::MultiValueWrite;
 use crate::request::{Consistency, Reply};
@@ -74,6 +75,29 @@ impl PreparedKeyOp {
 
     pub(crate) fn node(&self) -> &Node {
         &self.node
+    }
+
+    /// Describes this operation if it is a read that needs other nodes. A read that this node
+    /// answers alone costs less than waiting for another read.
+    pub(crate) fn shareable_read(&self) -> Option<ReadKey<'_>> {
+        let KeyOp::Read(key) = &self.op else {
+            return None;
+        };
+        let (replicas, level) = (self.targets.replicas(), self.consistency.read);
+        let is_local = level.of(replicas.nodes().len()) == Ok(1)
+            && replicas.contains(self.node.identity().node);
+        (!is_local).then(|| ReadKey {
+            namespace: self.namespace.id(),
+            key,
+            level,
+        })
+    }
+
+    /// Looks up the replicas and their health again, after the operation has waited.
+    pub(crate) fn refresh_targets(&mut self) {
+        if let Some(targets) = self.node.placement().targets(self.partition) {
+            self.targets = targets;
+        }
     }
 
     /// Starts the coordinator, which replies by `deadline`.
@@ -171,13 +195,12 @@ enum Phase {
 
 impl Context {
     fn read(&self, targets: ReplicaTargets, key: Bytes, now: Time) -> QuorumRead {
-        let me = self.node.identity().node;
         let level = self.consistency.read;
-        let is_replica = targets.replicas().contains(me);
+        let targets =
+            targets.deprioritize_slow(|node| self.node.placement().is_slow(node, OpClass::Read));
         let request = read::Request {
-            targets: targets
-                .deprioritize_slow(|node| self.node.placement().is_slow(node, OpClass::Read)),
-            best: Nodes::of(is_replica.then_some(me).as_slice()),
+            targets,
+            best: QuorumRead::preference(&self.node, &targets, now),
             level,
             // Monotonic reads cost nothing when the replicas agree. A client that reads from one
             // replica has not asked for them.
