@@ -101,7 +101,9 @@ pub use local::PendingWrite;
 pub use metadata::{
     Effect as MetadataEffect, Input as MetadataInput, Metadata, MetadataLog, ProposalResult,
 };
-pub use namespace::{ConflictPolicy, Mode, Namespace, Policy, PolicyChange, TTL_SECONDS_MAX};
+pub use namespace::{
+    ConflictPolicy, DefaultLevel, Mode, Namespace, Policy, PolicyChange, TTL_SECONDS_MAX,
+};
 pub use node::Node;
 pub use node::maintenance::Maintenance;
 pub use node::namespace_admin::NamespaceAdmin;

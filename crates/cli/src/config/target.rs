@@ -51,8 +51,8 @@ pub(crate) struct Target {
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
 
-    /// Replicas that each read and write needs; a quorum by default. `eventual` is an alias of
-    /// `one`, and `strong` of `quorum`.
+    /// Replicas that each read and write needs. The default is the namespace's level, or else a
+    /// quorum. `eventual` is an alias of `one`, and `strong` of `quorum`.
     #[arg(
         long,
         global = true,
