@@ -22,6 +22,7 @@ use crate::eventual::coordinator::{PreparedBatch, PreparedKeyOp, PreparedScan, s
 use crate::eventual::prepare::{self, Prepared};
 use crate::local::{self, PendingWrite, Progress};
 use crate::namespace::Namespace;
+use crate::node::traffic::Access;
 use crate::node::{Node, NodeInner};
 use crate::request::{BatchItem, Consistency, ExecutionContext, Reply, Request, Scan};
 use crate::validate::{ValidatedScan, Validator};
@@ -43,6 +44,7 @@ impl Node {
         if let Err(error) = Validator::new(&self.shared, namespace).admit(request.cost()) {
             return Execution::Reply(Err(error));
         }
+        self.observe(&request);
         let cx = ExecutionContext {
             consistency,
             now,
@@ -62,6 +64,7 @@ impl Node {
         if let Err(error) = Validator::new(shared, namespace).admit(1) {
             return Execution::Reply(Err(error));
         }
+        self.observe_key(namespace, key, Access::Read);
         let tier = ReadTier::Memory;
         match Path::choose(shared, namespace, Some(key)) {
             Path::Standalone => match local::get(shared, namespace, key, consistency, tier) {

@@ -110,6 +110,7 @@ pub use node::namespace_admin::NamespaceAdmin;
 pub use node::placement::PlacementView;
 pub use node::slow_peers::OpClass;
 pub use node::statistics::NodeStatistics;
+pub use node::traffic::{HotKey, HotKeysReport, HotKeysRequest, KeyRate, Routed, merge_hot_keys};
 pub use offline::force_new_cluster::OfflineMember;
 pub use offline::reset_clock::{expiry_filters, reset_clock};
 pub use offline::stopped_cluster::{Copies, StoppedCluster, StoppedClusterError};

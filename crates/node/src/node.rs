@@ -13,6 +13,7 @@ pub(crate) mod read_rounds;
 mod registers;
 pub(crate) mod slow_peers;
 pub(crate) mod statistics;
+pub(crate) mod traffic;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -43,6 +44,7 @@ use idle::IdleTracker;
 use read_rounds::ReadRounds;
 use slow_peers::SlowPeers;
 use statistics::{Counters, NodeStatistics};
+use traffic::Traffic;
 
 /// The keyspace of the node's own records.
 pub(crate) const SYSTEM: &str = "system";
@@ -105,6 +107,7 @@ pub(crate) struct NodeInner {
     pub(crate) catalog: Catalog,
     pub(crate) parked: ScanCache,
     pub(crate) counters: Counters,
+    traffic: Traffic,
     pub(crate) identity: Identity,
     idle: IdleTracker,
     on_idle: fn(),

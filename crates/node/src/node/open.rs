@@ -14,6 +14,7 @@ use super::idle::IdleTracker;
 use super::read_rounds::ReadRounds;
 use super::slow_peers::SlowPeers;
 use super::statistics::Counters;
+use super::traffic::Traffic;
 use super::{DATA, HINTS, Node, NodeInner, SYSTEM};
 use crate::bootstrap_state::BootstrapState;
 use crate::config::{ClusterParams, NodeConfig};
@@ -98,6 +99,7 @@ impl Node {
                 catalog,
                 parked: ScanCache::new(config.parked_scans_len, config.parked_scans_time),
                 counters: Counters::default(),
+                traffic: Traffic::default(),
                 identity,
                 idle: IdleTracker::default(),
                 on_idle: config.on_idle,

@@ -24,6 +24,7 @@ mod service;
 mod sets;
 mod siblings;
 mod tokens;
+mod traffic;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

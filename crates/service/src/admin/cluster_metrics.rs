@@ -1,18 +1,58 @@
-//! Renders the Prometheus metrics for membership, hinted handoff, anti-entropy repair and scrub.
+//! Renders the Prometheus metrics for membership, request routing, replication lag, hinted handoff,
+//! anti-entropy repair and scrub.
 //!
 //! The figures come from this node alone, so a scrape sends no requests to other nodes.
 
 use ringwood_api::json::ClusterReply;
+use ringwood_node::Node;
+use ringwood_protocol::topology::Partition;
 
 use super::snapshot::ClusterSnapshot;
 use super::view::summarize;
 use crate::telemetry::Page;
 
-pub(super) fn render(snapshot: &ClusterSnapshot, page: &mut Page) {
+pub(super) fn render(node: &Node, snapshot: &ClusterSnapshot, page: &mut Page) {
     let summary = summarize(snapshot, snapshot.backlog, 1);
     render_topology(&summary, page);
+    render_share(node, snapshot, page);
     render_hints(&summary, page);
     render_anti_entropy(snapshot, &summary, page);
+}
+
+pub(super) fn render_routing(node: &Node, page: &mut Page) {
+    page.family(
+        "ringwood_requests_routed_total",
+        "counter",
+        "Client requests for a key, counting each batch item. The route is `local` if this node is a replica of the key, and otherwise `forwarded`.",
+    );
+    let routed = node.requests_routed();
+    page.sample("", "route=\"local\"", routed.local);
+    page.sample("", "route=\"forwarded\"", routed.forwarded);
+}
+
+/// Renders this node's share of the data. Other nodes report their own, so there is no node label.
+fn render_share(node: &Node, snapshot: &ClusterSnapshot, page: &mut Page) {
+    page.single(
+        "ringwood_node_partitions",
+        "gauge",
+        "Partitions of which this node is a replica.",
+        own_partitions(node, snapshot).count(),
+    );
+    page.single(
+        "ringwood_node_data_bytes",
+        "gauge",
+        "Approximate size of the user data on this node. Overwritten and deleted values count until they are compacted.",
+        node.data_len(),
+    );
+}
+
+fn own_partitions<'a>(
+    node: &Node,
+    snapshot: &'a ClusterSnapshot,
+) -> impl Iterator<Item = &'a Partition> + use<'a> {
+    let me = node.identity().node;
+    let partitions = snapshot.topology.partitions().iter();
+    partitions.filter(move |partition| partition.replica(me).is_some())
 }
 
 fn render_topology(summary: &ClusterReply, page: &mut Page) {

@@ -162,6 +162,9 @@ const fn native(action: Action) -> Operation {
             Json("PartitionsReply"),
         ),
         Action::ClusterMoves => op("List running and planned moves", Json("MovesReply")),
+        Action::ClusterHotKeys => {
+            op("List the keys with the most requests", Json("HotKeysReply")).query(&["limit"])
+        }
         Action::ClusterWhere => op("Find the replicas of a key", Json("WhereReply")).query(WHERE),
         Action::ClusterPlan => op("Compute a rebalancing plan", Json("PlanReply")),
         Action::ClusterApply => op("Apply a plan if the ring is unchanged", Json("ChangeReply"))

@@ -104,6 +104,10 @@ impl RpcHandler for MemberRpcHandler {
                         .to_vec(),
                 )
             }
+            Kind::HotKeysRequest => {
+                ringwood_node::HotKeysRequest::decode(&payload).ok()?;
+                Some(self.node.hot_keys().to_vec())
+            }
             Kind::AskReport => {
                 ReportRequest::decode(&payload).ok()?;
                 Some(
