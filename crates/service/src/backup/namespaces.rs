@@ -11,7 +11,7 @@ use ringwood_backup::ledger::{Ledger, Restore, RestoreTarget};
 use ringwood_backup::{Manifest, NamespaceEntry};
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange, Scan};
-use ringwood_protocol::topology::NodeRole;
+use ringwood_protocol::topology::{Feature, NodeRole};
 
 use super::job_context;
 use crate::admin::{ClusterControl, LatestPlan, Namespaces};
@@ -200,6 +200,10 @@ impl<'a> RestoredNamespaces<'a> {
         settings.replicas = settings
             .replicas
             .filter(|&count| usize::from(count) <= nodes);
+        // A cluster that is being upgraded would reject this setting.
+        settings.auto_rebalance = settings
+            .auto_rebalance
+            .filter(|_| view.supports(Feature::AutoRebalance));
         let no_plan = LatestPlan::default();
         let control = ClusterControl::new(self.backend, &no_plan);
         control.update_settings(&job_context(), &settings).await?;
