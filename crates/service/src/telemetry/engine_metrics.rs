@@ -106,6 +106,11 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
             counts.requests_blocked,
         ),
         (
+            "ringwood_reads_coalesced_total",
+            "Reads that shared the result of a concurrent read of the same key.",
+            counts.reads_coalesced,
+        ),
+        (
             "ringwood_pages_warm_total",
             "Scan pages served from a cached scan.",
             counts.pages_warm,
