@@ -188,8 +188,7 @@ impl PhaseRunner<'_> {
         );
         match (job.phase, &mut job.work) {
             (Phase::Commit, Work::Backup { id, .. }) => {
-                let look =
-                    |cluster: &Cluster| Some(settings_json(cluster.topology()?.settings(), None));
+                let look = |cluster: &Cluster| cluster.topology().map(settings_json);
                 let settings = match backend.member() {
                     Some(member) => member.inspect(look).await.flatten(),
                     None => None,

@@ -8,7 +8,7 @@ use ringwood_backup::Error;
 use ringwood_backup::catalog::{Entry, State};
 use ringwood_backup::ledger::{Job, Ledger, Outcome, Work};
 use ringwood_env::UnixMillis;
-use ringwood_protocol::topology::Settings;
+use ringwood_protocol::topology::{Feature, Topology};
 
 use crate::admin::describe_settings;
 use crate::error::ServiceError;
@@ -110,15 +110,12 @@ pub(super) fn job(job: &Job) -> JobReply {
     }
 }
 
-/// Returns the cluster settings as a manifest stores them. `auto_rebalance` is `None` if it is
-/// unknown, or if a member of an earlier release could not restore it.
-pub(super) fn settings_json(
-    settings: &Settings,
-    auto_rebalance: Option<bool>,
-) -> serde_json::Value {
-    let settings = describe_settings(settings, auto_rebalance.unwrap_or_default());
+/// Returns the cluster settings as a manifest stores them.
+pub(super) fn settings_json(topology: &Topology) -> serde_json::Value {
+    let settings = describe_settings(topology.settings(), topology.auto_rebalance().is_on());
     let mut json = serde_json::to_value(settings).expect("settings are JSON");
-    if auto_rebalance.is_none()
+    // A member of an earlier release must be able to restore the settings.
+    if !topology.supports(Feature::AutoRebalance)
         && let Some(fields) = json.as_object_mut()
     {
         fields.remove("auto_rebalance");

@@ -78,10 +78,7 @@ pub async fn rescue(
     }
     let (namespaces, settings) = (
         source.namespaces(),
-        source
-            .cluster
-            .settings()
-            .map(|settings| settings_json(settings, None)),
+        source.cluster.topology().map(settings_json),
     );
     source.cluster.close()?;
     let manifest =
