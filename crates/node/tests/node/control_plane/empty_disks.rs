@@ -19,7 +19,7 @@ fn request_join(world: &mut World, at: usize, node: &NewNode) -> JoinResponse {
 }
 
 /// Repeats a join request until it is accepted, and starts the node.
-fn join(world: &mut World, at: usize, node: &NewNode) {
+pub(super) fn join(world: &mut World, at: usize, node: &NewNode) {
     for _ in 0..200 {
         if let JoinResponse::Accepted(welcome) = request_join(world, at, node) {
             return world.start(at, Some(ClusterParams::of(*welcome, node.start)));

@@ -3,23 +3,31 @@
 use ringwood_env::faulty::FaultyDisk;
 use ringwood_node::{Cluster, JoinResponse, Node};
 use ringwood_protocol::topology::{AutoRebalance, Command, Feature, Refused};
+use ringwood_types::NodeId;
 
+use super::empty_disks::join;
 use crate::cluster_world::{World, site};
 
-/// Returns a cluster of three that an earlier release has founded. Machine 2 still runs it.
+/// Returns a cluster of three that was founded together with an earlier release, on machine 2.
 fn mixed_cluster() -> World {
     let mut world = World::new(1);
     (world.machines[0].up, world.machines[0].disk) = (None, FaultyDisk::new(1));
     world.partitions = 4;
-    let node = Node::open(world.config(0)).unwrap();
-    Cluster::create(&node, &site(0), 3).unwrap();
-    drop(node);
+    let nodes = [(0, 1), (1, 2), (2, 3)].map(|(at, id)| site(at).to_new_node(NodeId::new(id), id));
+    let mut config = world.config(0);
+    config.joins = Some(Cluster::founding_params(&config, &nodes[0]));
+    let founder = Node::open(config).unwrap();
+    Cluster::found(&founder, nodes[0].clone(), &nodes[1..], 3).unwrap();
+    drop(founder);
+    world.outdated.insert(2);
     world.start(0, None);
-    let old = world.add_machine();
-    world.outdated.extend([old, old + 1]);
-    world.join(old, 0).unwrap();
+    for _ in 1..3 {
+        world.add_machine();
+    }
+    for (at, node) in nodes.iter().enumerate().skip(1) {
+        join(&mut world, at, node);
+    }
     world.grow(3);
-    world.outdated.remove(&old);
     world
 }
 
