@@ -133,6 +133,14 @@ impl Iter {
         self.follow_pointer()
     }
 
+    /// Announces that seeks to these keys follow. The iterator does not move.
+    ///
+    /// The seeks become faster in large memtables, because their CPU cache misses overlap. Pass one
+    /// or two dozen keys at a time. This never reads from disk.
+    pub fn prefetch_seeks(&self, keys: &[&[u8]]) {
+        self.cursor.prefetch_seeks(keys);
+    }
+
     /// Moves to the next key. Does nothing if the iterator is not [valid](Iter::valid).
     ///
     /// # Errors

@@ -143,6 +143,10 @@ impl<C: Cursor> VisibleCursor<C> {
         self.find_backward()
     }
 
+    pub(crate) fn prefetch_seeks(&self, keys: &[&[u8]]) {
+        self.entries.prefetch_seeks(keys);
+    }
+
     /// Moves to the next key. Does nothing if the cursor is not positioned.
     pub(crate) fn next(&mut self) -> Result<()> {
         match std::mem::replace(&mut self.place, Place::Nowhere) {

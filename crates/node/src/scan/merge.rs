@@ -36,6 +36,8 @@ const PREFETCH_BYTES: usize = 32 << 10;
 /// The limits of the number of deleted or expired keys after which a visit ends.
 const VISIT_SKIPS_MIN: usize = 8;
 const VISIT_SKIPS_MAX: usize = 64;
+/// The number of partitions whose first seeks are prepared together.
+const SEEK_GROUP: usize = 16;
 /// Estimated memory of an iterator and its snapshot, in bytes.
 const ITERATOR_LEN: usize = 64 << 10;
 
@@ -160,9 +162,12 @@ impl Merge {
             visit_skips,
             prefetched_bytes: 0,
         };
-        for index in 0..merge.sources.len() {
-            merge.prefetch(index, last, first_prefetch)?;
-            merge.push_head(index);
+        for (number, group) in partitions.chunks(SEEK_GROUP).enumerate() {
+            merge.walk.prefetch_seeks(group, &merge.bounds, last);
+            for index in (number * SEEK_GROUP..).take(group.len()) {
+                merge.prefetch(index, last, first_prefetch)?;
+                merge.push_head(index);
+            }
         }
         Ok(merge)
     }

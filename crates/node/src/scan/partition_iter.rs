@@ -39,18 +39,7 @@ impl PartitionIter {
         bounds: &Bounds,
         last: Option<&[u8]>,
     ) -> Result<(), NodeError> {
-        // Going forwards, the target is inclusive. Going backwards, it is exclusive.
-        let key = match self.reverse {
-            false => last.or(Some(&bounds.lower)),
-            true => last.or(bounds.upper.as_deref()),
-        };
-        let stored = StoredKey::new(self.namespace, partition, key.unwrap_or_default());
-        stored.as_ref().clone_into(&mut self.target);
-        if key.is_none() {
-            self.target = successor(&self.target).expect("namespaces end before the last prefix");
-        } else if !self.reverse && last.is_some() {
-            self.target.push(0);
-        }
+        self.set_target(partition, bounds, last);
         if !self.is_positioned_for(&self.target) {
             match self.reverse {
                 true => self.iter.seek_back(&self.target)?,
@@ -62,6 +51,45 @@ impl PartitionIter {
         }
         std::mem::swap(&mut self.sought, &mut self.target);
         Ok(())
+    }
+
+    /// Prepares the engine for [`PartitionIter::seek`] in each of `partitions`, in this order.
+    pub(super) fn prefetch_seeks(
+        &mut self,
+        partitions: &[PartitionId],
+        bounds: &Bounds,
+        last: Option<&[u8]>,
+    ) {
+        let mut targets = Vec::new();
+        let mut ends = Vec::with_capacity(partitions.len());
+        for &partition in partitions {
+            self.set_target(partition, bounds, last);
+            if !self.is_positioned_for(&self.target) {
+                targets.extend_from_slice(&self.target);
+                ends.push(targets.len());
+            }
+        }
+        if ends.len() > 1 {
+            let mut start = 0;
+            let target = |&end: &usize| &targets[std::mem::replace(&mut start, end)..end];
+            self.iter
+                .prefetch_seeks(&Vec::from_iter(ends.iter().map(target)));
+        }
+    }
+
+    /// Computes the target of a seek. It is inclusive going forwards, and exclusive going backwards.
+    fn set_target(&mut self, partition: PartitionId, bounds: &Bounds, last: Option<&[u8]>) {
+        let key = match self.reverse {
+            false => last.or(Some(&bounds.lower)),
+            true => last.or(bounds.upper.as_deref()),
+        };
+        let stored = StoredKey::new(self.namespace, partition, key.unwrap_or_default());
+        stored.as_ref().clone_into(&mut self.target);
+        if key.is_none() {
+            self.target = successor(&self.target).expect("namespaces end before the last prefix");
+        } else if !self.reverse && last.is_some() {
+            self.target.push(0);
+        }
     }
 
     /// Returns whether the iterator is already where a seek to `target` would put it. This saves
