@@ -2,6 +2,7 @@
 
 use ringwood_node::ConflictPolicy;
 use ringwood_node::plant::Plant as NodePlant;
+use ringwood_protocol::quorum::plant::Plant as CoordinatorPlant;
 
 use crate::mix::{Aim, Mix};
 use crate::plant::Plant;
@@ -14,7 +15,20 @@ impl Plant {
     pub fn aimed_at(self, seed: u64) -> Mix {
         let mut mix = Mix::draw(seed);
         match self {
-            Self::GapSeen => mix.aim = Some(Aim::CrashBeforeSync),
+            // These two bugs are in the simulator's path for single requests.
+            Self::AnswerBeforeSync => mix.streams = false,
+            Self::GapSeen => (mix.aim, mix.streams) = (Some(Aim::CrashBeforeSync), false),
+            Self::Node(NodePlant::BatchAnsweredEarly) => {
+                (mix.aim, mix.streams) = (Some(Aim::CrashBeforeSync), true);
+            }
+            Self::Node(NodePlant::BatchRepliesReversed | NodePlant::UnansweredBatchResent) => {
+                (mix.streams, mix.drop, mix.clients) = (true, 0.1, 6);
+            }
+            Self::Node(NodePlant::ReadJoinsInFlight) => {
+                mix = mix.plain().with_hot_key();
+                mix.coalesces = true;
+            }
+            Self::Coordinator(CoordinatorPlant::NeverFinal) => mix = mix.plain().with_hot_key(),
             Self::TtlCountedAnew | Self::TtlShort | Self::TtlLong => mix.ttl = 1.0,
             Self::Node(NodePlant::ExpiredDropped) => (mix.ttl, mix.compact_every) = (1.0, SECOND),
             Self::Node(NodePlant::SaidUnwritten) => mix.aim = Some(Aim::CrashAfterWord),
@@ -29,6 +43,7 @@ impl Plant {
             // and those do not contain the injected bug.
             Self::Coordinator(_) | Self::ReadNotMonotonic => {
                 (mix.ttl, mix.levels, mix.batches) = (0.0, 0.0, 0.0);
+                mix.coalesces = false;
             }
             Self::Backup(_) => {
                 mix = mix.with_backups();

@@ -98,6 +98,9 @@ fn check_page(keys: &BTreeMap<u64, OfKey<'_>>, op: &Op, page: &Page) -> Result<(
     if !in_order || !page.keys.iter().all(|(key, _)| page.covers(*key)) {
         return Err((23, format!("keys out of order in {page:?}")));
     }
+    if page.up_to.is_some_and(|last| !page.covers(last)) {
+        return Err((23, format!("the scan makes no progress in {page:?}")));
+    }
     for (&key, of_key) in keys.iter().filter(|(key, _)| page.covers(**key)) {
         let read = Op { key, ..*op };
         match page.keys.iter().find(|(one, _)| *one == key) {

@@ -82,6 +82,7 @@ pub(crate) struct Page {
     /// The key after which the page starts.
     pub(crate) after: Option<u64>,
     pub(crate) reverse: bool,
+    pub(crate) keys_only: bool,
     /// The keys returned, with their versions.
     pub(crate) keys: Vec<(u64, Version)>,
     /// The last key that the page covers, or `None` if it covers all remaining keys.

@@ -12,7 +12,7 @@ use ringwood_node::{
     ReplicaStatus, reset_clock,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::topology::{Namespace, View};
+use ringwood_protocol::topology::{Namespace, NodeRole, View};
 use ringwood_types::{Hlc, NodeId, PartitionCount, PartitionId, Version};
 
 use crate::queue::{MILLI, Moment};
@@ -38,6 +38,8 @@ pub(crate) struct Member {
     pub(crate) up: Option<Up>,
     /// Whether the machine is unused: neither a member nor trying to join.
     pub(crate) is_spare: bool,
+    /// The protocol version of the cluster that this node creates, unless it is the newest.
+    pub(crate) founds_with: Option<u16>,
     /// The identity with which the node asks to join, until it is admitted.
     pub(crate) newcomer: Option<Newcomer>,
     /// Incremented at each start, so that events for an earlier process are dropped.
@@ -112,6 +114,8 @@ pub(crate) enum Waiting {
     Reply(CallId, usize, PeerReply),
     /// Run this deferred request again.
     Behind(CallId, usize, Deferred),
+    /// Try again to finish the batch with this number.
+    Batch(u64),
     /// Report the write with this number to the cluster state machine.
     Cluster(u64),
 }
@@ -139,6 +143,7 @@ impl Member {
             },
             up: None,
             is_spare: true,
+            founds_with: None,
             newcomer: None,
             life: 0,
             paused_until: 0,
@@ -187,6 +192,9 @@ impl Member {
         let Some(node) = self.unless_faulty(Node::open(self.config.clone())) else {
             return;
         };
+        if let Some(protocol) = self.founds_with.take() {
+            Cluster::create(&node, &self.site, protocol).expect("faults have not begun");
+        }
         let cluster = Cluster::open(&node, self.site.clone(), Time::from_micros(now));
         let Some(cluster) = self.unless_faulty(cluster) else {
             return;
@@ -228,6 +236,16 @@ impl Member {
         self.life += 1;
         self.is_spare = false;
         self.newcomer = Some(newcomer);
+    }
+
+    /// Whether the node stores data, and is not a coordinator-only node.
+    pub(crate) fn stores_data(&self) -> bool {
+        NodeRole::of_weight(self.site.weight) == NodeRole::Data
+    }
+
+    /// Sets the number of deleted or expired keys after which a scan page ends.
+    pub(crate) const fn limit_page_skips(&mut self, skips_max: usize) {
+        self.config.page_skips_max = skips_max;
     }
 
     pub(crate) fn is_copied(&self) -> bool {

@@ -8,8 +8,10 @@ use ringwood_node::ConflictPolicy;
 
 use crate::queue::{MILLI, Moment, SECOND};
 
-/// The maximum number of nodes in a run, including spares.
+/// The maximum number of data nodes in a run, including spares.
 const NODES_MAX: usize = 9;
+/// How long the leader waits before an automatic rebalance.
+const SETTLING_DELAY: Moment = 10 * SECOND;
 
 /// The workload and the fault rates of one run.
 #[derive(Clone, Debug)]
@@ -98,6 +100,17 @@ pub struct Mix {
     pub zones: u64,
     /// Whether nodes have different weights.
     pub weights: bool,
+    /// Whether the cluster is created by this release, so that it rebalances automatically.
+    /// Otherwise it starts with the previous protocol version, and its leader raises that.
+    pub auto_rebalance: bool,
+    /// Number of coordinator-only nodes, in addition to `members` and `spares`.
+    pub coordinators: usize,
+    /// Whether replica requests travel in batches, except to node 1, which acts as an old peer.
+    pub streams: bool,
+    /// Whether all requests for keys go through the node, which coalesces concurrent reads.
+    pub coalesces: bool,
+    /// The number of deleted or expired keys after which a scan page ends; 0 for the default.
+    pub page_skips_max: usize,
     /// Whether the cluster runs backups and prunes. It is never drawn from the seed; see
     /// [`Mix::with_backups`].
     pub backups: bool,
@@ -148,7 +161,24 @@ impl Mix {
         (self.levels, self.batches, self.long) = (0.0, 0.0, 0.0);
         (self.given_up_after, self.hints_kept_for) = (0, 0);
         (self.reshapes, self.zones, self.weights) = (false, 0, false);
+        (self.auto_rebalance, self.coordinators) = (false, 0);
+        (self.streams, self.coalesces, self.page_skips_max) = (false, false, 0);
         self
+    }
+
+    /// Returns this configuration with a short run in which 24 clients share one key.
+    #[must_use]
+    pub fn with_hot_key(self) -> Self {
+        Self {
+            members: 3,
+            coordinators: 0,
+            clients: 24,
+            keys: 1,
+            keys_rest: false,
+            ttl: 0.0,
+            faults_for: 5 * SECOND,
+            ..self
+        }
     }
 
     /// Returns this configuration with five nodes that run one backup after another.
@@ -212,7 +242,7 @@ impl Mix {
             false => 0.0,
         };
         let members = 3 + random.index(NODES_MAX - 2);
-        Self {
+        let mut mix = Self {
             seed,
             members,
             spares: random.index(3).min(NODES_MAX - members),
@@ -259,11 +289,22 @@ impl Mix {
             reshapes: random.chance(0.5),
             zones: often(&random, 0.4, 2, 5),
             weights: random.chance(0.4),
+            auto_rebalance: random.chance(0.5),
+            coordinators: random.index(3),
+            streams: random.chance(0.6),
+            coalesces: random.chance(0.4),
+            page_skips_max: random.index(3),
             backups: false,
             store_failures: 0.0,
             aim: None,
             #[cfg(feature = "plant")]
             plant: None,
+        };
+        if mix.auto_rebalance {
+            mix.healing_for += SETTLING_DELAY;
+        } else {
+            mix.coordinators = 0;
         }
+        mix
     }
 }

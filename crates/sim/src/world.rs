@@ -9,6 +9,7 @@ mod backup;
 mod batches;
 mod changes;
 mod cluster;
+mod coalescing;
 mod epochs;
 mod expiring;
 mod faults;
@@ -21,6 +22,7 @@ mod nodes;
 mod planted;
 mod requests;
 mod story;
+mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,13 +48,18 @@ use crate::report::Report;
 
 use backup::{BackupEvent, Backups};
 use cluster::{Asked, CHANGES_WITHIN, Letter};
+use coalescing::Woken;
 use epochs::Epochs;
 use minting::Minting;
+use streams::{StreamEvent, StreamMessage, Streams};
 
 pub use story::Story;
 
 /// The default namespace, which uses last-write-wins.
 const NAMESPACE: NamespaceId = NamespaceId::new(1);
+
+/// The peer protocol version of the previous release.
+const PREVIOUS_PROTOCOL: u16 = 3;
 
 /// How long the cluster may take to form.
 const FORMED_WITHIN: Moment = 60 * SECOND;
@@ -144,6 +151,8 @@ enum Event {
     Propose(Command),
     /// The next fault of this kind is injected.
     Next(FaultKind),
+    /// A timer of a batched stream fires.
+    Stream(StreamEvent),
     /// A step of a backup or a restore.
     Backup(BackupEvent),
 }
@@ -194,6 +203,7 @@ enum Message {
         call: CallId,
         answer: ReplyEnvelope,
     },
+    Stream(StreamMessage),
     Letter(Letter),
 }
 
@@ -240,7 +250,9 @@ pub struct World {
     calls: BTreeMap<CallId, Call>,
     /// Requests to assign versions, tracked even after the coordinator has stopped waiting.
     minting: BTreeMap<CallId, Minting>,
+    streams: Streams,
     running: BTreeMap<OpId, Running>,
+    woken: Woken,
     history: History,
     lifetimes: Lifetimes,
     next_call: u64,
@@ -281,9 +293,16 @@ impl World {
             if mix.weights {
                 member.site.weight = *random.pick(&[1, 50, 100, 400]);
             }
+            if at >= mix.members + mix.spares {
+                member.site.weight = 0;
+            }
+            if mix.page_skips_max > 0 {
+                member.limit_page_skips(mix.page_skips_max);
+            }
             member
         };
-        let members = (0..mix.members + mix.spares).map(member).collect();
+        let machines = mix.members + mix.spares + mix.coordinators;
+        let members = (0..machines).map(member).collect();
         Self {
             waiting: vec![None; mix.clients],
             scanning: vec![None; mix.clients],
@@ -307,7 +326,9 @@ impl World {
             cut: BTreeSet::new(),
             calls: BTreeMap::new(),
             minting: BTreeMap::new(),
+            streams: Streams::default(),
             running: BTreeMap::new(),
+            woken: Woken::default(),
             history: History::default(),
             next_call: 0,
             dead: None,
@@ -363,12 +384,15 @@ impl World {
 
     /// Bootstraps a cluster on one node, joins the others, and starts the clients and faults.
     fn form(&mut self) -> Result<(), (u8, String)> {
+        self.members[0].founds_with = (!self.mix.auto_rebalance).then_some(PREVIOUS_PROTOCOL);
         self.come_up(0, None);
-        for at in 1..self.mix.members {
+        let coordinators = self.mix.members + self.mix.spares..self.members.len();
+        for at in (1..self.mix.members).chain(coordinators) {
             self.begin_anew(at);
         }
         let formed = self.until_whole(FORMED_WITHIN);
         formed.map_err(|lacks| (27, format!("no cluster forms: {lacks}")))?;
+        self.check_balanced()?;
         self.make_kept();
         self.set_settings();
         (self.began, self.healing) = (self.now, false);
@@ -386,7 +410,7 @@ impl World {
     /// # Errors
     /// Describes the problem that remains at `end`.
     fn until_whole(&mut self, end: Moment) -> Result<(), String> {
-        while let Some(lacks) = self.lacks() {
+        while let Some(lacks) = self.lacks().or_else(|| self.pending_change()) {
             if self.now >= end {
                 return Err(lacks);
             }
@@ -404,6 +428,7 @@ impl World {
             self.now = at;
             self.report.events += 1;
             self.happen(event);
+            self.wake_reads();
             self.tell_topology();
         }
         self.now = end;
@@ -443,15 +468,19 @@ impl World {
     }
 
     /// Invariant 27: every request that began after recovery, and had time to finish, succeeded.
+    /// No strict write ever failed because of other writes.
     fn check_liveness(&self) -> Result<(), (u8, String)> {
         let well = self.promises.well.expect("it was lived through");
         let end = well + WELL_FOR - client::PATIENCE;
         for op in &self.history.ops {
+            if op.told == Told::Contended && !op.terms.sloppy {
+                return Err((27, format!("contention made {op:?} fail")));
+            }
             if (well..end).contains(&op.began)
                 && !self.history.beside_ahead.contains(&op.id)
                 && !matches!(
                     op.told,
-                    Told::Applied(_) | Told::Read(_) | Told::Listed | Told::Shown | Told::Contended
+                    Told::Applied(_) | Told::Read(_) | Told::Listed | Told::Shown
                 )
             {
                 return Err((27, format!("all was well, and {op:?} was not done")));
@@ -515,6 +544,7 @@ impl World {
     fn sum_up(&self) -> Report {
         let mut report = self.report;
         report.lived = self.now;
+        report.coalesced = self.woken.shared_results();
         report.requests = self.history.ops.len() as u64;
         let mut minted = BTreeMap::<OpId, u64>::new();
         for &op in self.history.dots.values() {
@@ -596,6 +626,7 @@ impl World {
             Event::Propose(command) => self.propose(command),
             Event::Remove { node } => self.remove(node),
             Event::Next(kind) => self.strike(kind),
+            Event::Stream(event) => self.on_stream_event(event),
             Event::Backup(event) => self.on_backup_event(event),
         }
     }

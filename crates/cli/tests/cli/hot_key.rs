@@ -116,9 +116,10 @@ fn start_cluster(directory: &Path) -> [Server; 3] {
         let name = format!("n{index}");
         let mut arguments = vec!["--name", &name, "--peer-listen", &peers[index]];
         arguments.extend(["--set", "limits.request_timeout=20s"]);
-        if index > 0 {
-            arguments.extend(["--join", &peers[0]]);
-        }
+        arguments.extend(match index {
+            0 => ["--partitions", "4"],
+            _ => ["--join", &peers[0]],
+        });
         Server::start_with(&directory.join(&name), &arguments)
     });
     let is_replicated = |node: &Server| {

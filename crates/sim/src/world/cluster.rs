@@ -12,14 +12,16 @@ use ringwood_node::{
     ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, ClusterParams, HintDelivery,
     HintDeliveryResponse, HintPage, JoinRequest, JoinResponse, Node, ProposeRequest,
     ProposeResponse, PullRequest, PullResponse, ScrubRequest, ScrubResponse, ScrubSession,
-    ScrubStep, StatusRequest, StatusResponse, StopReason,
+    ScrubStep, StatusRequest, StatusResponse, StopReason, VersionReport,
 };
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::handoff::HandoffResult;
 use ringwood_protocol::raft::{Role, Status};
 use ringwood_protocol::streaming::{Failure, Source};
 use ringwood_protocol::swim::State;
-use ringwood_protocol::topology::{Command, NodeState, Partition, Refused, Topology};
+use ringwood_protocol::topology::{
+    AutoRebalance, Command, Feature, NodeState, Partition, Plan, Refused, Topology,
+};
 use ringwood_types::{NodeId, PartitionId};
 
 use super::{Event, Message, World};
@@ -57,6 +59,7 @@ pub(super) enum Question {
     Words(StatusRequest),
     HandOver(HintDelivery),
     Inquiry(ScrubRequest),
+    Version,
 }
 
 #[derive(Clone)]
@@ -67,6 +70,7 @@ pub(super) enum Answer {
     Words(StatusResponse),
     HandedOver(HintDeliveryResponse),
     Testimony(ScrubResponse),
+    Version(VersionReport),
 }
 
 /// A request that awaits its response.
@@ -86,6 +90,7 @@ enum About {
     Words(u64),
     HandOver(u64, HintPage),
     Audit(Box<ScrubSession>),
+    Version(u64),
 }
 
 impl World {
@@ -185,6 +190,15 @@ impl World {
                     self.address(at, to)
                 };
                 self.inquire(at, to, About::Words(number), Question::Words(request));
+            }
+            Effect::RequestVersion { to, number } => {
+                let about = About::Version(number);
+                self.inquire(at, self.address(at, to), about, Question::Version);
+            }
+            Effect::PlanRebalance(topology) => {
+                self.report.rebalances += u64::from(self.began > 0);
+                let plan = Box::new(Plan::balance(&topology));
+                self.soon(at, Input::RebalancePlanned(plan));
             }
             Effect::DeliverHints { number, queue } => {
                 match node.hints().next_page(node.now(), queue) {
@@ -374,6 +388,10 @@ impl World {
                 );
             }
             Question::Join(join) => self.tell_cluster(at, Input::JoinRequested { call_id, join }),
+            Question::Version => {
+                let up = self.members[at].up.as_ref().expect("it is up");
+                self.reply(at, call_id, Answer::Version(up.cluster.version_report()));
+            }
             Question::Pull(pull) => {
                 let pulled = node.streaming().pull(&pull);
                 #[cfg(feature = "plant")]
@@ -455,6 +473,14 @@ impl World {
                 let Some(node) = self.node(at) else { return };
                 return self.audit(at, auditor.on_response(&node, node.now(), testimony));
             }
+            (About::Version(number), Some(Answer::Version(report))) => {
+                let report = Some(report);
+                Input::VersionReplied { number, report }
+            }
+            (About::Version(number), _) => Input::VersionReplied {
+                number,
+                report: None,
+            },
             (About::Audit(_), _) => Input::Scrubbed(Err(Failure::Unreachable)),
             (About::Words(number), Some(Answer::Words(response))) => {
                 let response = Some(response);
@@ -642,7 +668,7 @@ impl World {
             }
         }
         let nodes = topology.nodes();
-        let joined = nodes.filter(|node| node.state == NodeState::Joined).count();
+        let joined = nodes.filter(|node| node.accepts_replicas()).count();
         let voters = match joined {
             0..=2 => 1,
             3..=4 => 3,
@@ -670,6 +696,16 @@ impl World {
         let mut open = partitions.filter(|(_, one)| !is_whole(one));
         let (at, partition) = open.next()?;
         Some(format!("partition {at}, of {joined} nodes: {partition:?}"))
+    }
+
+    /// Describes a change that the leader of a healthy cluster must still make by itself.
+    pub(super) fn pending_change(&self) -> Option<String> {
+        let topology = self.topology()?;
+        if !topology.supports(Feature::AutoRebalance) {
+            return Some("the protocol version is not raised".to_owned());
+        }
+        let is_due = topology.auto_rebalance() == AutoRebalance::Due;
+        is_due.then(|| "the automatic rebalance does not start".to_owned())
     }
 
     /// Returns the status of the metadata leader with the highest term.
