@@ -2,7 +2,7 @@
 
 use super::status;
 use crate::cluster::{free_address, wait_until};
-use crate::support::Server;
+use crate::support::{Server, ringwood, run};
 
 #[test]
 fn coordinator_serves_clients_without_holding_partitions() {
@@ -17,7 +17,7 @@ fn coordinator_serves_clients_without_holding_partitions() {
         "--join",
         &seed,
     ];
-    let coordinator = Server::start_with(&directory.path().join("c1"), &flags);
+    let mut coordinator = Server::start_with(&directory.path().join("c1"), &flags);
     wait_until("the coordinator takes a write", || {
         coordinator.run(&["put", "k", "v"]).code == 0
     });
@@ -28,4 +28,8 @@ fn coordinator_serves_clients_without_holding_partitions() {
     let page = coordinator.run(&["status"]).out;
     assert!(page.contains("coordinator"), "{page}");
     assert!(!page.contains("stores no partitions"), "{page}");
+
+    coordinator.kill();
+    let ran = run(ringwood(&["recover", "--yes", "--data-dir"]).arg(directory.path().join("c1")));
+    assert!(ran.err.contains("c1 is a coordinator"), "{ran:?}");
 }
