@@ -53,7 +53,6 @@ mod view_publisher;
 mod voters;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
@@ -61,7 +60,7 @@ use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::streaming::{Failure, Page};
 use ringwood_protocol::swim::{self, State};
 use ringwood_protocol::topology::{
-    Command, CommandId, Outcome, Refused, Request, Settings, Topology, View,
+    Command, CommandId, Outcome, Refused, Request, Settings, Topology,
 };
 use ringwood_types::{NodeId, PartitionId};
 
@@ -83,7 +82,7 @@ use admission::Admission;
 use clock_skew::ClockSkew;
 use context::Context;
 use feature_gate::FeatureGate;
-use moves::Moves;
+use moves::{Moves, Pacer};
 use outbox::{PendingRpc, Purpose, StatusPurpose};
 use reconciler::Reconciler;
 use registration::Registration;
@@ -100,6 +99,7 @@ pub struct Cluster {
     clock_skew: ClockSkew,
     view_publisher: ViewPublisher,
     moves: Moves,
+    pacer: Pacer,
     admission: Admission,
     reconciler: Reconciler,
     feature_gate: FeatureGate,
@@ -194,6 +194,7 @@ impl Cluster {
             cx.health.detector.next_deadline(),
             cx.outbox.proposals.next_deadline(),
             self.anti_entropy.next_deadline(),
+            self.pacer.next_deadline(),
         ];
         let first = deadlines
             .into_iter()
@@ -212,6 +213,9 @@ impl Cluster {
             cx.health.detector.handle(now, swim::Input::Wake);
         }
         self.schedule(now, scheduler::Input::Wake);
+        if is_due(self.pacer.next_deadline()) {
+            self.visit_partitions(now);
+        }
         for purpose in self.cx.outbox.proposals.take_expired(now) {
             self.on_proposal_expired(purpose);
         }
@@ -305,7 +309,7 @@ impl Cluster {
                 cx.outbox.push(Effect::Send { to, message });
             }
             metadata::Effect::Write { number, ticket } => cx.await_log_write(number, ticket),
-            metadata::Effect::View(view) => self.on_topology(now, view),
+            metadata::Effect::TopologyChanged => self.on_topology(now),
             metadata::Effect::Decided(id, decided) => match (self.forwarded.remove(&id), decided) {
                 (Some(call_id), decided) => {
                     let answer = match decided {
@@ -363,7 +367,7 @@ impl Cluster {
     }
 
     /// Brings every component up to date with a newly committed topology.
-    fn on_topology(&mut self, now: Time, view: Arc<View>) {
+    fn on_topology(&mut self, now: Time) {
         let cx = &mut self.cx;
         let Some(topology) = cx.metadata.topology() else {
             return;
@@ -384,9 +388,16 @@ impl Cluster {
         self.feature_gate.on_topology(cx);
         self.registration.tick(cx, now);
         self.clock_skew.tick(cx, now);
-        self.view_publisher.stage(view);
-        self.publish_view();
-        (self.moves).advance(&mut self.cx, &mut self.anti_entropy, now);
+        self.view_publisher.stage(cx);
+        self.visit_partitions(now);
+    }
+
+    /// Publishes a changed topology and advances the moves, either at once or when the pacer allows.
+    fn visit_partitions(&mut self, now: Time) {
+        if self.pacer.admit(now) {
+            self.publish_view();
+            (self.moves).advance(&mut self.cx, &mut self.anti_entropy, now);
+        }
     }
 
     /// INVARIANT cluster-2, clocks-1: the data path gets no view, and so serves nothing, until this
@@ -475,7 +486,7 @@ impl Cluster {
                     self.schedule(now, scheduler::Input::Status(&status));
                     self.moves.on_status(status);
                 }
-                (self.moves).advance(&mut self.cx, &mut self.anti_entropy, now);
+                self.visit_partitions(now);
             }
             (StatusPurpose::Precheck(began), Some(response)) => {
                 let input = scheduler::Input::PrecheckStatus {
@@ -508,7 +519,7 @@ impl Cluster {
         };
         self.schedule(now, input);
         if self.anti_entropy.inbound().finished(partition).is_some() {
-            (self.moves).advance(&mut self.cx, &mut self.anti_entropy, now);
+            self.visit_partitions(now);
         }
     }
 

@@ -22,7 +22,7 @@ use super::clock_skew::ClockSkew;
 use super::context::Context;
 use super::feature_gate::FeatureGate;
 use super::health::{self, PeerHealth};
-use super::moves::Moves;
+use super::moves::{Moves, Pacer};
 use super::node_info::NodeInfo;
 use super::outbox::Outbox;
 use super::peers::Peers;
@@ -194,6 +194,7 @@ impl Cluster {
             clock_skew: ClockSkew::new(now),
             view_publisher: ViewPublisher::default(),
             moves: Moves::new(node),
+            pacer: Pacer::new(node.identity().ring.partitions()),
             admission: Admission::default(),
             reconciler: Reconciler::default(),
             feature_gate: FeatureGate::default(),

@@ -8,6 +8,7 @@
 //! data.
 
 mod next_step;
+mod pacer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,6 +24,8 @@ use super::outbox::StatusPurpose;
 use crate::anti_entropy::scheduler::{self, Scheduler};
 use crate::anti_entropy::streaming::ReplicaStatus;
 use crate::node::Node;
+
+pub(super) use pacer::Pacer;
 
 use next_step::{NextStep, Planner, Statuses};
 

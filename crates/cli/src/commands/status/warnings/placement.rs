@@ -75,5 +75,6 @@ fn empty_member(now: &Reading) -> Option<Warning> {
 
 /// Returns the members that store data and are not leaving or being removed.
 fn data_nodes(now: &Reading) -> impl Iterator<Item = &NodeRow> {
-    (now.members.iter()).filter(|one| one.state != "removed" && !one.leaving && !is_coordinator(one))
+    (now.members.iter())
+        .filter(|one| one.state != "removed" && !one.leaving && !is_coordinator(one))
 }
