@@ -237,7 +237,8 @@ impl Arguments {
             Load::HotPut | Load::HotGet => (self.connections.get(), 1),
             _ => (self.connections.get(), self.keys),
         };
-        let requests = Requests::random(load.operation(), keys, (round as u64) << 8 | load as u64);
+        let requests =
+            Requests::random(load.operation(), keys, ((round as u64) << 8) | load as u64);
 
         eprint!(
             "round {}, {}, {system} (-p {}): ",

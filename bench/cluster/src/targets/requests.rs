@@ -22,7 +22,7 @@ const VALUE_LEN: usize = 1024;
 static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let mut text = vec![b'.'; 4 << 20];
     let mut random = 0;
-    for chunk in text.chunks_exact_mut(16) {
+    for chunk in text.as_chunks_mut::<16>().0 {
         random = load::next(random);
         chunk[..8].copy_from_slice(&random.to_le_bytes().map(|byte| b'a' + byte % 26));
     }

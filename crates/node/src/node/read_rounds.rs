@@ -141,7 +141,7 @@ impl std::fmt::Debug for ReadRounds {
 impl ReadKey<'_> {
     fn hash(self) -> u64 {
         let level = self.level.of(REPLICAS_MAX).unwrap_or(0) as u64;
-        xxh3_64_with_seed(self.key, u64::from(self.namespace.get()) << 8 | level)
+        xxh3_64_with_seed(self.key, (u64::from(self.namespace.get()) << 8) | level)
     }
 }
 

@@ -233,8 +233,9 @@ fn rounds_2_reads_of_another_key_namespace_or_level_start_at_once() {
 
 #[test]
 fn rounds_3_followers_read_alone_if_their_leader_fails_or_disconnects() {
+    type Ending = fn(&Cluster, Waiting) -> Option<InFlight>;
     let cluster = cluster();
-    let endings: [fn(&Cluster, Waiting) -> Option<InFlight>; 4] = [
+    let endings: [Ending; 4] = [
         |_, _waiting| None,
         |cluster, leader| {
             leader.start(cluster);
