@@ -129,10 +129,10 @@ async fn policy_shows_the_levels_until_they_are_removed() {
     assert_eq!(policy["write_consistency"], "all");
 }
 
-/// The topology of the test cluster does not record the versions of its members.
 #[tokio::test]
 async fn levels_are_rejected_until_every_member_supports_them() {
     let members = cluster(3, ServerConfig::default()).await;
+    members[0].install(&Member::topology(&members, 3).limited_to(3));
     let mut client = members[0].client().await;
     let levels = json!({"write_consistency": "one"});
     let new = json!({"name": "new", "policy": levels});

@@ -1,11 +1,13 @@
 //! Minimal responses to set changes, and reads of sets that have many removed elements.
 
-use std::ops::Range;
+use std::time::Duration;
 
+use ringwood_node::Node;
+use ringwood_server::ServerConfig;
 use serde_json::{Value, json};
 
-use crate::Running;
 use crate::client::{Answer, Client};
+use crate::{Running, settings};
 
 async fn change(client: &mut Client, prefer: &str, body: Value) -> Answer {
     let (headers, body) = ([("Prefer", prefer)], body.to_string());
@@ -42,17 +44,17 @@ async fn minimal_change_does_not_read_the_set() {
 /// The removed elements exceed the work limit of a scan page.
 #[tokio::test]
 async fn elements_around_many_removed_ones_arrive_with_one_context() {
-    let mut config = ringwood_server::ServerConfig::default();
-    config.limits.request_timeout = std::time::Duration::from_secs(120);
-    let server = Running::with(config).await;
+    let directory = tempfile::tempdir().unwrap();
+    let mut settings = settings(&directory);
+    settings.page_skips_max = 10;
+    let mut config = ServerConfig::default();
+    config.limits.request_timeout = Duration::from_secs(120);
+    let server = Running::over(Node::open(settings).unwrap(), directory, config);
     let mut client = Client::connect(server.address).await;
-    let names = |range: Range<u32>| Vec::from_iter(range.map(|number| format!("m{number}")));
-    for start in (0..11_000).step_by(1000) {
-        let body = json!({"remove": names(start..start + 1000)});
-        assert_eq!(
-            change(&mut client, "return=minimal", body).await.status,
-            204
-        );
+    let removed = Vec::from_iter((0..50).map(|number| format!("m{number}")));
+    for field in ["add", "remove"] {
+        let answer = change(&mut client, "return=minimal", json!({field: removed})).await;
+        assert_eq!(answer.status, 204);
     }
     assert_eq!(client.get("/v1/sets/tags").await.code(), "KEY_NOT_FOUND");
 
@@ -62,6 +64,11 @@ async fn elements_around_many_removed_ones_arrive_with_one_context() {
     assert_eq!(
         (&set["elements"], &set["cursor"]),
         (&json!(["a", "z"]), &Value::Null)
+    );
+    let scan = client.get("/v1/namespaces/sets/kv").await.json();
+    assert!(
+        scan["cursor"].is_string(),
+        "a plain scan ends early: {scan}"
     );
     assert!(set["context"].is_string(), "{set}");
     let removal = json!({"remove": ["a", "z"], "context": set["context"]});
