@@ -93,13 +93,19 @@ impl System {
         }
     }
 
+    /// Stores the first `keys`. Starts again if a request fails, which can happen while the
+    /// topology settles after the moves.
     fn store(&self, operation: Operation, connections: usize, keys: u64) -> Result<()> {
         let pace = Pace::Count(keys.div_ceil(operation.weight()));
-        let requests = Requests::sequential(operation, keys);
-        match generator::run(&self.cluster, connections, requests, pace)?.first_failure {
-            Some(failure) => bail!("cannot fill {self}: {failure}"),
-            None => Ok(()),
-        }
+        retry(PATIENCE, || {
+            let requests = Requests::sequential(operation, keys);
+            let tally = generator::run(&self.cluster, connections, requests, pace)?;
+            if let Some(failure) = tally.first_failure {
+                eprintln!("{self}: a write failed during the fill: {failure}");
+                bail!("cannot fill {self}");
+            }
+            Ok(())
+        })
     }
 
     /// Rebalances until no move is left. A cluster that rebalances by itself may reject the
