@@ -66,7 +66,7 @@ impl SkipList {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(shuttle)))]
 mod tests {
     use super::*;
     use crate::key::Kind;
