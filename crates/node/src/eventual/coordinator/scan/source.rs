@@ -133,7 +133,12 @@ impl QuorumScan {
         let left = self.page.limit - self.keys.len() + 1; // One extra key shows whether more follow.
         let skips_left = self.skips_max - self.skipped;
         // Deleted keys come in runs, so expect several times as many as were met so far.
-        let wanted = left + skips_left.min(4 * self.skipped);
+        let mut expected_skips = 4 * self.skipped;
+        // Each request seeks in every partition, so small requests are a slow way through a run.
+        if self.skipped > self.keys.len() {
+            expected_skips = expected_skips.max(self.cover.len() / 4);
+        }
+        let wanted = left + skips_left.min(expected_skips);
         let share = wanted * source.partitions.len() / self.cover.len();
         // Keys are distributed randomly, so allow three standard deviations above the mean.
         let likely = share + 3 * share.isqrt() + 2;
