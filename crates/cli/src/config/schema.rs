@@ -4,6 +4,7 @@
 
 use std::path::PathBuf;
 
+use clap::ValueEnum;
 use ringwood_api::json::object;
 use serde::{Deserialize, Serialize};
 
@@ -167,7 +168,7 @@ pub(crate) struct RawLog {
 }
 
 /// The role of a cluster member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Role {
     /// Stores partitions and serves clients.

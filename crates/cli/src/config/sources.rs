@@ -10,6 +10,7 @@ use figment::{Figment, Metadata, Profile, Provider};
 use super::environment::Environment;
 use super::error::{ConfigError, explain};
 use super::keys::{Kind, defaults, variable};
+use super::ranges::PARTITIONS_MAX;
 use super::schema::{Raw, Role};
 use super::units::Bytes;
 use super::{cgroup, file, paths};
@@ -82,7 +83,7 @@ pub(crate) struct ClusterFlags {
 
     /// Number of partitions of a new cluster, a power of two. The default is 256. It cannot be
     /// changed later, and a node that joins takes the number of its cluster.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(PARTITIONS_MAX)))]
     pub(crate) partitions: Option<u32>,
 
     /// Name of the node.

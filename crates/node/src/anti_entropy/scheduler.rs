@@ -24,6 +24,8 @@ mod repair_precheck;
 mod repairs;
 mod scrubs;
 mod stream_progress;
+#[cfg(test)]
+mod tests;
 mod tombstone_gc;
 
 use std::collections::BTreeSet;
