@@ -91,7 +91,8 @@ pub(crate) struct RawStorage {
     /// The default is at most 3/8 of the cgroup memory limit.
     pub(super) memory_budget: Bytes,
     /// Size at which a memtable is flushed, at most half of `storage.memory_budget`. The
-    /// write-ahead log can grow to four times this size. 0 derives the size from the budget.
+    /// write-ahead log can grow to four times this size. 0 means an eighth of the budget, from
+    /// 256 KiB to 256 MiB.
     pub(super) memtable_len: Bytes,
     /// Number of threads for flushes and compactions.
     pub(super) background_threads: usize,

@@ -95,6 +95,21 @@ fn coordinator_can_only_join_a_cluster() {
 }
 
 #[test]
+fn memtable_grows_with_the_budget_unless_it_is_set() {
+    let mib = |budget: &str, len: &str| {
+        let budget = format!("storage.memory_budget={budget}");
+        let config = set(&[&budget, &format!("storage.memtable_len={len}")])?.check()?;
+        Ok::<_, ConfigError>(config.node.engine.memtable_len.map(|len| len >> 20))
+    };
+    assert_eq!(mib("512MiB", "0").unwrap(), None);
+    assert_eq!(mib("1GiB", "0").unwrap(), Some(128));
+    assert_eq!(mib("28GiB", "0").unwrap(), Some(256));
+    assert_eq!(mib("28GiB", "2GiB").unwrap(), Some(2048));
+    let error = mib("512MiB", "1GiB").unwrap_err().to_string();
+    assert!(error.starts_with("storage.memtable_len in flag"), "{error}");
+}
+
+#[test]
 fn hosts_are_given_as_a_list_as_text_or_one_by_one() {
     let hosts = |sources: Sources| {
         sources

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ringwood_protocol::Time;
 use ringwood_types::PartitionCount;
 
-/// The interval between two passes, for each partition. It is over ten times the cost of a pass.
+/// The interval between two passes, for each partition. It is several times the cost of a pass.
 const INTERVAL_PER_PARTITION: Duration = Duration::from_micros(5);
 /// The total interval that passes in quick succession may borrow from the future.
 const BURST: Duration = Duration::from_millis(50);
