@@ -93,7 +93,8 @@ fn permanently_failed_member_holds_the_version_back_until_it_is_removed() {
 #[test]
 fn gated_commands_never_reach_the_log_of_a_mixed_cluster() {
     let mut world = mixed_cluster();
-    world.steps(8000, World::at_rest);
+    // The change of voters adds entries until it is complete.
+    world.run_for(2);
     let log_end = |world: &World| world.machines[0].up.as_ref().unwrap().1.status().last;
     let before = log_end(&world);
 
