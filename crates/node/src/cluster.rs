@@ -244,6 +244,7 @@ impl Cluster {
         self.moves.clean_up_leftovers(cx, &self.clock_skew);
         let store = &cx.node.shared.store;
         let due = (store.garbage).take_due(store.db().now(), now.since(Time::ZERO));
+        let due = cx.node.intents().purgeable(due);
         self.schedule(now, scheduler::Input::GarbageDue(&due));
         self.schedule(now, scheduler::Input::Tick);
         self.offer_hints(now);
@@ -405,6 +406,11 @@ impl Cluster {
     fn publish_view(&mut self) {
         if self.registration.is_registered() && self.clock_skew.is_measured() {
             self.view_publisher.publish(&mut self.cx);
+        } else if self.clock_skew.is_measured() {
+            // Ownerless writes must not wait for the metadata group, unless the disk may be stale.
+            let is_trusted = self.registration.blocker(&self.cx).is_none();
+            let stored = self.cx.metadata.topology().filter(|_| is_trusted);
+            self.cx.node.intents().set_stored_topology(stored);
         }
     }
 

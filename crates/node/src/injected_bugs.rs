@@ -29,6 +29,14 @@ pub enum Plant {
     CountsFromZero,
     /// A read shares the result of a quorum read that was already in flight when it arrived.
     ReadJoinsInFlight,
+    /// Rule 24: a replica reports its hybrid time although it may still mint an earlier intent.
+    IntentFloorNotReported,
+    /// Rule 24: a replica mints an intent at or below its intent floor.
+    IntentBelowFloorMinted,
+    /// Rule 24: the promise of a node ignores the intents that it holds.
+    HeldIntentNotReported,
+    /// Rule 24: an intent gets the time of its delivery.
+    IntentMintedAtDelivery,
 }
 
 #[cfg(feature = "plant")]

@@ -82,11 +82,12 @@ pub use dispatch::coalesce::{ReadyOp, RoundCoordinator, Turn, WaitingRead};
 pub use dispatch::{Blocking, Execution};
 pub use error::{NodeError, OpenError, Outcome, QuorumError, QuorumFailure};
 pub use eventual::coordinator::{
-    BatchCoordinator, Coordinator, CoverageGap, Effect, KeyCoordinator, KeyLocation, KeyState,
-    PreparedBatch, PreparedKeyOp, PreparedScan, QuorumRead, QuorumScan, QuorumWrite, RangeOutcome,
-    RangeQuery, ScanCoordinator, Tag,
+    BatchCoordinator, Coordinator, CoverageGap, Effect, IntentTask, KeyCoordinator, KeyLocation,
+    KeyState, PreparedBatch, PreparedKeyOp, PreparedScan, QuorumRead, QuorumScan, QuorumWrite,
+    RangeOutcome, RangeQuery, ScanCoordinator, Tag,
 };
 pub use eventual::handoff::{HintDelivery, HintDeliveryResponse, HintPage, HintedHandoff};
+pub use eventual::intents::{IntentBacklog, Intents};
 pub use eventual::replica::stream::{
     BatchExecution, Delivery, ReplyBatch, RequestBatch, RequestStream, SentBatch, StreamTuning,
 };

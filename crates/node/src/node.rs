@@ -5,6 +5,7 @@
 //! namespace administration and maintenance are child modules of this one.
 
 mod idle;
+mod intent_state;
 pub(crate) mod maintenance;
 pub(crate) mod namespace_admin;
 mod open;
@@ -41,6 +42,7 @@ use crate::storage::hint_store::HintStore;
 use crate::storage::{PartitionStore, Rejection};
 
 use idle::IdleTracker;
+use intent_state::IntentState;
 use read_rounds::ReadRounds;
 use slow_peers::SlowPeers;
 use statistics::{Counters, NodeStatistics};
@@ -93,6 +95,7 @@ pub(crate) struct NodeInner {
     pub(crate) store: PartitionStore,
     /// The hints stored for other nodes.
     pub(crate) hints: HintStore,
+    pub(crate) intents: IntentState,
     /// The latest known topology. `None` without a cluster, or until the first view arrives.
     pub(crate) view: ArcSwapOption<View>,
     /// Serialises changes of `view`.

@@ -22,6 +22,7 @@ mod import_export;
 mod input_files;
 mod limits;
 mod operations;
+mod ownerless;
 mod s3;
 mod settings;
 mod shortcuts;

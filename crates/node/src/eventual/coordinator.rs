@@ -11,6 +11,7 @@
 //! client's reply.
 
 mod batch;
+mod intent_task;
 mod key;
 mod read;
 mod scan;
@@ -28,6 +29,7 @@ use crate::eventual::replica::{PeerReply, PeerRequest};
 use crate::node::slow_peers::OpClass;
 
 pub use batch::{BatchCoordinator, PreparedBatch};
+pub use intent_task::IntentTask;
 pub(crate) use key::KeyOp;
 pub use key::{KeyCoordinator, PreparedKeyOp};
 pub use read::QuorumRead;
@@ -121,9 +123,11 @@ impl Tag {
     pub const fn op_class(&self) -> OpClass {
         match self.kind {
             RequestKind::Read | RequestKind::Range => OpClass::Read,
-            RequestKind::Mint | RequestKind::Store | RequestKind::Hint | RequestKind::Repair => {
-                OpClass::Write
-            }
+            RequestKind::Intent
+            | RequestKind::Mint
+            | RequestKind::Store
+            | RequestKind::Hint
+            | RequestKind::Repair => OpClass::Write,
         }
     }
 }
@@ -136,6 +140,7 @@ enum RequestKind {
     Read,
     Repair,
     Range,
+    Intent,
 }
 
 /// An action that a coordinator needs its driver to perform.

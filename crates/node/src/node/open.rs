@@ -11,6 +11,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, KeyspaceOptions, OpenReport};
 
 use super::idle::IdleTracker;
+use super::intent_state::IntentState;
 use super::read_rounds::ReadRounds;
 use super::slow_peers::SlowPeers;
 use super::statistics::Counters;
@@ -88,6 +89,7 @@ impl Node {
         Ok(Self {
             shared: Arc::new(NodeInner {
                 hints: HintStore::open(db.clone(), hints)?,
+                intents: IntentState::default(),
                 store: PartitionStore::new(db, system, data, identity.ring, mint),
                 view: ArcSwapOption::empty(),
                 is_standalone: AtomicBool::new(is_standalone),

@@ -14,6 +14,7 @@ mod future_versions;
 mod hints;
 mod incarnation_gc;
 mod namespaces;
+mod ownerless;
 mod quotas;
 mod ranges;
 mod readmission;

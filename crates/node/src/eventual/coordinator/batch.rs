@@ -112,7 +112,7 @@ impl BatchCoordinator {
         let number = self.started;
         self.started += 1;
         self.in_flight += 1;
-        match batch.node().placement().targets(part.partition) {
+        match batch.targets(&part) {
             Some(targets) => {
                 let replicated = batch.key_op(&part, targets);
                 let coordinator = replicated.begin(now, self.deadline);

@@ -34,6 +34,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
 use super::Member;
+use super::anti_entropy::run_intent_tasks;
 use super::cluster_task::{ClusterTask, PendingReplies};
 use super::command::ClusterCommand;
 use super::rpc_handler::MemberRpcHandler;
@@ -247,6 +248,11 @@ impl Joining {
         tokio::spawn(self.seeds.announce(config.clone(), applier.has_topology()));
         tokio::spawn(self.listener.serve(config, Arc::new(handler)));
         tokio::spawn(Arc::clone(&applier).run());
+        tokio::spawn(run_intent_tasks(
+            node.clone(),
+            Arc::clone(driver),
+            stopped.clone(),
+        ));
         let stops = task.stopped.clone();
         tokio::spawn(async move {
             // A node whose cluster task has panicked must stop serving.
