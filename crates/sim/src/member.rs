@@ -12,13 +12,15 @@ use ringwood_node::{
     ReplicaStatus, reset_clock,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::topology::{Namespace, NodeRole, View};
+use ringwood_protocol::topology::{Namespace, NewNode, NodeRole, View};
 use ringwood_types::{Hlc, NodeId, PartitionCount, PartitionId, Version};
 
 use crate::queue::{MILLI, Moment};
 
 const WALL_START: UnixMillis = 1_750_000_000_000;
 const PARTITIONS: u32 = 4;
+/// The peer protocol version of the previous release.
+const PREVIOUS_PROTOCOL: u16 = 3;
 
 /// Returns the correct wall-clock time at `now`.
 pub(crate) const fn wall(now: Moment) -> UnixMillis {
@@ -38,8 +40,8 @@ pub(crate) struct Member {
     pub(crate) up: Option<Up>,
     /// Whether the machine is unused: neither a member nor trying to join.
     pub(crate) is_spare: bool,
-    /// The protocol version of the cluster that this node creates, unless it is the newest.
-    pub(crate) founds_with: Option<u16>,
+    /// The first members, beginning with this node, of a cluster that it is about to found.
+    founders: Vec<NewNode>,
     /// The identity with which the node asks to join, until it is admitted.
     pub(crate) newcomer: Option<Newcomer>,
     /// Incremented at each start, so that events for an earlier process are dropped.
@@ -143,7 +145,7 @@ impl Member {
             },
             up: None,
             is_spare: true,
-            founds_with: None,
+            founders: Vec::new(),
             newcomer: None,
             life: 0,
             paused_until: 0,
@@ -192,8 +194,9 @@ impl Member {
         let Some(node) = self.unless_faulty(Node::open(self.config.clone())) else {
             return;
         };
-        if let Some(protocol) = self.founds_with.take() {
-            Cluster::create(&node, &self.site, protocol).expect("faults have not begun");
+        if let [founder, voters @ ..] = &std::mem::take(&mut self.founders)[..] {
+            let founded = Cluster::found(&node, founder.clone(), voters, PREVIOUS_PROTOCOL);
+            founded.expect("faults have not begun");
         }
         let cluster = Cluster::open(&node, self.site.clone(), Time::from_micros(now));
         let Some(cluster) = self.unless_faulty(cluster) else {
@@ -207,6 +210,13 @@ impl Member {
             news: News::default(),
             wakes: None,
         });
+    }
+
+    /// Makes the next start found a cluster with the previous protocol version. `founders` begins
+    /// with this node. Returns the parameters for that start.
+    pub(crate) fn prepare_founding(&mut self, founders: Vec<NewNode>) -> ClusterParams {
+        self.founders = founders;
+        Cluster::founding_params(&self.config, &self.founders[0])
     }
 
     /// Opens a node that belongs to no cluster. It has fewer partitions than the clusters have.

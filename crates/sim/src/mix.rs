@@ -101,7 +101,8 @@ pub struct Mix {
     /// Whether nodes have different weights.
     pub weights: bool,
     /// Whether the cluster is created by this release, so that it rebalances automatically.
-    /// Otherwise it starts with the previous protocol version, and its leader raises that.
+    /// Otherwise it starts with the previous protocol version, and its leader raises that
+    /// during the faults.
     pub auto_rebalance: bool,
     /// Number of coordinator-only nodes, in addition to `members` and `spares`.
     pub coordinators: usize,

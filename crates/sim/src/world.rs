@@ -14,6 +14,7 @@ mod epochs;
 mod expiring;
 mod faults;
 mod group;
+mod health;
 mod held;
 mod kept;
 mod minting;
@@ -58,8 +59,9 @@ pub use story::Story;
 /// The default namespace, which uses last-write-wins.
 const NAMESPACE: NamespaceId = NamespaceId::new(1);
 
-/// The peer protocol version of the previous release.
-const PREVIOUS_PROTOCOL: u16 = 3;
+/// The member that acts as a node of the previous release. It accepts no batches, and reports its
+/// protocol version only once the faults have begun.
+const OLD_PEER: usize = 1;
 
 /// How long the cluster may take to form.
 const FORMED_WITHIN: Moment = 60 * SECOND;
@@ -384,12 +386,12 @@ impl World {
 
     /// Bootstraps a cluster on one node, joins the others, and starts the clients and faults.
     fn form(&mut self) -> Result<(), (u8, String)> {
-        self.members[0].founds_with = (!self.mix.auto_rebalance).then_some(PREVIOUS_PROTOCOL);
-        self.come_up(0, None);
         let coordinators = self.mix.members + self.mix.spares..self.members.len();
         for at in (1..self.mix.members).chain(coordinators) {
             self.begin_anew(at);
         }
+        let founding = (!self.mix.auto_rebalance).then(|| self.prepare_old_cluster());
+        self.come_up(0, founding);
         let formed = self.until_whole(FORMED_WITHIN);
         formed.map_err(|lacks| (27, format!("no cluster forms: {lacks}")))?;
         self.check_balanced()?;

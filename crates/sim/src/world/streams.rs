@@ -14,12 +14,9 @@ use ringwood_protocol::quorum::Failure;
 
 use super::nodes::is_fenced;
 use super::requests::CALL_PATIENCE;
-use super::{Event, Message, World};
+use super::{Event, Message, OLD_PEER, World};
 use crate::member::{CallId, Waiting};
 use crate::mix::Aim;
-
-/// The member that other nodes treat as a peer without batches.
-const OLD_PEER: usize = 1;
 
 /// The indexes of the sending and the receiving member.
 pub(super) type Link = (usize, usize);
