@@ -28,6 +28,9 @@ impl Plant {
                 mix = mix.plain().with_hot_key();
                 mix.coalesces = true;
             }
+            Self::Node(NodePlant::HeldIntentNotReported | NodePlant::IntentMintedAtDelivery) => {
+                mix = with_outages(mix);
+            }
             Self::Coordinator(CoordinatorPlant::NeverFinal) => mix = mix.plain().with_hot_key(),
             Self::TtlCountedAnew | Self::TtlShort | Self::TtlLong => mix.ttl = 1.0,
             Self::Node(NodePlant::ExpiredDropped) => (mix.ttl, mix.compact_every) = (1.0, SECOND),
@@ -52,5 +55,18 @@ impl Plant {
             _ => {}
         }
         mix
+    }
+}
+
+/// Returns a run whose only faults are outages of a key's replicas and unreliable links.
+fn with_outages(mix: Mix) -> Mix {
+    Mix {
+        members: 6,
+        ownerless: true,
+        outage_every: 8 * SECOND,
+        cut_every: 8 * SECOND,
+        levels: 0.8,
+        faults_for: 30 * SECOND,
+        ..mix.without_faults()
     }
 }

@@ -140,6 +140,11 @@ impl OfKey<'_> {
         if source.told == Told::NotApplied {
             return Err((18, format!("{read:?} found {source:?}")));
         }
+        // With a later timestamp, it could replace a write or a delete that began after it.
+        if matches!(source.told, Told::Applied(last) if last.time < found.time) {
+            let what = format!("{read:?} found {found}, which is later than {source:?}");
+            return Err((18, what));
+        }
         self.lifetimes.check_shown(source, read)?;
         if let Some((_, write)) = self.last_written(read).filter(|(last, _)| found < *last) {
             return Err((1, format!("{read:?} found {source:?} and not {write:?}")));

@@ -112,6 +112,10 @@ pub struct Mix {
     pub coalesces: bool,
     /// The number of deleted or expired keys after which a scan page ends; 0 for the default.
     pub page_skips_max: usize,
+    /// Whether nodes run the background tasks that enable ownerless writes.
+    pub ownerless: bool,
+    /// Mean time between outages of all replicas of a key; 0 for none.
+    pub outage_every: Moment,
     /// Whether the cluster runs backups and prunes. It is never drawn from the seed; see
     /// [`Mix::with_backups`].
     pub backups: bool,
@@ -164,6 +168,7 @@ impl Mix {
         (self.reshapes, self.zones, self.weights) = (false, 0, false);
         (self.auto_rebalance, self.coordinators) = (false, 0);
         (self.streams, self.coalesces, self.page_skips_max) = (false, false, 0);
+        (self.ownerless, self.outage_every) = (false, 0);
         self
     }
 
@@ -211,6 +216,13 @@ impl Mix {
             clients: 0,
             keys: 0,
             backups: false,
+            ..self.clone().without_faults()
+        }
+    }
+
+    /// Returns the [plain](Self::plain) configuration without periodic faults.
+    pub(crate) fn without_faults(self) -> Self {
+        Self {
             crash_every: 0,
             cut_every: 0,
             pause_every: 0,
@@ -224,7 +236,7 @@ impl Mix {
             death_every: 0,
             compact_every: 0,
             fail_every: 0,
-            ..self.clone().plain()
+            ..self.plain()
         }
     }
 
@@ -295,6 +307,8 @@ impl Mix {
             streams: random.chance(0.6),
             coalesces: random.chance(0.4),
             page_skips_max: random.index(3),
+            ownerless: random.chance(0.5),
+            outage_every: often(&random, 0.5, 5 * SECOND, 20 * SECOND),
             backups: false,
             store_failures: 0.0,
             aim: None,
@@ -305,6 +319,12 @@ impl Mix {
             mix.healing_for += SETTLING_DELAY;
         } else {
             mix.coordinators = 0;
+        }
+        if mix.ownerless && mix.outage_every > 0 {
+            // Only requests with their own consistency options are sloppy.
+            mix.levels = mix.levels.max(0.5);
+        } else {
+            mix.outage_every = 0;
         }
         mix
     }

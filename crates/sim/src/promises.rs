@@ -2,7 +2,8 @@
 //!
 //! Strict quorums intersect under all faults. Other levels intersect if R + W > N, but only while
 //! no replica is lost or moved, because rebuilds and moves preserve only the writes that a quorum
-//! holds. After a repair, every replica has every write that was not lost.
+//! holds. After a repair, every replica has every write that was not lost. An ownerless write is
+//! visible only once its intent has been delivered.
 
 use crate::history::{Op, Told};
 use crate::queue::Moment;
@@ -17,6 +18,10 @@ const QUORUM: usize = 2;
 pub(crate) struct Promises {
     /// When a disk was first lost, or a replica began to move.
     pub(crate) first_upset: Option<Moment>,
+    /// Whether a node was marked permanently failed by the failure detector.
+    pub(crate) has_given_up: bool,
+    /// Whether the data on a disk was lost.
+    pub(crate) has_lost_disk: bool,
     /// When the cluster had recovered from the faults and a repair was requested.
     pub(crate) repair_began: Option<Moment>,
     /// When recovery and repair are complete. Every later request must succeed.
@@ -25,12 +30,17 @@ pub(crate) struct Promises {
 
 impl Op {
     /// The minimum number of replicas that responded. For a sloppy write, only the origin replica
-    /// is certain.
+    /// is certain, and for an ownerless write there is none.
     pub(crate) fn heard(&self) -> usize {
         match self.terms.sloppy {
-            true => 1,
-            false => self.terms.level.of(REPLICAS).expect("there may be so many"),
+            true => usize::from(!self.terms.ownerless),
+            false => self.copies(),
         }
+    }
+
+    /// The number of nodes that the level of the request requires.
+    fn copies(&self) -> usize {
+        self.terms.level.of(REPLICAS).expect("there may be so many")
     }
 
     /// Whether a quorum of replicas took part in the request.
@@ -47,7 +57,24 @@ impl Op {
 impl Promises {
     /// Whether `read` must return `write` or a successor.
     pub(crate) fn must_find(&self, write: &Op, read: &Op) -> bool {
-        write.is_before(read) && self.meets(write, write.heard(), read)
+        write.is_before(read)
+            && match write.terms.ownerless {
+                true => {
+                    self.must_deliver(write) && self.is_repaired(write, read) && read.is_strict()
+                }
+                false => self.meets(write, write.heard(), read),
+            }
+    }
+
+    /// Whether the intent of an acknowledged ownerless write must reach the replicas (rule 24).
+    ///
+    /// It may be lost with all its holders. One permanently failed node counts as a lost holder,
+    /// and a run loses only one disk while intents are waiting.
+    pub(crate) fn must_deliver(&self, write: &Op) -> bool {
+        match write.copies() {
+            1 => !self.has_given_up && self.first_upset.is_none(),
+            _ => !(self.has_given_up && self.has_lost_disk),
+        }
     }
 
     /// Invariant 16: whether `read` must return the result of `earlier` or a successor (`read-3`).
@@ -65,11 +92,15 @@ impl Promises {
     /// Whether `read` must reach one of the `copies` replicas that hold the result of `op`.
     fn meets(&self, op: &Op, copies: usize, read: &Op) -> bool {
         let is_calm = self.is_calm(op, read.ended.unwrap_or(Moment::MAX));
-        let is_repaired = op.ended < self.repair_began && self.is_well(read);
+        let is_repaired = self.is_repaired(op, read);
         match copies >= QUORUM {
             true if read.is_strict() || is_repaired => true,
             _ => is_calm && (is_repaired || copies + read.heard() > REPLICAS),
         }
+    }
+
+    fn is_repaired(&self, op: &Op, read: &Op) -> bool {
+        op.ended < self.repair_began && self.is_well(read)
     }
 
     fn is_calm(&self, op: &Op, until: Moment) -> bool {

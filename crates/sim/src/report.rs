@@ -49,6 +49,8 @@ pub struct Report {
     pub batches: u64,
     /// Writes that were acknowledged by fewer replicas than a quorum.
     pub weak: u64,
+    /// Writes that were acknowledged as intents, without any replica.
+    pub ownerless: u64,
     /// Replica requests that shared a batch with another one.
     pub batched: u64,
     /// Reads that received the result of another read.

@@ -16,6 +16,7 @@ mod faults;
 mod group;
 mod health;
 mod held;
+mod intents;
 mod kept;
 mod minting;
 mod nodes;
@@ -30,9 +31,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ringwood_env::{Random, SeededRandom, UnixMillis};
 use ringwood_node::{
-    ClusterInput, Coordinator, Deferred, KeyRequest, Node, NodeError, PeerReply, PeerRequest,
-    QuorumRead, QuorumScan, QuorumWrite, ReplicaExecution, ReplicaRequest, Reply, ReplyEnvelope,
-    Tag,
+    ClusterInput, Coordinator, Deferred, IntentTask, KeyRequest, Node, NodeError, PeerReply,
+    PeerRequest, QuorumRead, QuorumScan, QuorumWrite, ReplicaExecution, ReplicaRequest, Reply,
+    ReplyEnvelope, Tag,
 };
 use ringwood_protocol::topology::Command;
 use ringwood_types::{Epoch, NamespaceId, NodeId, Object, PartitionId, Routing, counter};
@@ -51,6 +52,7 @@ use backup::{BackupEvent, Backups};
 use cluster::{Asked, CHANGES_WITHIN, Letter};
 use coalescing::Woken;
 use epochs::Epochs;
+use intents::Intents;
 use minting::Minting;
 use streams::{StreamEvent, StreamMessage, Streams};
 
@@ -153,6 +155,8 @@ enum Event {
     Propose(Command),
     /// The next fault of this kind is injected.
     Next(FaultKind),
+    /// The nodes start the background tasks of ownerless writes that are due.
+    StartIntentTasks,
     /// A timer of a batched stream fires.
     Stream(StreamEvent),
     /// A step of a backup or a restore.
@@ -174,10 +178,11 @@ enum FaultKind {
     Death,
     Compact,
     Fail,
+    Outage,
 }
 
 impl FaultKind {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::Crash,
         Self::Cut,
         Self::Pause,
@@ -191,6 +196,7 @@ impl FaultKind {
         Self::Death,
         Self::Compact,
         Self::Fail,
+        Self::Outage,
     ];
 }
 
@@ -229,6 +235,7 @@ enum Drive {
     Write(QuorumWrite),
     Read(QuorumRead),
     Scan(Box<QuorumScan>),
+    Intent(Box<IntentTask>),
     Step(Box<dyn Coordinator<Outcome = Result<Reply, NodeError>>>),
 }
 
@@ -252,6 +259,7 @@ pub struct World {
     calls: BTreeMap<CallId, Call>,
     /// Requests to assign versions, tracked even after the coordinator has stopped waiting.
     minting: BTreeMap<CallId, Minting>,
+    intents: Intents,
     streams: Streams,
     running: BTreeMap<OpId, Running>,
     woken: Woken,
@@ -328,6 +336,7 @@ impl World {
             cut: BTreeSet::new(),
             calls: BTreeMap::new(),
             minting: BTreeMap::new(),
+            intents: Intents::default(),
             streams: Streams::default(),
             running: BTreeMap::new(),
             woken: Woken::default(),
@@ -392,6 +401,9 @@ impl World {
         }
         let founding = (!self.mix.auto_rebalance).then(|| self.prepare_old_cluster());
         self.come_up(0, founding);
+        if self.mix.ownerless {
+            self.start_intent_tasks();
+        }
         let formed = self.until_whole(FORMED_WITHIN);
         formed.map_err(|lacks| (27, format!("no cluster forms: {lacks}")))?;
         self.check_balanced()?;
@@ -441,6 +453,7 @@ impl World {
             return Err(broken);
         }
         self.check_history()?;
+        self.check_intents_delivered()?;
         if let Some(lacks) = self.lacks() {
             return Err((27, format!("what was whole is not any more: {lacks}")));
         }
@@ -628,6 +641,7 @@ impl World {
             Event::Propose(command) => self.propose(command),
             Event::Remove { node } => self.remove(node),
             Event::Next(kind) => self.strike(kind),
+            Event::StartIntentTasks => self.start_intent_tasks(),
             Event::Stream(event) => self.on_stream_event(event),
             Event::Backup(event) => self.on_backup_event(event),
         }

@@ -45,6 +45,8 @@ fn clients_of_any_world_are_told_the_truth() {
         CoverageProbe::CountedBefore,
         CoverageProbe::PurgeOutdated,
         CoverageProbe::OlderDisk,
+        CoverageProbe::IntentStored,
+        CoverageProbe::IntentDelivered,
     ];
     for rare in usual {
         assert!(seeds() < 200 || rare.take_count() > 0, "{rare:?}");

@@ -48,7 +48,7 @@ impl World {
         self.dead = Some(node);
         self.epochs.by_operator.insert(node);
         self.epochs.may_move = true;
-        self.upset();
+        self.lose_disk();
         let end = self.began + self.mix.faults_for;
         self.queue
             .push(end.min(self.now + unnoticed_for), Event::Remove { node });

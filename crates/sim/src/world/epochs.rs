@@ -62,6 +62,7 @@ impl World {
                 && matches!(is, Some(NodeState::PermanentlyFailed | NodeState::Removing));
             if is_given_up && !self.epochs.by_operator.contains(&was.id) {
                 self.report.given_up += 1;
+                self.promises.has_given_up = true;
                 self.epochs.may_move = true;
                 if self.now < self.began + after.settings().permanent_failure_threshold_ms * MILLI {
                     return Err(told((20, "it is given up too early")));
@@ -171,8 +172,14 @@ impl World {
         }
     }
 
+    /// Records that the data on a disk is lost.
+    pub(super) fn lose_disk(&mut self) {
+        self.promises.has_lost_disk = true;
+        self.upset();
+    }
+
     /// Records that, from this time on, writes held by fewer replicas than a quorum may be lost.
-    pub(super) fn upset(&mut self) {
+    fn upset(&mut self) {
         self.promises.first_upset.get_or_insert(self.now);
     }
 }

@@ -17,7 +17,7 @@ impl World {
     }
 
     /// Whether the cluster is fully healthy: all members have joined and know the latest topology,
-    /// all replicas are in place and in sync, and no hints remain.
+    /// all replicas are in place and in sync, and no hints or intents remain.
     pub(super) fn is_whole(&self) -> bool {
         self.lacks().is_none()
     }
@@ -50,6 +50,10 @@ impl World {
                 return Some(format!(
                     "n{at} knows {known:?} of {epoch:?}, and is {up:?}, led by {leader:?}"
                 ));
+            }
+            let intents = member.serving().map(|node| node.intents().backlog());
+            if let Some(intents) = intents.filter(|intents| intents.count > 0) {
+                return Some(format!("n{at} holds {intents:?}"));
             }
             let hints = member.serving().map(|node| node.hints().backlog());
             if let Some(hints) = hints.filter(|hints| hints.count + hints.dropped > 0) {

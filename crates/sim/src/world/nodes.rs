@@ -2,7 +2,7 @@
 
 use ringwood_lsm::Ticket;
 use ringwood_node::{
-    ClusterInput as Input, Deferred, Node, PeerReply, PeerRequest, ReplicaExecution,
+    ClusterInput as Input, Deferred, Node, PeerReply, PeerRequest, ReplicaExecution, WriteGroup,
 };
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::Routing;
@@ -231,7 +231,7 @@ impl World {
         match *reply {
             PeerReply::Minted(version) => self.check_dots(member, node, call, version),
             PeerReply::HintStored if !self.members[member].stores_data() => {
-                let what = format!("the coordinator n{member} stores a hint");
+                let what = format!("the coordinator n{member} stores a hint or an intent");
                 self.broken.get_or_insert((14, what));
             }
             PeerReply::Stored(_) => {
@@ -257,7 +257,10 @@ pub(super) fn is_fenced(node: &Node, request: &PeerRequest) -> bool {
             let (_, replicas) = view.route(&asked.key, Routing::WholeKey);
             asked.namespace == NAMESPACE && asked.epoch < replicas.epoch()
         }
-        PeerRequest::Group(asked) => asked.epoch < view.replicas(asked.partition).epoch(),
-        PeerRequest::Range(_) | PeerRequest::StoreHint(_) => false,
+        PeerRequest::Group(asked) => {
+            let is_fenced = !matches!(asked.request, WriteGroup::Hold { .. });
+            is_fenced && asked.epoch < view.replicas(asked.partition).epoch()
+        }
+        PeerRequest::Range(_) | PeerRequest::StoreHint(_) | PeerRequest::Promise(_) => false,
     })
 }

@@ -12,9 +12,12 @@ use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Read;
 use ringwood_protocol::quorum::write::{Conflict, Outcome as WriteOutcome};
 use ringwood_protocol::quorum::{Failure, Level, Nodes, ReplicaTargets, Write, read, write};
-use ringwood_types::{Epoch, Hlc, NodeId, Object, PartitionId, RecordHead, Routing, Version};
+use ringwood_types::{
+    Epoch, Hlc, Incarnation, NodeId, Object, PartitionId, RecordHead, Routing, Version,
+};
 
 use super::backup::is_task_request;
+use super::intents::is_intent_task;
 use super::streams::Link;
 use super::{Call, Drive, Event, Message, NAMESPACE, Running, World, group, key_name, key_of};
 use crate::client;
@@ -92,6 +95,7 @@ impl World {
             match running.drive.poll() {
                 None => break,
                 Some(Wanted::Ask { to, tag, request }) => self.question(op, at, to, tag, request),
+                Some(Wanted::Nothing) => {}
                 Some(Wanted::Told(told)) => self.end(op, told),
                 Some(Wanted::Answered(reply)) if is_task_request(op) => {
                     self.reply_to_task(op, reply);
@@ -164,8 +168,11 @@ impl World {
         let call = CallId(self.next_call);
         // The history, which these checks need, has only the requests of clients.
         let mut stores = None;
-        if !is_task_request(op) {
+        if is_intent_task(op) {
+            self.note_delivery(call, &request);
+        } else if !is_task_request(op) {
             self.note_minting(call, op, &request);
+            self.note_intent(op, &request);
             stores = group::stored(&request);
         }
         #[cfg(feature = "plant")]
@@ -451,7 +458,11 @@ impl World {
     /// Records an acknowledged write, for which `hints` hints were stored. Without hints, a sloppy
     /// write is as strict as its level.
     pub(super) fn applied(&mut self, op: OpId, version: Version, hints: usize) -> Told {
-        self.history.terms_mut(op).sloppy &= hints > 0;
+        // The version of an ownerless write has no dot yet.
+        let is_ownerless = version.dot.incarnation == Incarnation::new(0);
+        let terms = self.history.terms_mut(op);
+        (terms.sloppy, terms.ownerless) = (terms.sloppy && hints > 0, is_ownerless);
+        self.report.ownerless += u64::from(is_ownerless);
         self.report.weak += u64::from(!self.history.op(op).is_strict());
         Told::Applied(version)
     }
@@ -509,6 +520,8 @@ enum Wanted {
         tag: Tag,
         request: PeerRequest,
     },
+    /// A background task has finished.
+    Nothing,
     Told(Told),
     Listed {
         keys: Vec<(Bytes, ReplicaRecord)>,
@@ -524,6 +537,7 @@ impl Drive {
             Self::Write(write) => write.on_reply(now, tag, reply),
             Self::Read(read) => read.on_reply(now, tag, reply),
             Self::Scan(scan) => scan.on_reply(now, tag, reply),
+            Self::Intent(task) => task.on_reply(now, tag, reply),
             Self::Step(step) => step.on_reply(now, tag, reply),
         }
     }
@@ -533,6 +547,7 @@ impl Drive {
             Self::Write(write) => write.wake(now),
             Self::Read(read) => read.wake(now),
             Self::Scan(scan) => scan.wake(now),
+            Self::Intent(task) => task.wake(now),
             Self::Step(step) => step.wake(now),
         }
     }
@@ -542,6 +557,7 @@ impl Drive {
             Self::Write(write) => write.on_renewed(now, partition, targets),
             Self::Read(read) => read.on_renewed(now, partition, targets),
             Self::Scan(scan) => scan.on_renewed(now, partition, targets),
+            Self::Intent(task) => task.on_renewed(now, partition, targets),
             Self::Step(step) => step.on_renewed(now, partition, targets),
         }
     }
@@ -551,6 +567,7 @@ impl Drive {
             Self::Write(write) => write.next_deadline(),
             Self::Read(read) => read.next_deadline(),
             Self::Scan(scan) => scan.next_deadline(),
+            Self::Intent(task) => task.next_deadline(),
             Self::Step(step) => step.next_deadline(),
         }
     }
@@ -576,6 +593,7 @@ impl Drive {
                     read::Outcome::Refused { .. } => Told::Refused,
                 })
             }),
+            Self::Intent(task) => wanted(task.poll_effect()?, |()| Wanted::Nothing),
             Self::Step(step) => wanted(step.poll_effect()?, Wanted::Answered),
             Self::Scan(scan) => wanted(scan.poll_effect()?, |outcome| match outcome {
                 RangeOutcome::Page { keys, up_to } => Wanted::Listed { keys, up_to },
