@@ -31,6 +31,13 @@ impl Plant {
             Self::Node(NodePlant::HeldIntentNotReported | NodePlant::IntentMintedAtDelivery) => {
                 mix = with_outages(mix);
             }
+            // Without a promise from the isolated node, the floor stays behind the tombstones.
+            Self::Node(NodePlant::IntentFloorNotReported) => mix = with_isolated_holder(mix),
+            // The floor passes the intents of a permanently failed node.
+            Self::Node(NodePlant::IntentBelowFloorMinted) => {
+                mix = with_isolated_holder(mix);
+                mix.given_up_after = 6 * SECOND;
+            }
             Self::Coordinator(CoordinatorPlant::NeverFinal) => mix = mix.plain().with_hot_key(),
             Self::TtlCountedAnew | Self::TtlShort | Self::TtlLong => mix.ttl = 1.0,
             Self::Node(NodePlant::ExpiredDropped) => (mix.ttl, mix.compact_every) = (1.0, SECOND),
@@ -66,7 +73,27 @@ fn with_outages(mix: Mix) -> Mix {
         outage_every: 8 * SECOND,
         cut_every: 8 * SECOND,
         levels: 0.8,
+        clients: 6,
         faults_for: 30 * SECOND,
+        ..mix.without_faults()
+    }
+}
+
+/// Returns a run in which one node holds intents while their keys are deleted and purged.
+fn with_isolated_holder(mix: Mix) -> Mix {
+    Mix {
+        aim: Some(Aim::HolderIsolated),
+        members: 5,
+        spares: 0,
+        clients: 6,
+        keys: 8,
+        keys_rest: true,
+        ttl: 0.0,
+        drop: 0.0,
+        slow_disk: 0.0,
+        ownerless: true,
+        outage_every: 5 * SECOND,
+        audit_every: SECOND,
         ..mix.without_faults()
     }
 }

@@ -140,6 +140,9 @@ pub enum Aim {
     /// A replica that is being filled also requests a page of anti-entropy. Real nodes postpone
     /// that until the replica is complete.
     RepairWhileFilled,
+    /// An outage isolates the last node until the faults end. The node collects intents meanwhile,
+    /// and the clients' puts are sloppy writes at level `one`.
+    HolderIsolated,
 }
 
 impl Mix {

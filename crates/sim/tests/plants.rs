@@ -12,7 +12,7 @@ use ringwood_sim::{Mix, Violation, World};
 
 /// Each bug, with the number of seeds allowed to detect it. Three coordinator bugs need a thousand
 /// seeds or more, and are covered by the smaller simulations in `ringwood_protocol` instead.
-const PLANTS: [(Plant, u64); 27] = [
+const PLANTS: [(Plant, u64); 29] = [
     (Plant::AnswerBeforeSync, 200),
     (Plant::PartitionLeftOut, 200),
     (Plant::BoundIgnored, 200),
@@ -35,6 +35,8 @@ const PLANTS: [(Plant, u64); 27] = [
     (Plant::Node(Node::ReadJoinsInFlight), 200),
     (Plant::Node(Node::HeldIntentNotReported), 200),
     (Plant::Node(Node::IntentMintedAtDelivery), 200),
+    (Plant::Node(Node::IntentBelowFloorMinted), 200),
+    (Plant::Node(Node::IntentFloorNotReported), 200),
     (Plant::Coordinator(Coordinator::OlderIgnored), 500),
     (Plant::Coordinator(Coordinator::MintedAgainBehind), 200),
     (Plant::Coordinator(Coordinator::AnswersCarried), 200),

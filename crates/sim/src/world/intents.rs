@@ -14,6 +14,7 @@ use super::minting::Minting;
 use super::{Drive, Event, Running, World, key_name};
 use crate::history::{Op, OpId};
 use crate::member::{CallId, Member};
+use crate::mix::Aim;
 use crate::queue::{MILLI, Moment};
 
 /// How often a node starts its tasks, as in the server.
@@ -58,6 +59,12 @@ impl World {
 
     /// Crashes all replicas of a random key, or cuts them off from the other nodes.
     pub(super) fn cut_off_replicas(&mut self, lasts: Moment) {
+        if self.mix.aim == Some(Aim::HolderIsolated) {
+            let last = self.mix.members - 1;
+            let cut = (0..last).flat_map(|at| [(at, last), (last, at)]).collect();
+            let lasts = self.mix.faults_for;
+            return self.queue.push(self.now, Event::Cut { cut, lasts });
+        }
         let mut nodes = self.members.iter().filter_map(Member::serving);
         let Some(view) = nodes.find_map(|node| node.view()) else {
             return;

@@ -233,7 +233,7 @@ impl World {
         let may_be_sloppy = kept.is_none() && matches!(kind, Kind::Put | Kind::Delete);
         // After the faults every request must succeed, even if only two nodes remain.
         let replicas = if self.healing { 2 } else { 3 };
-        let terms = client::terms(&self.random, &self.mix, replicas, may_be_sloppy);
+        let terms = client::terms(&self.random, &self.mix, replicas, (kind, may_be_sloppy));
         let op = self.history.begin(key, kind, terms, self.now);
         self.history.kept.extend(kept.map(|kept| (op, kept)));
         self.draw_ttl(op);
