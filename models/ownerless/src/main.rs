@@ -7,6 +7,7 @@ mod model;
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasherDefault, Hasher};
 use std::process::ExitCode;
 
 use model::{Model, Scope, Shortcut, State, Step, Write};
@@ -82,6 +83,24 @@ struct Explored {
 /// A violated property, and a shortest run that leads to it.
 type Counterexample = (&'static str, Vec<Step>);
 
+/// FNV-1a. The default hasher would take most of the time.
+#[derive(Default)]
+struct Fnv(u64);
+
+impl Hasher for Fnv {
+    fn write(&mut self, bytes: &[u8]) {
+        bytes.iter().for_each(|&byte| self.write_u8(byte));
+    }
+
+    fn write_u8(&mut self, byte: u8) {
+        self.0 = (self.0 ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    }
+
+    fn finish(&self) -> u64 {
+        (self.0 ^ self.0 >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    }
+}
+
 fn main() -> ExitCode {
     let mut is_sound = true;
     for scope in SCOPES {
@@ -120,7 +139,8 @@ fn main() -> ExitCode {
 fn explore(model: Model) -> Result<Explored, Counterexample> {
     let steps = Model::steps();
     // Maps each state to the state and the step that first led to it.
-    let mut reached = HashMap::from([(State::default(), None::<(State, Step)>)]);
+    let mut reached = HashMap::<_, Option<(State, Step)>, BuildHasherDefault<Fnv>>::default();
+    reached.insert(State::default(), None);
     let mut queue = VecDeque::from([State::default()]);
     let mut can_finish = false;
     while let Some(state) = queue.pop_front() {

@@ -27,7 +27,7 @@ pub struct Scope {
     pub writes: [Write; 2],
     /// The write level.
     pub copies: u32,
-    /// The number of lost replica disks and permanently failed holders, together.
+    /// The number of lost replica disks and removed holders, together.
     pub faults: u8,
 }
 
@@ -58,8 +58,8 @@ pub enum Step {
     Promise(usize, u8),
     /// A holder deletes its intent of a write.
     Release(usize, usize),
-    /// A holder is marked as permanently failed. It keeps running, but its promise is not needed.
-    Fail(usize),
+    /// A holder is removed from the cluster. It keeps running, but its promise is not needed.
+    Remove(usize),
     RestartHolder(usize),
     /// A replica assigns a dot to a write.
     Mint(usize, usize),
@@ -101,7 +101,7 @@ struct Holder {
     fence: u8,
     /// The collector's copy of the holder's highest promise.
     promised: u8,
-    has_failed: bool,
+    is_removed: bool,
 }
 
 /// The state of all nodes and messages.
@@ -138,7 +138,7 @@ impl Model {
                 RaiseFloor,
                 Report,
                 Purge,
-                Fail,
+                Remove,
                 Rebuild,
                 RestartHolder,
                 RestartReplica,
@@ -155,9 +155,9 @@ impl Model {
             Step::Hold(at, write) => self.hold(next, at, write)?,
             Step::Promise(at, time) => self.promise(&mut next.holders[at], time),
             Step::Release(at, write) => self.release(next, at, write)?,
-            Step::Fail(at) => {
+            Step::Remove(at) => {
                 self.spend_fault(next)?;
-                next.holders[at].has_failed = true;
+                next.holders[at].is_removed = true;
             }
             Step::RestartHolder(at) if self.has(Shortcut::FenceNotDurable) => {
                 next.holders[at].fence = 0;
@@ -212,6 +212,8 @@ impl Model {
             time, is_intent, ..
         } = self.scope.writes[write];
         require(is_intent && time > state.holders[at].fence)?;
+        // The holders are symmetric, so the first intent goes to holder 0.
+        require(at == 0 || state.confirmed != [0; 2])?;
         state.holders[at].intents |= 1 << write;
         state.confirmed[write] |= 1 << at;
         Some(())
@@ -229,7 +231,7 @@ impl Model {
 
     fn raise_floor(&self, state: &mut State, at: usize) -> Option<()> {
         let counts = |holder: &&Holder| {
-            !holder.has_failed && (holder.promised > 0 || !self.has(Shortcut::SilentHolderSkipped))
+            !holder.is_removed && (holder.promised > 0 || !self.has(Shortcut::SilentHolderSkipped))
         };
         let promises = state.holders.iter().filter(counts);
         let floor = promises.map(|holder| holder.promised).min()?;
@@ -239,6 +241,8 @@ impl Model {
 
     fn mint(&self, state: &mut State, at: usize, write: usize) -> Option<()> {
         let dot = state.versions.iter().position(Option::is_none)?;
+        // The replicas are symmetric, so replica 0 assigns the first dot.
+        require(at == 0 || dot > 0)?;
         let Write {
             mut time,
             is_intent,
