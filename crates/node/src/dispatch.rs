@@ -152,7 +152,8 @@ impl Path {
     /// Chooses the path for a request on one `key`, or on the whole namespace if there is none.
     fn choose(shared: &NodeInner, namespace: &Namespace, key: Option<&[u8]>) -> Self {
         // Multi-value keys have one implementation, which also runs with a single replica.
-        if namespace.policy().conflicts.keeps_siblings() {
+        // A sole replica that holds intents must leave tombstones until it has delivered them.
+        if namespace.policy().conflicts.keeps_siblings() || !shared.hints.intents.is_empty() {
             return Self::Eventual;
         }
         let holds_alone = |key| shared.is_sole_replica(shared.store.partition(namespace, key));

@@ -53,7 +53,7 @@ pub(crate) const SYSTEM: &str = "system";
 /// The keyspace of user keys.
 pub(crate) const DATA: &str = "data";
 /// The keyspace of hints for other nodes.
-const HINTS: &str = "hints";
+pub(crate) const HINTS: &str = "hints";
 
 /// A handle to an open node. Clones are cheap, and dropping the last one closes the node.
 ///

@@ -80,15 +80,34 @@ pub fn holders_needed(level: Level, replicas: &ReplicaSet) -> Option<u8> {
 
 /// Returns the write level for the delivery of an intent that was acknowledged with `copies` copies.
 ///
-/// A holder deletes its copy only when that many replicas store the write.
+/// A holder deletes its copy only when that many replicas store the write. During a move the level
+/// never exceeds the smaller set, because the replica that leaves may be dead.
 #[must_use]
 pub fn delivery_level(copies: u8, replicas: &ReplicaSet) -> Level {
-    match usize::from(copies) < smaller_set(replicas) {
-        true => Level::Exactly(copies.max(1)),
-        false => Level::All,
-    }
+    let replicas = u8::try_from(smaller_set(replicas)).unwrap_or(u8::MAX);
+    Level::Exactly(copies.min(replicas).max(1))
 }
 
 fn smaller_set(replicas: &ReplicaSet) -> usize {
     replicas.old().len().min(replicas.new_set().len())
+}
+
+#[cfg(test)]
+mod tests {
+    use ringwood_types::{Epoch, NodeId};
+
+    use super::*;
+    use crate::replicas::{Part, Replica, Stage};
+
+    #[test]
+    fn delivery_does_not_need_the_replica_that_leaves_a_sole_one_behind() {
+        let stays = Replica::in_sync(NodeId::new(1));
+        let leaves = Replica {
+            part: Part::Leaves,
+            ..Replica::in_sync(NodeId::new(2))
+        };
+        let replicas = ReplicaSet::new(Epoch::new(1), Stage::WriteBoth, &[stays, leaves]).unwrap();
+        assert!(!are_allowed(&replicas));
+        assert_eq!(delivery_level(2, &replicas), Level::Exactly(1));
+    }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
+use ringwood_protocol::intents::delivery::PageResult;
 use ringwood_protocol::intents::floor::{Collector, counted_nodes};
 use ringwood_protocol::quorum::Health;
 use ringwood_protocol::topology::{Feature, Topology, View};
@@ -17,6 +18,7 @@ use ringwood_types::{Epoch, Hlc, PartitionId};
 
 use super::coordinator::IntentTask;
 use crate::node::Node;
+use crate::storage::hint_store::Marks;
 
 /// The intents that a node holds, and their effect on tombstone GC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -118,13 +120,11 @@ impl Intents<'_> {
     /// Measures how long the floor takes to reach this node's latest timestamp.
     fn watch_floor(self) {
         let shared = &self.node.shared;
-        let (floor, latest) = (
-            shared.hints.intents.marks().floor,
-            shared.store.latest_time(),
-        );
+        let Marks { fence, floor } = shared.hints.intents.marks();
+        let latest = shared.store.latest_time();
         let awaited = &mut shared.intents.schedule().awaited;
         if awaited.is_none_or(|(time, _)| time <= floor) {
-            let is_behind = Hlc::ZERO < floor && floor < latest;
+            let is_behind = fence > Hlc::ZERO && floor < latest;
             *awaited = is_behind.then(|| (latest, shared.clock.monotonic()));
         }
     }
@@ -163,7 +163,7 @@ impl Intents<'_> {
                 .intents
                 .schedule()
                 .deliveries
-                .finish(partition, false);
+                .finish(partition, PageResult::Failed);
             return None;
         };
         Some(IntentTask::deliver(

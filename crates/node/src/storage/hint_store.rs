@@ -37,7 +37,7 @@ use ringwood_protocol::topology::Settings;
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_types::{Hlc, NodeId, PartitionId};
 
-pub(crate) use intents::{IntentId, IntentStore, Marks, StoredIntent};
+pub(crate) use intents::{IntentId, IntentStore, Marks, StoredIntent, reset_intent_marks};
 
 const QUEUE_PREFIX_LEN: usize = 10;
 /// Maximum bytes of hints returned by one read. A larger hint is returned on its own.

@@ -70,7 +70,14 @@ impl PartitionStore {
         if first <= marks.floor.to_bits() && !is_planted(Plant::IntentBelowFloorMinted) {
             return Ok(IntentOutcome::Obsolete);
         }
-        guard.observe(last, now).map_err(Rejection::Skew)?;
+        // A sole replica keeps no tombstones. All intents were delivered before it became one,
+        // except its own after `ringwood recover`, and it keeps tombstones while it holds those.
+        if guard.is_alone() && !intents.holds(partition) {
+            return Ok(IntentOutcome::Obsolete);
+        }
+        // INVARIANT ahead-1: an intent from a wrong clock is stored at once, so that later writes
+        // supersede it. If it waited for its time, it would supersede them.
+        guard.observe_stored(last, now);
         let mut minted = guard.versions(partition, writes.len(), now);
         if !is_planted(Plant::IntentMintedAtDelivery) {
             minted.time = last;

@@ -1,6 +1,7 @@
 //! Ownerless writes: sloppy writes while all replicas of their keys are down.
 
 mod outage;
+mod recovery;
 
 use std::time::Duration;
 
@@ -146,6 +147,8 @@ fn intent_task_1_intent_is_kept_until_its_write_level_is_reached() {
     outage.down = &[1, 2];
     outage.settle();
     assert_eq!(outage.intents(), [0, 0, 0, 1, 1]);
+    let hints = outage.node(4).hints().backlog().count;
+    assert_eq!(hints, 0, "a failed delivery stores no hints");
     outage.down = &[2];
     outage.settle();
     assert_eq!(outage.intents(), [0; 5]);
@@ -217,7 +220,15 @@ fn intents_of_a_dropped_namespace_are_deleted() {
         durability: None,
     };
     outage.run(3, Level::Quorum, request).unwrap();
-    outage.node(3).namespace_admin().remove("brief").unwrap();
+    let holder = &outage.cluster.nodes[3];
+    std::thread::scope(|scope| {
+        // The removal waits for the log, which has no thread of its own.
+        let removal = scope.spawn(|| holder.node().namespace_admin().remove("brief").unwrap());
+        while !removal.is_finished() {
+            holder.work();
+            std::thread::yield_now();
+        }
+    });
     outage.settle();
     assert_eq!(outage.intents(), [0, 0, 0, 0, 1]);
 }
@@ -245,17 +256,17 @@ fn leaving_node_accepts_no_intents_and_is_not_released_before_their_delivery() {
 }
 
 #[test]
-fn floor_1_tombstone_gc_ignores_one_permanently_failed_node_but_not_two() {
-    for (failed, purged) in [(&[4][..], 3), (&[3, 4], 0)] {
-        let mut outage = Outage::new();
-        outage.down = failed;
-        for &at in failed {
-            let (node, by_operator) = (outage.cluster.id(at), true);
-            let command = Command::MarkPermanentlyFailed { node, by_operator };
-            outage.cluster.must(command);
-        }
+fn floor_1_tombstone_gc_waits_for_a_permanently_failed_node_until_it_is_removed() {
+    let mut outage = Outage::new();
+    outage.down = &[4];
+    let (node, by_operator, fewer) = (outage.cluster.id(4), true, false);
+    outage.delete(0, "key");
+    for (command, purged) in [
+        (Command::MarkPermanentlyFailed { node, by_operator }, 0),
+        (Command::Remove { node, fewer }, 3),
+    ] {
+        outage.cluster.must(command);
         outage.cluster.tell_all();
-        outage.delete(0, "key");
         outage.settle();
         assert_eq!(outage.purge(), purged);
     }

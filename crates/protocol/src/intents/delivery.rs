@@ -14,6 +14,19 @@ use crate::time::Time;
 const PAGES_MAX: usize = 8;
 const WAIT_MIN: Duration = Duration::from_millis(100);
 const WAIT_MAX: Duration = Duration::from_secs(2);
+/// The longest wait after a page that a replica has stored, because each attempt writes it again.
+const WAIT_AFTER_MINT_MAX: Duration = Duration::from_secs(30);
+
+/// The result of delivering one page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PageResult {
+    /// All intents of the page were delivered.
+    Delivered,
+    /// Some intents remain, and no replica has stored them.
+    Failed,
+    /// Some intents remain, because too few replicas have stored them.
+    TooFewCopies,
+}
 
 /// The delivery state of one node.
 #[derive(Clone, Debug, Default)]
@@ -28,8 +41,10 @@ pub struct Deliveries {
 struct Turn {
     is_in_flight: bool,
     failures: u32,
-    /// The earliest time for the next page.
-    next: Time,
+    /// When the latest page began.
+    began: Time,
+    /// The time from then until the next page.
+    wait: Duration,
 }
 
 impl Deliveries {
@@ -41,21 +56,27 @@ impl Deliveries {
             return None;
         }
         let (before, after) = ready.split_at(ready.partition_point(|&id| Some(id) <= self.last));
-        let is_due = |turn: &Turn| !turn.is_in_flight && turn.next <= now;
+        let is_due = |turn: &Turn| !turn.is_in_flight && turn.began.after(turn.wait) <= now;
         let mut round = after.iter().chain(before);
         let partition = *round.find(|id| self.turns.get(id).is_none_or(is_due))?;
         let turn = self.turns.entry(partition).or_default();
-        let wait = WAIT_MIN * (1 << turn.failures.min(8));
-        (turn.is_in_flight, turn.next) = (true, now.after(wait.min(WAIT_MAX)));
+        (turn.is_in_flight, turn.began) = (true, now);
         self.last = Some(partition);
         Some(partition)
     }
 
     /// Records the end of a page. The partition backs off unless the whole page was delivered.
-    pub fn finish(&mut self, partition: PartitionId, is_delivered: bool) {
-        if is_delivered {
-            self.turns.remove(&partition);
-        } else if let Some(turn) = self.turns.get_mut(&partition) {
+    pub fn finish(&mut self, partition: PartitionId, result: PageResult) {
+        let wait_max = match result {
+            PageResult::Delivered => {
+                self.turns.remove(&partition);
+                return;
+            }
+            PageResult::Failed => WAIT_MAX,
+            PageResult::TooFewCopies => WAIT_AFTER_MINT_MAX,
+        };
+        if let Some(turn) = self.turns.get_mut(&partition) {
+            turn.wait = wait_max.min(WAIT_MIN * (1 << turn.failures.min(10)));
             turn.is_in_flight = false;
             turn.failures = turn.failures.saturating_add(1);
         }
@@ -79,7 +100,11 @@ mod tests {
         let first = start_all(&mut deliveries, Time::ZERO);
         assert_eq!(first, [0, 1, 2, 3, 4, 5, 6, 7]);
         for (index, &partition) in ready[..4].iter().enumerate() {
-            deliveries.finish(partition, index == 2);
+            let result = match index {
+                2 => PageResult::Delivered,
+                _ => PageResult::Failed,
+            };
+            deliveries.finish(partition, result);
         }
         assert_eq!(start_all(&mut deliveries, Time::ZERO), [8, 9, 2]);
         assert_eq!(start_all(&mut deliveries, Time::ZERO.after(WAIT_MIN)), [3]);

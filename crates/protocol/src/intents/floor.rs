@@ -15,8 +15,8 @@
 //!
 //! # Invariants
 //! - `floor-1` (1): the floor does not pass an intent on any node that counts. Every data node
-//!   counts until it is removed, except a permanently failed node if there is only one. An intent
-//!   with two copies is therefore protected until an operator removes a holder.
+//!   counts until it is removed. A permanently failed node counts too, because it may only be cut
+//!   off, and may still acknowledge writes.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -67,10 +67,8 @@ pub struct Promise {
 
 /// Returns the nodes whose promises determine the floor (`floor-1`).
 pub fn counted_nodes(view: &View) -> impl Iterator<Item = &ViewNode> {
-    let data = || (view.nodes().iter()).filter(|node| node.role == NodeRole::Data);
-    let is_failed = |node: &ViewNode| node.state == NodeState::PermanentlyFailed;
-    let failed = data().filter(|node| is_failed(node)).count();
-    data().filter(move |node| node.state.is_active() || is_failed(node) && failed > 1)
+    let nodes = view.nodes().iter();
+    nodes.filter(|node| node.role == NodeRole::Data && node.state != NodeState::Removing)
 }
 
 /// The state of the node that collects promises.

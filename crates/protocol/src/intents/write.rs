@@ -19,8 +19,8 @@ use ringwood_types::NodeId;
 use crate::quorum::Failure;
 use crate::time::Time;
 
-/// An intent is sent to at least this many nodes, even if one copy acknowledges it. The intent floor
-/// does not wait for one permanently failed node, so a single copy is at risk.
+/// An intent is sent to at least this many nodes, even if one copy acknowledges it. An intent may wait
+/// for a long time, and nothing replaces a copy that is lost meanwhile.
 const COPIES_MIN: usize = 2;
 
 /// The parameters of an ownerless write.

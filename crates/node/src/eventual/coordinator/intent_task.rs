@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
+use ringwood_protocol::intents::delivery::PageResult;
 use ringwood_protocol::intents::delivery_level;
 use ringwood_protocol::intents::floor::PromiseRequest;
 use ringwood_protocol::quorum::write::{self, Conflict, Outcome};
@@ -54,6 +55,7 @@ struct Delivery {
     id: Option<IntentId>,
     /// `None` if a replica has rejected the intent as obsolete.
     write: Option<QuorumWrite>,
+    has_failed: bool,
 }
 
 impl IntentTask {
@@ -71,6 +73,7 @@ impl IntentTask {
                 Some(write) => task.deliveries.push(Delivery {
                     id: Some(id),
                     write: Some(write),
+                    has_failed: false,
                 }),
                 None => task.delivered.push(id),
             }
@@ -165,9 +168,15 @@ impl IntentTask {
     /// Collects the effects of the deliveries with these numbers, and replies when all work is done.
     fn advance(&mut self, parts: std::ops::Range<usize>) {
         for part in parts {
-            let Delivery { id, write } = &mut self.deliveries[part];
+            let Delivery {
+                id,
+                write,
+                has_failed,
+            } = &mut self.deliveries[part];
             while let Some(effect) = write.as_mut().and_then(Coordinator::poll_effect) {
                 match effect {
+                    // The intent stays, so a hint would only duplicate it.
+                    Effect::Send { tag, .. } if *has_failed && tag.kind == RequestKind::Hint => {}
                     Effect::Send { to, tag, request } => {
                         let tag = Tag { part, ..tag };
                         self.effects.push_back(Effect::Send { to, tag, request });
@@ -177,7 +186,7 @@ impl IntentTask {
                     }
                     // INVARIANT intent-task-1.
                     Effect::Reply(Outcome::Applied { .. }) => self.delivered.extend(id.take()),
-                    Effect::Reply(_) => *id = None,
+                    Effect::Reply(_) => (*id, *has_failed) = (None, true),
                 }
             }
         }
@@ -195,14 +204,23 @@ impl IntentTask {
             return;
         };
         let shared = &self.node.shared;
-        let mut is_delivered = self.delivered.len() == self.page_len;
+        let is_partial = |one: &Delivery| {
+            one.has_failed && one.write.as_ref().is_some_and(QuorumWrite::is_minted)
+        };
+        let mut result = if self.delivered.len() == self.page_len {
+            PageResult::Delivered
+        } else if self.deliveries.iter().any(is_partial) {
+            PageResult::TooFewCopies
+        } else {
+            PageResult::Failed
+        };
         if !self.delivered.is_empty()
             && let Err(error) = shared.hints.intents.remove(partition, &self.delivered)
         {
             tracing::warn!(%error, "cannot delete delivered intents; they will be delivered again");
-            is_delivered = false;
+            result = PageResult::Failed;
         }
-        (shared.intents.schedule().deliveries).finish(partition, is_delivered);
+        (shared.intents.schedule().deliveries).finish(partition, result);
     }
 
     /// Passes an input to every delivery.

@@ -199,7 +199,7 @@ struct NextWrite {
 
 enum Phase {
     Read(QuorumRead),
-    Write(QuorumWrite),
+    Write(Box<QuorumWrite>),
     Ownerless(Box<OwnerlessWrite>),
 }
 
@@ -236,7 +236,7 @@ impl Context {
         writes: Writes,
         context: Hlc,
         now: Time,
-    ) -> QuorumWrite {
+    ) -> Box<QuorumWrite> {
         let (node, level) = (&self.node, self.consistency.write);
         let me = node.identity().node;
         let hybrid = node.hybrid_time(node.now());
@@ -268,7 +268,7 @@ impl Context {
         };
         let machine = machine.storing_hints(node.placement().stores_data());
         let location = (self.namespace.id(), self.partition);
-        QuorumWrite::of_writes(machine, location, writes)
+        Box::new(QuorumWrite::of_writes(machine, location, writes))
     }
 
     /// Chooses the origin replica for an increment with an idempotency id. This is the actor that
@@ -295,7 +295,7 @@ impl Context {
         next_write: &NextWrite,
         known: Option<&Object>,
         now: Time,
-    ) -> QuorumWrite {
+    ) -> Box<QuorumWrite> {
         let conflicts = self.namespace.policy().conflicts;
         let writes = Writes::MultiValue {
             key: next_write.key.clone(),

@@ -19,9 +19,14 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, ReadOptions, Ticket};
+use ringwood_env::UnixMillis;
+use ringwood_lsm::{
+    Batch, CLOCK_LEAD_TOLERANCE, Db, Durability, Error, Keyspace, ReadOptions, Ticket,
+};
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_types::{Hlc, PartitionId};
 
@@ -41,6 +46,8 @@ pub(crate) struct IntentStore {
     db: Db,
     keyspace: Keyspace,
     state: Mutex<State>,
+    /// Whether `state` has no queues. The path of every request reads this.
+    is_empty: AtomicBool,
     /// Held while the marks are written, so that they never decrease in the log.
     raising: Mutex<()>,
 }
@@ -115,6 +122,7 @@ impl IntentStore {
         Ok(Self {
             db,
             keyspace,
+            is_empty: state.queues.is_empty().into(),
             state: Mutex::new(state),
             raising: Mutex::default(),
         })
@@ -148,6 +156,7 @@ impl IntentStore {
         let ticket = self.db.submit(&batch, Durability::Synced)?;
         let change = state.next_change(&ticket);
         state.add(partition, time, request).changed = change;
+        self.is_empty.store(false, Ordering::Release);
         Ok(Some(ticket))
     }
 
@@ -175,7 +184,9 @@ impl IntentStore {
             iter.next()?;
         }
         let first = page.first().and_then(|(id, _)| split(&id.key));
-        (self.lock()).correct(partition, change, first.map(|(_, time)| time));
+        let mut state = self.lock();
+        state.correct(partition, change, first.map(|(_, time)| time));
+        (self.is_empty).store(state.queues.is_empty(), Ordering::Release);
         Ok(page)
     }
 
@@ -196,6 +207,17 @@ impl IntentStore {
             state.len -= len;
         }
         Ok(())
+    }
+
+    /// Returns whether this node certainly holds no intents.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.is_empty.load(Ordering::Acquire)
+    }
+
+    /// Returns whether this node may hold intents of a partition.
+    pub(crate) fn holds(&self, partition: PartitionId) -> bool {
+        self.lock().queues.contains_key(&partition)
     }
 
     /// Returns the partitions that may have intents, in order.
@@ -243,14 +265,8 @@ impl IntentStore {
         }
         state.fence = state.fence.max(marks.fence);
         drop(state);
-        let mut value = Writer::new();
-        value.u64(marks.fence.to_bits());
-        value.u64(marks.floor.to_bits());
-        // Tombstone GC depends on the marks, and a full disk depends on tombstone GC.
-        let mut batch = Batch::new().allow_on_full_disk();
-        batch.put(self.keyspace.id(), &MARKS, &value.into_vec())?;
         // INVARIANT intents-1, intents-2.
-        self.db.write(&batch, Durability::Synced)?;
+        write_marks(&self.db, &self.keyspace, marks)?;
         self.lock().durable = marks;
         Ok(())
     }
@@ -294,6 +310,37 @@ impl State {
             }
         }
     }
+}
+
+/// Resets the marks of a stopped node if a wrong clock has raised them far beyond `now`. This is the
+/// only exception to `intents-2`.
+///
+/// The floor restarts from its lowest value, because other nodes may hold intents from before `now`.
+pub(crate) fn reset_intent_marks(db: &Db, hints: &Keyspace, now: UnixMillis) -> Result<(), Error> {
+    let stored = hints.get(&MARKS)?.and_then(|stored| read_marks(&stored));
+    let Marks { fence, floor } = stored.unwrap_or_default();
+    let is_ahead =
+        |time: Hlc| Duration::from_millis(time.millis().saturating_sub(now)) > CLOCK_LEAD_TOLERANCE;
+    if !is_ahead(fence) {
+        return Ok(());
+    }
+    let floor = if is_ahead(floor) {
+        Hlc::from_bits(1)
+    } else {
+        floor
+    };
+    let fence = Hlc::at(now).max(floor);
+    write_marks(db, hints, Marks { fence, floor })
+}
+
+fn write_marks(db: &Db, keyspace: &Keyspace, marks: Marks) -> Result<(), Error> {
+    let mut value = Writer::new();
+    value.u64(marks.fence.to_bits());
+    value.u64(marks.floor.to_bits());
+    // Tombstone GC depends on the marks, and a full disk depends on tombstone GC.
+    let mut batch = Batch::new().allow_on_full_disk();
+    batch.put(keyspace.id(), &MARKS, &value.into_vec())?;
+    db.write(&batch, Durability::Synced).map(drop)
 }
 
 fn len_of(request: &[u8]) -> u64 {

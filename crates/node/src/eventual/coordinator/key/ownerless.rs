@@ -120,6 +120,10 @@ impl Context {
             Writes::MultiValue { .. } => return None,
         };
         let shared = &self.node.shared;
+        // INVARIANT clocks-1.
+        if (shared.store.peer_time()).is_too_far_ahead(shared.store.own_time()) {
+            return None;
+        }
         let wall = shared.store.peer_time().correct_if_behind(self.node.now());
         let tie_breaker = Hlc::at(wall).later(shared.random.next_u64() % TIE_BREAKERS);
         let times = (context.max(tie_breaker), group.len());
@@ -131,6 +135,9 @@ impl Context {
             .max(shared.hints.intents.marks().fence);
         let last = own.max(above.later(group.len() as u64));
         let wait = Duration::from_millis(last.millis() - own.millis());
+        if now.after(wait) >= self.deadline {
+            return None;
+        }
         let request = machine::Request {
             candidates,
             needed,

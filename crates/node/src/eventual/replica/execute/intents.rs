@@ -29,7 +29,10 @@ impl Executor<'_> {
         );
         // A restored disk has an outdated fence. The true fence is behind the clock by this much.
         let now = shared.store.peer_time().correct_if_behind(self.now);
-        if first.millis().saturating_add(FENCE_LAG_MS) <= now {
+        if first.millis().saturating_add(FENCE_LAG_MS) <= now
+            // INVARIANT clocks-1.
+            || shared.store.peer_time().is_too_far_ahead(last)
+        {
             return Ok(refused());
         }
         // Reject a timestamp that the replicas would reject, and order this node's later writes.
