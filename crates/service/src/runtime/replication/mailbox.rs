@@ -44,7 +44,8 @@ impl Mailbox {
     pub(super) fn poll_next(&self, context: &Context<'_>) -> Poll<(usize, PeerReply)> {
         let mut contents = self.lock();
         let next = contents.replies.pop_front();
-        if next.is_none() {
+        let is_known = |waker: &Waker| waker.will_wake(context.waker());
+        if next.is_none() && !contents.waker.as_ref().is_some_and(is_known) {
             contents.waker = Some(context.waker().clone());
         }
         next.map_or(Poll::Pending, Poll::Ready)

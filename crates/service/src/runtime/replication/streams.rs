@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use ringwood_node::{Delivery, PeerReply, PeerRequest, RequestStream, SentBatch, StreamTuning};
+use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
 use ringwood_wire::Kind;
@@ -52,16 +53,6 @@ struct State {
 /// The responses to a batch, or the reason why there are none.
 type BatchResult = Result<Vec<Option<PeerReply>>, Failure>;
 
-fn tuning() -> StreamTuning {
-    let var = |name, default| {
-        Duration::from_micros(std::env::var(name).map_or(default, |text| text.parse().unwrap()))
-    };
-    StreamTuning {
-        hold: var("X_HOLD", 1000),
-        spare_interval: var("X_SPARE", 5000),
-    }
-}
-
 impl Streams {
     fn get(&self, to: NodeId) -> Arc<Stream> {
         let known = self.by_peer.read().unwrap_or_else(PoisonError::into_inner);
@@ -70,7 +61,7 @@ impl Streams {
         }
         drop(known);
         let new = || {
-            let queue = RequestStream::new(tuning());
+            let queue = RequestStream::new(StreamTuning::default());
             let has_task = false;
             let state = Mutex::new(State { queue, has_task });
             let changed = Notify::new();
@@ -182,7 +173,7 @@ impl ReplicationDriver {
                 () = &mut timer => continue,
             }
             // Let the tasks that are ready add their requests to the batch.
-            if stream.lock().queue.next_deadline() == Some(ringwood_protocol::Time::ZERO) {
+            if stream.lock().queue.next_deadline() == Some(Time::ZERO) {
                 yield_now().await;
             }
         }

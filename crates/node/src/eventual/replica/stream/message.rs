@@ -67,6 +67,10 @@ pub(super) fn classify(request: &PeerRequest) -> Option<(Lane, usize)> {
     (len <= BATCH_LEN).then_some((lane, OVERHEAD + len))
 }
 
+pub(super) fn is_read(request: &PeerRequest) -> bool {
+    matches!(classify(request), Some((Lane::Reads, _)))
+}
+
 /// Returns the size of the value in a response to a read, and 0 for any other response.
 pub(super) fn found_len(reply: &PeerReply) -> usize {
     match reply {

@@ -8,11 +8,13 @@ use ringwood_protocol::quorum::Failure;
 
 use super::super::message::PeerReply;
 use super::super::serve::{ReplicaExecution, ReplicaHandler};
-use super::message::{ReplyBatch, RequestBatch, found_len};
+use super::message::{ReplyBatch, RequestBatch, found_len, is_read};
 use crate::injected_bugs::{Plant, is_planted};
 
-/// The maximum bytes of values in one response. Further values are read again by single requests.
-const VALUES_LEN_MAX: usize = 4 << 20;
+/// A response takes no further value once it has this many bytes of values.
+const VALUES_LEN: usize = 4 << 20;
+/// The maximum number of requests for which a batch waits to run them again.
+const DEFERRED_MAX: usize = 8;
 
 /// A batch of requests that has been started.
 ///
@@ -25,6 +27,8 @@ pub struct BatchExecution {
     /// The writes in log order, with the positions of the responses that depend on them.
     writes: Vec<(usize, Ticket)>,
     deferred: Vec<(usize, ReplicaExecution)>,
+    /// The bytes of values in `replies`.
+    values_len: usize,
 }
 
 impl ReplicaHandler<'_> {
@@ -35,12 +39,25 @@ impl ReplicaHandler<'_> {
             replies: Vec::with_capacity(batch.0.len()),
             writes: Vec::new(),
             deferred: Vec::new(),
+            values_len: 0,
         };
         self.node.engine().submit_together(|| {
             for request in batch.0 {
-                execution.push(self.serve(now, request));
+                if execution.values_len >= VALUES_LEN && is_read(&request) {
+                    execution.replies.push(None);
+                } else {
+                    execution.push(self.serve(now, request));
+                }
             }
         });
+        // A request that waits for the disk or for another write must not delay those that do not.
+        // It has had no effect yet, so its coordinator can send it alone.
+        let deferred = execution.deferred.len();
+        if deferred < execution.replies.len() || deferred > DEFERRED_MAX {
+            for (index, _) in execution.deferred.drain(..) {
+                execution.replies[index] = None;
+            }
+        }
         execution
     }
 
@@ -56,13 +73,6 @@ impl ReplicaHandler<'_> {
                 // INVARIANT stream-1.
                 false => PeerReply::Failed(Failure::NoResponse),
             });
-        }
-        let mut room = VALUES_LEN_MAX;
-        for reply in &mut replies {
-            match room.checked_sub(reply.as_ref().map_or(0, found_len)) {
-                Some(rest) => room = rest,
-                None => *reply = None,
-            }
         }
         let mark = self.watermark();
         ReplyBatch { mark, replies }
@@ -80,7 +90,10 @@ impl BatchExecution {
     fn push(&mut self, execution: ReplicaExecution) {
         let index = self.replies.len();
         self.replies.push(match execution {
-            ReplicaExecution::Reply(reply) => Some(reply),
+            ReplicaExecution::Reply(reply) => {
+                self.values_len += found_len(&reply);
+                Some(reply)
+            }
             ReplicaExecution::Pending(ticket, reply) => {
                 self.writes.push((index, ticket));
                 Some(reply)
@@ -102,7 +115,10 @@ impl BatchExecution {
 
     /// Sets the response to the deferred request at position `index`.
     pub fn complete(&mut self, index: usize, reply: PeerReply) {
-        self.replies[index] = Some(reply);
+        let len = found_len(&reply);
+        let fits = len == 0 || self.values_len < VALUES_LEN;
+        self.values_len += len;
+        self.replies[index] = fits.then_some(reply);
     }
 
     /// Returns the responses so far, by position. They must not be sent before the batch is finished.

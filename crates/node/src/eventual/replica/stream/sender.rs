@@ -168,7 +168,7 @@ impl<W> RequestStream<W> {
 impl<W> LaneState<W> {
     fn new(lane: Lane) -> Self {
         Self {
-            open: SentBatch::new(lane),
+            open: SentBatch::new(lane, 0),
             len: 0,
             is_urgent: false,
             sent_at: None,
@@ -189,17 +189,18 @@ impl<W> LaneState<W> {
 
     fn take(&mut self) -> SentBatch<W> {
         (self.len, self.is_urgent) = (0, false);
-        let empty = SentBatch::new(self.open.lane);
+        // The next batch probably has a similar size.
+        let empty = SentBatch::new(self.open.lane, self.open.senders.len());
         mem::replace(&mut self.open, empty)
     }
 }
 
 impl<W> SentBatch<W> {
-    fn new(lane: Lane) -> Self {
+    fn new(lane: Lane, capacity: usize) -> Self {
         Self {
             lane,
-            requests: RequestBatch::default(),
-            senders: Vec::new(),
+            requests: RequestBatch(Vec::with_capacity(capacity)),
+            senders: Vec::with_capacity(capacity),
         }
     }
 
@@ -214,11 +215,13 @@ impl<W> SentBatch<W> {
         &self.senders
     }
 
-    /// Removes the requests whose senders have stopped waiting. Call it before sending the batch.
+    /// Removes the reads and mints whose senders have stopped waiting. Call it before sending the
+    /// batch. A store remains, because the replica needs it anyway.
     pub fn retain(&mut self, is_waiting: impl Fn(&W) -> bool) {
         let mut index = 0;
         while let Some(sender) = self.senders.get(index) {
-            if is_waiting(sender) {
+            let is_store = self.lane == Lane::Writes && !self.requests.0[index].is_mint();
+            if is_store || is_waiting(sender) {
                 index += 1;
             } else {
                 self.senders.remove(index);

@@ -115,6 +115,18 @@ fn stream_3_only_requests_without_effect_are_sent_again() {
 }
 
 #[test]
+fn only_stores_outlive_their_senders() {
+    let (record, deadline) = (Bytes::from_static(b"record"), None);
+    let store = request(1, ReplicaRequest::Store { record, deadline });
+    let mut stream = stream();
+    stream.push(put(0, 1), false, 0).unwrap();
+    stream.push(store, true, 1).unwrap();
+    let mut batch = stream.poll_batch(at(0)).unwrap();
+    batch.retain(|_| false);
+    assert_eq!(batch.senders(), [1]);
+}
+
+#[test]
 fn a_replica_answers_each_request_and_limits_the_values_in_a_response() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::open(NodeConfig::new(directory.path())).unwrap();
@@ -145,7 +157,7 @@ fn a_replica_answers_each_request_and_limits_the_values_in_a_response() {
     ));
     let found = serve([vec![read(0); 21], vec![read(2)]].concat());
     let missing: Vec<_> = (0..22).filter(|&index| found[index].is_none()).collect();
-    assert_eq!(missing, [20]);
+    assert_eq!(missing, [21]);
 }
 
 #[test]
