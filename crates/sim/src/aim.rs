@@ -31,12 +31,11 @@ impl Plant {
             Self::Node(NodePlant::HeldIntentNotReported | NodePlant::IntentMintedAtDelivery) => {
                 mix = with_outages(mix);
             }
-            // Without a promise from the isolated node, the floor stays behind the tombstones.
-            Self::Node(NodePlant::IntentFloorNotReported) => mix = with_isolated_holder(mix),
-            // The floor passes the intents of a permanently failed node.
+            Self::Node(NodePlant::IntentFloorNotReported) => {
+                mix = with_holder(mix, Aim::HolderIsolated);
+            }
             Self::Node(NodePlant::IntentBelowFloorMinted) => {
-                mix = with_isolated_holder(mix);
-                mix.given_up_after = 6 * SECOND;
+                mix = with_holder(mix, Aim::HolderRolledBack);
             }
             Self::Coordinator(CoordinatorPlant::NeverFinal) => mix = mix.plain().with_hot_key(),
             Self::TtlCountedAnew | Self::TtlShort | Self::TtlLong => mix.ttl = 1.0,
@@ -80,9 +79,9 @@ fn with_outages(mix: Mix) -> Mix {
 }
 
 /// Returns a run in which one node holds intents while their keys are deleted and purged.
-fn with_isolated_holder(mix: Mix) -> Mix {
+fn with_holder(mix: Mix, aim: Aim) -> Mix {
     Mix {
-        aim: Some(Aim::HolderIsolated),
+        aim: Some(aim),
         members: 5,
         spares: 0,
         clients: 6,
@@ -92,7 +91,6 @@ fn with_isolated_holder(mix: Mix) -> Mix {
         drop: 0.0,
         slow_disk: 0.0,
         ownerless: true,
-        outage_every: 5 * SECOND,
         audit_every: SECOND,
         ..mix.without_faults()
     }

@@ -6,7 +6,7 @@ use ringwood_env::SeededRandom;
 use ringwood_protocol::quorum::Level;
 
 use crate::history::{Kind, Terms};
-use crate::mix::{Aim, Mix};
+use crate::mix::Mix;
 use crate::queue::{MILLI, Moment, SECOND};
 
 /// How long a client waits for a response.
@@ -35,7 +35,7 @@ pub(crate) fn terms(
     replicas: u8,
     (kind, may_be_sloppy): (Kind, bool),
 ) -> Terms {
-    if mix.aim == Some(Aim::HolderIsolated) && may_be_sloppy && kind == Kind::Put {
+    if mix.isolates_holder() && may_be_sloppy && kind == Kind::Put {
         return Terms {
             sloppy: true,
             ..Terms::of(Level::One)

@@ -140,14 +140,22 @@ pub enum Aim {
     /// A replica that is being filled also requests a page of anti-entropy. Real nodes postpone
     /// that until the replica is complete.
     RepairWhileFilled,
-    /// An outage isolates the last node until the faults end. The node collects intents meanwhile,
-    /// and the clients' puts are sloppy writes at level `one`.
+    /// One node is cut off until the faults end, and collects intents meanwhile.
     HolderIsolated,
+    /// One node is cut off for a while. Much later its disk is rolled back to that time, which
+    /// brings back the intents that it has delivered.
+    HolderRolledBack,
 }
 
 impl Mix {
     pub(crate) fn has_ttls(&self) -> bool {
         self.ttl > 0.0
+    }
+
+    /// Whether one node is cut off in order to hold intents. Every put is then a sloppy write at
+    /// level `one`.
+    pub(crate) const fn isolates_holder(&self) -> bool {
+        matches!(self.aim, Some(Aim::HolderIsolated | Aim::HolderRolledBack))
     }
 
     /// Whether replicas never move and never lose data in this run.

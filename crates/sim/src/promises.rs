@@ -18,8 +18,6 @@ const QUORUM: usize = 2;
 pub(crate) struct Promises {
     /// When a disk was first lost, or a replica began to move.
     pub(crate) first_upset: Option<Moment>,
-    /// Whether a node was marked permanently failed by the failure detector.
-    pub(crate) has_given_up: bool,
     /// Whether the data on a disk was lost.
     pub(crate) has_lost_disk: bool,
     /// When the cluster had recovered from the faults and a repair was requested.
@@ -57,24 +55,17 @@ impl Op {
 impl Promises {
     /// Whether `read` must return `write` or a successor.
     pub(crate) fn must_find(&self, write: &Op, read: &Op) -> bool {
-        write.is_before(read)
-            && match write.terms.ownerless {
-                true => {
-                    self.must_deliver(write) && self.is_repaired(write, read) && read.is_strict()
-                }
-                false => self.meets(write, write.heard(), read),
-            }
+        if !write.terms.ownerless {
+            return write.is_before(read) && self.meets(write, write.heard(), read);
+        }
+        let is_kept = write.copies() >= QUORUM || self.first_upset.is_none();
+        is_kept && self.is_repaired(write, read) && read.is_strict()
     }
 
-    /// Whether the intent of an acknowledged ownerless write must reach the replicas (rule 24).
-    ///
-    /// It may be lost with all its holders. One permanently failed node counts as a lost holder,
-    /// and a run loses only one disk while intents are waiting.
+    /// Whether the intent of an acknowledged ownerless write must reach a replica (rule 24). It may
+    /// be lost with all its holders, but a run loses at most one disk while intents are waiting.
     pub(crate) fn must_deliver(&self, write: &Op) -> bool {
-        match write.copies() {
-            1 => !self.has_given_up && self.first_upset.is_none(),
-            _ => !(self.has_given_up && self.has_lost_disk),
-        }
+        write.copies() > 1 || !self.has_lost_disk
     }
 
     /// Invariant 16: whether `read` must return the result of `earlier` or a successor (`read-3`).

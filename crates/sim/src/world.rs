@@ -139,6 +139,8 @@ enum Event {
     Room { member: usize },
     /// The operator reboots a machine whose disk is failing.
     Reboot { member: usize },
+    /// A node's disk is copied or, if a copy exists, rolled back to it.
+    CopyOrRestore { member: usize },
     /// The operator corrects all clocks.
     SetClocks,
     /// The operator replaces a corrupt disk with an empty one.
@@ -232,8 +234,8 @@ struct Running {
 }
 
 enum Drive {
-    Write(QuorumWrite),
-    Read(QuorumRead),
+    Write(Box<QuorumWrite>),
+    Read(Box<QuorumRead>),
     Scan(Box<QuorumScan>),
     Intent(Box<IntentTask>),
     Step(Box<dyn Coordinator<Outcome = Result<Reply, NodeError>>>),
@@ -415,6 +417,9 @@ impl World {
         }
         for kind in FaultKind::ALL {
             self.foresee(kind);
+        }
+        if self.mix.isolates_holder() {
+            self.isolate_holder();
         }
         Ok(())
     }
@@ -633,6 +638,7 @@ impl World {
             }
             Event::Reboot { member } => self.reboot(member),
             Event::Room { member } => self.members[member].fill_disk(false),
+            Event::CopyOrRestore { member } => self.restore(member),
             Event::SetClocks => self.set_clocks(),
             Event::ReplaceDisk { member } => self.replace_disk(member),
             Event::Cancel => self.propose(Command::Cancel { from: None }),

@@ -62,7 +62,6 @@ impl World {
                 && matches!(is, Some(NodeState::PermanentlyFailed | NodeState::Removing));
             if is_given_up && !self.epochs.by_operator.contains(&was.id) {
                 self.report.given_up += 1;
-                self.promises.has_given_up = true;
                 self.epochs.may_move = true;
                 if self.now < self.began + after.settings().permanent_failure_threshold_ms * MILLI {
                     return Err(told((20, "it is given up too early")));

@@ -141,7 +141,7 @@ impl World {
     }
 
     /// Copies a node's disk or, if a copy exists, restarts the node from that copy.
-    fn restore(&mut self, member: usize) {
+    pub(super) fn restore(&mut self, member: usize) {
         if !self.members[member].is_copied() {
             self.members[member].copy_disk(self.random.next_u64());
         } else if self.can_lose(member) {

@@ -15,7 +15,7 @@ use super::{Drive, Event, Running, World, key_name};
 use crate::history::{Op, OpId};
 use crate::member::{CallId, Member};
 use crate::mix::Aim;
-use crate::queue::{MILLI, Moment};
+use crate::queue::{MILLI, Moment, SECOND};
 
 /// How often a node starts its tasks, as in the server.
 const TASK_INTERVAL: Moment = 100 * MILLI;
@@ -59,12 +59,6 @@ impl World {
 
     /// Crashes all replicas of a random key, or cuts them off from the other nodes.
     pub(super) fn cut_off_replicas(&mut self, lasts: Moment) {
-        if self.mix.aim == Some(Aim::HolderIsolated) {
-            let last = self.mix.members - 1;
-            let cut = (0..last).flat_map(|at| [(at, last), (last, at)]).collect();
-            let lasts = self.mix.faults_for;
-            return self.queue.push(self.now, Event::Cut { cut, lasts });
-        }
         let mut nodes = self.members.iter().filter_map(Member::serving);
         let Some(view) = nodes.find_map(|node| node.view()) else {
             return;
@@ -82,6 +76,23 @@ impl World {
         }
         let links = |&a: &usize| others.iter().flat_map(move |&b| [(a, b), (b, a)]);
         let cut = owners.iter().flat_map(links).collect();
+        self.queue.push(self.now, Event::Cut { cut, lasts });
+    }
+
+    /// Schedules the faults of a run that isolates a holder of intents.
+    pub(super) fn isolate_holder(&mut self) {
+        let member = self.mix.members - 1;
+        let cut = (0..member)
+            .flat_map(|at| [(at, member), (member, at)])
+            .collect();
+        let mut lasts = self.mix.faults_for;
+        if self.mix.aim == Some(Aim::HolderRolledBack) {
+            lasts /= 5;
+            for after in [lasts - SECOND, self.mix.faults_for - 5 * SECOND] {
+                self.queue
+                    .push(self.now + after, Event::CopyOrRestore { member });
+            }
+        }
         self.queue.push(self.now, Event::Cut { cut, lasts });
     }
 

@@ -320,9 +320,14 @@ impl World {
                 #[cfg(feature = "plant")]
                 if let Some(Plant::Coordinator(plant)) = self.mix.plant {
                     let machine = Read::with_plant(request, tuning, self.time(), plant);
-                    return Drive::Read(QuorumRead::of(machine, place));
+                    return Drive::Read(Box::new(QuorumRead::of(machine, place)));
                 }
-                Drive::Read(QuorumRead::new(request, tuning, self.time(), place))
+                Drive::Read(Box::new(QuorumRead::new(
+                    request,
+                    tuning,
+                    self.time(),
+                    place,
+                )))
             }
             Kind::Scan => Drive::Scan(Box::new(self.scan(node, op))),
             Kind::Put | Kind::Delete | Kind::Count => {
@@ -353,10 +358,10 @@ impl World {
                 if let Some(Plant::Coordinator(plant)) = self.mix.plant {
                     let machine = Write::with_plant(request, tuning, self.time(), plant);
                     let machine = machine.storing_hints(stores_hints);
-                    return Drive::Write(QuorumWrite::of(machine, place, payload));
+                    return Drive::Write(Box::new(QuorumWrite::of(machine, place, payload)));
                 }
                 let machine = Write::new(request, tuning, self.time()).storing_hints(stores_hints);
-                Drive::Write(QuorumWrite::of(machine, place, payload))
+                Drive::Write(Box::new(QuorumWrite::of(machine, place, payload)))
             }
         }
     }
