@@ -1,9 +1,9 @@
 //! The committed state of automatic rebalancing.
 //!
-//! A join makes a rebalance due, and the leader decides when to start it. Because the state is
-//! committed, a new leader takes over a rebalance that is due. Starting the rebalance or cancelling
-//! moves clears the state, so one join causes at most one plan, and a cancelled plan stays
-//! cancelled.
+//! A join or a replacement makes a rebalance due, and the leader decides when to start it. Because
+//! the state is committed, a new leader takes over a rebalance that is due. Starting the rebalance
+//! or cancelling moves clears the state, so one join causes at most one plan, and a cancelled plan
+//! stays cancelled.
 
 use ringwood_types::Epoch;
 

@@ -236,6 +236,9 @@ impl Topology {
         }
         self.set_state(old, next);
         self.finish_removal(old);
+        // The successor may have received a share of its own when it joined. The setting is off in
+        // a cluster with members of earlier releases, so they reach the same state.
+        self.request_rebalance();
         Ok(Changed::Layout)
     }
 

@@ -109,6 +109,21 @@ fn join_makes_one_rebalance_due_and_a_manual_plan_stays_valid() {
 }
 
 #[test]
+fn replacement_makes_a_rebalance_due_only_if_the_setting_is_on() {
+    for (mut cluster, after) in [
+        (Cluster::new(4), AutoRebalance::Due),
+        (old_cluster(), AutoRebalance::Off),
+    ] {
+        cluster.must(add(2));
+        cluster.must(Command::Cancel { from: None });
+        assert_ne!(cluster.topology.auto_rebalance(), AutoRebalance::Due);
+        let (old, new) = (node(1), node(2));
+        cluster.must(Command::Replace { old, new });
+        assert_eq!(cluster.topology.auto_rebalance(), after);
+    }
+}
+
+#[test]
 fn cancel_or_switching_off_overtakes_a_proposed_rebalance() {
     for (command, after) in [
         (Command::Cancel { from: None }, AutoRebalance::Idle),
