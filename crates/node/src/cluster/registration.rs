@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Role;
-use ringwood_protocol::topology::{Command, NodeState, Refused};
+use ringwood_protocol::topology::{Command, NodeRole, NodeState, Refused};
 use ringwood_types::NodeId;
 
 use super::context::Context;
@@ -179,6 +179,13 @@ impl Registration {
             }
             Refused::NodeRemoved { .. } | Refused::NodeDeparting { .. } => {
                 cx.outbox.stop(StopReason::Removed);
+            }
+            Refused::AnotherRole { is_coordinator, .. } => {
+                let joined_as = match is_coordinator {
+                    true => NodeRole::Coordinator,
+                    false => NodeRole::Data,
+                };
+                cx.outbox.stop(StopReason::RoleChanged { joined_as });
             }
             refused => {
                 tracing::warn!(%refused, "the cluster refused to register this node's start")

@@ -544,6 +544,13 @@ pub enum Refused {
         /// The node.
         node: NodeId,
     },
+    /// A joining node claims the name or the id of a member that has the other role.
+    AnotherRole {
+        /// The member.
+        node: NodeId,
+        /// Whether the member is a coordinator.
+        is_coordinator: bool,
+    },
 }
 
 impl fmt::Display for Refused {
@@ -659,6 +666,11 @@ impl fmt::Display for Refused {
             Self::CoordinatorOnly { node } => {
                 write!(f, "node {node} is a coordinator and cannot store data; choose a data node")
             }
+            Self::AnotherRole { node, is_coordinator } => write!(
+                f,
+                "node {node} has that name and the role `{0}`, which cannot be changed; use `--role {0}` to rebuild that node, or choose another name",
+                if *is_coordinator { "coordinator" } else { "data" }
+            ),
             Self::SettingsChanged => {
                 f.write_str("the settings were modified concurrently; read them again and retry")
             }

@@ -335,6 +335,7 @@ encoded_variants!(Refused {
     40 => RegisterChanged {},
     41 => NotUpgraded { feature },
     42 => CoordinatorOnly { node },
+    43 => AnotherRole { node, is_coordinator },
 });
 
 encoded_variants!(Feature {

@@ -1,7 +1,8 @@
 //! Coordinator-only nodes: they hold no data and no vote, and keep their role.
 
-use ringwood_node::{Cluster, Node, OpenError, StopReason};
-use ringwood_protocol::topology::{AutoRebalance, Command, NodeRole};
+use ringwood_env::faulty::FaultyDisk;
+use ringwood_node::{Cluster, JoinResponse, Node, OpenError, StopReason};
+use ringwood_protocol::topology::{AutoRebalance, Command, NodeRole, Refused};
 
 use crate::cluster_world::World;
 
@@ -56,6 +57,30 @@ fn restart_with_another_role_stops_the_node_and_changes_nothing() {
         world.coordinators = roles;
         world.restart(at);
         world.steps(4000, |world| world.serves(at));
+    }
+}
+
+#[test]
+fn empty_disk_with_another_role_does_not_take_over_a_member() {
+    for is_coordinator in [false, true] {
+        let mut world = World::with_partitions(1, 8);
+        let at = world.add_machine();
+        world.coordinators.extend(is_coordinator.then_some(at));
+        world.join(at, 0).unwrap();
+        world.steps(4000, |world| world.serves(at));
+        let node = world.id(at);
+        let record = |world: &World| world.topology(0).unwrap().node(node).cloned();
+        let before = record(&world);
+
+        (world.machines[at].up, world.machines[at].disk) = (None, FaultyDisk::new(1));
+        world.coordinators.clear();
+        world.coordinators.extend((!is_coordinator).then_some(at));
+        let refused = JoinResponse::Refused(Refused::AnotherRole {
+            node,
+            is_coordinator,
+        });
+        assert_eq!(world.join(at, 0), Err(refused));
+        assert_eq!(record(&world), before);
     }
 }
 
