@@ -152,16 +152,7 @@ impl NodeConfig {
             );
         }
         let joined = self.joins.as_ref().map(|joins| joins.ring.partitions());
-        let partitions = joined.or(self.partitions).unwrap_or_default().get();
-        // The default number is exempt, because earlier releases accept any segment size for it.
-        if partitions > PartitionCount::DEFAULT.get()
-            && self.engine.log_segment_len < u64::from(partitions) * TOPOLOGY_LEN_PER_PARTITION
-        {
-            return fail(
-                "log_segment_len",
-                "must be at least 1 KiB for each partition, to hold the cluster's topology",
-            );
-        }
+        self.check_log_segment_len(joined.or(self.partitions).unwrap_or_default())?;
         if self.batch_items_max == 0 {
             return fail("batch_items_max", "must be at least 1");
         }
@@ -175,5 +166,23 @@ impl NodeConfig {
             return fail("page_entries_max", "must be at least 1");
         }
         Ok(())
+    }
+
+    /// Checks that a log segment can hold the topology of a cluster with this number of partitions.
+    ///
+    /// # Errors
+    /// [`OpenError::InvalidOption`].
+    pub fn check_log_segment_len(&self, partitions: PartitionCount) -> Result<(), OpenError> {
+        // The default number is exempt, because earlier releases accept any segment size for it.
+        if partitions.get() <= PartitionCount::DEFAULT.get()
+            || self.engine.log_segment_len
+                >= u64::from(partitions.get()) * TOPOLOGY_LEN_PER_PARTITION
+        {
+            return Ok(());
+        }
+        Err(OpenError::InvalidOption {
+            option: "log_segment_len",
+            why: "must be at least 1 KiB for each partition, to hold the cluster's topology",
+        })
     }
 }

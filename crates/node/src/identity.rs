@@ -6,7 +6,8 @@
 //!
 //! # Format
 //! Keyspace `system`, key `identity`: JSON, with its own format version. Format 2 has the fields of
-//! format 1. It marks a store whose cluster metadata releases before 0.5.0 cannot read.
+//! format 1. It marks a store that releases before 0.5.0 cannot read, because of its cluster
+//! metadata, its intents or a policy with default consistency levels.
 
 pub(crate) mod boot_ids;
 pub(crate) mod watermark;
@@ -152,12 +153,13 @@ impl Identity {
         serde_json::to_vec(&stored).expect("integers always serialize")
     }
 
-    /// Rejects a configuration whose partition count differs from the stored one.
+    /// Rejects a configuration whose partition count differs from the stored one, or whose log
+    /// segments are too small for the stored count.
     pub(crate) fn check(&self, config: &NodeConfig) -> Result<(), OpenError> {
         let stored = self.ring.partitions();
         match config.partitions {
             Some(asked) if asked != stored => Err(OpenError::PartitionsMismatch { stored, asked }),
-            _ => Ok(()),
+            _ => config.check_log_segment_len(stored),
         }
     }
 }

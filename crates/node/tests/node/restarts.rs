@@ -47,6 +47,18 @@ fn different_partition_count_is_refused_and_unset_keeps_the_stored_one() {
 }
 
 #[test]
+fn log_segments_must_fit_the_stored_partition_count() {
+    let mut world = World::with(|config| config.partitions = PartitionCount::new(1024));
+    world.stop();
+    world.config.partitions = None;
+    world.config.engine.log_segment_len = 512 << 10;
+    let refused = world.open().unwrap_err().to_string();
+    assert!(refused.contains("1 KiB for each partition"), "{refused}");
+    world.config.engine.log_segment_len = 1 << 20;
+    world.start();
+}
+
+#[test]
 fn foreign_store_is_refused_and_left_unchanged() {
     let mut world = World::new();
     world.config.engine.path = "other".into();

@@ -42,6 +42,18 @@ fn joining_node_adopts_the_count_and_a_conflicting_count_changes_nothing() {
 }
 
 #[test]
+fn node_with_too_small_log_segments_sends_no_join_request() {
+    let directory = tempfile::tempdir().unwrap();
+    let [first_dir, second_dir] = ["n1", "n2"].map(|name| directory.path().join(name));
+    let seed = free_address();
+    let first = Server::start_with(&first_dir, &["--peer-listen", &seed, "--partitions=512"]);
+    let flags = ["--join", &seed, "--set", "storage.log_segment_len=256KiB"];
+    let error = refused(&second_dir, &flags).err;
+    assert!(error.contains("1 KiB for each partition"), "{error}");
+    assert_eq!(status(&first)["members"].as_array().unwrap().len(), 1);
+}
+
+#[test]
 fn founders_wait_until_their_counts_agree() {
     let trio = Trio::new();
     let start = |at: usize, count| trio.start_at(at, &trio.peers[at], &["--partitions", count]);

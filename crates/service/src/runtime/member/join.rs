@@ -121,8 +121,7 @@ impl Joining {
         };
         if discovers && !progress.is_complete() {
             let peers = joining.peer_config(None, None, 1);
-            let discovery =
-                Discovery::new(me.clone(), expect, store.partitions, progress.record, peers);
+            let discovery = Discovery::new(me.clone(), expect, store, progress.record, peers);
             let (seeds, file) = (&mut joining.seeds, &joining.file);
             progress = discovery.run(&joining.listener, seeds, file).await?;
         }

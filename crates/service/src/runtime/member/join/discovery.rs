@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ringwood_node::{BootstrapState, JoinRequest, JoinResponse};
+use ringwood_node::{BootstrapState, JoinRequest, JoinResponse, NodeConfig};
 use ringwood_protocol::Time;
 use ringwood_protocol::bootstrap::{Election, PartitionsRequest, Phase, Record, Status, Wait};
 use ringwood_protocol::topology::{Feature, NewNode, NodeRole, Refused};
@@ -35,8 +35,8 @@ pub(super) struct Discovery {
     me: NewNode,
     /// The number of nodes that found a cluster together, or 0 if this node only joins.
     expect: u32,
-    /// The configured number of partitions. With `None`, the node joins a cluster of any number.
-    partitions: Option<PartitionCount>,
+    /// The configuration of the store, which must suit the cluster's number of partitions.
+    store: NodeConfig,
     config: PeerConfig,
     election: Mutex<Election>,
     started: Instant,
@@ -46,16 +46,16 @@ impl Discovery {
     pub(super) fn new(
         me: NewNode,
         expect: u32,
-        partitions: Option<PartitionCount>,
+        store: &NodeConfig,
         record: Record,
         config: PeerConfig,
     ) -> Self {
         let election = Election::new(me.clone(), expect, record);
         Self {
-            election: Mutex::new(election.with_partitions(partitions.unwrap_or_default())),
+            election: Mutex::new(election.with_partitions(store.partitions.unwrap_or_default())),
             me,
             expect,
-            partitions,
+            store: store.clone(),
             config,
             started: Instant::now(),
         }
@@ -78,7 +78,7 @@ impl Discovery {
         };
         let is_refused = matches!(
             found,
-            Err(JoinError::Refused(_) | JoinError::Partitions { .. })
+            Err(JoinError::Refused(_) | JoinError::Partitions { .. } | JoinError::Open(_))
         );
         if is_refused && this.expect == 0 {
             // The refusal may concern the stored id, so the next start draws another.
@@ -126,16 +126,13 @@ impl Discovery {
         }
     }
 
-    /// Compares the configured number of partitions with that of a member, before a join request
+    /// Checks the configuration against a member's number of partitions, before a join request
     /// changes the cluster. Returns `false` if the member did not answer.
     async fn check_partitions(
         &self,
         member: SocketAddr,
         seeds: &mut Seeds,
     ) -> Result<bool, JoinError> {
-        let Some(asked) = self.partitions else {
-            return Ok(true);
-        };
         let (address, deadline) = (member.to_string(), Instant::now() + RPC_TIMEOUT);
         let cluster = match join_call(&address, &self.config, &PartitionsRequest, deadline).await {
             Ok(cluster) => cluster,
@@ -146,10 +143,11 @@ impl Discovery {
                 return Ok(false);
             }
         };
-        match cluster == asked {
-            true => Ok(true),
-            false => Err(JoinError::Partitions { cluster, asked }),
+        if let Some(asked) = self.store.partitions.filter(|&asked| asked != cluster) {
+            return Err(JoinError::Partitions { cluster, asked });
         }
+        self.store.check_log_segment_len(cluster)?;
+        Ok(true)
     }
 
     /// Sends a join request to a member and follows its redirects. Returns `None` if the request
