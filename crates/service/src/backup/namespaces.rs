@@ -201,9 +201,8 @@ impl<'a> RestoredNamespaces<'a> {
             .replicas
             .filter(|&count| usize::from(count) <= nodes);
         // A cluster that is being upgraded would reject this setting.
-        settings.auto_rebalance = settings
-            .auto_rebalance
-            .filter(|_| view.supports(Feature::AutoRebalance));
+        settings.auto_rebalance =
+            (self.manifest.auto_rebalance).filter(|_| view.supports(Feature::AutoRebalance));
         let no_plan = LatestPlan::default();
         let control = ClusterControl::new(self.backend, &no_plan);
         control.update_settings(&job_context(), &settings).await?;

@@ -4,9 +4,9 @@ use ringwood_api::error::Code;
 use ringwood_api::json::{
     BackupNamespace, BackupRow, BackupStatus, JobReply, LastBackup, ScheduleReply,
 };
-use ringwood_backup::Error;
 use ringwood_backup::catalog::{Entry, State};
 use ringwood_backup::ledger::{Job, Ledger, Outcome, Work};
+use ringwood_backup::{ClusterSettings, Error};
 use ringwood_env::UnixMillis;
 use ringwood_protocol::topology::{Feature, Topology};
 
@@ -111,16 +111,17 @@ pub(super) fn job(job: &Job) -> JobReply {
 }
 
 /// Returns the cluster settings as a manifest stores them.
-pub(super) fn settings_json(topology: &Topology) -> serde_json::Value {
-    let settings = describe_settings(topology.settings(), topology.auto_rebalance().is_on());
+pub(super) fn cluster_settings(topology: &Topology) -> ClusterSettings {
+    let is_on = topology.auto_rebalance().is_on();
+    let settings = describe_settings(topology.settings(), is_on);
     let mut json = serde_json::to_value(settings).expect("settings are JSON");
-    // A member of an earlier release must be able to restore the settings.
-    if !topology.supports(Feature::AutoRebalance)
-        && let Some(fields) = json.as_object_mut()
-    {
+    if let Some(fields) = json.as_object_mut() {
         fields.remove("auto_rebalance");
     }
-    json
+    ClusterSettings {
+        json,
+        auto_rebalance: topology.supports(Feature::AutoRebalance).then_some(is_on),
+    }
 }
 
 pub(super) fn render_metrics(status: &BackupStatus, page: &mut Page) {
