@@ -126,7 +126,11 @@ enum Command {
 fn main() -> ExitCode {
     let parsed = help::lay_out(parser())
         .try_get_matches()
-        .and_then(|matches| Arguments::from_arg_matches(&matches));
+        .and_then(|matches| {
+            let mut arguments = Arguments::from_arg_matches(&matches)?;
+            arguments.target.note_empty_variable(&matches);
+            Ok(arguments)
+        });
     let arguments = match parsed {
         Ok(arguments) => arguments,
         Err(error) => {
@@ -152,8 +156,8 @@ fn main() -> ExitCode {
     outcome.into()
 }
 
-/// Builds the parser of the command line. An empty variable of a global option counts as unset,
-/// whereas clap would pass it on as an empty value.
+/// Builds the parser of the command line. It hides an empty variable of a global option from clap,
+/// which would pass it on as an empty value. [`Target::client`] refuses an empty server or namespace.
 fn parser() -> clap::Command {
     Arguments::command().mut_args(|option| {
         let value = option.get_env().and_then(std::env::var_os);
