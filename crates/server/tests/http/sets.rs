@@ -77,3 +77,27 @@ async fn elements_around_many_removed_ones_arrive_with_one_context() {
         json!([])
     );
 }
+
+/// Each continuation counts against the rate limit, which makes one of them fail.
+#[tokio::test]
+async fn failed_continuation_fails_the_read() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut settings = settings(&directory);
+    settings.page_skips_max = 2;
+    let mut config = ServerConfig::default();
+    config.limits.request_timeout = Duration::from_secs(120);
+    let server = Running::over(Node::open(settings).unwrap(), directory, config);
+    let mut client = Client::connect(server.address).await;
+    let removed = Vec::from_iter((0..100).map(|number| format!("m{number}")));
+    for body in [
+        json!({"add": removed}),
+        json!({"remove": removed, "add": ["a", "z"]}),
+    ] {
+        let answer = change(&mut client, "return=minimal", body).await;
+        assert_eq!(answer.status, 204);
+    }
+    let limit = json!({"requests_per_second": 1});
+    let changed = client.json("PUT", "/v1/namespaces/sets", &limit).await;
+    assert_eq!(changed.status, 200);
+    assert_eq!(client.get("/v1/sets/tags").await.code(), "RATE_LIMITED");
+}

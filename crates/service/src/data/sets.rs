@@ -146,7 +146,8 @@ impl<'a> Sets<'a> {
     /// Reads one page of a set.
     ///
     /// A scan ends early if it passes over many removed elements. This function continues it for up
-    /// to half of the timeout, so that a small set normally arrives in one page.
+    /// to half of the timeout, so that a small set normally arrives in one page. If a continuation
+    /// fails, the read fails, because a client could take a partial page for the whole set.
     async fn read(
         self,
         context: &RequestContext<'_>,
@@ -177,10 +178,7 @@ impl<'a> Sets<'a> {
                 break;
             }
             let (count, len) = (limit - page.entries.len(), kv.page_len_max() - len);
-            // The page is valid as it is. If the error lasts, the client's next request gets it.
-            let Ok(next) = scan(count, Some(len), page.cursor.clone()).await else {
-                break;
-            };
+            let next = scan(count, Some(len), page.cursor.clone()).await?;
             if !page.extend_set(next.page, self.backend.node.identity(), &namespace) {
                 break;
             }
