@@ -10,6 +10,7 @@ use ringwood_node::{
     BatchItem, ConflictPolicy, Consistency, DEFAULT_NAMESPACE, GroupRequest, KeyReply, NodeError,
     Outcome, PeerReply, PeerRequest, Policy, Put, Reply, Request, StatusRequest, Ttl, WriteGroup,
 };
+use ringwood_protocol::intents::floor::PromiseRequest;
 use ringwood_protocol::quorum::{Failure, Level};
 use ringwood_protocol::streaming::Task;
 use ringwood_protocol::topology::Command;
@@ -270,6 +271,15 @@ fn floor_1_tombstone_gc_waits_for_a_permanently_failed_node_until_it_is_removed(
         outage.settle();
         assert_eq!(outage.purge(), purged);
     }
+}
+
+#[test]
+fn node_that_has_not_applied_the_feature_gives_no_promise() {
+    let mut cluster = Cluster::replicas(3, 0);
+    cluster.topology = cluster.topology.clone().limited_to(3);
+    cluster.tell_all();
+    let reply = cluster.answer(1, PeerRequest::Promise(PromiseRequest::default()));
+    assert_eq!(reply, PeerReply::Failed(Failure::Refused));
 }
 
 #[test]

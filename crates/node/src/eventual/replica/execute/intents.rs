@@ -1,10 +1,12 @@
 //! Executes the requests of ownerless writes: hold an intent, mint an intent, and give a promise
 //! (`models/CAUSALITY.md`, rule 24).
 
+use std::sync::Arc;
+
 use ringwood_lsm::{Error, ReadTier};
 use ringwood_protocol::intents::are_allowed;
 use ringwood_protocol::intents::floor::{FENCE_LAG_MS, Promise, PromiseRequest};
-use ringwood_protocol::topology::{NodeRole, NodeState, View};
+use ringwood_protocol::topology::{Feature, NodeRole, NodeState, View};
 use ringwood_types::Hlc;
 use ringwood_wire::Encoded;
 
@@ -42,6 +44,7 @@ impl Executor<'_> {
         let is_holder = |view: &View| {
             let me = view.node(shared.identity.node);
             me.is_some_and(|me| me.state == NodeState::Joined && me.role == NodeRole::Data)
+                && view.supports(Feature::OwnerlessWrites)
                 && are_allowed(view.replicas(partition))
         };
         let may_hold = || shared.intent_view().as_deref().is_some_and(is_holder);
@@ -85,7 +88,9 @@ impl Executor<'_> {
     /// Records the collector's fence and floor, and returns this node's promise.
     pub(super) fn promise(&self, request: &PromiseRequest) -> Result<Executed, Rejection> {
         let (shared, intents) = (self.shared, &self.shared.hints.intents);
-        let Some(view) = shared.intent_view() else {
+        // The data directory has the format for intents only once the view has the feature.
+        let is_supported = |view: &Arc<View>| view.supports(Feature::OwnerlessWrites);
+        let Some(view) = shared.intent_view().filter(is_supported) else {
             return Ok(refused());
         };
         let PromiseRequest { fence, floor, .. } = *request;
