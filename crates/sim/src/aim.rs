@@ -68,6 +68,7 @@ impl Plant {
 fn with_outages(mix: Mix) -> Mix {
     Mix {
         members: 6,
+        auto_rebalance: true,
         ownerless: true,
         outage_every: 8 * SECOND,
         cut_every: 8 * SECOND,
@@ -82,6 +83,8 @@ fn with_outages(mix: Mix) -> Mix {
 fn with_holder(mix: Mix, aim: Aim) -> Mix {
     Mix {
         aim: Some(aim),
+        // An old cluster could not enable ownerless writes while a member is cut off.
+        auto_rebalance: true,
         members: 5,
         spares: 0,
         clients: 6,
@@ -89,6 +92,7 @@ fn with_holder(mix: Mix, aim: Aim) -> Mix {
         keys_rest: true,
         ttl: 0.0,
         drop: 0.0,
+        straggle: 0.0,
         slow_disk: 0.0,
         ownerless: true,
         audit_every: SECOND,

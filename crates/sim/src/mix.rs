@@ -153,7 +153,7 @@ impl Mix {
     }
 
     /// Whether one node is cut off in order to hold intents. Every put is then a sloppy write at
-    /// level `one`.
+    /// level `one` on that node.
     pub(crate) const fn isolates_holder(&self) -> bool {
         matches!(self.aim, Some(Aim::HolderIsolated | Aim::HolderRolledBack))
     }

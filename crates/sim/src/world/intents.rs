@@ -87,8 +87,9 @@ impl World {
             .collect();
         let mut lasts = self.mix.faults_for;
         if self.mix.aim == Some(Aim::HolderRolledBack) {
+            // At the rollback, the keys of the intents are purged and not yet written again.
             lasts /= 5;
-            for after in [lasts - SECOND, self.mix.faults_for - 5 * SECOND] {
+            for after in [lasts - SECOND, 4 * lasts] {
                 self.queue
                     .push(self.now + after, Event::CopyOrRestore { member });
             }

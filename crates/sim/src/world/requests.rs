@@ -229,7 +229,10 @@ impl World {
             .filter(|(_, one)| !one.is_spare)
             .map(|(at, _)| at)
             .collect();
-        let at = *self.random.pick(&members);
+        let at = match self.mix.isolates_holder() && kind == Kind::Put && kept.is_none() {
+            true => self.mix.members - 1,
+            false => *self.random.pick(&members),
+        };
         let may_be_sloppy = kept.is_none() && matches!(kind, Kind::Put | Kind::Delete);
         // After the faults every request must succeed, even if only two nodes remain.
         let replicas = if self.healing { 2 } else { 3 };
