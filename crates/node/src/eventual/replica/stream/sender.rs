@@ -18,18 +18,21 @@ use crate::injected_bugs::{Plant, is_planted};
 /// How long a stream may hold a request back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamTuning {
-    /// A batch follows an unanswered one after this time. It bounds the delay on a slow network or
-    /// behind a slow request. Default: 1 ms.
-    pub hold: Duration,
-    /// Spare writes alone are sent at most once in this time. Default: 5 ms.
+    /// A batch of reads follows an unanswered one after this time. It bounds the delay on a slow
+    /// network or behind a slow request. Default: 1 ms.
+    pub read_hold: Duration,
+    /// The same for writes, which would wait for the replica's current log sync anyway. Default: 5 ms.
+    pub write_hold: Duration,
+    /// Spare writes alone are sent at most once in this time. Default: 10 ms.
     pub spare_interval: Duration,
 }
 
 impl Default for StreamTuning {
     fn default() -> Self {
         Self {
-            hold: Duration::from_millis(1),
-            spare_interval: Duration::from_millis(5),
+            read_hold: Duration::from_millis(1),
+            write_hold: Duration::from_millis(5),
+            spare_interval: Duration::from_millis(10),
         }
     }
 }
@@ -181,7 +184,8 @@ impl<W> LaneState<W> {
         let wait = match (self.is_urgent, self.in_flight) {
             _ if self.open.senders.is_empty() => return None,
             (true, 0) => return Some(Time::ZERO),
-            (true, _) => tuning.hold,
+            (true, _) if self.open.lane == Lane::Reads => tuning.read_hold,
+            (true, _) => tuning.write_hold,
             (false, _) => tuning.spare_interval,
         };
         Some(self.sent_at.map_or(Time::ZERO, |at| at.after(wait)))

@@ -47,7 +47,8 @@ fn put(key: usize, len: usize) -> PeerRequest {
 
 fn stream() -> RequestStream<usize> {
     RequestStream::new(StreamTuning {
-        hold: Duration::from_millis(1),
+        read_hold: Duration::ZERO,
+        write_hold: Duration::from_millis(1),
         spare_interval: Duration::from_millis(5),
     })
 }
