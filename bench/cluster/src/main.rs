@@ -1,7 +1,6 @@
 //! Three nodes of Ringwood: as quick as three members of etcd, and how they do without one of them.
 //!
 //! ```console
-//! $ cargo run --release -- targets
 //! $ cargo run --release -- speed
 //! $ cargo run --release -- cost
 //! $ cargo run --release -- availability
@@ -18,8 +17,6 @@ mod grpc;
 mod http;
 mod load;
 mod speed;
-mod targets;
-mod valkey;
 
 use std::path::PathBuf;
 
@@ -41,8 +38,6 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum What {
-    /// The performance targets: CPU time, throughput and latency, beside other builds, etcd and Valkey.
-    Targets(targets::Arguments),
     /// Puts and gets a second, and how long they take, beside `etcd`, which must be installed.
     Speed(speed::Arguments),
     /// What a put takes of the processors: alone, replicated, and over ten times the memory.
@@ -55,7 +50,6 @@ fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let data = tempfile::tempdir_in(&arguments.directory)?;
     match arguments.what {
-        What::Targets(what) => targets::measure(&what, &arguments.binary, data.path()),
         What::Speed(what) => speed::measure(&what, &arguments.binary, data.path()),
         What::Cost(what) => cost::measure(&what, &arguments.binary, data.path()),
         What::Availability(what) => availability::measure(&what, &arguments.binary, data.path()),

@@ -66,8 +66,7 @@ pub struct SetReply {
     /// The causal context to send with a removal. It is `null` if the page has more elements than
     /// one context can cover; request fewer with `limit`.
     pub context: Option<String>,
-    /// The cursor for the next page. Only the last page has none; a page with a cursor may be short
-    /// or empty.
+    /// The cursor for the next page, if there are more elements.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
 }

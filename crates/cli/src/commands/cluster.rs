@@ -2,10 +2,8 @@
 //! repair, and key lookup.
 //!
 //! Each command calls the cluster API. With `--wait` it then polls until the partition moves have
-//! finished. `settings` and `hot_keys` implement the commands of these names, and `rows` formats
-//! responses as text.
+//! finished. `settings` implements `cluster settings`, and `rows` formats responses as text.
 
-mod hot_keys;
 mod rows;
 mod settings;
 
@@ -29,7 +27,6 @@ use crate::outcome::{Outcome, UsageError};
 use crate::ui::confirm;
 use crate::ui::output::{self, Format};
 
-use hot_keys::HotKeys;
 use settings::Settings;
 
 /// Polling interval of `--wait`.
@@ -51,7 +48,7 @@ pub(crate) enum Cluster {
     Apply(Wait),
     /// Balance the cluster: `plan` and `apply` in one step.
     Rebalance(Wait),
-    /// Cancel the partition moves of a manual or automatic rebalance.
+    /// Cancel the partition moves started by `apply` or `rebalance`.
     ///
     /// A move continues if it restores a missing replica, drains a leaving node, or has already
     /// switched reads to the new replica.
@@ -93,7 +90,6 @@ pub(crate) enum Cluster {
         /// Key to look up.
         key: String,
     },
-    HotKeys(HotKeys),
     Settings(Settings),
 }
 
@@ -166,7 +162,6 @@ impl Cluster {
             }
             Self::Repair => repair(client, format)?,
             Self::Where { key } => locate(client, &key, format)?,
-            Self::HotKeys(hot_keys) => hot_keys.run(client, format)?,
             Self::Settings(settings) => settings.run(client, format)?,
         }
         Ok(Outcome::Done)

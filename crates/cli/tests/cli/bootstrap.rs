@@ -1,8 +1,5 @@
 //! Nodes with identical flags found one cluster, and nodes with empty disks join it.
 
-mod partitions;
-mod roles;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 

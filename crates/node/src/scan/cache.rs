@@ -17,8 +17,7 @@ use ringwood_env::UnixMillis;
 
 use crate::cursor::Position;
 
-use super::item::Projection;
-use super::merge::Merge;
+use super::merge::{Merge, Projection};
 
 /// The maximum age of a scan that is in steady use, as a multiple of the idle timeout.
 const MAX_AGE_FACTOR: u64 = 6;

@@ -11,7 +11,6 @@ mod compat;
 mod conditional;
 mod connections;
 mod data;
-mod default_levels;
 mod disk;
 mod json_bodies;
 mod members;
@@ -21,10 +20,8 @@ mod quotas;
 mod ranges;
 mod replicas;
 mod service;
-mod sets;
 mod siblings;
 mod tokens;
-mod traffic;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

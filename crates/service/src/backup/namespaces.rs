@@ -10,13 +10,14 @@ use ringwood_api::json::{RestoreBody, SettingsBody};
 use ringwood_backup::ledger::{Ledger, Restore, RestoreTarget};
 use ringwood_backup::{Manifest, NamespaceEntry};
 use ringwood_env::{Random, SystemRandom};
-use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange, Scan};
-use ringwood_protocol::topology::{Feature, NodeRole};
+use ringwood_node::{
+    Consistency, DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange, Scan,
+};
 
 use super::job_context;
 use crate::admin::{ClusterControl, LatestPlan, Namespaces};
 use crate::backend::Backend;
-use crate::data::{Kv, RequestedConsistency};
+use crate::data::Kv;
 use crate::error::{Result, ServiceError};
 
 /// The time in milliseconds within which a repeated request resumes an interrupted restore. Later,
@@ -62,8 +63,6 @@ impl<'a> RestoredNamespaces<'a> {
         for target in &mut restore.targets {
             let (name, policy) = (&target.name, self.policy(target)?);
             self.backend.node.namespace_admin().check(name, &policy)?;
-            let levels = [policy.read_consistency, policy.write_consistency];
-            Namespaces::new(self.backend).check_default_levels(levels)?;
             let Some(existing) = self.existing(name)? else {
                 continue;
             };
@@ -195,14 +194,11 @@ impl<'a> RestoredNamespaces<'a> {
         let nodes = view
             .nodes()
             .iter()
-            .filter(|node| node.state.is_active() && node.role == NodeRole::Data)
+            .filter(|node| node.state.is_active())
             .count();
         settings.replicas = settings
             .replicas
             .filter(|&count| usize::from(count) <= nodes);
-        // A cluster that is being upgraded would reject this setting.
-        settings.auto_rebalance =
-            (self.manifest.auto_rebalance).filter(|_| view.supports(Feature::AutoRebalance));
         let no_plan = LatestPlan::default();
         let control = ClusterControl::new(self.backend, &no_plan);
         control.update_settings(&job_context(), &settings).await?;
@@ -217,8 +213,6 @@ impl<'a> RestoredNamespaces<'a> {
         let change = PolicyChange {
             default_ttl: Some(policy.default_ttl),
             durability: Some(policy.durability),
-            read_consistency: Some(policy.read_consistency),
-            write_consistency: Some(policy.write_consistency),
             sloppy: Some(policy.sloppy),
             value_len_max: Some(policy.value_len_max),
             requests_per_second: Some(policy.requests_per_second),
@@ -271,7 +265,7 @@ impl<'a> RestoredNamespaces<'a> {
                 &context,
                 Arc::clone(namespace),
                 scan,
-                RequestedConsistency::QUORUM,
+                Consistency::default(),
             );
             let page = page.await?.page;
             if !page.entries.is_empty() || page.cursor.is_none() {

@@ -8,7 +8,6 @@
 //! - `topology_applier` applies committed topologies to the node.
 //! - `rpc_handler` serves the requests of other nodes.
 //! - `reports` polls other nodes for their status and quota usage.
-//! - `versions` asks them for their protocol versions.
 //!
 //! # Invariants
 //! - `join-1`: a member serves no data request before it knows the cluster's topology, so it never
@@ -23,7 +22,6 @@ mod join;
 mod reports;
 mod rpc_handler;
 mod topology_applier;
-mod versions;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -144,10 +144,7 @@ impl World {
         };
         let (now, deadline) = (self.time(), self.time().after(Duration::from_millis(2500)));
         match node.execute(node.now(), consistency, request) {
-            Execution::ReplicatedKey(step) => {
-                let step = self.woken.coalesce(id, step, now, deadline);
-                Ok(Drive::Step(Box::new(step)))
-            }
+            Execution::ReplicatedKey(step) => Ok(Drive::Step(Box::new(step.begin(now, deadline)))),
             Execution::ReplicatedBatch(step) => {
                 Ok(Drive::Step(Box::new(step.begin(now, deadline))))
             }

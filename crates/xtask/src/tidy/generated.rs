@@ -86,8 +86,7 @@ mod tests {
             [
                 "docs/benchmarks/engines.json",
                 "docs/benchmarks/http.json",
-                "docs/benchmarks/counts.json",
-                "docs/benchmarks/cluster.json"
+                "docs/benchmarks/counts.json"
             ]
         );
     }

@@ -77,10 +77,9 @@ impl InboundStreams {
         self.streams.iter().map(|(&id, one)| (id, &one.transfer))
     }
 
-    /// Drops the streams of all partitions that are not in `moving`, which is sorted.
+    /// Drops the streams of all partitions that are not in `moving`.
     pub(super) fn retain(&mut self, now: Time, moving: &[PartitionId]) {
-        self.streams
-            .retain(|id, _| moving.binary_search(id).is_ok());
+        self.streams.retain(|id, _| moving.contains(id));
         if moving.is_empty() {
             self.meter.on_idle(now);
         }

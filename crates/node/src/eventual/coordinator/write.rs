@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::write::{self, Input, Outcome, Tuning};
-use ringwood_protocol::quorum::{Attempt, Failure, ReplicaTargets, Write};
+use ringwood_protocol::quorum::{Failure, ReplicaTargets, Write};
 use ringwood_types::{Epoch, Hlc, NamespaceId, NodeId, Object, PartitionId, Version};
 use ringwood_wire::Encoded;
 
@@ -28,14 +28,6 @@ pub struct QuorumWrite {
     namespace: NamespaceId,
     partition: PartitionId,
     writes: Writes,
-    /// The fixed timestamp of the last write, if the write delivers an intent.
-    intent_time: Option<Hlc>,
-    /// The encoded record of a single key, which all store requests of that version share.
-    record: Option<(Version, Bytes)>,
-    /// The latest mint request with its timestamp limit, unless it certainly had no effect.
-    last_mint: Option<(Attempt, Hlc)>,
-    /// The highest limit of the earlier mint requests that may have taken effect.
-    earlier_limit: Option<Hlc>,
 }
 
 /// The data of a quorum write.
@@ -52,17 +44,6 @@ pub(crate) enum Writes {
         /// All of the origin replica's versions of the key. Empty until the write is minted.
         object: Bytes,
     },
-}
-
-impl Writes {
-    /// Returns the total size of the values in bytes.
-    pub(crate) fn value_len(&self) -> usize {
-        match self {
-            Self::Key(_, payload) => payload.value_len(),
-            Self::Group(writes) => writes.iter().map(|(_, payload)| payload.value_len()).sum(),
-            Self::MultiValue { draft, object, .. } => draft.sibling.value.len() + object.len(),
-        }
-    }
 }
 
 impl QuorumWrite {
@@ -96,24 +77,6 @@ impl QuorumWrite {
             namespace,
             partition,
             writes,
-            intent_time: None,
-            record: None,
-            last_mint: None,
-            earlier_limit: None,
-        }
-    }
-
-    /// Wraps a quorum state machine that has just been created, for the delivery of an intent whose
-    /// last timestamp is `last`.
-    pub(super) fn of_intent(
-        machine: Write,
-        location: (NamespaceId, PartitionId),
-        writes: Arc<[(Bytes, Payload)]>,
-        last: Hlc,
-    ) -> Self {
-        Self {
-            intent_time: Some(last),
-            ..Self::of_writes(machine, location, Writes::Group(writes))
         }
     }
 
@@ -130,17 +93,6 @@ impl QuorumWrite {
         self.machine.mintings() > 1
     }
 
-    /// Returns whether a replica has confirmed a version of the write.
-    pub(super) fn is_minted(&self) -> bool {
-        self.machine.mintings() > 0
-    }
-
-    /// Returns the latest timestamp that a mint request may have assigned, or `None` if no request
-    /// can have taken effect.
-    pub(super) fn unanswered_limit(&self) -> Option<Hlc> {
-        (self.earlier_limit).max(self.last_mint.map(|(_, limit)| limit))
-    }
-
     fn mint(&self, epoch: Epoch, above: Hlc, limit: Hlc) -> PeerRequest {
         match &self.writes {
             Writes::Key(key, payload) => {
@@ -153,11 +105,7 @@ impl QuorumWrite {
                 self.key_request(epoch, key, request)
             }
             Writes::Group(writes) => {
-                let request = match self.intent_time {
-                    Some(last) => WriteGroup::MintIntent { last },
-                    None => WriteGroup::Mint { above, limit },
-                };
-                self.group_request(epoch, writes, request)
+                self.group_request(epoch, writes, WriteGroup::Mint { above, limit })
             }
             // A sibling is stored beside concurrent versions, so its timestamp needs no bounds.
             Writes::MultiValue { key, draft, .. } => {
@@ -166,14 +114,11 @@ impl QuorumWrite {
         }
     }
 
-    fn store(&mut self, epoch: Epoch, version: Version) -> PeerRequest {
+    fn store(&self, epoch: Epoch, version: Version) -> PeerRequest {
         match &self.writes {
             Writes::Key(key, payload) => {
-                self.record.take_if(|(encoded, _)| *encoded != version);
-                let (_, record) =
-                    (self.record).get_or_insert_with(|| (version, payload.record(version)));
                 let request = ReplicaRequest::Store {
-                    record: record.clone(),
+                    record: payload.record(version),
                     deadline: payload.deadline(),
                 };
                 self.key_request(epoch, key, request)
@@ -225,9 +170,6 @@ impl Coordinator for QuorumWrite {
         let Tag {
             to, attempt, kind, ..
         } = tag;
-        if matches!(reply, PeerReply::Failed(failure) if failure.did_nothing()) {
-            self.last_mint.take_if(|(asked, _)| *asked == attempt);
-        }
         let input = match (kind, reply) {
             (RequestKind::Mint, PeerReply::Minted(version)) => Input::Minted { attempt, version },
             (RequestKind::Mint, PeerReply::MintedSibling { version, object }) => {
@@ -286,8 +228,6 @@ impl Coordinator for QuorumWrite {
                 limit,
                 guest_for: _, // A node that is not a replica refuses to mint.
             } => {
-                self.earlier_limit = self.unanswered_limit();
-                self.last_mint = Some((attempt, limit));
                 let request = self.mint(epoch, above, limit);
                 let tag = Tag::new(to, attempt, RequestKind::Mint);
                 Effect::Send { to, tag, request }
@@ -299,8 +239,7 @@ impl Coordinator for QuorumWrite {
                 version,
             } => {
                 let request = self.store(epoch, version);
-                let tag =
-                    Tag::new(to, attempt, RequestKind::Store).spare(self.machine.is_spare(to));
+                let tag = Tag::new(to, attempt, RequestKind::Store);
                 Effect::Send { to, tag, request }
             }
             write::Effect::Hint {
@@ -338,6 +277,10 @@ impl Coordinator for QuorumWrite {
     }
 
     fn bytes_held(&self) -> usize {
-        self.writes.value_len()
+        match &self.writes {
+            Writes::Key(_, payload) => payload.value_len(),
+            Writes::Group(writes) => writes.iter().map(|(_, payload)| payload.value_len()).sum(),
+            Writes::MultiValue { draft, object, .. } => draft.sibling.value.len() + object.len(),
+        }
     }
 }

@@ -39,11 +39,7 @@ fn config(member: Option<NodeId>) -> PeerConfig {
         secret: None,
     };
     let random = Arc::new(SystemRandom);
-    PeerConfig {
-        local,
-        random,
-        floor: crate::peer::VersionFloor::default(),
-    }
+    PeerConfig { local, random }
 }
 
 fn status() -> Status {
@@ -61,7 +57,6 @@ fn status() -> Status {
         expect: 3,
         attempt: 0,
         phase: Phase::Undecided {},
-        partitions: ringwood_types::PartitionCount::DEFAULT,
     }
 }
 
